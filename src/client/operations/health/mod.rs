@@ -1,4 +1,8 @@
 //! Cluster health check: finds problems, and the nodes that cannot be stopped safely.
+//!
+//! [`State::read`] sends the requests, and [`Health::of`] derives the result without further I/O.
+//! This file checks the brokers, the partitions and the quorum. `repairs` and `replica_states`
+//! check damaged replicas and log directories, and `causes` groups the problems by node.
 
 mod causes;
 mod repairs;
@@ -18,6 +22,7 @@ use ottla_config::balancer::Directive;
 use serde::{Serialize, Serializer};
 use tokio::time::{sleep, timeout};
 
+use self::causes::Cause;
 pub use self::repairs::RepairSummary;
 use super::balancer::read_directives;
 use super::controller_addresses;
@@ -25,14 +30,16 @@ use super::controller_addresses;
 const MIN_INSYNC: &str = "min.insync.replicas";
 /// A voter is lagging if its last caught-up time is more than this far behind the leader's.
 const LAG_MAX_MS: i64 = 10_000;
-/// Maximum time to wait for the next Fetch request of a voter, and the polling interval meanwhile.
+/// Maximum time to wait for the next Fetch request of a voter.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time between two DescribeQuorum requests during that wait.
 const FETCH_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Timeout for the responses of the active controller and of each broker.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of partitions that a message lists by name.
 const NAMED_MAX: usize = 3;
 
+/// Result of a health check.
 #[derive(Debug, Default, Serialize)]
 pub struct Health {
     pub healthy: bool,
@@ -52,6 +59,7 @@ pub struct Health {
     pub unchecked: Vec<String>,
 }
 
+/// One finding of a health check, which is either a problem or a warning.
 #[derive(Debug)]
 pub struct Problem {
     pub kind: ProblemKind,
@@ -111,8 +119,8 @@ impl Problem {
 
     /// Returns the message, followed by an indented line for each effect.
     pub fn text(&self) -> String {
-        let all = [self].into_iter().chain(&self.effects);
-        join(all.map(|problem| &problem.message), "\n    ")
+        let with_effects = [self].into_iter().chain(&self.effects);
+        join(with_effects.map(|problem| &problem.message), "\n    ")
     }
 }
 
@@ -135,23 +143,28 @@ pub struct State {
     pub topics: Vec<Topic>,
     /// Whether the cluster is known to have topics that the user may not describe.
     pub has_hidden_topics: bool,
-    /// Damage and scrubs of the Ottla brokers that have responded.
-    pub repairs: BTreeMap<i32, Status>,
-    /// Brokers that have not responded to the request for their damage, or have rejected it.
-    pub without_repairs: Vec<i32>,
+    /// `min.insync.replicas` by topic name.
     pub min_insync: BTreeMap<String, usize>,
     pub reassignments: BTreeMap<TopicPartition, Reassignment>,
+
+    /// The brokers that are not fenced.
     pub brokers: Vec<i32>,
     pub fenced: Vec<i32>,
     /// Brokers that are not fenced, but do not respond to this client.
     pub unresponsive: Vec<i32>,
+    /// Maintenance and decommissions. Empty if the user may not describe the configs of the
+    /// cluster.
+    pub directives: BTreeSet<Directive>,
+
+    /// Damage and scrubs of the Ottla brokers that have responded.
+    pub repairs: BTreeMap<i32, Status>,
+    /// Brokers that have not responded to the request for their damage, or have rejected it.
+    pub without_repairs: Vec<i32>,
     /// Broker and path of the log directories that have failed or are full.
     pub unwritable_dirs: Vec<(i32, String)>,
     /// The replicas in these directories, with their brokers.
     pub unwritable_replicas: BTreeSet<(i32, TopicPartition)>,
-    /// Maintenance and decommissions. Empty if the user may not describe the configs of the
-    /// cluster.
-    pub directives: BTreeSet<Directive>,
+
     /// `None` if it is unknown. ZooKeeper-based clusters have no quorum.
     pub quorum: Option<Quorum>,
     /// Whether the brokers cannot reach an active controller.
@@ -166,47 +179,42 @@ pub struct State {
 }
 
 impl State {
+    /// Reads the state of the cluster, as far as the user may describe it.
     pub async fn read(client: &Client) -> Result<Self, ClientError> {
         let mut directives = visible_directives(client).await?;
         let topics = client.all_topics().await?;
-        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
-        let configs = client.topic_configs(&names, Some(MIN_INSYNC)).await?;
-        // Topics whose configs the user may not describe are left out.
-        let min_insync = configs.into_iter().filter_map(|(topic, configs)| {
-            let min_insync = configs.ok()?.into_iter().next()?.value?;
-            Some((topic, min_insync.parse().ok()?))
-        });
-        let min_insync = min_insync.collect();
+        let min_insync = read_min_insync(client, &topics).await?;
         let mut state = Self {
             topics,
             min_insync,
             ..Self::read_nodes(client).await?
         };
+
         // A maintenance or a reassignment can begin or end between the requests.
         directives.extend(visible_directives(client).await?);
         state.directives = directives;
-        if !state
-            .topics
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .all(is_in_sync)
-        {
+        let is_all_in_sync = state.partitions().all(is_in_sync);
+        if !is_all_in_sync {
             state.update_recovered(&client.all_topics().await?);
         }
+
         Ok(state)
     }
 
     /// Replaces the partitions that are in sync in the newer metadata.
-    fn update_recovered(&mut self, newer: &[Topic]) {
-        let newer: BTreeMap<&String, &Topic> =
-            newer.iter().map(|topic| (&topic.name, topic)).collect();
+    fn update_recovered(&mut self, newer_topics: &[Topic]) {
+        let newer_topics: BTreeMap<&String, &Topic> = newer_topics
+            .iter()
+            .map(|topic| (&topic.name, topic))
+            .collect();
+
         for topic in &mut self.topics {
             for partition in &mut topic.partitions {
-                let found = newer
-                    .get(&topic.name)
-                    .and_then(|topic| topic.partition(partition.index));
-                if let Some(found) = found.filter(|found| is_in_sync(found)) {
-                    partition.clone_from(found);
+                if let Some(newer_topic) = newer_topics.get(&topic.name)
+                    && let Some(newer_partition) = newer_topic.partition(partition.index)
+                    && is_in_sync(newer_partition)
+                {
+                    partition.clone_from(newer_partition);
                 }
             }
         }
@@ -216,54 +224,67 @@ impl State {
     /// metadata.
     pub async fn read_nodes(client: &Client) -> Result<Self, ClientError> {
         let nodes = client.describe_nodes(true).await?;
-        let with_state = |is_fenced: bool| -> Vec<i32> {
-            let nodes = nodes.iter().filter(move |(_, fenced)| *fenced == is_fenced);
-            nodes.map(|(node, _)| node.id).collect()
-        };
+        let mut brokers = Vec::new();
+        let mut fenced = Vec::new();
+        for (node, is_fenced) in nodes {
+            if is_fenced {
+                fenced.push(node.id);
+            } else {
+                brokers.push(node.id);
+            }
+        }
+
         // Brokers forward this request to the active controller, and answer late or not at all if
         // there is none.
-        let quorum = timeout(RESPONSE_TIMEOUT, client.describe_quorum()).await;
+        let response = timeout(RESPONSE_TIMEOUT, client.describe_quorum()).await;
         let has_no_controller = matches!(
-            quorum,
+            response,
             Err(_) | Ok(Err(ClientError::TimedOut { .. } | ClientError::NoController))
         );
-        let error = quorum
-            .as_ref()
-            .ok()
-            .and_then(|quorum| quorum.as_ref().err());
-        let is_quorum_denied =
-            error.and_then(ClientError::code) == Some(ErrorCode::ClusterAuthorizationFailed);
-        let quorum = quorum.ok().and_then(Result::ok);
-        let brokers = with_state(false);
+        let is_quorum_denied = match &response {
+            Ok(Err(error)) => error.code() == Some(ErrorCode::ClusterAuthorizationFailed),
+            _ => false,
+        };
+        let quorum = response.ok().and_then(Result::ok);
+
         // Brokers also forward ListPartitionReassignments, so skip it if there is no active
         // controller.
-        let reassignments =
-            (!has_no_controller).then(|| timeout(RESPONSE_TIMEOUT, client.reassignments()));
-        let (unresponsive, silent_voters, reassignments, dirs, (repairs, without_repairs)) = tokio::join!(
+        let list_reassignments = if has_no_controller {
+            None
+        } else {
+            Some(timeout(RESPONSE_TIMEOUT, client.reassignments()))
+        };
+        let (unresponsive, silent_voters, reassignments, dirs, repair_statuses) = tokio::join!(
             unresponsive_brokers(client, &brokers),
             silent_voters(client, quorum.as_ref()),
-            OptionFuture::from(reassignments),
+            OptionFuture::from(list_reassignments),
             replica_states::read_log_dirs(client, &brokers),
             repairs::read(client, &brokers),
         );
-        let reassignments = reassignments.and_then(|result| result.ok()?.ok());
-        let responsive = brokers.iter().find(|id| !unresponsive.contains(id));
-        let unreachable_controllers = match responsive {
+        let (repairs, without_repairs) = repair_statuses;
+        let reassignments = match reassignments {
+            Some(Ok(Ok(reassignments))) => reassignments,
+            _ => BTreeMap::new(),
+        };
+
+        let responsive_broker = brokers.iter().find(|id| !unresponsive.contains(id));
+        let unreachable_controllers = match responsive_broker {
             Some(id) if has_no_controller => controller_addresses::unreachable(client, *id).await,
             _ => Vec::new(),
         };
+
         let mut state = Self {
             repairs,
             without_repairs,
             brokers,
-            fenced: with_state(true),
+            fenced,
             has_no_controller,
             unreachable_controllers,
             is_quorum_denied,
             quorum,
             silent_voters,
             unresponsive,
-            reassignments: reassignments.unwrap_or_default(),
+            reassignments,
             ..Self::default()
         };
         state.add_log_dirs(dirs);
@@ -272,19 +293,21 @@ impl State {
 
     /// Returns whether the cluster has a broker or a controller with this id.
     pub fn has_node(&self, id: i32) -> bool {
-        let quorum = self.quorum.iter();
-        let mut replicas = quorum.flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers));
+        let mut quorum_replicas = self
+            .quorum
+            .iter()
+            .flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers));
         self.brokers.contains(&id)
             || self.fenced.contains(&id)
-            || replicas.any(|replica| replica.id == id)
+            || quorum_replicas.any(|replica| replica.id == id)
     }
 
     /// Returns whether a voter has fetched during this check, and does not lag behind the leader.
     pub(crate) fn is_caught_up(&self, voter: &QuorumReplica) -> bool {
-        let leader = self.quorum.as_ref().and_then(Quorum::leader);
-        leader.is_some_and(|leader| {
-            !self.silent_voters.contains(&voter.id) && !is_lagging(voter, leader)
-        })
+        let Some(leader) = self.quorum.as_ref().and_then(Quorum::leader) else {
+            return false;
+        };
+        !self.silent_voters.contains(&voter.id) && !is_lagging(voter, leader)
     }
 
     /// Returns the effective `min.insync.replicas`, which brokers cap at the number of replicas.
@@ -293,14 +316,20 @@ impl State {
         configured.min(partition.replicas.len()).max(1)
     }
 
+    /// Returns the replicas that a reassignment is adding to the partition.
+    pub(crate) fn adding_replicas(&self, name: &TopicPartition) -> &[i32] {
+        match self.reassignments.get(name) {
+            Some(reassignment) => &reassignment.adding,
+            None => &[],
+        }
+    }
+
     /// Returns the number of replicas, without those that a reassignment is still adding.
     fn replication_factor(&self, topic: &Topic, partition: &Partition) -> usize {
         let name = TopicPartition::new(topic.name.as_str(), partition.index);
-        let adding = self
-            .reassignments
-            .get(&name)
-            .map_or(&[][..], |change| &change.adding);
-        let is_pending = |id: &&i32| adding.contains(id) && !partition.isr.contains(id);
+        let adding = self.adding_replicas(&name);
+
+        let is_pending = |id: &i32| adding.contains(id) && !partition.isr.contains(id);
         partition
             .replicas
             .iter()
@@ -308,37 +337,60 @@ impl State {
             .count()
     }
 
-    pub(crate) fn has_replicas_on(&self, broker: i32) -> bool {
-        let mut partitions = self.topics.iter().flat_map(|topic| &topic.partitions);
-        partitions.any(|partition| partition.replicas.contains(&broker))
+    /// Returns the replicas that are neither in the ISR nor being added. If the partition has no
+    /// leader, all of them are missing.
+    fn missing_replicas(&self, name: &TopicPartition, partition: &Partition) -> Vec<i32> {
+        let mut missing = partition.replicas.clone();
+        if partition.leader.is_some() {
+            let adding = self.adding_replicas(name);
+            missing.retain(|id| !partition.isr.contains(id) && !adding.contains(id));
+        }
+        missing
     }
 
+    pub(crate) fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        self.topics.iter().flat_map(|topic| &topic.partitions)
+    }
+
+    pub(crate) fn has_replicas_on(&self, broker: i32) -> bool {
+        self.partitions()
+            .any(|partition| partition.replicas.contains(&broker))
+    }
+
+    /// Describes the parts of the cluster that could not be checked.
     fn unchecked(&self) -> Vec<String> {
         let mut unchecked = Vec::new();
-        let topics = self.topics.iter().map(|topic| topic.name.clone());
-        let topics: Vec<String> = topics
-            .filter(|name| !self.min_insync.contains_key(name))
+
+        let without_min_insync: Vec<&String> = self
+            .topics
+            .iter()
+            .map(|topic| &topic.name)
+            .filter(|name| !self.min_insync.contains_key(*name))
             .collect();
-        if !topics.is_empty() {
-            let topics = names(&topics);
+        if !without_min_insync.is_empty() {
+            let topics = names(&without_min_insync);
             unchecked.push(format!(
                 "{MIN_INSYNC} of {topics} (requires describe-configs on the topics)"
             ));
         }
+
         if self.has_hidden_topics {
             unchecked.push("other topics (requires describe on the topics)".to_owned());
         }
+
         if self.is_quorum_denied {
             unchecked.push(
                 "the controllers and log directories (requires describe on cluster)".to_owned(),
             );
         } else {
-            let brokers = self
-                .without_repairs
-                .iter()
-                .filter(|id| !self.unresponsive.contains(id));
-            unchecked.extend(brokers.map(|id| format!("broker {id} for damaged replicas")));
+            // An unresponsive broker is already reported as a problem.
+            for id in &self.without_repairs {
+                if !self.unresponsive.contains(id) {
+                    unchecked.push(format!("broker {id} for damaged replicas"));
+                }
+            }
         }
+
         unchecked
     }
 }
@@ -347,6 +399,24 @@ fn is_in_sync(partition: &Partition) -> bool {
     partition.leader.is_some() && partition.isr.len() == partition.replicas.len()
 }
 
+/// Returns `min.insync.replicas` by topic name. Topics whose configs the user may not describe are
+/// left out.
+async fn read_min_insync(
+    client: &Client,
+    topics: &[Topic],
+) -> Result<BTreeMap<String, usize>, ClientError> {
+    let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+    let configs = client.topic_configs(&names, Some(MIN_INSYNC)).await?;
+
+    let min_insync = configs.into_iter().filter_map(|(topic, entries)| {
+        let entry = entries.ok()?.into_iter().next()?;
+        let value = entry.value?.parse().ok()?;
+        Some((topic, value))
+    });
+    Ok(min_insync.collect())
+}
+
+/// Returns the balancer directives, or none if the cluster rejects the request.
 async fn visible_directives(client: &Client) -> Result<BTreeSet<Directive>, ClientError> {
     match read_directives(client).await {
         // Some hosted clusters do not describe their brokers.
@@ -362,11 +432,13 @@ async fn unresponsive_brokers(client: &Client, brokers: &[i32]) -> Vec<i32> {
         let response = timeout(RESPONSE_TIMEOUT, client.features(Some(id))).await;
         let is_unresponsive = match response {
             Ok(Ok(_)) => false,
+            // An error code is a response too.
             Ok(Err(error)) => error.code().is_none(),
             Err(_) => true,
         };
         is_unresponsive.then_some(id)
     };
+
     let results = join_all(brokers.iter().copied().map(check)).await;
     results.into_iter().flatten().collect()
 }
@@ -374,25 +446,35 @@ async fn unresponsive_brokers(client: &Client, brokers: &[i32]) -> Vec<i32> {
 /// Waits for the next Fetch request of each voter, and returns the voters that send none. A single
 /// DescribeQuorum response does not distinguish a voter that has just stopped from a running one.
 async fn silent_voters(client: &Client, quorum: Option<&Quorum>) -> BTreeSet<i32> {
-    // The leader reports its current time as its own last fetch time. Kafka before 3.3 reports no
-    // fetch times.
-    let start_ms = quorum.and_then(|quorum| quorum.leader()?.last_fetch_ms);
-    let (Some(quorum), Some(start_ms)) = (quorum, start_ms) else {
+    let Some(quorum) = quorum else {
         return BTreeSet::new();
     };
-    let voters = quorum.voters.iter().map(|voter| voter.id);
-    let mut silent: BTreeSet<i32> = voters.filter(|id| *id != quorum.leader).collect();
-    let wait = async {
+    // The leader reports its current time as its own last fetch time. Kafka before 3.3 reports no
+    // fetch times.
+    let Some(start_ms) = quorum.leader().and_then(|leader| leader.last_fetch_ms) else {
+        return BTreeSet::new();
+    };
+
+    let mut silent: BTreeSet<i32> = quorum
+        .voters
+        .iter()
+        .map(|voter| voter.id)
+        .filter(|id| *id != quorum.leader)
+        .collect();
+
+    let wait_for_fetches = async {
         while !silent.is_empty() {
             sleep(FETCH_CHECK_INTERVAL).await;
-            for voter in client.describe_quorum().await.unwrap_or_default().voters {
+            let latest = client.describe_quorum().await.unwrap_or_default();
+            for voter in latest.voters {
                 if voter.last_fetch_ms > Some(start_ms) {
                     silent.remove(&voter.id);
                 }
             }
         }
     };
-    let _ = timeout(FETCH_TIMEOUT, wait).await;
+    let _ = timeout(FETCH_TIMEOUT, wait_for_fetches).await;
+
     silent
 }
 
@@ -405,22 +487,21 @@ struct Affected {
 }
 
 impl Affected {
-    fn problem(self, kind: ProblemKind) -> Problem {
-        let what = match kind {
+    fn into_problem(self, kind: ProblemKind) -> Problem {
+        let condition = match kind {
             ProblemKind::Offline => "offline (no reads and writes)",
             ProblemKind::UnderMinIsr => {
                 "with fewer in-sync replicas than min.insync.replicas (no writes with acks=all)"
             }
             _ => "under-replicated",
         };
-        let (number, names) = (
-            count(self.partitions.len(), "partition"),
-            names(&self.partitions),
-        );
+        let number = count(self.partitions.len(), "partition");
+        let names = names(&self.partitions);
+
         Problem {
             nodes: Vec::from_iter(self.brokers),
             partitions: self.partitions,
-            ..Problem::new(kind, None, format!("{number} {what}: {names}"))
+            ..Problem::new(kind, None, format!("{number} {condition}: {names}"))
         }
     }
 }
@@ -436,50 +517,50 @@ impl Health {
         restart.nodes.first().copied()
     }
 
+    /// Derives the problems, the warnings and the required nodes from the state of a cluster.
     pub fn of(state: &State) -> Self {
+        // The problems of nodes come first, because the later problems are attached to them as
+        // effects.
         let mut problems = Vec::new();
-        if state.has_no_controller {
-            let message = "There is no active controller, or the broker that answered this check \
-                           cannot reach it.";
-            problems.push(Problem::new(ProblemKind::NoController, None, message));
-        }
-        for address in &state.unreachable_controllers {
-            let message =
-                format!("Controller {address} is down or cannot be reached from this machine.");
-            problems.push(Problem::new(ProblemKind::Controller, None, message));
-        }
+        check_controllers(state, &mut problems);
         check_brokers(state, &mut problems);
         problems.extend(replica_states::hanging_dirs(state));
         let causes = causes::by_node(state, &problems);
-        let partitions = check_partitions(state, &causes, &mut problems);
+
+        check_partitions(state, &causes, &mut problems);
         problems.extend(repairs::damage(&state.repairs));
         problems.extend(repairs::stalls(&state.repairs));
         problems.extend(repairs::remote_failures(&state.repairs));
+
         let mut required = replica_states::required_brokers(state);
         if let Some(quorum) = &state.quorum {
-            let mut found = Vec::new();
-            check_quorum(quorum, state, &mut found, &mut required);
-            for problem in found {
+            let mut quorum_problems = Vec::new();
+            check_quorum(quorum, state, &mut quorum_problems, &mut required);
+            for problem in quorum_problems {
                 let cause = causes::of_voter(&problem, &causes);
                 causes::attach(&mut problems, problem, cause);
             }
         }
+
         let mut warnings = repairs::overdue_scrubs(&state.repairs);
         warnings.extend(repairs::remote_waits(&state.repairs));
         warnings.extend(replica_states::warnings(state));
+
+        // The warning about a restart replaces the general warning about the node's maintenance.
         for restart in causes::take_restarts(state, &mut problems) {
             warnings.retain(|warning| {
                 warning.kind != ProblemKind::Maintenance || warning.nodes != restart.nodes
             });
             warnings.push(restart);
         }
+
         let required_nodes = required
             .into_iter()
             .map(|(id, reason)| RequiredNode { id, reason });
         Self {
             healthy: problems.is_empty(),
             brokers: state.brokers.len(),
-            partitions,
+            partitions: state.partitions().count(),
             controller: state.quorum.as_ref().map(|quorum| quorum.leader),
             problems,
             warnings,
@@ -487,6 +568,20 @@ impl Health {
             required_nodes: required_nodes.collect(),
             unchecked: state.unchecked(),
         }
+    }
+}
+
+fn check_controllers(state: &State, problems: &mut Vec<Problem>) {
+    if state.has_no_controller {
+        let message = "There is no active controller, or the broker that answered this check \
+                       cannot reach it.";
+        problems.push(Problem::new(ProblemKind::NoController, None, message));
+    }
+
+    for address in &state.unreachable_controllers {
+        let message =
+            format!("Controller {address} is down or cannot be reached from this machine.");
+        problems.push(Problem::new(ProblemKind::Controller, None, message));
     }
 }
 
@@ -502,26 +597,28 @@ fn check_brokers(state: &State, problems: &mut Vec<Problem>) {
         };
         problems.push(Problem::new(ProblemKind::Fenced, Some(*id), message));
     }
+
     for id in &state.unresponsive {
         let message = format!("Broker {id} does not respond at its advertised address.");
         problems.push(Problem::new(ProblemKind::Unresponsive, Some(*id), message));
     }
+
     for (id, path) in &state.unwritable_dirs {
         let message = format!("The log directory {path} of broker {id} is full or has failed.");
         problems.push(Problem::new(ProblemKind::UnwritableDir, Some(*id), message));
     }
 }
 
+/// Reports the partitions that lack replicas. Those with the same kind of problem and the same
+/// cause are reported together.
 fn check_partitions(
     state: &State,
     causes: &BTreeMap<i32, ProblemKind>,
     problems: &mut Vec<Problem>,
-) -> usize {
-    let mut found: BTreeMap<_, Affected> = BTreeMap::new();
-    let mut total = 0;
+) {
+    let mut groups: BTreeMap<(ProblemKind, Option<Cause>), Affected> = BTreeMap::new();
     for topic in &state.topics {
         for partition in &topic.partitions {
-            total += 1;
             let kind = if partition.leader.is_none() {
                 ProblemKind::Offline
             } else if partition.isr.len() < state.min_isr(topic, partition) {
@@ -531,42 +628,24 @@ fn check_partitions(
             } else {
                 continue;
             };
+
             let name = TopicPartition::new(topic.name.as_str(), partition.index);
-            let is_added = |id: &i32| {
-                state
-                    .reassignments
-                    .get(&name)
-                    .is_some_and(|change| change.adding.contains(id))
-            };
-            let is_missing = |id: &i32| {
-                partition.leader.is_none() || !(partition.isr.contains(id) || is_added(id))
-            };
-            let missing: Vec<i32> = partition
-                .replicas
-                .iter()
-                .copied()
-                .filter(is_missing)
-                .collect();
-            // A missing replica without a cause is a problem of its own.
-            let explained: Option<Vec<_>> = missing
-                .iter()
-                .map(|id| Some((*id, *causes.get(id)?)))
-                .collect();
-            let cause = explained
-                .into_iter()
-                .flatten()
-                .min_by_key(|(id, _)| (state.in_maintenance().any(|node| node == *id), *id));
-            let affected = found.entry((kind, cause)).or_default();
+            let missing = state.missing_replicas(&name, partition);
+            let cause = causes::of_replicas(state, &missing, causes);
+
+            let affected = groups.entry((kind, cause)).or_default();
             affected.partitions.push(name);
             affected.brokers.extend(missing);
         }
     }
-    for ((kind, cause), affected) in found {
-        causes::attach(problems, affected.problem(kind), cause);
+
+    for ((kind, cause), affected) in groups {
+        causes::attach(problems, affected.into_problem(kind), cause);
     }
-    total
 }
 
+/// Reports the voters that are down or lag, and adds the voters that the majority depends on to
+/// `required`.
 fn check_quorum(
     quorum: &Quorum,
     state: &State,
@@ -578,24 +657,18 @@ fn check_quorum(
         problems.push(Problem::new(ProblemKind::NoController, None, message));
         return;
     };
+
     let lagging: BTreeSet<i32> = quorum
         .voters
         .iter()
         .filter(|voter| state.silent_voters.contains(&voter.id) || is_lagging(voter, leader))
         .map(|voter| voter.id)
         .collect();
-    for voter in quorum
-        .voters
-        .iter()
-        .filter(|voter| lagging.contains(&voter.id))
-    {
-        let (id, mut observers) = (voter.id, quorum.observers.iter());
-        // A controller with a new disk fetches as an observer with the voter's node id. Compare the
-        // fetch times, because an observer entry with the old directory id remains after the voter
-        // has been replaced.
-        let has_new_disk =
-            observers.any(|other| other.id == id && other.last_fetch_ms > voter.last_fetch_ms);
-        let message = if has_new_disk {
+    let is_running = |voter: &&QuorumReplica| !lagging.contains(&voter.id);
+
+    for voter in quorum.voters.iter().filter(|voter| !is_running(voter)) {
+        let id = voter.id;
+        let message = if has_new_disk(quorum, voter) {
             format!(
                 "Controller {id} has a new disk and cannot vote. See \"Replace a disk\" in \
                  docs/operating/replace-disk.md."
@@ -608,16 +681,16 @@ fn check_quorum(
         };
         problems.push(Problem::new(ProblemKind::Controller, Some(id), message));
     }
+
+    // A voter in maintenance may stop at any time, so it does not count towards the majority.
     let majority = quorum.voters.len() / 2 + 1;
-    let running = quorum
-        .voters
-        .iter()
-        .filter(|voter| !lagging.contains(&voter.id));
+    let running = quorum.voters.iter().filter(is_running);
     let staying = running
         .clone()
-        .filter(|voter| state.in_maintenance().all(|id| id != voter.id));
+        .filter(|voter| !state.is_in_maintenance(voter.id));
     for voter in running {
-        if staying.clone().filter(|other| other.id != voter.id).count() < majority {
+        let remaining = staying.clone().filter(|other| other.id != voter.id).count();
+        if remaining < majority {
             let reason = required.entry(voter.id).or_default();
             if !reason.is_empty() {
                 reason.push_str("; ");
@@ -627,18 +700,31 @@ fn check_quorum(
     }
 }
 
+/// Returns whether the voter has a new disk, with which it fetches as an observer under the same
+/// node id.
+fn has_new_disk(quorum: &Quorum, voter: &QuorumReplica) -> bool {
+    // Compare the fetch times, because an observer entry with the old directory id remains after
+    // the voter has been replaced.
+    quorum
+        .observers
+        .iter()
+        .any(|observer| observer.id == voter.id && observer.last_fetch_ms > voter.last_fetch_ms)
+}
+
 fn is_lagging(voter: &QuorumReplica, leader: &QuorumReplica) -> bool {
     if voter.id == leader.id || voter.log_end_offset >= leader.log_end_offset {
         return false;
     }
+
     match (leader.last_caught_up_ms, voter.last_caught_up_ms) {
-        (Some(leader), Some(voter)) => leader - voter > LAG_MAX_MS,
+        (Some(leader_ms), Some(voter_ms)) => leader_ms - voter_ms > LAG_MAX_MS,
         // Kafka before 3.3 reports no caught-up times.
         (None, _) => false,
         (Some(_), None) => true,
     }
 }
 
+/// Lists the first names and counts the others, as in `a, b, c and 2 more`.
 pub(crate) fn names(names: &[impl ToString]) -> String {
     let shown = join(names.iter().take(NAMED_MAX).map(ToString::to_string), ", ");
     match names.len().saturating_sub(NAMED_MAX) {

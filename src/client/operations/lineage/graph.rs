@@ -6,7 +6,11 @@ use serde::Serialize;
 
 use super::{Direction, Flow, Lineage, Node, NodeKind};
 
+/// Maximum number of nodes in a graph. Further neighbours are only counted.
 const NODES_MAX: usize = 100;
+/// The two sides of the topic, as the sign of their column numbers.
+const DOWNSTREAM: i32 = 1;
+const UPSTREAM: i32 = -1;
 
 /// A graph in which each edge leads to the next column. A node can therefore appear on both sides
 /// of the topic.
@@ -48,41 +52,51 @@ impl Lineage {
             node: Node::new(NodeKind::Topic, topic, None),
             column: 0,
         });
+
         for step in 0..i32::from(steps) {
-            for side in [1, -1] {
+            for side in [DOWNSTREAM, UPSTREAM] {
                 self.add_column(&mut graph, side * step, side);
             }
         }
+
         graph
     }
 
-    /// Adds the neighbours of the nodes in `column` to the next column on this side, which is 1 or
-    /// -1.
+    /// Adds the neighbours of the nodes in `column` to the next column on this side, which is
+    /// [`DOWNSTREAM`] or [`UPSTREAM`].
     fn add_column(&self, graph: &mut Graph, column: i32, side: i32) {
-        let on_side = graph
+        let is_downstream = side == DOWNSTREAM;
+        // A node appears at most once on each side, which also ends cycles.
+        let already_placed: BTreeSet<Node> = graph
             .nodes
             .iter()
-            .filter(|placed| placed.column * side >= 0);
-        let earlier: BTreeSet<Node> = on_side.map(|placed| placed.node.clone()).collect();
-        let (mut added, mut omitted) = (BTreeMap::new(), BTreeSet::new());
+            .filter(|placed| placed.column * side >= 0)
+            .map(|placed| placed.node.clone())
+            .collect();
+
+        let mut added = BTreeMap::new();
+        let mut omitted = BTreeSet::new();
         for origin in 0..graph.nodes.len() {
             if graph.nodes[origin].column != column {
                 continue;
             }
-            for (node, flow) in self.neighbours(&graph.nodes[origin].node, side > 0) {
-                if earlier.contains(&node) {
+
+            for (node, flow) in self.neighbours(&graph.nodes[origin].node, is_downstream) {
+                if already_placed.contains(&node) {
                     continue;
                 }
                 if graph.nodes.len() >= NODES_MAX && !added.contains_key(&node) {
                     omitted.insert(node);
                     continue;
                 }
+
                 let index = *added.entry(node.clone()).or_insert_with(|| {
                     let column = column + side;
                     graph.nodes.push(PlacedNode { node, column });
                     graph.nodes.len() - 1
                 });
-                let (from, to) = if side > 0 {
+
+                let (from, to) = if is_downstream {
                     (origin, index)
                 } else {
                     (index, origin)
@@ -90,22 +104,27 @@ impl Lineage {
                 graph.edges.push(Edge { from, to, flow });
             }
         }
+
         graph.omitted += omitted.len();
     }
 
+    /// Returns the nodes that are one step downstream or upstream of a node, with the flows between
+    /// them.
     fn neighbours(&self, node: &Node, is_downstream: bool) -> Vec<(Node, Flow)> {
+        // Records move from a topic to its readers, and from a client to the topics that it writes.
         let is_topic = node.kind == NodeKind::Topic;
-        let direction = if is_topic == is_downstream {
-            Direction::Reads
-        } else {
-            Direction::Writes
+        let direction = match (is_topic, is_downstream) {
+            (true, true) | (false, false) => Direction::Reads,
+            (true, false) | (false, true) => Direction::Writes,
         };
+
         if is_topic {
-            let users = self.users(&node.name, direction);
-            return users
+            return self
+                .users(&node.name, direction)
                 .map(|(user, flow)| (user.clone(), flow.clone()))
                 .collect();
         }
+
         let key = (direction, node.clone());
         let topics = self.by_topic.iter().filter_map(|(topic, flows)| {
             let flow = flows.get(&key)?;

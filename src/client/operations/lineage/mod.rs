@@ -24,6 +24,8 @@ const TASK_PREFIXES: [&str; 3] = [
 ];
 /// Name of the clients that did not fit into the table of a broker.
 const OTHER: &str = "(other)";
+/// Length of a UUID in its hyphenated form.
+const UUID_LENGTH: usize = 36;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[cfg_attr(feature = "json-schema", derive(schemars::JsonSchema))]
@@ -94,6 +96,7 @@ pub struct Connector {
 /// The flows of a cluster.
 #[derive(Debug, Default)]
 pub struct Lineage {
+    /// The flows of each topic, by direction and by the node that writes or reads.
     by_topic: BTreeMap<String, BTreeMap<(Direction, Node), Flow>>,
     /// The nodes that use each group.
     by_group: BTreeMap<String, BTreeSet<Node>>,
@@ -108,28 +111,31 @@ impl Node {
         }
     }
 
-    /// Recognizes Kafka Streams and Kafka Connect by their default client ids.
+    /// Returns the node of an application. Recognizes Kafka Streams and Kafka Connect by their
+    /// default client ids.
     fn of(application: &Application, connectors: &[Connector]) -> Self {
         let principal = application.principal.as_deref();
         let client_id = application.client_id.as_deref().unwrap_or(OTHER);
+
+        // The default client id of Kafka Streams is the application id, followed by the UUID of the
+        // process.
         if let Some((process, _)) = client_id.split_once("-StreamThread-") {
             return Self::new(NodeKind::Streams, without_uuid(process), principal);
         }
-        let Some(name) = connector_name(application) else {
-            return Self::new(NodeKind::Application, client_id, principal);
-        };
-        let connector = connectors.iter().find(|connector| connector.name == name);
-        Self::new(
-            NodeKind::Connector,
-            name,
-            connector.map(|one| one.cluster.as_str()),
-        )
+
+        if let Some(name) = connector_name(application) {
+            let connector = connectors.iter().find(|connector| connector.name == name);
+            let cluster = connector.map(|connector| connector.cluster.as_str());
+            return Self::new(NodeKind::Connector, name, cluster);
+        }
+
+        Self::new(NodeKind::Application, client_id, principal)
     }
 }
 
 /// Removes a trailing hyphen and UUID.
 fn without_uuid(id: &str) -> &str {
-    match id.split_at_checked(id.len().saturating_sub(36)) {
+    match id.split_at_checked(id.len().saturating_sub(UUID_LENGTH)) {
         Some((name, uuid)) if Uuid::try_parse(uuid).is_ok() => name.strip_suffix('-').unwrap_or(id),
         _ => id,
     }
@@ -137,14 +143,25 @@ fn without_uuid(id: &str) -> &str {
 
 /// Returns the connector to which all instances of an application belong.
 fn connector_name(application: &Application) -> Option<&str> {
-    let mut names = application.instances.iter().map(|instance| {
-        let mut tasks = TASK_PREFIXES
-            .iter()
-            .filter_map(|prefix| instance.client_id.strip_prefix(prefix));
-        Some(tasks.next()?.rsplit_once('-')?.0)
-    });
+    let mut names = application
+        .instances
+        .iter()
+        .map(|instance| connector_of_task(&instance.client_id));
     let first = names.next()??;
     names.all(|name| name == Some(first)).then_some(first)
+}
+
+/// Returns the name of the connector in the client id of one of its tasks.
+fn connector_of_task(client_id: &str) -> Option<&str> {
+    let task = TASK_PREFIXES
+        .iter()
+        .find_map(|prefix| client_id.strip_prefix(prefix))?;
+    let (connector, _task_number) = task.rsplit_once('-')?;
+    Some(connector)
+}
+
+fn is_transactional_producer(application: &Application) -> bool {
+    application.reads.is_empty() && application.writes.iter().any(|row| row.is_transactional)
 }
 
 impl Flow {
@@ -155,8 +172,10 @@ impl Flow {
 }
 
 impl Lineage {
+    /// Joins the flows of connectors and applications. The `add_*` methods add the other sources.
     pub fn new(applications: &[Application], connectors: &[Connector]) -> Self {
         let mut lineage = Self::default();
+
         for connector in connectors {
             let node = Node::new(
                 NodeKind::Connector,
@@ -168,27 +187,29 @@ impl Lineage {
             }
             lineage.add_member(&connector.group, &node);
         }
+
         // A producer that commits the offsets of a group in its transactions is part of the group's
-        // application.
-        let (producers, others): (Vec<_>, Vec<_>) = applications.iter().partition(|one| {
-            one.reads.is_empty() && one.writes.iter().any(|row| row.is_transactional)
-        });
+        // application. These producers come last, when the members of all groups are known.
+        let (producers, others): (Vec<_>, Vec<_>) = applications
+            .iter()
+            .partition(|application| is_transactional_producer(application));
         for application in others {
             let node = Node::of(application, connectors);
             lineage.add_application(application, &node);
             lineage.add_member(&application.groups, &node);
         }
         for producer in producers {
-            let mut consumers = producer
+            let consumer = producer
                 .groups
                 .iter()
-                .filter_map(|group| lineage.by_group.get(group)?.first());
-            let node = consumers
-                .next()
-                .cloned()
-                .unwrap_or_else(|| Node::of(producer, connectors));
+                .find_map(|group| lineage.by_group.get(group)?.first());
+            let node = match consumer {
+                Some(consumer) => consumer.clone(),
+                None => Node::of(producer, connectors),
+            };
             lineage.add_application(producer, &node);
         }
+
         lineage
     }
 
@@ -220,6 +241,7 @@ impl Lineage {
         if readers.is_empty() {
             readers.push(Node::new(NodeKind::Group, group, None));
         }
+
         for reader in readers {
             let flow = self.add(topic, Direction::Reads, &reader, Evidence::Group);
             flow.groups.insert(group.to_owned());
@@ -233,11 +255,13 @@ impl Lineage {
         self.add(topic, direction, &node, Evidence::Topology);
     }
 
+    /// Adds a flow that an ACL permits, but that no request has used.
     pub fn add_unused_permission(&mut self, principal: &str, direction: Direction, topic: &str) {
         let node = Node::new(NodeKind::Principal, principal, None);
         self.add(topic, direction, &node, Evidence::Acl);
     }
 
+    /// Records the evidence for a flow, which is created if it is new.
     fn add(
         &mut self,
         topic: &str,
@@ -258,13 +282,17 @@ impl Lineage {
     /// Returns the writers or the readers of a topic.
     pub fn users(&self, topic: &str, direction: Direction) -> impl Iterator<Item = (&Node, &Flow)> {
         let flows = self.by_topic.get(topic).into_iter().flatten();
-        flows.filter_map(move |((own, node), flow)| (*own == direction).then_some((node, flow)))
+        flows
+            .filter(move |((flow_direction, _), _)| *flow_direction == direction)
+            .map(|((_, node), flow)| (node, flow))
     }
 
     /// Returns the first of the topics with the most writers and readers.
     pub fn most_used_topic(&self) -> Option<&str> {
-        let topics = self.by_topic.iter().rev();
-        topics
+        // Of several maxima, `max_by_key` returns the last.
+        self.by_topic
+            .iter()
+            .rev()
             .max_by_key(|(_, flows)| flows.len())
             .map(|(topic, _)| topic.as_str())
     }
@@ -275,27 +303,33 @@ impl Lineage {
 pub fn successful_rows(
     application: &Application,
 ) -> impl Iterator<Item = (Direction, &str, f64, i64)> {
-    let writes = application.writes.iter().filter(|row| row.batches > 0);
-    let writes = writes.map(|row| {
-        (
-            Direction::Writes,
-            &row.topic,
-            row.bytes_per_second,
-            row.last_seen_ms,
-        )
-    });
-    let reads = application.reads.iter();
-    let reads = reads.filter(|row| row.bytes > 0 || row.lag_max.is_some() || row.errors.is_empty());
-    let reads = reads.map(|row| {
-        (
-            Direction::Reads,
-            &row.topic,
-            row.bytes_per_second,
-            row.last_seen_ms,
-        )
-    });
-    let rows = writes.chain(reads);
-    rows.filter_map(|(direction, topic, rate, time_ms)| {
-        Some((direction, topic.as_deref()?, rate, time_ms))
-    })
+    let writes = application
+        .writes
+        .iter()
+        .filter(|row| row.batches > 0)
+        .filter_map(|row| {
+            let topic = row.topic.as_deref()?;
+            Some((
+                Direction::Writes,
+                topic,
+                row.bytes_per_second,
+                row.last_seen_ms,
+            ))
+        });
+
+    let reads = application
+        .reads
+        .iter()
+        .filter(|row| row.bytes > 0 || row.lag_max.is_some() || row.errors.is_empty())
+        .filter_map(|row| {
+            let topic = row.topic.as_deref()?;
+            Some((
+                Direction::Reads,
+                topic,
+                row.bytes_per_second,
+                row.last_seen_ms,
+            ))
+        });
+
+    writes.chain(reads)
 }

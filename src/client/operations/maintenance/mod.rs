@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use futures::future::try_join_all;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::configs::{ConfigResource, ResourceKind};
 use ottla_client::time::now_ms;
@@ -32,10 +33,10 @@ pub const DURATIONS_MS: RangeInclusive<i64> = 1000..=30 * 24 * 3_600_000;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Shorter waits are not reported.
 const REPORT_AFTER: Duration = Duration::from_secs(2);
-/// Maximum number of leaders that return to a broker at once, and the time between two batches. The
-/// time is longer than that of Ottla's controller, so that its progress is visible in each
-/// interval.
+/// Maximum number of leaders that return to a broker in one batch.
 const RETURNED_MAX: usize = 50;
+/// Time between two batches. It is longer than that of Ottla's controller, so that the controller's
+/// progress is visible in each interval.
 const RETURN_INTERVAL: Duration = Duration::from_millis(1200);
 
 /// Reason why maintenance or a rolling restart fails. The messages name no commands or options.
@@ -84,22 +85,26 @@ pub struct InMaintenance {
 
 /// Returns the nodes whose directive is not known to have expired.
 pub async fn list(client: &Client) -> Result<Vec<InMaintenance>, ClientError> {
-    let configs = client.describe_configs(&defaults()).await?;
-    let nodes = configs.into_iter().filter_map(|config| {
+    let configs = client.describe_configs(&broker_defaults()).await?;
+
+    let mut nodes = Vec::new();
+    for config in configs {
         let Some(Directive::Maintenance(id)) = Directive::parse(&config.name) else {
-            return None;
+            continue;
         };
-        let expiry_ms = match config.value {
-            Some(value) => Some(
-                Maintenance::parse(&value)
-                    .filter(|value| value.expiry_ms > now_ms())?
-                    .expiry_ms,
-            ),
+
+        let expiry_ms = match config.value.as_deref().map(Maintenance::parse) {
+            Some(Some(maintenance)) if maintenance.expiry_ms > now_ms() => {
+                Some(maintenance.expiry_ms)
+            }
+            // The directive has expired or is invalid.
+            Some(_) => continue,
+            // Apache Kafka hides the value.
             None => None,
         };
-        Some(InMaintenance { id, expiry_ms })
-    });
-    Ok(nodes.collect())
+        nodes.push(InMaintenance { id, expiry_ms });
+    }
+    Ok(nodes)
 }
 
 /// Begins or renews the maintenance of all these nodes, as soon as they can be stopped together.
@@ -127,8 +132,9 @@ pub async fn check(client: &Client, nodes: &[i32], terms: Terms) -> Result<(), M
 /// Deletes the directives of these nodes. Ottla's controller returns their leaders when they are
 /// back in all ISRs.
 pub async fn end(client: &Client, nodes: &[i32]) -> Result<(), ClientError> {
+    let deletions = directives(nodes, None);
     client
-        .alter_configs(&defaults(), &directives(nodes, None), false)
+        .alter_configs(&broker_defaults(), &deletions, false)
         .await
 }
 
@@ -139,11 +145,14 @@ pub async fn end_when_in_sync(
     nodes: &[i32],
     waiting: Waiting<'_>,
 ) -> Result<(), MaintenanceError> {
-    let registered = waiting.until(CHECK_INTERVAL, || async {
-        Ok(client.describe_nodes(true).await?)
-    });
-    let brokers = registered.await?.into_iter().map(|(node, _)| node.id);
-    let brokers: Vec<i32> = brokers.filter(|id| nodes.contains(id)).collect();
+    let describe_brokers = || async { Ok(client.describe_nodes(true).await?) };
+    let registered = waiting.until(CHECK_INTERVAL, describe_brokers).await?;
+    let brokers: Vec<i32> = registered
+        .into_iter()
+        .map(|(node, _)| node.id)
+        .filter(|id| nodes.contains(id))
+        .collect();
+
     finish(client, nodes, &brokers, waiting).await
 }
 
@@ -151,12 +160,18 @@ pub async fn end_when_in_sync(
 /// the directive of an unknown node.
 pub async fn is_enforced(client: &Client) -> Result<bool, ClientError> {
     let directive = directives(&[i32::MAX], Some(i64::MAX.to_string()));
-    match client.alter_configs(&defaults(), &directive, true).await {
+    let validate_only = true;
+    match client
+        .alter_configs(&broker_defaults(), &directive, validate_only)
+        .await
+    {
+        Ok(()) => Ok(false),
         Err(error) if error.code() == Some(ErrorCode::BrokerIdNotRegistered) => Ok(true),
-        result => result.map(|()| false),
+        Err(error) => Err(error),
     }
 }
 
+/// Implements [`end_when_in_sync`] for a caller that knows which of the `nodes` are `brokers`.
 async fn finish(
     client: &Client,
     nodes: &[i32],
@@ -168,55 +183,65 @@ async fn finish(
             .until(CHECK_INTERVAL, || check_in_sync(client, *id))
             .await?;
     }
+
     waiting
         .until(CHECK_INTERVAL, || async { Ok(end(client, nodes).await?) })
         .await?;
+
     let returns = brokers
         .iter()
         .map(|id| return_leaders(client, *id, waiting));
-    futures::future::try_join_all(returns).await.map(drop)
+    try_join_all(returns).await?;
+    Ok(())
 }
 
-/// Writes the directives without a check of its own. No directive expires before its time in
-/// `kept_ms`.
+/// Writes the directives without a check of its own, and returns the requested expiry time. No
+/// directive expires before its time in `current_expiries_ms`.
 async fn lock(
     client: &Client,
     nodes: &[i32],
     terms: Terms,
-    kept_ms: &BTreeMap<i32, i64>,
+    current_expiries_ms: &BTreeMap<i32, i64>,
 ) -> Result<i64, MaintenanceError> {
-    let value = Maintenance {
-        expiry_ms: now_ms()
-            .saturating_add(i64::try_from(terms.duration.as_millis()).unwrap_or(i64::MAX)),
-        allows_unavailable: terms.allows_unavailable,
-    };
-    let changes = nodes.iter().flat_map(|id| {
-        // The controller checks only values that change.
-        let kept_ms = kept_ms
-            .get(id)
-            .map_or(0, |kept_ms| kept_ms.saturating_add(1));
-        let expiry_ms = value.expiry_ms.max(kept_ms);
-        directives(&[*id], Some(Maintenance { expiry_ms, ..value }.to_string()))
-    });
-    let changes: Vec<_> = changes.collect();
-    match client.alter_configs(&defaults(), &changes, false).await {
-        Ok(()) => Ok(value.expiry_ms),
+    let duration_ms = i64::try_from(terms.duration.as_millis()).unwrap_or(i64::MAX);
+    let requested_expiry_ms = now_ms().saturating_add(duration_ms);
+
+    let mut changes = Vec::new();
+    for &id in nodes {
+        // The controller checks only values that change, so the new expiry must differ from the
+        // current one.
+        let expiry_ms_min = current_expiries_ms
+            .get(&id)
+            .map_or(0, |current_ms| current_ms.saturating_add(1));
+        let maintenance = Maintenance {
+            expiry_ms: requested_expiry_ms.max(expiry_ms_min),
+            allows_unavailable: terms.allows_unavailable,
+        };
+        changes.extend(directives(&[id], Some(maintenance.to_string())));
+    }
+
+    match client
+        .alter_configs(&broker_defaults(), &changes, false)
+        .await
+    {
+        Ok(()) => Ok(requested_expiry_ms),
         Err(ClientError::Api(error)) if error.code == ErrorCode::PolicyViolation => {
-            let (is_permanent, reason) = (false, error.message);
-            Err(refusal(
-                nodes,
-                &Obstacle {
-                    is_permanent,
-                    reason,
-                },
-            ))
+            let obstacle = Obstacle {
+                is_permanent: false,
+                reason: error.message,
+            };
+            Err(refusal(nodes, &obstacle))
         }
         Err(error) => Err(error.into()),
     }
 }
 
+/// Returns the error for nodes that cannot be stopped. Only a temporary obstacle is worth waiting
+/// for.
 fn refusal(nodes: &[i32], obstacle: &Obstacle) -> MaintenanceError {
-    let (nodes, reason) = (nodes_text(nodes), &obstacle.reason);
+    let nodes = nodes_text(nodes);
+    let reason = &obstacle.reason;
+
     if obstacle.is_permanent {
         MaintenanceError::Unavailable(format!(
             "{nodes} cannot be stopped without an interruption: {reason}"
@@ -232,36 +257,39 @@ pub fn nodes_text(nodes: &[i32]) -> String {
     format!("{noun} {}", join(nodes, ","))
 }
 
-fn defaults() -> ConfigResource {
+/// Returns the resource of the cluster-wide broker configs, in which the directives are stored.
+fn broker_defaults() -> ConfigResource {
     ConfigResource::new(ResourceKind::Broker, "")
 }
 
+/// Returns the config changes that set the directives of these nodes. `None` deletes them.
 fn directives(nodes: &[i32], value: Option<String>) -> Vec<(String, Option<String>)> {
     let directive = |id: &i32| (Directive::Maintenance(*id).to_string(), value.clone());
     nodes.iter().map(directive).collect()
 }
 
-/// Returns the partitions that a broker selects from its own metadata. Other brokers may not have
-/// applied its restart yet.
+/// Returns the partitions that satisfy `select` in the broker's own metadata. Other brokers may not
+/// have applied its restart yet.
 async fn partitions_at(
     client: &Client,
     broker: i32,
     select: impl Fn(&Partition) -> bool,
 ) -> Result<Vec<TopicPartition>, MaintenanceError> {
-    let topics = client
-        .all_topics_at(broker)
-        .await
-        .map_err(|error| match error {
-            ClientError::NoBroker(_) => {
-                MaintenanceError::Pending(format!("broker {broker} is not running"))
-            }
-            error => error.into(),
-        })?;
-    let partitions = topics.iter().flat_map(Topic::named_partitions);
-    Ok(partitions
+    let topics = match client.all_topics_at(broker).await {
+        Ok(topics) => topics,
+        Err(ClientError::NoBroker(_)) => {
+            let reason = format!("broker {broker} is not running");
+            return Err(MaintenanceError::Pending(reason));
+        }
+        Err(error) => return Err(error.into()),
+    };
+
+    let selected = topics
+        .iter()
+        .flat_map(Topic::named_partitions)
         .filter(|(_, partition)| select(partition))
-        .map(|(name, _)| name)
-        .collect())
+        .map(|(name, _)| name);
+    Ok(selected.collect())
 }
 
 /// Succeeds if the broker is in the ISRs of all its partitions, except for those without a leader
@@ -273,18 +301,22 @@ async fn check_in_sync(client: &Client, id: i32) -> Result<(), MaintenanceError>
             && !partition.isr.contains(&id)
     };
     let mut behind = partitions_at(client, id, is_behind).await?;
+
     if !behind.is_empty() {
-        let moves = client.reassignments().await?;
-        behind.retain(|name| {
-            moves
+        let reassignments = client.reassignments().await?;
+        let is_moving_here = |name: &TopicPartition| {
+            reassignments
                 .get(name)
-                .is_none_or(|change| !change.adding.contains(&id))
-        });
+                .is_some_and(|reassignment| reassignment.adding.contains(&id))
+        };
+        behind.retain(|name| !is_moving_here(name));
     }
     if behind.is_empty() {
         return Ok(());
     }
-    let (count, names) = (count(behind.len(), "partition"), names(&behind));
+
+    let count = count(behind.len(), "partition");
+    let names = names(&behind);
     Err(MaintenanceError::Pending(format!(
         "broker {id} is not in the ISR of {count}: {names}"
     )))
@@ -300,46 +332,77 @@ async fn return_leaders(
     id: i32,
     waiting: Waiting<'_>,
 ) -> Result<(), MaintenanceError> {
-    let is_away = |partition: &Partition| {
-        partition.replicas.first() == Some(&id)
-            && partition.leader != Some(id)
-            && partition.isr.contains(&id)
+    let mut wait = waiting.start();
+    let mut leader_return = LeaderReturn {
+        broker: id,
+        expected_away: usize::MAX,
+        refused: BTreeSet::new(),
     };
-    let (mut wait, mut expected) = (waiting.start(), usize::MAX);
-    let mut refused = BTreeSet::new();
-    loop {
-        let attempt = async {
-            let mut away = partitions_at(client, id, is_away).await?;
-            away.retain(|name| !refused.contains(name));
-            if away.is_empty() {
-                return Ok(());
-            }
-            let is_stalled = away.len() >= expected;
-            expected = away.len();
-            if let Some(batch) = away.chunks(RETURNED_MAX).next().filter(|_| is_stalled) {
-                for (name, result) in client
-                    .elect_leaders(Election::Preferred, Some(batch))
-                    .await?
-                {
-                    match result {
-                        Ok(()) => {}
-                        Err(error) if error.code == ErrorCode::PreferredLeaderNotAvailable => {
-                            refused.insert(name);
-                        }
-                        Err(_) => continue,
-                    }
-                    expected = expected.saturating_sub(1);
-                }
-            }
-            let count = count(away.len(), "leader");
-            Err(MaintenanceError::Pending(format!(
-                "{count} still to return to broker {id}"
-            )))
+
+    while let Err(error) = leader_return.advance(client).await {
+        wait.pause(error, RETURN_INTERVAL).await?;
+    }
+    Ok(())
+}
+
+/// Progress of [`return_leaders`].
+struct LeaderReturn {
+    broker: i32,
+    /// Number of leaders that are still away at the next check, unless the controller returns some
+    /// itself.
+    expected_away: usize,
+    /// Partitions for which the controller has refused the election.
+    refused: BTreeSet<TopicPartition>,
+}
+
+impl LeaderReturn {
+    /// Succeeds if all leaders have returned. Otherwise, elects a batch if the controller has made
+    /// no progress.
+    async fn advance(&mut self, client: &Client) -> Result<(), MaintenanceError> {
+        let id = self.broker;
+        let is_away = |partition: &Partition| {
+            partition.replicas.first() == Some(&id)
+                && partition.leader != Some(id)
+                && partition.isr.contains(&id)
         };
-        match attempt.await {
-            Ok(()) => return Ok(()),
-            Err(error) => wait.pause(error, RETURN_INTERVAL).await?,
+        let mut away = partitions_at(client, id, is_away).await?;
+        away.retain(|name| !self.refused.contains(name));
+        if away.is_empty() {
+            return Ok(());
         }
+
+        let is_stalled = away.len() >= self.expected_away;
+        self.expected_away = away.len();
+        if is_stalled && let Some(batch) = away.chunks(RETURNED_MAX).next() {
+            self.elect(client, batch).await?;
+        }
+
+        let count = count(away.len(), "leader");
+        Err(MaintenanceError::Pending(format!(
+            "{count} still to return to broker {id}"
+        )))
+    }
+
+    async fn elect(
+        &mut self,
+        client: &Client,
+        batch: &[TopicPartition],
+    ) -> Result<(), ClientError> {
+        let results = client
+            .elect_leaders(Election::Preferred, Some(batch))
+            .await?;
+        for (name, result) in results {
+            match result {
+                Ok(()) => {}
+                Err(error) if error.code == ErrorCode::PreferredLeaderNotAvailable => {
+                    self.refused.insert(name);
+                }
+                // The leader is still away at the next check.
+                Err(_) => continue,
+            }
+            self.expected_away = self.expected_away.saturating_sub(1);
+        }
+        Ok(())
     }
 }
 
@@ -347,6 +410,7 @@ async fn return_leaders(
 struct Wait<'a> {
     waiting: Waiting<'a>,
     start: Instant,
+    /// The reason that was reported last.
     reported: String,
 }
 
@@ -359,6 +423,7 @@ impl<'a> Waiting<'a> {
         }
     }
 
+    /// Repeats `attempt` until it succeeds, waiting does not help, or the time is up.
     async fn until<T, F>(
         self,
         interval: Duration,
@@ -368,6 +433,7 @@ impl<'a> Waiting<'a> {
         F: Future<Output = Result<T, MaintenanceError>>,
     {
         let mut wait = self.start();
+
         loop {
             match attempt().await {
                 Ok(value) => return Ok(value),
@@ -385,21 +451,23 @@ impl Wait<'_> {
         error: MaintenanceError,
         interval: Duration,
     ) -> Result<(), MaintenanceError> {
-        let may_pass = match &error {
+        let is_retriable = match &error {
             MaintenanceError::Pending(_) => true,
             MaintenanceError::Client(error) => {
                 error.is_temporary() || matches!(error, ClientError::TimedOut { .. })
             }
             MaintenanceError::UnknownNode(_) | MaintenanceError::Unavailable(_) => false,
         };
-        if !may_pass || self.start.elapsed() >= self.waiting.limit {
+        if !is_retriable || self.start.elapsed() >= self.waiting.limit {
             return Err(error);
         }
+
         let reason = error.to_string();
         if self.start.elapsed() >= REPORT_AFTER && reason != self.reported {
             (self.waiting.report)(&reason);
             self.reported = reason;
         }
+
         sleep(interval).await;
         Ok(())
     }

@@ -24,6 +24,7 @@ const SILENT_AFTER_MS: i64 = 2_000;
 /// A broker of Apache Kafka has stopped if all requests fail for this time. A single failure may be
 /// a closed connection.
 const DOWN_AFTER: Duration = Duration::from_secs(2);
+/// Timeout of the request that checks whether a broker is fenced.
 const FENCED_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Identity of a node before its restart.
@@ -34,17 +35,21 @@ pub(super) struct Watch {
     failures: Failures,
 }
 
-/// The time of the first of consecutive failed requests.
+/// Consecutive failed requests to a broker.
 #[derive(Default)]
-struct Failures(Option<Instant>);
+struct Failures {
+    first_at: Option<Instant>,
+}
 
 impl Failures {
     /// Records a failure, and returns whether the broker counts as stopped.
     fn add(&mut self, now: Instant) -> bool {
-        now - *self.0.get_or_insert(now) >= DOWN_AFTER
+        let first_at = *self.first_at.get_or_insert(now);
+        now - first_at >= DOWN_AFTER
     }
 }
 
+/// State of a node before its restart, which determines how the restart is detected.
 enum Before {
     /// The node is down, so any sign of life comes from a new process.
     Down { is_broker: bool },
@@ -62,7 +67,7 @@ enum Before {
 }
 
 impl Watch {
-    /// Call this before the restart begins.
+    /// Records the current state of the node. Call this before the restart begins.
     pub async fn start(client: &Client, view: &View, id: i32) -> Result<Self, MaintenanceError> {
         let is_broker = view.is_broker(id);
         let before = if view.state.fenced.contains(&id) {
@@ -79,6 +84,7 @@ impl Watch {
         } else {
             Before::Down { is_broker }
         };
+
         let is_voter = view.voters.all.contains(&id);
         Ok(Self {
             id,
@@ -95,7 +101,9 @@ impl Watch {
         client: &Client,
         waiting: Waiting<'_>,
     ) -> Result<(), MaintenanceError> {
-        let (id, mut wait) = (self.id, waiting.start());
+        let id = self.id;
+        let mut wait = waiting.start();
+
         while !self.has_restarted(client).await {
             let reason = match self.before {
                 Before::Down { .. } => format!("node {id} is not running yet"),
@@ -104,37 +112,28 @@ impl Watch {
             wait.pause(MaintenanceError::Pending(reason), POLL_INTERVAL)
                 .await?;
         }
+
         let mut since_ms = None;
         while self.is_voter && !has_caught_up(client, id, &mut since_ms).await {
             let reason = format!("controller {id} has not caught up with the metadata log");
             wait.pause(MaintenanceError::Pending(reason), POLL_INTERVAL)
                 .await?;
         }
+
         Ok(())
     }
 
     async fn has_restarted(&mut self, client: &Client) -> bool {
         let id = self.id;
         match &self.before {
-            Before::Down { is_broker } => !is_broker || incarnation(client, id, id).await.is_ok(),
-            Before::Broker(before) => match incarnation(client, id, id).await {
-                Ok(now) => {
-                    self.failures = Failures::default();
-                    now != *before
-                }
-                Err(ClientError::Peer(PeerError::TimedOut { .. })) => false,
-                Err(_) => {
-                    if before.is_none()
-                        && (self.failures.add(Instant::now()) || is_fenced(client, id).await)
-                    {
-                        self.before = Before::Down { is_broker: true };
-                    }
-                    false
-                }
-            },
-            Before::Controller(before) => reported_incarnation(client, id)
-                .await
-                .is_some_and(|now| now != *before),
+            // For a dedicated controller, the caller's wait for it to catch up is the only check.
+            Before::Down { is_broker: false } => true,
+            Before::Down { is_broker: true } => incarnation(client, id, id).await.is_ok(),
+            Before::Broker(previous) => self.has_broker_restarted(client, *previous).await,
+            Before::Controller(previous) => {
+                let current = reported_incarnation(client, id).await;
+                current.is_some_and(|current| current != *previous)
+            }
             Before::UnreportedController {
                 connection,
                 led_epoch,
@@ -144,13 +143,41 @@ impl Watch {
             }
         }
     }
+
+    /// Returns whether the broker responds with another incarnation id than `previous`.
+    async fn has_broker_restarted(&mut self, client: &Client, previous: Option<Uuid>) -> bool {
+        let id = self.id;
+        match incarnation(client, id, id).await {
+            Ok(current) => {
+                self.failures = Failures::default();
+                current != previous
+            }
+            Err(ClientError::Peer(PeerError::TimedOut { .. })) => false,
+            // Apache Kafka has no incarnation id to compare. Once the broker is known to be down,
+            // its next response proves the restart.
+            Err(_) if previous.is_none() => {
+                let keeps_failing = self.failures.add(Instant::now());
+                if keeps_failing || is_fenced(client, id).await {
+                    self.before = Before::Down { is_broker: true };
+                }
+                false
+            }
+            Err(_) => false,
+        }
+    }
 }
 
-/// Returns false if no other broker responds.
+/// Returns whether the broker is fenced, or false if no other broker responds.
 async fn is_fenced(client: &Client, id: i32) -> bool {
-    let nodes = timeout(FENCED_TIMEOUT, client.describe_nodes(true)).await;
+    let Ok(Ok(nodes)) = timeout(FENCED_TIMEOUT, client.describe_nodes(true)).await else {
+        return false;
+    };
+
     // Apache Kafka before 4.0 omits fenced brokers.
-    matches!(nodes, Ok(Ok(nodes)) if nodes.iter().all(|(node, is_fenced)| node.id != id || *is_fenced))
+    let is_unfenced = nodes
+        .iter()
+        .any(|(node, is_fenced)| node.id == id && !is_fenced);
+    !is_unfenced
 }
 
 /// Returns the incarnation id of a node according to one broker.
@@ -169,45 +196,63 @@ async fn reported_incarnation(client: &Client, node: i32) -> Option<Uuid> {
     None
 }
 
+/// Opens a connection to the first endpoint of a controller.
 async fn connect(quorum: &Quorum, id: i32) -> Option<TcpStream> {
     let address = &quorum.endpoints.get(&id)?.first()?.address;
     let connection = TcpStream::connect((address.host.as_str(), address.port));
     timeout(RESPONSE_TIMEOUT, connection).await.ok()?.ok()
 }
 
-/// A node sends nothing on an unused connection until it closes it.
+/// Returns whether the peer has closed an unused connection. A node sends nothing on it before
+/// that.
 fn is_closed(connection: &TcpStream) -> bool {
     !matches!(connection.try_read(&mut [0]), Err(error) if error.kind() == ErrorKind::WouldBlock)
 }
 
-/// Returns the quorum, the current time of its leader, and the state of a voter.
-async fn voter_state(client: &Client, id: i32) -> Option<(Quorum, i64, QuorumReplica)> {
-    let quorum = timeout(RESPONSE_TIMEOUT, client.describe_quorum())
-        .await
-        .ok()?
-        .ok()?;
-    let voter = quorum.voters.iter().find(|voter| voter.id == id)?.clone();
-    let now_ms = quorum.leader()?.last_fetch_ms?;
-    Some((quorum, now_ms, voter))
+/// A voter as the active controller describes it.
+struct VoterState {
+    voter: QuorumReplica,
+    leader_epoch: i32,
+    /// The current time of the active controller.
+    now_ms: i64,
+}
+
+async fn voter_state(client: &Client, id: i32) -> Option<VoterState> {
+    let Ok(Ok(quorum)) = timeout(RESPONSE_TIMEOUT, client.describe_quorum()).await else {
+        return None;
+    };
+
+    let voter = quorum.voters.iter().find(|voter| voter.id == id)?;
+    Some(VoterState {
+        voter: voter.clone(),
+        leader_epoch: quorum.leader_epoch,
+        // The leader reports its current time as its own last fetch time.
+        now_ms: quorum.leader()?.last_fetch_ms?,
+    })
 }
 
 /// Returns whether the voter has lost the leadership that it had in `led_epoch`, or has stopped
 /// fetching.
 async fn has_left_quorum(client: &Client, id: i32, led_epoch: Option<i32>) -> bool {
-    let state = voter_state(client, id).await;
-    state.is_some_and(|(quorum, now_ms, voter)| match led_epoch {
-        Some(epoch) => quorum.leader_epoch > epoch,
-        None => voter.last_fetch_ms < Some(now_ms - SILENT_AFTER_MS),
-    })
+    let Some(state) = voter_state(client, id).await else {
+        return false;
+    };
+
+    match led_epoch {
+        Some(epoch) => state.leader_epoch > epoch,
+        None => state.voter.last_fetch_ms < Some(state.now_ms - SILENT_AFTER_MS),
+    }
 }
 
 /// Returns whether the voter has caught up after `since_ms`, which the first call sets to the
 /// leader's time.
 async fn has_caught_up(client: &Client, id: i32, since_ms: &mut Option<i64>) -> bool {
-    let state = voter_state(client, id).await;
-    state.is_some_and(|(_, now_ms, voter)| {
-        voter.last_caught_up_ms > Some(*since_ms.get_or_insert(now_ms))
-    })
+    let Some(state) = voter_state(client, id).await else {
+        return false;
+    };
+
+    let since_ms = *since_ms.get_or_insert(state.now_ms);
+    state.voter.last_caught_up_ms > Some(since_ms)
 }
 
 #[cfg(test)]
@@ -216,7 +261,9 @@ mod tests {
 
     #[test]
     fn a_brief_failure_is_no_restart() {
-        let (mut failures, start) = (Failures::default(), Instant::now());
+        let mut failures = Failures::default();
+        let start = Instant::now();
+
         let results =
             [Duration::ZERO, POLL_INTERVAL, DOWN_AFTER].map(|time| failures.add(start + time));
         assert_eq!(results, [false, false, true]);

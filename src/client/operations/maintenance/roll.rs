@@ -2,7 +2,11 @@
 //! when they are back.
 //!
 //! ```text
-//! Roll::plan -> while nodes are pending: Roll::begin_step -> restart, and Step::restarted -> Roll::end_step
+//! Roll::plan
+//! while nodes are pending:
+//!     Roll::begin_step
+//!     restart the nodes while polling Step::restarted
+//!     Roll::end_step
 //! ```
 //!
 //! The only state in the cluster is the maintenance directive of the current step. A new roll
@@ -22,6 +26,7 @@ use super::{CHECK_INTERVAL, MaintenanceError, Terms, Waiting, end, finish, lock}
 /// Maximum time to wait for an active controller before a roll.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// The nodes that a rolling restart covers, and how it groups them.
 #[derive(Clone, Debug)]
 pub struct RollOptions {
     /// Empty for all brokers and voters.
@@ -44,6 +49,7 @@ pub struct RollNode {
     pub is_voter: bool,
 }
 
+/// A rolling restart in progress.
 pub struct Roll {
     options: RollOptions,
     /// The nodes that are not done, in the expected order.
@@ -62,7 +68,8 @@ pub struct Step {
 }
 
 impl Roll {
-    /// Changes nothing. Fails if one of the nodes could never be stopped.
+    /// Selects and orders the nodes, without changing the cluster. Fails if one of them could never
+    /// be stopped.
     pub async fn plan(client: &Client, options: RollOptions) -> Result<Self, MaintenanceError> {
         let waiting = Waiting {
             limit: PLAN_TIMEOUT,
@@ -70,7 +77,9 @@ impl Roll {
         };
         let view = waiting.until(CHECK_INTERVAL, || View::read(client)).await?;
         view.check_known(&options.nodes)?;
-        let mut pending = all_nodes(&view, client.describe_nodes(true).await?);
+
+        let brokers = client.describe_nodes(true).await?;
+        let mut pending = all_nodes(&view, brokers);
         let mut skipped = Vec::new();
         if options.nodes.is_empty() {
             let is_unused =
@@ -81,13 +90,16 @@ impl Roll {
             pending.retain(|node| options.nodes.contains(&node.id));
         }
         sort(&mut pending, &view, options.by_rack);
+
+        // A temporary obstacle is no reason to fail, because each step waits until its nodes can be
+        // stopped.
         for node in &pending {
-            if let Err(error @ MaintenanceError::Unavailable(_)) =
-                view.check(&[node.id], options.terms.allows_unavailable)
-            {
+            let result = view.check(&[node.id], options.terms.allows_unavailable);
+            if let Err(error @ MaintenanceError::Unavailable(_)) = result {
                 return Err(error);
             }
         }
+
         Ok(Self {
             options,
             pending,
@@ -103,7 +115,9 @@ impl Roll {
         client: &Client,
         waiting: Waiting<'_>,
     ) -> Result<Step, MaintenanceError> {
-        let (mut wait, mut is_group_refused) = (waiting.start(), false);
+        let mut wait = waiting.start();
+        let mut is_group_refused = false;
+
         loop {
             match self.try_step(client, &mut is_group_refused).await {
                 Ok(step) => return Ok(step),
@@ -120,13 +134,15 @@ impl Roll {
         step: Step,
         waiting: Waiting<'_>,
     ) -> Result<(), MaintenanceError> {
-        let brokers = step
+        let nodes = step.ids();
+        let brokers: Vec<i32> = step
             .nodes
             .iter()
             .filter(|node| node.is_broker)
-            .map(|node| node.id);
-        let (nodes, brokers) = (step.ids(), brokers.collect::<Vec<_>>());
+            .map(|node| node.id)
+            .collect();
         finish(client, &nodes, &brokers, waiting).await?;
+
         self.locked.retain(|id| !nodes.contains(id));
         self.pending.retain(|node| !nodes.contains(&node.id));
         Ok(())
@@ -141,44 +157,70 @@ impl Roll {
         end(client, &self.locked).await
     }
 
+    /// Begins the maintenance of the next nodes if they can be stopped now. After a refusal by the
+    /// controller, `is_group_refused` limits further attempts to a single node.
     async fn try_step(
         &mut self,
         client: &Client,
         is_group_refused: &mut bool,
     ) -> Result<Step, MaintenanceError> {
-        let (view, terms) = (View::read(client).await?, self.options.terms);
+        let view = View::read(client).await?;
+
         // The active controller may have changed.
         sort(&mut self.pending, &view, self.options.by_rack);
-        let mut nodes: Vec<RollNode> = self.pending.iter().take(1).cloned().collect();
-        let mut ids: Vec<i32> = nodes.iter().map(|node| node.id).collect();
-        view.check(&ids, terms.allows_unavailable)?;
-        let rack = nodes.first().and_then(|node| node.rack.clone());
-        let is_grouped = self.options.by_rack && rack.is_some() && !*is_group_refused;
-        let may_join =
-            |node: &&RollNode| is_grouped && node.rack == rack && node.id != view.quorum.leader;
-        for node in self.pending.iter().skip(1).filter(may_join) {
-            if view
-                .check(&[&ids[..], &[node.id]].concat(), terms.allows_unavailable)
-                .is_ok()
-            {
-                ids.push(node.id);
-                nodes.push(node.clone());
-            }
-        }
+        let may_group = self.options.by_rack && !*is_group_refused;
+        let nodes = self.next_nodes(&view, may_group)?;
+        let ids: Vec<i32> = nodes.iter().map(|node| node.id).collect();
+
         let watches = try_join_all(ids.iter().map(|id| Watch::start(client, &view, *id))).await?;
+
         // Record the nodes first, because the controller may accept a request whose response is
         // lost.
         let count_before = self.locked.len();
-        let is_new = |id: &&i32| !view.in_maintenance.contains(id) && !self.locked.contains(id);
-        let new: Vec<i32> = ids.iter().filter(is_new).copied().collect();
-        self.locked.extend(new);
-        let locked = lock(client, &ids, terms, &view.expiries_ms).await;
-        if let Err(MaintenanceError::Pending(_)) = locked {
-            self.locked.truncate(count_before);
-            // The controller also sees the topics that the user may not describe.
-            *is_group_refused = true;
+        let is_new = |id: &i32| !view.in_maintenance.contains(id) && !self.locked.contains(id);
+        let new_ids: Vec<i32> = ids.iter().copied().filter(is_new).collect();
+        self.locked.extend(new_ids);
+
+        match lock(client, &ids, self.options.terms, &view.expiries_ms).await {
+            Ok(_) => Ok(Step { nodes, watches }),
+            Err(refusal @ MaintenanceError::Pending(_)) => {
+                self.locked.truncate(count_before);
+                // The controller also sees the topics that the user may not describe.
+                *is_group_refused = true;
+                Err(refusal)
+            }
+            Err(error) => Err(error),
         }
-        locked.map(|_| Step { nodes, watches })
+    }
+
+    /// Returns the first pending node and, with `may_group`, the nodes of its rack that can be
+    /// stopped together with it. Fails if the first node cannot be stopped.
+    fn next_nodes(&self, view: &View, may_group: bool) -> Result<Vec<RollNode>, MaintenanceError> {
+        let allows_unavailable = self.options.terms.allows_unavailable;
+
+        let mut nodes: Vec<RollNode> = self.pending.iter().take(1).cloned().collect();
+        let mut ids: Vec<i32> = nodes.iter().map(|node| node.id).collect();
+        view.check(&ids, allows_unavailable)?;
+
+        let rack = self.pending.first().and_then(|node| node.rack.as_ref());
+        if !may_group || rack.is_none() {
+            return Ok(nodes);
+        }
+
+        for node in self.pending.iter().skip(1) {
+            // The active controller joins no group, because it must be last.
+            if node.rack.as_ref() != rack || node.id == view.quorum.leader {
+                continue;
+            }
+
+            ids.push(node.id);
+            if view.check(&ids, allows_unavailable).is_ok() {
+                nodes.push(node.clone());
+            } else {
+                ids.pop();
+            }
+        }
+        Ok(nodes)
     }
 }
 
@@ -198,64 +240,89 @@ impl Step {
             .watches
             .drain(..)
             .map(|watch| watch.restarted(client, waiting));
-        try_join_all(restarts).await.map(drop)
+        try_join_all(restarts).await?;
+        Ok(())
     }
 }
 
+/// Returns the registered brokers, followed by the dedicated controllers.
 fn all_nodes(view: &View, brokers: Vec<(Node, bool)>) -> Vec<RollNode> {
-    let is_dedicated = |id: &&i32| brokers.iter().all(|(broker, _)| broker.id != **id);
-    let controllers = view.voters.all.iter().filter(is_dedicated).map(|id| {
-        let endpoint = view
-            .quorum
-            .endpoints
-            .get(id)
-            .and_then(|endpoints| endpoints.first());
-        RollNode {
-            id: *id,
+    let mut nodes: Vec<RollNode> = brokers
+        .into_iter()
+        .map(|(broker, _)| RollNode {
+            id: broker.id,
+            host: Some(broker.address.host),
+            rack: broker.rack,
+            is_broker: true,
+            is_voter: view.voters.all.contains(&broker.id),
+        })
+        .collect();
+
+    for &id in &view.voters.all {
+        let is_broker = nodes.iter().any(|node| node.is_broker && node.id == id);
+        if is_broker {
+            continue;
+        }
+
+        let endpoints = view.quorum.endpoints.get(&id);
+        let endpoint = endpoints.and_then(|endpoints| endpoints.first());
+        nodes.push(RollNode {
+            id,
             host: endpoint.map(|endpoint| endpoint.address.host.clone()),
             rack: None,
             is_broker: false,
             is_voter: true,
-        }
-    });
-    let controllers: Vec<RollNode> = controllers.collect();
-    let brokers = brokers.into_iter().map(|(broker, _)| RollNode {
-        id: broker.id,
-        host: Some(broker.address.host),
-        rack: broker.rack,
-        is_broker: true,
-        is_voter: view.voters.all.contains(&broker.id),
-    });
-    brokers.chain(controllers).collect()
+        });
+    }
+
+    nodes
 }
 
+/// Sort key of a node. The fields are compared in this order, and `false` comes first.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RestartOrder {
+    is_healthy: bool,
+    /// Whether the node is healthy and not in maintenance.
+    is_in_service: bool,
+    is_active_controller: bool,
+    is_dedicated_controller: bool,
+    rack: Option<String>,
+    is_voter: bool,
+    id: i32,
+}
+
+/// Sorts the nodes into the order of their restarts.
+///
 /// Nodes that are in maintenance, are down, or have a failed, full or hanging log directory come
 /// first, because the others cannot be stopped without them. The active controller is last, so that
 /// the quorum elects a leader only once.
 fn sort(nodes: &mut [RollNode], view: &View, by_rack: bool) {
-    let partitions = view.state.topics.iter().flat_map(|topic| &topic.partitions);
-    let offline: BTreeSet<&i32> = partitions
+    let with_offline_replicas: BTreeSet<&i32> = view
+        .state
+        .partitions()
         .flat_map(|partition| &partition.offline)
         .collect();
+
     nodes.sort_by_cached_key(|node| {
-        let id = &node.id;
-        let status = view.state.repairs.get(id);
-        let is_down = view.state.fenced.contains(id)
-            || status.is_some_and(|status| {
+        let id = node.id;
+        let is_dedicated_controller = !node.is_broker;
+
+        let is_down = view.state.fenced.contains(&id)
+            || (is_dedicated_controller && !view.voters.caught_up.contains(&id));
+        let reports_disk_fault =
+            view.state.repairs.get(&id).is_some_and(|status| {
                 !status.full_dirs.is_empty() || !status.hanging_dirs.is_empty()
-            })
-            || offline.contains(id)
-            || !node.is_broker && !view.voters.caught_up.contains(id);
-        let is_present = !is_down && !view.in_maintenance.contains(id);
-        let rack = node.rack.clone().filter(|_| by_rack);
-        (
-            !is_down,
-            is_present,
-            *id == view.quorum.leader,
-            !node.is_broker,
-            rack,
-            node.is_voter,
-            *id,
-        )
+            });
+        let is_healthy = !is_down && !reports_disk_fault && !with_offline_replicas.contains(&id);
+
+        RestartOrder {
+            is_healthy,
+            is_in_service: is_healthy && !view.in_maintenance.contains(&id),
+            is_active_controller: id == view.quorum.leader,
+            is_dedicated_controller,
+            rack: if by_rack { node.rack.clone() } else { None },
+            is_voter: node.is_voter,
+            id,
+        }
     });
 }

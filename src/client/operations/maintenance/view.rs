@@ -13,6 +13,8 @@ use crate::health::State;
 /// Page size of DescribeTopicPartitions.
 const PARTITIONS_PER_RESPONSE: i32 = 2000;
 
+/// The health [`State`] of a cluster with an active controller, and the further inputs of a
+/// [`StopCheck`].
 pub(super) struct View {
     pub state: State,
     pub quorum: Quorum,
@@ -23,34 +25,37 @@ pub(super) struct View {
 }
 
 impl View {
-    /// Fails unless the state of the quorum and `min.insync.replicas` of all visible topics are
-    /// known.
+    /// Reads the view. Fails unless the state of the quorum and `min.insync.replicas` of all
+    /// visible topics are known.
     pub async fn read(client: &Client) -> Result<Self, MaintenanceError> {
-        let listed = list(client).await?;
+        let maintenances = list(client).await?;
         let mut state = State::read(client).await?;
+
         if state.is_quorum_denied {
             let denied = ApiError::new(ErrorCode::ClusterAuthorizationFailed, None);
             return Err(ClientError::from(denied).into());
         }
-        let pending = |reason: String| MaintenanceError::Pending(reason);
-        let quorum = state
-            .quorum
-            .clone()
-            .filter(|quorum| quorum.leader().is_some());
-        let quorum = quorum.ok_or_else(|| pending("there is no active controller".to_owned()))?;
-        // The topic may also have been deleted between two requests.
-        if let Some(topic) = state
-            .topics
-            .iter()
-            .find(|topic| !state.min_insync.contains_key(&topic.name))
-        {
+        let quorum = match &state.quorum {
+            Some(quorum) if quorum.leader().is_some() => quorum.clone(),
+            _ => {
+                let reason = "there is no active controller".to_owned();
+                return Err(MaintenanceError::Pending(reason));
+            }
+        };
+
+        // This is no permanent failure, because the topic may also have been deleted between two
+        // requests.
+        let lacks_min_isr = |topic: &&Topic| !state.min_insync.contains_key(&topic.name);
+        if let Some(topic) = state.topics.iter().find(lacks_min_isr) {
             let name = &topic.name;
-            return Err(pending(format!(
+            return Err(MaintenanceError::Pending(format!(
                 "min.insync.replicas of {name} is unknown; it requires describe-configs on the \
                  topic"
             )));
         }
+
         add_elrs(client, &mut state).await?;
+
         let caught_up = quorum
             .voters
             .iter()
@@ -59,12 +64,13 @@ impl View {
             all: quorum.voters.iter().map(|voter| voter.id).collect(),
             caught_up: caught_up.map(|voter| voter.id).collect(),
         };
+
         Ok(Self {
             state,
             quorum,
             voters,
-            in_maintenance: listed.iter().map(|node| node.id).collect(),
-            expiries_ms: listed
+            in_maintenance: maintenances.iter().map(|node| node.id).collect(),
+            expiries_ms: maintenances
                 .iter()
                 .filter_map(|node| Some((node.id, node.expiry_ms?)))
                 .collect(),
@@ -77,11 +83,12 @@ impl View {
 
     /// Rejects a mistyped id, which would pass the check because nothing depends on it.
     pub fn check_known(&self, nodes: &[i32]) -> Result<(), MaintenanceError> {
-        let is_unknown = |id: &&i32| !self.is_broker(**id) && !self.voters.all.contains(id);
-        nodes
-            .iter()
-            .find(is_unknown)
-            .map_or(Ok(()), |id| Err(MaintenanceError::UnknownNode(*id)))
+        for &id in nodes {
+            if !self.is_broker(id) && !self.voters.all.contains(&id) {
+                return Err(MaintenanceError::UnknownNode(id));
+            }
+        }
+        Ok(())
     }
 
     /// Succeeds if the nodes can be stopped together.
@@ -93,6 +100,7 @@ impl View {
             fenced: state.fenced.clone(),
             allows_unavailable,
         };
+
         let partitions = state.topics.iter().flat_map(|topic| {
             let min_isr = state.min_insync.get(&topic.name).copied().unwrap_or(1);
             topic
@@ -101,15 +109,13 @@ impl View {
                     topic: &topic.name,
                     index: partition.index,
                     replicas: &partition.replicas,
-                    adding: state
-                        .reassignments
-                        .get(&name)
-                        .map_or(&[][..], |change| &change.adding),
+                    adding: state.adding_replicas(&name),
                     isr: &partition.isr,
                     elr: partition.elr.as_deref().unwrap_or_default(),
                     min_isr,
                 })
         });
+
         check
             .run(partitions, &state.faults(), &self.voters)
             .map_err(|obstacle| refusal(nodes, &obstacle))
@@ -118,7 +124,7 @@ impl View {
 
 /// Describes the topics that may have an ELR again, because Metadata responses do not contain it.
 async fn add_elrs(client: &Client, state: &mut State) -> Result<(), ClientError> {
-    let is_short = |topic: &&Topic| {
+    let is_under_min_isr = |topic: &&Topic| {
         let min_isr = state.min_insync.get(&topic.name).copied().unwrap_or(1);
         topic
             .partitions
@@ -128,19 +134,20 @@ async fn add_elrs(client: &Client, state: &mut State) -> Result<(), ClientError>
     let names: Vec<&str> = state
         .topics
         .iter()
-        .filter(is_short)
+        .filter(is_under_min_isr)
         .map(|topic| topic.name.as_str())
         .collect();
     if names.is_empty() {
         return Ok(());
     }
-    for (name, described) in client
+
+    let results = client
         .topics_with_elr(&names, PARTITIONS_PER_RESPONSE)
-        .await?
-    {
-        let at = state.topics.binary_search_by(|topic| topic.name.cmp(&name));
-        if let (Some(topic), Ok(described)) =
-            (at.ok().and_then(|at| state.topics.get_mut(at)), described)
+        .await?;
+    for (name, result) in results {
+        if let Ok(described) = result
+            && let Ok(index) = state.topics.binary_search_by(|topic| topic.name.cmp(&name))
+            && let Some(topic) = state.topics.get_mut(index)
         {
             *topic = described;
         }

@@ -5,17 +5,20 @@ use std::str::FromStr;
 use ottla_storage::batch::Record;
 use serde::Serialize;
 
-/// Maximum length of a topic name, and of a reason in bytes.
+/// Maximum length of a topic name.
 const TOPIC_BYTES_MAX: usize = 249;
+/// A longer reason is truncated.
 const REASON_BYTES_MAX: usize = 1000;
 
 /// Header names of one framework.
 struct Convention {
     /// Precedes `topic`, `partition` and `offset`.
     prefix: &'static str,
+    /// Full name of the header with the error message.
     reason: &'static str,
     /// Whether numbers are big-endian. Otherwise, they are decimal text.
     is_binary: bool,
+    /// Whether the framework can write a dead letter without the value of the original.
     may_omit_value: bool,
 }
 
@@ -71,30 +74,41 @@ impl Convention {
         }
     }
 
+    /// Returns `None` unless the record names a topic in this convention.
     fn read(&self, record: &Record) -> Option<Origin> {
         // A record that has failed repeatedly has each header several times. The last one is the
         // newest.
         let header = |prefix: &str, name: &str| {
-            let headers = record.headers.slices();
-            let named = headers
-                .filter(|(key, _)| key.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes()));
-            named.last()?.1
+            let (_, value) = record
+                .headers
+                .slices()
+                .filter(|(key, _)| key.strip_prefix(prefix.as_bytes()) == Some(name.as_bytes()))
+                .last()?;
+            value
         };
+
         let topic = header(self.prefix, "topic").filter(|name| name.len() <= TOPIC_BYTES_MAX)?;
-        let shortened = |text: &[u8]| {
-            String::from_utf8_lossy(text.get(..REASON_BYTES_MAX).unwrap_or(text)).into_owned()
-        };
+        let topic = str::from_utf8(topic).ok()?;
+
+        let partition = header(self.prefix, "partition")
+            .and_then(|bytes| self.number(bytes, i32::from_be_bytes));
+        let offset =
+            header(self.prefix, "offset").and_then(|bytes| self.number(bytes, i64::from_be_bytes));
+        let reason = header("", self.reason).map(|text| {
+            let truncated = text.get(..REASON_BYTES_MAX).unwrap_or(text);
+            String::from_utf8_lossy(truncated).into_owned()
+        });
+
         Some(Origin {
-            topic: str::from_utf8(topic).ok()?.to_owned(),
-            partition: header(self.prefix, "partition")
-                .and_then(|bytes| self.number(bytes, i32::from_be_bytes)),
-            offset: header(self.prefix, "offset")
-                .and_then(|bytes| self.number(bytes, i64::from_be_bytes)),
-            reason: header("", self.reason).map(shortened),
+            topic: topic.to_owned(),
+            partition,
+            offset,
+            reason,
             lacks_value: self.may_omit_value && record.value.is_none(),
         })
     }
 
+    /// Decodes a partition index or an offset.
     fn number<T: FromStr, const N: usize>(
         &self,
         bytes: &[u8],
@@ -120,9 +134,10 @@ mod tests {
             .map(|(key, value)| (key.as_bytes(), Some(*value)));
         let mut builder = BatchBuilder::new(BatchOptions::default());
         builder.append(1, None, None, &headers.collect::<Vec<_>>());
+
         let record = records_shared(&builder.build(), 1000).unwrap().next();
         Origin::of(&record.unwrap().unwrap())
-            .map(|found| (found.topic, found.partition, found.lacks_value))
+            .map(|origin| (origin.topic, origin.partition, origin.lacks_value))
     }
 
     #[test]
@@ -133,11 +148,13 @@ mod tests {
             ("kafka_dlt-original-partition", &[0, 0, 1, 0]),
         ]);
         assert_eq!(of_spring, Some(("b".to_owned(), Some(256), false)));
+
         let of_share_group = origin(&[
             ("__dlq.errors.topic", b"a"),
             ("__dlq.errors.partition", b"1000"),
         ]);
         assert_eq!(of_share_group, Some(("a".to_owned(), Some(1000), true)));
+
         assert_eq!(
             origin(&[("topic", b"a"), ("dead-letter-topic", b"\xff")]),
             None

@@ -1,8 +1,10 @@
 //! Filters for the keys, values and headers of records.
 
+use bytes::Bytes;
 use ottla_client::ConsumedRecord;
 use ottla_client_filter::{Expression, Filter};
 use ottla_pattern::JavaPattern;
+use ottla_storage::batch::Record;
 
 use crate::OperationError;
 
@@ -46,9 +48,8 @@ impl RecordMatcher for Filter {
     type Error = OperationError;
 
     async fn check(&mut self, consumed: &ConsumedRecord) -> Result<Verdict, OperationError> {
-        Ok(self
-            .matches(consumed.partition.partition, &consumed.record)
-            .into())
+        let is_match = self.matches(consumed.partition.partition, &consumed.record);
+        Ok(is_match.into())
     }
 }
 
@@ -78,42 +79,39 @@ pub struct Undecodable {
 }
 
 impl RecordFilter {
+    /// Returns whether the record meets all conditions. A key or value that cannot be decoded meets
+    /// every condition on it, so that the filter does not hide the record.
     pub fn matches(&self, consumed: &ConsumedRecord, undecodable: Undecodable) -> bool {
         let record = &consumed.record;
-        let is_match = |pattern: &JavaPattern, bytes: &Option<bytes::Bytes>| {
-            bytes
-                .as_ref()
-                .is_some_and(|bytes| may_match(pattern, bytes))
+        let matches_key = |pattern| undecodable.key || may_match_nullable(pattern, &record.key);
+        let matches_value =
+            |pattern| undecodable.value || may_match_nullable(pattern, &record.value);
+        let matches_anywhere = |pattern| {
+            matches_key(pattern) || matches_value(pattern) || may_match_any_header(pattern, record)
         };
-        // Treat a key or value that cannot be decoded as a match, so that the filter does not hide
-        // the record.
-        let is_key_match = |pattern| undecodable.key || is_match(pattern, &record.key);
-        let is_value_match = |pattern| undecodable.value || is_match(pattern, &record.value);
-        let has_header = |filter: &HeaderFilter| {
-            let mut headers = record.headers.iter();
-            headers.any(|(name, value)| {
-                *name == *filter.name.as_bytes()
-                    && filter
-                        .value
-                        .as_ref()
-                        .is_none_or(|pattern| is_match(pattern, &value))
-            })
+        let matches_expression = |expression: &Expression| {
+            (undecodable.key && expression.reads_key())
+                || (undecodable.value && expression.reads_value())
+                || expression.matches(consumed.partition.partition, record)
         };
-        self.key.as_ref().is_none_or(is_key_match)
-            && self.value.as_ref().is_none_or(is_value_match)
-            && self.headers.iter().all(has_header)
-            && self.expression.as_ref().is_none_or(|expression| {
-                (undecodable.key && expression.reads_key())
-                    || (undecodable.value && expression.reads_value())
-                    || expression.matches(consumed.partition.partition, record)
-            })
-            && self.anywhere.as_ref().is_none_or(|pattern| {
-                is_key_match(pattern)
-                    || is_value_match(pattern)
-                    || record
-                        .headers
-                        .iter()
-                        .any(|(name, value)| may_match(pattern, &name) || is_match(pattern, &value))
+
+        self.key.as_ref().is_none_or(matches_key)
+            && self.value.as_ref().is_none_or(matches_value)
+            && self.headers.iter().all(|header| header.matches(record))
+            && self.expression.as_ref().is_none_or(matches_expression)
+            && self.anywhere.as_ref().is_none_or(matches_anywhere)
+    }
+}
+
+impl HeaderFilter {
+    fn matches(&self, record: &Record) -> bool {
+        record
+            .headers
+            .iter()
+            .filter(|(name, _)| **name == *self.name.as_bytes())
+            .any(|(_, value)| match &self.value {
+                Some(pattern) => may_match_nullable(pattern, &value),
+                None => true,
             })
     }
 }
@@ -124,6 +122,20 @@ impl RecordMatcher for RecordFilter {
     async fn check(&mut self, record: &ConsumedRecord) -> Result<Verdict, OperationError> {
         Ok(self.matches(record, Undecodable::default()).into())
     }
+}
+
+fn may_match_any_header(pattern: &JavaPattern, record: &Record) -> bool {
+    record
+        .headers
+        .iter()
+        .any(|(name, value)| may_match(pattern, &name) || may_match_nullable(pattern, &value))
+}
+
+/// Like [`may_match`], for a field that can be null. Null matches no pattern.
+fn may_match_nullable(pattern: &JavaPattern, bytes: &Option<Bytes>) -> bool {
+    bytes
+        .as_ref()
+        .is_some_and(|bytes| may_match(pattern, bytes))
 }
 
 /// Returns whether the pattern matches. A match that exceeds the regex limits counts as a match, so

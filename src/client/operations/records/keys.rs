@@ -26,10 +26,14 @@ pub enum Partitioner {
 impl Partitioner {
     pub const ALL: [Self; 2] = [Self::Murmur2, Self::Crc32];
 
+    /// Returns the index of the partition for a key, in a topic with this number of partitions.
     pub fn partition(self, key: &[u8], partitions: usize) -> i32 {
         match self {
             Self::Murmur2 => partition_of_key(key, partitions),
-            Self::Crc32 => (crc_fast::crc32_iso_hdlc(key) as usize % partitions.max(1)) as i32,
+            Self::Crc32 => {
+                let hash = crc_fast::crc32_iso_hdlc(key) as usize;
+                (hash % partitions.max(1)) as i32
+            }
         }
     }
 
@@ -37,12 +41,14 @@ impl Partitioner {
     pub fn disagreement(key: &[u8], partitions: usize) -> Option<String> {
         let [java, librdkafka] =
             Self::ALL.map(|partitioner| partitioner.partition(key, partitions));
-        (java != librdkafka).then(|| {
-            format!(
-                "The Java client writes this key to partition {java}, and librdkafka to partition \
-                 {librdkafka}."
-            )
-        })
+        if java == librdkafka {
+            return None;
+        }
+
+        Some(format!(
+            "The Java client writes this key to partition {java}, and librdkafka to partition \
+             {librdkafka}."
+        ))
     }
 }
 
@@ -55,24 +61,33 @@ pub enum BinaryForm {
 }
 
 impl BinaryForm {
-    /// Returns `None` unless decoding would restore the text, so `007` is not a number.
+    /// Encodes the text. Returns `None` unless decoding would restore it, so `007` is not a number.
     pub fn encode(self, text: &[u8]) -> Option<Bytes> {
         let text = str::from_utf8(text).ok()?;
-        let number = text
-            .parse::<i64>()
-            .ok()
-            .filter(|number| number.to_string() == text);
-        Some(match self {
-            Self::Int32 => Bytes::copy_from_slice(&i32::try_from(number?).ok()?.to_be_bytes()),
-            Self::Int64 => Bytes::copy_from_slice(&number?.to_be_bytes()),
-            Self::Uuid => Bytes::copy_from_slice(
-                Uuid::try_parse(text)
-                    .ok()
-                    .filter(|_| text.contains('-'))?
-                    .as_bytes(),
-            ),
-        })
+
+        match self {
+            Self::Int32 => {
+                let number = i32::try_from(parse_canonical(text)?).ok()?;
+                Some(Bytes::copy_from_slice(&number.to_be_bytes()))
+            }
+            Self::Int64 => {
+                let number = parse_canonical(text)?;
+                Some(Bytes::copy_from_slice(&number.to_be_bytes()))
+            }
+            // The parser also accepts 32 hexadecimal digits without hyphens.
+            Self::Uuid if !text.contains('-') => None,
+            Self::Uuid => {
+                let uuid = Uuid::try_parse(text).ok()?;
+                Some(Bytes::copy_from_slice(uuid.as_bytes()))
+            }
+        }
     }
+}
+
+/// Parses an integer that is written without leading zeros or a plus sign.
+fn parse_canonical(text: &str) -> Option<i64> {
+    let number: i64 = text.parse().ok()?;
+    (number.to_string() == text).then_some(number)
 }
 
 impl fmt::Display for BinaryForm {

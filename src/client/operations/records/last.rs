@@ -21,26 +21,21 @@ pub async fn last<M: RecordMatcher>(
     matcher: &mut M,
 ) -> Result<Vec<ConsumedRecord>, M::Error> {
     // Wait until all partitions have a leader, because the search does not.
-    offsets(
-        client,
-        partitions,
-        Bound::At(Position::Latest),
-        settings.isolation,
-    )
-    .await?;
-    let mut request = SearchRequest::new(
-        partitions.to_vec(),
-        usize::try_from(last).unwrap_or(usize::MAX),
-    );
+    let end = Bound::At(Position::Latest);
+    offsets(client, partitions, end, settings.isolation).await?;
+
+    let limit = usize::try_from(last).unwrap_or(usize::MAX);
+    let client_settings = client.settings();
+    let mut request = SearchRequest::new(partitions.to_vec(), limit);
     request.options = ScanOptions {
         isolation: settings.isolation,
-        leader_timeout: client
-            .settings()
+        leader_timeout: client_settings
             .api_timeout
-            .max(client.settings().request_timeout),
+            .max(client_settings.request_timeout),
         batch_bytes_max: BATCH_BYTES_MAX,
         ..ScanOptions::default()
     };
+
     let mut search = Search::start(client.clone(), request).await?;
     let mut records = Vec::new();
     let coverage = loop {
@@ -50,15 +45,16 @@ pub async fn last<M: RecordMatcher>(
             SearchEvent::Done(coverage) => break coverage,
         }
     };
+
     for (name, partition) in partitions.iter().zip(coverage.partitions) {
-        if let Some(reason) = partition
-            .missing
-            .map(|missing| missing.reason)
-            .or(partition.batch_error)
-        {
+        let missing_reason = partition.missing.map(|missing| missing.reason);
+        if let Some(reason) = missing_reason.or(partition.batch_error) {
             return Err(OperationError::Failed(format!("failed to read {name}: {reason}")).into());
         }
     }
+
+    // The search returns the newest records first. The sort is stable, so reversing them keeps
+    // equal timestamps in the order of their offsets.
     records.reverse();
     records.sort_by_key(|consumed| consumed.record.timestamp);
     Ok(records)

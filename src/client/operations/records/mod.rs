@@ -73,6 +73,7 @@ impl RecordRange {
             Some(until) => (offsets(client, partitions, until, isolation).await?, None),
             None => (BTreeMap::new(), None),
         };
+
         let is_reversed = match (from, until) {
             (Bound::At(Position::Offset(start)), Some(Bound::At(Position::Offset(stop))))
             | (Bound::At(Position::Time(start)), Some(Bound::At(Position::Time(stop)))) => {
@@ -81,12 +82,11 @@ impl RecordRange {
             // With bounds of different kinds, the order can differ between partitions. Reject the
             // range only if it is empty in all of them and reversed in at least one.
             _ => {
-                !stops.is_empty()
-                    && starts != stops
-                    && starts
-                        .values()
-                        .zip(stops.values())
-                        .all(|(start, stop)| start >= stop)
+                let is_empty_everywhere = starts
+                    .values()
+                    .zip(stops.values())
+                    .all(|(start, stop)| start >= stop);
+                !stops.is_empty() && is_empty_everywhere && starts != stops
             }
         };
         if is_reversed {
@@ -94,6 +94,7 @@ impl RecordRange {
                 "the range of records starts after its end".to_owned(),
             ));
         }
+
         Ok(Self {
             starts,
             stops,
@@ -105,6 +106,7 @@ impl RecordRange {
 /// Reads the records of a range.
 pub struct RangeReader {
     consumer: Consumer,
+    /// Receives the partitions that are added to the subscription.
     added: mpsc::Receiver<TopicPartition>,
     deadline: Option<Instant>,
 }
@@ -119,23 +121,21 @@ impl RangeReader {
         growing: Option<Subscription>,
     ) -> Self {
         let (sender, added) = mpsc::channel(1);
-        if let Some(subscription) = growing.filter(|_| range.stops.is_empty()) {
-            let known = range.starts.keys().cloned().collect();
-            tokio::spawn(watch::find_new_partitions(
-                client.clone(),
-                subscription,
-                known,
-                sender,
-            ));
+        if let Some(subscription) = growing
+            && range.stops.is_empty()
+        {
+            let assigned = range.starts.keys().cloned().collect();
+            let watcher =
+                watch::find_new_partitions(client.clone(), subscription, assigned, sender);
+            tokio::spawn(watcher);
         }
+
         let mut consumer = Consumer::new(client, settings);
         for (partition, start) in &range.starts {
-            consumer.assign(
-                partition.clone(),
-                Position::Offset(*start),
-                range.stops.get(partition).copied(),
-            );
+            let stop = range.stops.get(partition).copied();
+            consumer.assign(partition.clone(), Position::Offset(*start), stop);
         }
+
         Self {
             consumer,
             added,
@@ -161,10 +161,14 @@ impl RangeReader {
     pub async fn next(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         let deadline = self.deadline;
         loop {
+            // `select!` needs a future even for a disabled branch.
+            let range_end = sleep_until(deadline.unwrap_or_else(Instant::now));
             tokio::select! {
                 biased;
-                () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => return Ok(None),
-                Some(partition) = self.added.recv() => self.consumer.assign(partition, Position::Earliest, None),
+                () = range_end, if deadline.is_some() => return Ok(None),
+                Some(partition) = self.added.recv() => {
+                    self.consumer.assign(partition, Position::Earliest, None);
+                }
                 record = self.consumer.next() => return record,
             }
         }
@@ -202,27 +206,25 @@ impl OutOfRange {
         partitions: &[TopicPartition],
         offset: i64,
     ) -> Result<Option<Self>, ClientError> {
-        let starts = find_position(
-            client,
-            partitions,
-            Position::Earliest,
-            Isolation::ReadUncommitted,
-        )
-        .await?;
-        let ends = find_position(
-            client,
-            partitions,
-            Position::Latest,
-            Isolation::ReadUncommitted,
-        )
-        .await?;
-        let limits = starts.into_values().min().zip(ends.into_values().max());
-        let outside = limits.filter(|(start, end)| !(*start..=*end).contains(&offset));
+        let isolation = Isolation::ReadUncommitted;
+        let starts = find_position(client, partitions, Position::Earliest, isolation).await?;
+        let ends = find_position(client, partitions, Position::Latest, isolation).await?;
+
+        let Some(start) = starts.into_values().min() else {
+            return Ok(None);
+        };
+        let Some(end) = ends.into_values().max() else {
+            return Ok(None);
+        };
+        if (start..=end).contains(&offset) {
+            return Ok(None);
+        }
+
         let partition = match partitions {
             [partition] => Some(partition.to_string()),
             _ => None,
         };
-        Ok(outside.map(|(start, end)| Self {
+        Ok(Some(Self {
             offset,
             partition,
             start,
@@ -252,16 +254,15 @@ pub fn select_partitions(
 ) -> Result<Vec<TopicPartition>, OperationError> {
     let mut partitions: Vec<TopicPartition> =
         topics.iter().flat_map(Topic::topic_partitions).collect();
-    partitions.retain(|found| indexes.is_empty() || indexes.contains(&found.partition));
-    match indexes
-        .iter()
-        .find(|index| !partitions.iter().any(|p| p.partition == **index))
-    {
-        Some(missing) => Err(OperationError::Invalid(format!(
-            "there is no partition {missing}"
-        ))),
-        None => Ok(partitions),
+    partitions.retain(|name| indexes.is_empty() || indexes.contains(&name.partition));
+
+    for &index in indexes {
+        if !partitions.iter().any(|name| name.partition == index) {
+            let message = format!("there is no partition {index}");
+            return Err(OperationError::Invalid(message));
+        }
     }
+    Ok(partitions)
 }
 
 /// Resolves a bound to an offset in each partition, clamped to the partition's start and end
@@ -269,30 +270,33 @@ pub fn select_partitions(
 pub async fn offsets(
     client: &Client,
     partitions: &[TopicPartition],
-    from: Bound,
+    bound: Bound,
     isolation: Isolation,
 ) -> Result<BTreeMap<TopicPartition, i64>, OperationError> {
     let find = |position| find_position(client, partitions, position, isolation);
-    let (requested, is_from_end) = match from {
+    let (requested, is_from_end) = match bound {
         Bound::At(Position::Offset(offset)) => (offset, false),
         Bound::BeforeEnd(count) => (count, true),
         Bound::At(position) => return Ok(find(position).await?),
     };
-    let (first, mut offsets) = (
-        find(Position::Earliest).await?,
-        find(Position::Latest).await?,
-    );
+
+    let start_offsets = find(Position::Earliest).await?;
+    let mut offsets = find(Position::Latest).await?;
+
     for (partition, offset) in &mut offsets {
-        let start = if is_from_end {
-            offset.saturating_sub(requested)
+        let start_offset = start_offsets.get(partition).copied().unwrap_or(0);
+        let end_offset = *offset;
+        let target = if is_from_end {
+            end_offset.saturating_sub(requested)
         } else {
-            requested.min(*offset)
+            requested.min(end_offset)
         };
-        *offset = start.max(first.get(partition).copied().unwrap_or(0));
+        *offset = target.max(start_offset);
     }
     Ok(offsets)
 }
 
+/// Resolves the same position to an offset in each partition.
 async fn find_position(
     client: &Client,
     partitions: &[TopicPartition],

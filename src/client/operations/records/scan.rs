@@ -19,8 +19,10 @@ use tokio::time::timeout;
 
 use super::Partitioner;
 
-/// Size from which a match can keep its decompressed batch.
+/// Minimum size of a match that may keep its decompressed batch in memory instead of being copied.
 const SHARED_BYTES_MIN: usize = 1 << 20;
+/// Number of offsets between two checks whether the thread should yield.
+const YIELD_INTERVAL: i64 = 16;
 
 /// Options of a search or a live tail.
 #[derive(Clone, Debug)]
@@ -57,15 +59,14 @@ impl ScanOptions {
         &self,
         request: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
-        timeout(self.leader_timeout, request)
-            .await
-            .unwrap_or_else(|_| {
+        match timeout(self.leader_timeout, request).await {
+            Ok(result) => result,
+            Err(_) => {
                 let message = format!("no successful response within {:?}", self.leader_timeout);
-                Err(
-                    ClientError::from(ApiError::new(ErrorCode::RequestTimedOut, Some(&message)))
-                        .into(),
-                )
-            })
+                let error = ApiError::new(ErrorCode::RequestTimedOut, Some(&message));
+                Err(ClientError::from(error).into())
+            }
+        }
     }
 }
 
@@ -75,8 +76,8 @@ impl ScanOptions {
 pub fn partitions_of_key(topic: &Topic, key: &[u8]) -> Vec<TopicPartition> {
     let indexes =
         Partitioner::ALL.map(|partitioner| partitioner.partition(key, topic.partitions.len()));
-    let partitions = topic.topic_partitions();
-    partitions
+    topic
+        .topic_partitions()
         .filter(|partition| indexes.contains(&partition.partition))
         .collect()
 }
@@ -105,19 +106,21 @@ pub struct BatchSummary {
 
 impl FoundRecord {
     pub fn batch(&self) -> BatchSummary {
-        let (attributes, with_producer) = match &self.consumed.batch {
-            AnyBatch::Current(header) => (
-                header.attributes,
-                Some(header).filter(|h| h.has_producer_id()),
-            ),
-            AnyBatch::Legacy(header) => (header.attributes.into(), None),
+        let attributes = match &self.consumed.batch {
+            AnyBatch::Current(header) => header.attributes,
+            AnyBatch::Legacy(header) => header.attributes.into(),
         };
+        let codec = Codec::from_attributes(attributes).unwrap_or_default();
+
+        let idempotent_header = match &self.consumed.batch {
+            AnyBatch::Current(header) if header.has_producer_id() => Some(header),
+            _ => None,
+        };
+
         BatchSummary {
-            producer_id: with_producer.map(|header| header.producer_id),
-            producer_epoch: with_producer.map(|header| header.producer_epoch),
-            compression: Codec::from_attributes(attributes)
-                .unwrap_or_default()
-                .name(),
+            producer_id: idempotent_header.map(|header| header.producer_id),
+            producer_epoch: idempotent_header.map(|header| header.producer_epoch),
+            compression: codec.name(),
             transaction: self.transaction,
         }
     }
@@ -125,14 +128,15 @@ impl FoundRecord {
     /// Copies the data of the record, so that it does not keep its whole response or batch in
     /// memory. A record that is most of its decompressed batch needs no copy.
     pub(super) fn detached(mut self, memory: &Memory) -> Result<Self, MemoryExhausted> {
-        let (batch_bytes, data_bytes) =
-            (self.reservation.bytes(), self.consumed.record.data_bytes());
-        if data_bytes < SHARED_BYTES_MIN
-            || !(data_bytes..data_bytes + data_bytes / 8).contains(&batch_bytes)
-        {
-            self.reservation = Arc::new(memory.reserve(self.memory_bytes())?);
-            self.consumed.record = self.consumed.record.detached();
+        let batch_bytes = self.reservation.bytes();
+        let data_bytes = self.consumed.record.data_bytes();
+        let is_most_of_batch = (data_bytes..data_bytes + data_bytes / 8).contains(&batch_bytes);
+        if data_bytes >= SHARED_BYTES_MIN && is_most_of_batch {
+            return Ok(self);
         }
+
+        self.reservation = Arc::new(memory.reserve(self.memory_bytes())?);
+        self.consumed.record = self.consumed.record.detached();
         Ok(self)
     }
 
@@ -173,6 +177,7 @@ impl Missing {
     }
 }
 
+/// Reason why a [`Scan`] cannot return a record.
 pub(super) enum ScanError {
     /// Records of a batch that is damaged or too large. The scan continues after them.
     Unreadable {
@@ -190,9 +195,17 @@ pub(super) struct Scan<'a> {
     offsets: Range<i64>,
     options: &'a ScanOptions,
     batches: vec::IntoIter<FetchedBatch>,
-    current: Option<(FetchedBatch, Records, Arc<Reservation>)>,
+    current: Option<OpenBatch>,
     /// Timestamps of the first and the last record so far, including records with other keys.
     pub timestamps: Option<(i64, i64)>,
+}
+
+/// The batch whose records a [`Scan`] is reading.
+struct OpenBatch {
+    batch: FetchedBatch,
+    records: Records,
+    /// Covers the decompressed records.
+    reservation: Arc<Reservation>,
 }
 
 impl<'a> Scan<'a> {
@@ -207,6 +220,7 @@ impl<'a> Scan<'a> {
                 && batch.transaction == Some(TransactionOutcome::Aborted);
             !is_hidden && base_offset(&batch.header) < offsets.end
         });
+
         Self {
             partition,
             offsets,
@@ -217,18 +231,25 @@ impl<'a> Scan<'a> {
         }
     }
 
-    /// Skips the rest of a batch.
-    fn unreadable(&mut self, header: AnyBatch, error: BatchError) -> ScanError {
-        let offsets = self.offsets.start.max(base_offset(&header))
-            ..self.offsets.end.min(header.next_offset());
-        self.offsets.start = self.offsets.start.max(offsets.end);
+    /// Skips the rest of a batch, and returns the error for the skipped offsets.
+    fn skip_unreadable(&mut self, header: AnyBatch, error: BatchError) -> ScanError {
+        let start = self.offsets.start.max(base_offset(&header));
+        let end = self.offsets.end.min(header.next_offset());
+
+        self.offsets.start = self.offsets.start.max(end);
         self.current = None;
-        ScanError::Unreadable { offsets, error }
+        ScanError::Unreadable {
+            offsets: start..end,
+            error,
+        }
     }
 
+    /// Decompresses a batch and makes it the current one.
     fn open(&mut self, batch: FetchedBatch) -> Result<(), ScanError> {
-        let records = batch.records(self.options.batch_bytes_max);
-        let records = records.map_err(|error| self.unreadable(batch.header, error))?;
+        let records = batch
+            .records(self.options.batch_bytes_max)
+            .map_err(|error| self.skip_unreadable(batch.header, error))?;
+
         let bytes = match batch.header {
             // These records are part of the response.
             AnyBatch::Current(header) if header.codec() == Ok(Codec::None) => 0,
@@ -239,7 +260,12 @@ impl<'a> Scan<'a> {
             .memory
             .reserve(bytes)
             .map_err(ScanError::Memory)?;
-        self.current = Some((batch, records, Arc::new(reservation)));
+
+        self.current = Some(OpenBatch {
+            batch,
+            records,
+            reservation: Arc::new(reservation),
+        });
         Ok(())
     }
 }
@@ -249,7 +275,7 @@ impl Iterator for Scan<'_> {
 
     fn next(&mut self) -> Option<Self::Item> {
         loop {
-            let Some((batch, records, reservation)) = &mut self.current else {
+            let Some(current) = &mut self.current else {
                 background::yield_if_due();
                 let batch = self.batches.next()?;
                 if let Err(error) = self.open(batch) {
@@ -257,32 +283,38 @@ impl Iterator for Scan<'_> {
                 }
                 continue;
             };
-            let (batch, transaction) = (batch.header, batch.transaction);
-            match records.next() {
-                None => self.current = None,
-                Some(Err(error)) => return Some(Err(self.unreadable(batch, error))),
-                Some(Ok(record)) if self.offsets.contains(&record.offset) => {
-                    if record.offset % 16 == 0 {
-                        background::yield_if_due();
-                    }
-                    self.offsets.start = record.offset + 1;
-                    let first = self.timestamps.map_or(record.timestamp, |(first, _)| first);
-                    self.timestamps = Some((first, record.timestamp));
-                    if self.options.key.is_none() || self.options.key == record.key {
-                        let partition = self.partition.clone();
-                        let consumed = ConsumedRecord {
-                            partition,
-                            record,
-                            batch,
-                        };
-                        return Some(Ok(FoundRecord {
-                            consumed,
-                            transaction,
-                            reservation: reservation.clone(),
-                        }));
-                    }
+
+            let header = current.batch.header;
+            let record = match current.records.next() {
+                Some(Ok(record)) => record,
+                Some(Err(error)) => return Some(Err(self.skip_unreadable(header, error))),
+                None => {
+                    self.current = None;
+                    continue;
                 }
-                Some(Ok(_)) => {}
+            };
+            if !self.offsets.contains(&record.offset) {
+                continue;
+            }
+
+            if record.offset % YIELD_INTERVAL == 0 {
+                background::yield_if_due();
+            }
+            self.offsets.start = record.offset + 1;
+            let first_timestamp = self.timestamps.map_or(record.timestamp, |(first, _)| first);
+            self.timestamps = Some((first_timestamp, record.timestamp));
+
+            let is_selected = self.options.key.is_none() || self.options.key == record.key;
+            if is_selected {
+                return Some(Ok(FoundRecord {
+                    consumed: ConsumedRecord {
+                        partition: self.partition.clone(),
+                        record,
+                        batch: header,
+                    },
+                    transaction: current.batch.transaction,
+                    reservation: current.reservation.clone(),
+                }));
             }
         }
     }

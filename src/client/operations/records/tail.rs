@@ -21,6 +21,7 @@ use super::{
 use crate::OperationError;
 use crate::lookup::find_topic;
 
+/// Maximum rate of matches. Further matches are skipped.
 const RECORDS_PER_SECOND: u32 = 100;
 /// Limit for the matches that the caller has not taken yet. Further matches are skipped.
 const QUEUED_BYTES_MAX: usize = 16 << 20;
@@ -56,6 +57,7 @@ pub struct TailStatus {
     pub missing: BTreeMap<i32, Missing>,
 }
 
+/// Fetch state of one partition.
 struct TailPartition {
     /// `Latest` or `Earliest` until the leader has returned that offset.
     position: Position,
@@ -66,6 +68,7 @@ struct TailPartition {
     last_data: Instant,
 }
 
+/// The contents of a Fetch response by partition index.
 type PartitionResults = BTreeMap<i32, Result<FetchedBatches, ClientError>>;
 
 /// Result of a task.
@@ -79,6 +82,13 @@ enum Completed {
     },
 }
 
+/// The batches that a Fetch response has for one partition.
+struct PartitionData {
+    index: i32,
+    fetch_offset: i64,
+    fetched: FetchedBatches,
+}
+
 /// A running live tail. Dropping it cancels its requests.
 pub struct Tail {
     client: Arc<Client>,
@@ -87,13 +97,18 @@ pub struct Tail {
     /// Whether partitions that are added to the topic are read too.
     is_whole_topic: bool,
     partitions: BTreeMap<i32, TailPartition>,
+
     tasks: JoinSet<Completed>,
+    /// Leaders with a Fetch request in flight.
     busy_leaders: BTreeSet<i32>,
     /// Time of the last metadata response, or `None` while a request is in flight.
     metadata_at: Option<Instant>,
+
+    /// Matches that the caller has not taken yet.
     queue: VecDeque<FoundRecord>,
     sampler: Sampler,
     status: TailStatus,
+    /// Time at which the next status is due.
     status_at: Instant,
 }
 
@@ -106,11 +121,14 @@ impl Tail {
         indexes: &[i32],
         options: ScanOptions,
     ) -> Result<Self, OperationError> {
-        let (topic, now) = (find_topic(&client, topic).await?, Instant::now());
+        let topic = find_topic(&client, topic).await?;
+        let now = Instant::now();
+
         let selected = select_partitions(std::slice::from_ref(&topic), indexes)?;
         let partitions = selected
             .into_iter()
             .map(|name| (name.partition, TailPartition::new(Position::Latest)));
+
         let mut tail = Self {
             partitions: partitions.collect(),
             client,
@@ -136,15 +154,18 @@ impl Tail {
             if let Some(found) = self.queue.pop_front() {
                 return Ok(TailEvent::Match(found));
             }
+
             if Instant::now() >= self.status_at {
                 self.status_at = Instant::now() + STATUS_INTERVAL;
                 return Ok(TailEvent::Status(self.current_status()));
             }
+
             self.start_requests();
             let completed = tokio::select! {
                 Some(Ok(completed)) = self.tasks.join_next() => completed,
                 () = sleep_until(self.status_at) => continue,
             };
+
             match completed {
                 Completed::Metadata(topic) => self.accept_metadata(topic)?,
                 Completed::Fetch {
@@ -152,8 +173,8 @@ impl Tail {
                     positions,
                     result,
                 } => {
-                    for (index, offset, fetched) in self.accept_fetch(leader, positions, result) {
-                        self.scan(index, offset, fetched, matcher).await?;
+                    for data in self.accept_fetch(leader, positions, result) {
+                        self.scan(data, matcher).await?;
                     }
                 }
             }
@@ -165,63 +186,84 @@ impl Tail {
         status.is_ready = self.partitions.iter().all(|(index, partition)| {
             matches!(partition.position, Position::Offset(_)) || status.missing.contains_key(index)
         });
-        let lags = self.partitions.values().map(|partition| partition.lag);
-        status.lag = lags.fold(0, u64::saturating_add);
+        status.lag = self
+            .partitions
+            .values()
+            .map(|partition| partition.lag)
+            .fold(0, u64::saturating_add);
         status
     }
 
+    /// Starts a metadata request if one is due, and a Fetch request for each leader that has none
+    /// in flight.
     fn start_requests(&mut self) {
-        let age = if self.status.missing.is_empty() {
+        self.refresh_metadata_if_due();
+
+        let mut by_leader: BTreeMap<i32, Vec<(Instant, i32, Position)>> = BTreeMap::new();
+        for (&index, partition) in &mut self.partitions {
+            let Ok(leader) = self.topic.leader(index) else {
+                self.status.missing.insert(index, Missing::without_leader());
+                continue;
+            };
+            if partition.is_in_flight || self.busy_leaders.contains(&leader) {
+                continue;
+            }
+
+            partition.is_in_flight = true;
+            let partitions = by_leader.entry(leader).or_default();
+            partitions.push((partition.last_data, index, partition.position));
+        }
+
+        for (leader, mut partitions) in by_leader {
+            partitions.sort_by_key(|(last_data, ..)| *last_data);
+            let positions = partitions
+                .into_iter()
+                .map(|(_, index, position)| (index, position))
+                .collect();
+            self.start_fetch(leader, positions);
+        }
+    }
+
+    fn refresh_metadata_if_due(&mut self) {
+        let interval = if self.status.missing.is_empty() {
             METADATA_INTERVAL
         } else {
             METADATA_RETRY_INTERVAL
         };
-        if self.metadata_at.take_if(|at| at.elapsed() >= age).is_some() {
-            let (client, topic) = (self.client.clone(), self.topic.clone());
-            self.tasks
-                .spawn(async move { Completed::Metadata(client.topic(&topic.name).await) });
+        let is_due = self.metadata_at.is_some_and(|at| at.elapsed() >= interval);
+        if !is_due {
+            return;
         }
-        let mut by_leader: BTreeMap<i32, Vec<(Instant, i32, Position)>> = BTreeMap::new();
-        for (&index, partition) in &mut self.partitions {
-            match self.topic.leader(index) {
-                Ok(leader) if partition.is_in_flight || self.busy_leaders.contains(&leader) => {}
-                Ok(leader) => {
-                    partition.is_in_flight = true;
-                    by_leader.entry(leader).or_default().push((
-                        partition.last_data,
-                        index,
-                        partition.position,
-                    ));
-                }
-                Err(_) => drop(self.status.missing.insert(index, Missing::without_leader())),
-            }
-        }
-        for (leader, mut partitions) in by_leader {
-            partitions.sort_by_key(|(last_data, ..)| *last_data);
-            let mut positions: Vec<_> = partitions
-                .into_iter()
-                .map(|(_, index, at)| (index, at))
-                .collect();
-            let (client, topic, options) = (
-                self.client.clone(),
-                self.topic.clone(),
-                self.options.clone(),
-            );
-            self.busy_leaders.insert(leader);
-            self.tasks.spawn(async move {
-                let result = fetch(&client, &topic, leader, &mut positions, &options).await;
-                sleep(FETCH_PAUSE).await;
-                Completed::Fetch {
-                    leader,
-                    positions,
-                    result,
-                }
-            });
-        }
+
+        let client = self.client.clone();
+        let topic = self.topic.clone();
+        self.metadata_at = None;
+        self.tasks
+            .spawn(async move { Completed::Metadata(client.topic(&topic.name).await) });
     }
 
+    fn start_fetch(&mut self, leader: i32, mut positions: Vec<(i32, Position)>) {
+        let client = self.client.clone();
+        let topic = self.topic.clone();
+        let options = self.options.clone();
+
+        self.busy_leaders.insert(leader);
+        self.tasks.spawn(async move {
+            let result = fetch(&client, &topic, leader, &mut positions, &options).await;
+            sleep(FETCH_PAUSE).await;
+            Completed::Fetch {
+                leader,
+                positions,
+                result,
+            }
+        });
+    }
+
+    /// Applies a metadata response. Fails if the topic was deleted, even if it has been created
+    /// again.
     fn accept_metadata(&mut self, topic: Result<Topic, ClientError>) -> Result<(), OperationError> {
         self.metadata_at = Some(Instant::now());
+
         let deleted = || OperationError::Failed(format!("topic {} was deleted", self.topic.name));
         let topic = match topic {
             Ok(topic) if topic.id == self.topic.id => topic,
@@ -232,70 +274,81 @@ impl Tail {
             // The Fetch requests report the outage.
             Err(_) => return Ok(()),
         };
+
+        // All records of a new partition were written after the start of the tail.
         if self.is_whole_topic {
             for partition in &topic.partitions {
                 let entry = self.partitions.entry(partition.index);
                 entry.or_insert_with(|| TailPartition::new(Position::Earliest));
             }
         }
+
         self.topic = Arc::new(topic);
         Ok(())
     }
 
-    /// Updates the positions and the missing partitions. Returns the index, fetch offset and
-    /// batches of the others.
+    /// Updates the positions and the missing partitions. Returns the data of the partitions that
+    /// were fetched successfully.
     fn accept_fetch(
         &mut self,
         leader: i32,
         positions: Vec<(i32, Position)>,
         mut result: Result<PartitionResults, ClientError>,
-    ) -> Vec<(i32, i64, FetchedBatches)> {
+    ) -> Vec<PartitionData> {
         self.busy_leaders.remove(&leader);
+
         let mut responses = Vec::new();
         for (index, position) in positions {
             let Some(partition) = self.partitions.get_mut(&index) else {
                 continue;
             };
-            (partition.position, partition.is_in_flight) = (position, false);
-            let missing = match (
-                result.as_mut().map(|results| results.remove(&index)),
-                position,
-            ) {
-                (Ok(Some(Ok(fetched))), Position::Offset(offset)) => {
-                    partition.advance(offset, &fetched);
-                    self.status.missing.remove(&index);
-                    responses.push((index, offset, fetched));
+            partition.position = position;
+            partition.is_in_flight = false;
+
+            let partition_result = match &mut result {
+                Ok(results) => results.remove(&index),
+                Err(error) => {
+                    let missing = Missing::failed(Some(leader), error);
+                    self.status.missing.insert(index, missing);
                     continue;
                 }
-                (Ok(Some(Err(error))), _) => {
+            };
+            match (partition_result, position) {
+                (Some(Ok(fetched)), Position::Offset(fetch_offset)) => {
+                    partition.advance(fetch_offset, &fetched);
+                    self.status.missing.remove(&index);
+                    responses.push(PartitionData {
+                        index,
+                        fetch_offset,
+                        fetched,
+                    });
+                }
+                (Some(Err(error)), _) => {
                     if error.code() == Some(ErrorCode::OffsetOutOfRange) {
                         partition.position = Position::Latest;
                     }
-                    Missing::failed(Some(leader), &error)
+                    let missing = Missing::failed(Some(leader), &error);
+                    self.status.missing.insert(index, missing);
                 }
-                (Ok(_), _) => continue,
-                (Err(error), _) => Missing::failed(Some(leader), error),
-            };
-            self.status.missing.insert(index, missing);
+                // The response omits the partition, or its position is not resolved yet.
+                _ => {}
+            }
         }
         responses
     }
 
+    /// Queues the matches among the fetched records, as far as the sampler and the size of the
+    /// queue allow.
     async fn scan<M: RecordMatcher>(
         &mut self,
-        index: i32,
-        offset: i64,
-        fetched: FetchedBatches,
+        data: PartitionData,
         matcher: &mut M,
     ) -> Result<(), M::Error> {
-        let name = TopicPartition::new(self.topic.name.as_str(), index);
+        let name = TopicPartition::new(self.topic.name.as_str(), data.index);
+        let unread = data.fetch_offset..data.fetched.next_offset;
         let mut queued_bytes: usize = self.queue.iter().map(FoundRecord::memory_bytes).sum();
-        for scanned in Scan::new(
-            name,
-            offset..fetched.next_offset,
-            &self.options,
-            fetched.batches,
-        ) {
+
+        for scanned in Scan::new(name, unread, &self.options, data.fetched.batches) {
             let found = match scanned {
                 Ok(found) => found,
                 Err(ScanError::Memory(error)) => return Err(OperationError::from(error).into()),
@@ -308,19 +361,21 @@ impl Tail {
                     continue;
                 }
             };
+
             let verdict = matcher.check(&found.consumed).await?;
-            self.status.undecodable = self
-                .status
-                .undecodable
-                .saturating_add(verdict.is_undecodable.into());
+            if verdict.is_undecodable {
+                self.status.undecodable = self.status.undecodable.saturating_add(1);
+            }
             if !verdict.is_match {
                 continue;
             }
+
             if queued_bytes < QUEUED_BYTES_MAX && self.sampler.allows(Instant::now()) {
                 queued_bytes += found.memory_bytes();
-                let detached = found.detached(&self.options.memory);
-                self.queue
-                    .push_back(detached.map_err(OperationError::from)?);
+                let detached = found
+                    .detached(&self.options.memory)
+                    .map_err(OperationError::from)?;
+                self.queue.push_back(detached);
             } else {
                 self.status.skipped += 1;
             }
@@ -339,11 +394,13 @@ impl TailPartition {
         }
     }
 
-    fn advance(&mut self, offset: i64, fetched: &FetchedBatches) {
+    /// Moves the position past the response to a fetch at `fetch_offset`.
+    fn advance(&mut self, fetch_offset: i64, fetched: &FetchedBatches) {
+        let lag = fetched.high_watermark.saturating_sub(fetched.next_offset);
+        self.lag = u64::try_from(lag).unwrap_or(0);
         self.position = Position::Offset(fetched.next_offset);
-        self.lag =
-            u64::try_from(fetched.high_watermark.saturating_sub(fetched.next_offset)).unwrap_or(0);
-        if fetched.next_offset > offset {
+
+        if fetched.next_offset > fetch_offset {
             self.last_data = Instant::now();
         }
     }
@@ -359,20 +416,22 @@ async fn fetch(
 ) -> Result<PartitionResults, ClientError> {
     let name: Arc<str> = topic.name.as_str().into();
     let named = |index: i32| TopicPartition::new(name.clone(), index);
+
     let targets = positions
         .iter()
         .map(|(index, position)| (named(*index), *position))
         .collect();
-    let found = options
+    let resolved = options
         .in_time(client.find_positions(&targets, options.isolation))
         .await?;
     let mut offsets = Vec::new();
     for (index, position) in positions {
-        if let Some(&offset) = found.get(&named(*index)) {
+        if let Some(&offset) = resolved.get(&named(*index)) {
             *position = Position::Offset(offset);
             offsets.push((*index, offset));
         }
     }
+
     let settings = ConsumerSettings {
         isolation: options.isolation,
         reset: None,
@@ -381,9 +440,15 @@ async fn fetch(
         max_bytes: FETCH_BYTES_MAX,
         partition_bytes: FETCH_BYTES_MAX,
     };
-    let limit = options.leader_timeout + Duration::from_millis(FETCH_WAIT_MS.into());
+    let timeout = options.leader_timeout + Duration::from_millis(FETCH_WAIT_MS.into());
     client
-        .fetch_batches(leader, (&topic.name, topic.id), &offsets, &settings, limit)
+        .fetch_batches(
+            leader,
+            (&topic.name, topic.id),
+            &offsets,
+            &settings,
+            timeout,
+        )
         .await
 }
 
@@ -394,14 +459,17 @@ struct Sampler {
 }
 
 impl Sampler {
+    /// Takes the token for one record. Returns false if the bucket is empty.
     fn allows(&mut self, now: Instant) -> bool {
         const SECOND: Duration = Duration::from_secs(1);
+
         let full_at = self.full_at.max(now) + SECOND / RECORDS_PER_SECOND;
-        let is_allowed = full_at <= now + SECOND;
-        if is_allowed {
-            self.full_at = full_at;
+        if full_at > now + SECOND {
+            return false;
         }
-        is_allowed
+
+        self.full_at = full_at;
+        true
     }
 }
 
@@ -418,6 +486,7 @@ mod tests {
                 .filter(|i| sampler.allows(start + interval * *i))
                 .count()
         };
+
         assert_eq!(allowed(1000, Duration::from_millis(10)), 1000);
         assert_eq!(allowed(1000, Duration::ZERO), 100);
         assert_eq!(allowed(10_001, Duration::from_millis(1)), 1100);

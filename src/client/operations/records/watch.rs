@@ -24,9 +24,11 @@ pub(super) async fn find_new_partitions(
 ) {
     while !added.is_closed() {
         sleep(METADATA_INTERVAL).await;
+
         let topics = subscription.topics(&client).await.unwrap_or_default();
         let partitions: Vec<TopicPartition> =
             topics.iter().flat_map(Topic::topic_partitions).collect();
+
         for partition in partitions {
             if known.insert(partition.clone()) {
                 let _ = added.send(partition).await;
@@ -48,18 +50,26 @@ pub async fn watch_outages(
             recovered?;
             continue;
         }
+
         let partition = outage.borrow().clone();
         if let Some(partition) = partition {
-            let topics = client.topics(&[&partition.topic]).await.unwrap_or_default();
-            let errors = topics.iter().filter_map(|(_, topic)| topic.as_ref().err());
-            if errors
-                .map(|error| error.code)
-                .eq([ErrorCode::UnknownTopicOrPartition])
-            {
+            if is_deleted(client, &partition.topic).await {
                 return Ok(partition.topic.to_string());
             }
             on_outage(&partition);
         }
+
+        // Each outage is reported only once.
         outage.wait_for(Option::is_none).await?;
     }
+}
+
+/// Returns whether the cluster confirms that the topic does not exist.
+async fn is_deleted(client: &Client, topic: &str) -> bool {
+    let results = client.topics(&[topic]).await.unwrap_or_default();
+    results
+        .iter()
+        .filter_map(|(_, result)| result.as_ref().err())
+        .map(|error| error.code)
+        .eq([ErrorCode::UnknownTopicOrPartition])
 }

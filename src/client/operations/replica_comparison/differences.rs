@@ -43,15 +43,28 @@ pub(super) struct Batch {
 }
 
 impl Batch {
+    /// Returns `None` if the checksum is wrong.
     pub fn new(header: AnyBatch, bytes: Bytes) -> Option<Self> {
-        header.crc_is_valid(&bytes).then(|| Self {
+        if !header.crc_is_valid(&bytes) {
+            return None;
+        }
+
+        Some(Self {
             offsets: header.first_offset(&bytes)..header.next_offset(),
             header,
             bytes,
         })
     }
 
-    /// Returns a value that is equal for all copies of the batch.
+    fn version(&self, is_compacted: bool) -> Version {
+        Version {
+            identity: self.identity(is_compacted),
+            leader_epoch: self.header.leader_epoch(),
+        }
+    }
+
+    /// Returns a value that is equal for all copies of the batch. Compaction changes the checksum
+    /// and the length, so they identify only batches of other topics.
     fn identity(&self, is_compacted: bool) -> [i64; 3] {
         match self.header {
             AnyBatch::Current(header) if is_compacted => [
@@ -72,22 +85,46 @@ impl Batch {
 
     /// Visits the records, except control records. A batch that cannot be decoded has none.
     fn visit(&self, visit: impl FnMut(RecordView<'_>)) {
-        if !matches!(self.header, AnyBatch::Current(header) if header.is_control()) {
+        let is_control = matches!(self.header, AnyBatch::Current(header) if header.is_control());
+        if !is_control {
             let _ = visit_records(&self.bytes, DECOMPRESSED_BATCH_BYTES_MAX, visit);
         }
     }
+
+    fn record_offsets(&self) -> BTreeSet<i64> {
+        let mut offsets = BTreeSet::new();
+        self.visit(|record| {
+            offsets.insert(record.offset);
+        });
+        offsets
+    }
+}
+
+/// The properties in which the copies of a batch must agree.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Version {
+    identity: [i64; 3],
+    leader_epoch: i32,
+}
+
+/// A record that some replicas lack. This is a fault unless a later record has the same key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MissingRecord {
+    offset: i64,
+    brokers: Vec<i32>,
 }
 
 /// The differences in one partition.
 pub(super) struct Differences {
     name: TopicPartition,
     is_compacted: bool,
-    found: Vec<Difference>,
+    listed: Vec<Difference>,
+    /// Whether a limit was reached, so that some differences are not listed.
     is_incomplete: bool,
+
     hasher: RandomState,
-    /// For the hash of a key, the offset of its latest record and the replicas that lack that
-    /// record.
-    missing_keys: HashMap<u64, (i64, Vec<i32>)>,
+    /// The latest missing record of each key, by the hash of the key.
+    missing_keys: HashMap<u64, MissingRecord>,
 }
 
 impl Differences {
@@ -95,7 +132,7 @@ impl Differences {
         Self {
             name,
             is_compacted,
-            found: Vec::new(),
+            listed: Vec::new(),
             is_incomplete: false,
             hasher: RandomState::new(),
             missing_keys: HashMap::new(),
@@ -105,100 +142,133 @@ impl Differences {
     /// Compares the batches that start at the same offset. `None` stands for a replica without such
     /// a batch. The leader is first.
     pub fn compare(&mut self, copies: &[(i32, Option<Batch>)]) {
-        let present = || {
-            copies
-                .iter()
-                .filter_map(|(broker, batch)| Some((*broker, batch.as_ref()?)))
-        };
-        let is_compacted = self.is_compacted;
-        let version = |batch: &Batch| (batch.identity(is_compacted), batch.header.leader_epoch());
-        let votes = |batch: &Batch| {
-            present()
-                .filter(|(_, other)| version(other) == version(batch))
-                .count()
-        };
-        // Of several maxima, `max_by_key` returns the last.
-        let Some((_, reference)) = present().rev().max_by_key(|(_, batch)| votes(batch)) else {
+        let Some(reference) = self.reference(copies) else {
             return;
         };
-        let kind = |batch: &Option<Batch>| match batch.as_ref().map(version) {
-            None => (!is_compacted).then_some(DifferenceKind::Missing),
-            Some((identity, _)) if identity != version(reference).0 => {
-                Some(DifferenceKind::Records)
-            }
-            Some((_, epoch)) => {
-                (epoch != version(reference).1).then_some(DifferenceKind::LeaderEpoch)
-            }
-        };
-        for wanted in [
+
+        for kind in [
             DifferenceKind::Missing,
             DifferenceKind::Records,
             DifferenceKind::LeaderEpoch,
         ] {
-            let different = copies
+            let brokers = copies
                 .iter()
-                .filter(|(_, batch)| kind(batch) == Some(wanted));
-            self.add(
-                wanted,
-                reference.offsets.clone(),
-                different.map(|(broker, _)| *broker).collect(),
-            );
+                .filter(|(_, batch)| self.difference(batch.as_ref(), reference) == Some(kind))
+                .map(|(broker, _)| *broker)
+                .collect();
+            self.add(kind, reference.offsets.clone(), brokers);
         }
-        if is_compacted {
+
+        if self.is_compacted {
             self.compare_keys(copies, reference);
         }
     }
 
+    /// Returns the copy with which the most replicas agree. Of several, it returns the first.
+    fn reference<'a>(&self, copies: &'a [(i32, Option<Batch>)]) -> Option<&'a Batch> {
+        let votes = |candidate: &Batch| {
+            let version = candidate.version(self.is_compacted);
+            batches(copies)
+                .filter(|batch| batch.version(self.is_compacted) == version)
+                .count()
+        };
+
+        // Of several maxima, `max_by_key` returns the last.
+        batches(copies).rev().max_by_key(|batch| votes(batch))
+    }
+
+    /// Returns how the copy of one replica differs from the reference.
+    fn difference(&self, batch: Option<&Batch>, reference: &Batch) -> Option<DifferenceKind> {
+        let actual = match batch {
+            Some(batch) => batch.version(self.is_compacted),
+            // Compaction can remove a whole batch. `compare_keys` checks its records.
+            None if self.is_compacted => return None,
+            None => return Some(DifferenceKind::Missing),
+        };
+        let expected = reference.version(self.is_compacted);
+
+        if actual.identity != expected.identity {
+            Some(DifferenceKind::Records)
+        } else if actual.leader_epoch != expected.leader_epoch {
+            Some(DifferenceKind::LeaderEpoch)
+        } else {
+            None
+        }
+    }
+
+    /// Updates the missing keys of a compacted partition with the copies of one batch.
     fn compare_keys(&mut self, copies: &[(i32, Option<Batch>)], reference: &Batch) {
-        let is_equal = |batch: &Option<Batch>| {
+        let are_all_equal = copies.iter().all(|(_, batch)| {
             batch
                 .as_ref()
                 .is_some_and(|batch| batch.bytes == reference.bytes)
+        });
+        if are_all_equal {
+            self.supersede_keys(reference);
+            return;
+        }
+
+        let is_comparable = match reference.header {
+            // The cleaner also removes the records of aborted transactions.
+            AnyBatch::Current(header) => !header.is_transactional(),
+            // Copies of a compressed message set of magic 0 or 1 may start at different offsets.
+            AnyBatch::Legacy(_) => false,
         };
-        if copies.iter().all(|(_, batch)| is_equal(batch)) {
-            return self.supersede_keys(reference);
+        if is_comparable {
+            self.add_missing_keys(copies);
         }
-        let batches = || copies.iter().filter_map(|(_, batch)| batch.as_ref());
-        // Copies of a compressed message set of magic 0 or 1 may start at different offsets, so
-        // they are not compared.
-        if matches!(reference.header, AnyBatch::Current(header) if !header.is_transactional()) {
-            let offsets_of = |batch: &Option<Batch>| {
-                let mut offsets = BTreeSet::new();
-                batch
+
+        for batch in batches(copies) {
+            self.supersede_keys(batch);
+        }
+    }
+
+    /// Remembers the records that only some of the copies contain.
+    fn add_missing_keys(&mut self, copies: &[(i32, Option<Batch>)]) {
+        let mut offsets_by_broker = Vec::new();
+        for (broker, batch) in copies {
+            let offsets = batch
+                .as_ref()
+                .map(Batch::record_offsets)
+                .unwrap_or_default();
+            offsets_by_broker.push((*broker, offsets));
+        }
+
+        for batch in batches(copies) {
+            batch.visit(|record| {
+                let lacking_brokers = offsets_by_broker
                     .iter()
-                    .for_each(|batch| batch.visit(|record| _ = offsets.insert(record.offset)));
-                offsets
-            };
-            let offsets: Vec<_> = copies
-                .iter()
-                .map(|(broker, batch)| (*broker, offsets_of(batch)))
-                .collect();
-            for batch in batches() {
-                batch.visit(|record| {
-                    let lacking = offsets
-                        .iter()
-                        .filter(|(_, offsets)| !offsets.contains(&record.offset));
-                    self.add_missing_key(record, lacking.map(|(broker, _)| *broker).collect());
-                });
-            }
+                    .filter(|(_, offsets)| !offsets.contains(&record.offset))
+                    .map(|(broker, _)| *broker)
+                    .collect();
+                self.add_missing_key(record, lacking_brokers);
+            });
         }
-        batches().for_each(|batch| self.supersede_keys(batch));
     }
 
     fn add_missing_key(&mut self, record: RecordView<'_>, brokers: Vec<i32>) {
-        let (Some(key), Some(_), false) = (record.key, record.value, brokers.is_empty()) else {
+        let Some(key) = record.key else {
             return;
         };
+        let is_tombstone = record.value.is_none();
+        if is_tombstone || brokers.is_empty() {
+            return;
+        }
         if self.missing_keys.len() >= MISSING_KEYS_MAX {
             self.is_incomplete = true;
             return;
         }
-        let latest = self
-            .missing_keys
-            .entry(self.hasher.hash_one(key))
-            .or_insert((-1, Vec::new()));
-        if latest.0 < record.offset {
-            *latest = (record.offset, brokers);
+
+        let hash = self.hasher.hash_one(key);
+        let latest = self.missing_keys.entry(hash).or_insert(MissingRecord {
+            offset: -1,
+            brokers: Vec::new(),
+        });
+        if latest.offset < record.offset {
+            *latest = MissingRecord {
+                offset: record.offset,
+                brokers,
+            };
         }
     }
 
@@ -211,12 +281,11 @@ impl Differences {
         if !self.has_missing_keys() {
             return;
         }
+
         batch.visit(|record| {
             let hash = self.hasher.hash_one(record.key.unwrap_or_default());
-            if self
-                .missing_keys
-                .get(&hash)
-                .is_some_and(|(offset, _)| *offset < record.offset)
+            if let Some(missing) = self.missing_keys.get(&hash)
+                && missing.offset < record.offset
             {
                 self.missing_keys.remove(&hash);
             }
@@ -229,39 +298,47 @@ impl Differences {
             return;
         }
         brokers.sort_unstable();
+
         let previous = self
-            .found
+            .listed
             .iter_mut()
-            .rfind(|found| (found.kind, &found.brokers) == (kind, &brokers));
-        if let Some(previous) =
-            previous.filter(|previous| previous.offsets.last_offset + 1 == offsets.start)
+            .rfind(|difference| difference.kind == kind && difference.brokers == brokers);
+        if let Some(previous) = previous
+            && previous.offsets.last_offset + 1 == offsets.start
         {
             previous.offsets.last_offset = offsets.end - 1;
-        } else if self.found.len() >= DIFFERENCES_MAX {
-            self.is_incomplete = true;
-        } else {
-            let offsets = Offsets {
-                topic: self.name.topic.to_string(),
-                partition: self.name.partition,
-                first_offset: offsets.start,
-                last_offset: offsets.end - 1,
-            };
-            self.found.push(Difference {
-                offsets,
-                kind,
-                brokers,
-            });
+            return;
         }
+
+        if self.listed.len() >= DIFFERENCES_MAX {
+            self.is_incomplete = true;
+            return;
+        }
+
+        let offsets = Offsets {
+            topic: self.name.topic.to_string(),
+            partition: self.name.partition,
+            first_offset: offsets.start,
+            last_offset: offsets.end - 1,
+        };
+        self.listed.push(Difference {
+            offsets,
+            kind,
+            brokers,
+        });
     }
 
+    /// Adds the differences to the comparison, including the missing records that no later one has
+    /// superseded.
     pub fn finish(mut self, comparison: &mut Comparison) {
         let mut missing: Vec<_> = std::mem::take(&mut self.missing_keys)
             .into_values()
             .collect();
         missing.sort_unstable();
-        for (offset, brokers) in missing {
+        for MissingRecord { offset, brokers } in missing {
             self.add(DifferenceKind::Missing, offset..offset + 1, brokers);
         }
+
         if self.is_incomplete {
             let unchecked = format!(
                 "parts of {}: its replicas differ in too many places",
@@ -269,9 +346,16 @@ impl Differences {
             );
             comparison.unchecked.push(unchecked);
         }
-        self.found.sort_by_key(|found| found.offsets.first_offset);
-        comparison.differences.append(&mut self.found);
+
+        self.listed
+            .sort_by_key(|difference| difference.offsets.first_offset);
+        comparison.differences.append(&mut self.listed);
     }
+}
+
+/// Returns the batches of the replicas that have one.
+fn batches(copies: &[(i32, Option<Batch>)]) -> impl DoubleEndedIterator<Item = &Batch> {
+    copies.iter().filter_map(|(_, batch)| batch.as_ref())
 }
 
 #[cfg(test)]
@@ -293,6 +377,7 @@ mod tests {
                 .map_or((record, None), |(key, value)| (key, Some(value)));
             builder.append(1, Some(key.as_bytes()), value.map(str::as_bytes), &[]);
         }
+
         let bytes = builder.build();
         Batch::new(AnyBatch::parse(&bytes).unwrap(), bytes)
     }
@@ -302,13 +387,16 @@ mod tests {
         for row in rows {
             differences.compare(&Vec::from_iter((1..).zip(row)));
         }
+
         let mut comparison = Comparison::default();
         differences.finish(&mut comparison);
-        let text = |Difference {
-                        offsets,
-                        kind,
-                        brokers,
-                    }| {
+
+        let text = |difference: Difference| {
+            let Difference {
+                offsets,
+                kind,
+                brokers,
+            } = difference;
             format!(
                 "{kind:?} {}-{} {brokers:?}",
                 offsets.first_offset, offsets.last_offset

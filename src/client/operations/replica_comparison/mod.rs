@@ -28,6 +28,7 @@ const FETCH_BYTES: i32 = 4 << 20;
 /// is exceeded.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
+/// Result of [`compare`].
 #[derive(Debug, Default, Serialize)]
 pub struct Comparison {
     /// Number of partitions with more than one replica.
@@ -38,6 +39,7 @@ pub struct Comparison {
     pub unchecked: Vec<String>,
 }
 
+/// A range of offsets in which the replicas of a partition differ.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
     #[serde(flatten)]
@@ -52,16 +54,20 @@ pub struct Difference {
 pub async fn compare(client: &Client, topics: &[Topic]) -> Result<Comparison, OperationError> {
     let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
     let mut configs = client.topic_configs(&names, Some(CLEANUP_POLICY)).await?;
+
     let mut comparison = Comparison::default();
     for topic in topics {
         let policy = configs.remove(&topic.name).transpose()?.unwrap_or_default();
-        let mut policies = policy.iter().filter_map(|entry| entry.value.as_deref());
-        let is_compacted = policies.any(|policy| policy.contains("compact"));
-        for partition in topic
+        let is_compacted = policy
+            .iter()
+            .filter_map(|entry| entry.value.as_deref())
+            .any(|policy| policy.contains("compact"));
+
+        let replicated = topic
             .partitions
             .iter()
-            .filter(|partition| partition.replicas.len() > 1)
-        {
+            .filter(|partition| partition.replicas.len() > 1);
+        for partition in replicated {
             compare_partition(client, topic, partition, is_compacted, &mut comparison).await?;
             comparison.partitions += 1;
         }
@@ -69,6 +75,7 @@ pub async fn compare(client: &Client, topics: &[Topic]) -> Result<Comparison, Op
     Ok(comparison)
 }
 
+/// Compares the replicas of one partition, and adds the result to `comparison`.
 async fn compare_partition(
     client: &Client,
     topic: &Topic,
@@ -77,57 +84,31 @@ async fn compare_partition(
     comparison: &mut Comparison,
 ) -> Result<(), ClientError> {
     let name = TopicPartition::new(topic.name.as_str(), partition.index);
+
+    // The leader comes first, because it is the reference if there is no majority.
     let mut brokers = partition.replicas.clone();
     brokers.sort_by_key(|id| Some(*id) != partition.leader);
     let mut replicas: Vec<_> = brokers
         .iter()
         .map(|id| Replica::new(client, topic, &name, *id))
         .collect();
+
     let cluster = client.current_cluster().await;
-    let is_down = |replica: &&mut Replica<'_>| !cluster.nodes.contains_key(&replica.broker);
-    for replica in replicas.iter_mut().filter(is_down) {
-        replica.failure = Some(Failure::Other("the broker is not running".to_owned()));
+    for replica in &mut replicas {
+        if !cluster.nodes.contains_key(&replica.broker) {
+            replica.failure = Some(Failure::Other("the broker is not running".to_owned()));
+        }
     }
+
     let mut differences = Differences::new(name.clone(), is_compacted);
-    loop {
-        if replicas.iter().any(Replica::needs_fetch) {
-            let fetches = join_all(replicas.iter_mut().map(Replica::fill)).await;
-            fetches.into_iter().collect::<Result<(), _>>()?;
-        }
-        let heads = replicas
-            .iter()
-            .filter_map(|replica| replica.batches.front());
-        let Some(offset) = heads.map(|batch| batch.offsets.start).min() else {
-            break;
-        };
-        let mut copies = Vec::new();
-        for replica in &mut replicas {
-            let batch = replica
-                .batches
-                .pop_front_if(|batch| batch.offsets.start == offset);
-            if batch.is_some() || replica.should_contain(offset) {
-                copies.push((replica.broker, batch));
-            }
-        }
-        differences.compare(&copies);
-    }
-    // During the comparison, the cleaner may have removed records because of newer ones.
-    for replica in replicas
-        .iter_mut()
-        .filter(|replica| replica.failure.is_none())
-    {
-        replica.end_offset = None;
-        while differences.has_missing_keys() && replica.needs_fetch() {
-            replica.fill().await?;
-            replica
-                .batches
-                .drain(..)
-                .for_each(|batch| differences.supersede_keys(&batch));
-        }
-    }
+    compare_batches(&mut replicas, &mut differences).await?;
+    supersede_by_new_records(&mut replicas, &mut differences).await?;
+
     for replica in replicas {
         comparison.read_bytes += replica.read_bytes;
-        let (broker, offset) = (replica.broker, replica.next_offset);
+
+        let broker = replica.broker;
+        let offset = replica.next_offset;
         let reason = match replica.failure {
             None if partition.isr.contains(&broker) => continue,
             None => "the replica is not in sync".to_owned(),
@@ -140,7 +121,64 @@ async fn compare_partition(
         let unchecked = format!("{name} on broker {broker} from offset {offset}: {reason}");
         comparison.unchecked.push(unchecked);
     }
+
     differences.finish(comparison);
+    Ok(())
+}
+
+/// Reads the replicas in step, and compares the batches that start at the same offset.
+async fn compare_batches(
+    replicas: &mut [Replica<'_>],
+    differences: &mut Differences,
+) -> Result<(), ClientError> {
+    loop {
+        if replicas.iter().any(Replica::needs_fetch) {
+            let results = join_all(replicas.iter_mut().map(Replica::fill)).await;
+            results.into_iter().collect::<Result<(), _>>()?;
+        }
+
+        let lowest_offset = replicas
+            .iter()
+            .filter_map(|replica| replica.batches.front())
+            .map(|batch| batch.offsets.start)
+            .min();
+        let Some(offset) = lowest_offset else {
+            return Ok(());
+        };
+
+        let mut copies = Vec::new();
+        for replica in replicas.iter_mut() {
+            let batch = replica
+                .batches
+                .pop_front_if(|batch| batch.offsets.start == offset);
+            if batch.is_some() || replica.should_contain(offset) {
+                copies.push((replica.broker, batch));
+            }
+        }
+        differences.compare(&copies);
+    }
+}
+
+/// Reads the records that were appended during the comparison, while any keys are missing. The
+/// cleaner may have removed older records because of them.
+async fn supersede_by_new_records(
+    replicas: &mut [Replica<'_>],
+    differences: &mut Differences,
+) -> Result<(), ClientError> {
+    for replica in replicas {
+        if replica.failure.is_some() {
+            continue;
+        }
+
+        // The next response sets the end to the current high watermark.
+        replica.end_offset = None;
+        while differences.has_missing_keys() && replica.needs_fetch() {
+            replica.fill().await?;
+            for batch in replica.batches.drain(..) {
+                differences.supersede_keys(&batch);
+            }
+        }
+    }
     Ok(())
 }
 
@@ -150,6 +188,8 @@ struct Replica<'a> {
     topic: &'a Topic,
     name: &'a TopicPartition,
     broker: i32,
+
+    /// Batches that have been fetched, but not compared yet.
     batches: VecDeque<Batch>,
     /// Log start offset in the latest response.
     start_offset: i64,
@@ -166,10 +206,19 @@ enum Failure {
     Other(String),
 }
 
+/// The result of one fetch from a replica.
+struct Fetched {
+    /// The log start offset, or a later offset if the records before it are only in remote storage.
+    start_offset: i64,
+    high_watermark: i64,
+    batches: Bytes,
+}
+
 impl<'a> Replica<'a> {
     fn new(client: &'a Client, topic: &'a Topic, name: &'a TopicPartition, broker: i32) -> Self {
         Self {
             client,
+
             topic,
             name,
             broker,
@@ -183,11 +232,14 @@ impl<'a> Replica<'a> {
     }
 
     fn needs_fetch(&self) -> bool {
-        self.batches.is_empty()
-            && self.failure.is_none()
-            && self.end_offset.is_none_or(|end| self.next_offset < end)
+        self.batches.is_empty() && self.failure.is_none() && !self.has_reached_end()
     }
 
+    fn has_reached_end(&self) -> bool {
+        self.end_offset.is_some_and(|end| self.next_offset >= end)
+    }
+
+    /// Returns whether the offset is in the part of the log that has been read.
     fn should_contain(&self, offset: i64) -> bool {
         (self.start_offset..self.next_offset).contains(&offset)
     }
@@ -197,21 +249,22 @@ impl<'a> Replica<'a> {
         let deadline = Instant::now() + self.client.settings().request_timeout;
         while self.needs_fetch() {
             match self.client.retry(|| self.fetch()).await {
-                Ok((start_offset, high_watermark, bytes)) => {
-                    self.start_offset = self.start_offset.max(start_offset);
-                    self.end_offset.get_or_insert(high_watermark);
-                    self.add_batches(bytes);
+                Ok(fetched) => {
+                    self.start_offset = self.start_offset.max(fetched.start_offset);
+                    self.end_offset.get_or_insert(fetched.high_watermark);
+                    self.add_batches(fetched.batches);
                     // The log start offset may have passed the batches during the request.
-                    self.next_offset = self.next_offset.max(start_offset);
+                    self.next_offset = self.next_offset.max(fetched.start_offset);
                 }
                 Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
                     return Err(error);
                 }
                 Err(error) if error.code() == Some(ErrorCode::CorruptMessage) => {
-                    self.failure = Some(Failure::Damaged)
+                    self.failure = Some(Failure::Damaged);
                 }
                 Err(error) => self.failure = Some(Failure::Other(error.to_string())),
             }
+
             if self.needs_fetch() {
                 sleep(RETRY_DELAY).await;
                 if Instant::now() >= deadline {
@@ -222,9 +275,8 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
-    /// Returns the log start offset, the high watermark and batches. Skips the records that are not
-    /// on the disk.
-    async fn fetch(&self) -> Result<(i64, i64, Bytes), ClientError> {
+    /// Fetches the next batches. Skips the records that are not on the disk.
+    async fn fetch(&self) -> Result<Fetched, ClientError> {
         let fetch = |offset| {
             self.client.fetch_replica(
                 self.broker,
@@ -234,40 +286,47 @@ impl<'a> Replica<'a> {
                 FETCH_BYTES,
             )
         };
-        let start_offset = |spec| self.client.replica_offset(self.broker, self.name, spec);
-        let (fetched, skipped_end) = match fetch_retained(self.next_offset, fetch, || {
-            start_offset(OffsetSpec::Earliest)
-        })
-        .await
-        {
+        let list_offset = |spec| self.client.replica_offset(self.broker, self.name, spec);
+
+        let log_start_offset = || list_offset(OffsetSpec::Earliest);
+        let result = fetch_retained(self.next_offset, fetch, log_start_offset).await;
+        let (response, skipped_end) = match result {
+            Ok(response) => (response, 0),
             // The records are in remote storage, which all replicas share.
             Err(error) if error.code() == Some(ErrorCode::ReplicaNotAvailable) => {
-                let offset = start_offset(OffsetSpec::EarliestLocal)
-                    .await?
-                    .max(self.next_offset);
-                (fetch(offset).await?, offset)
+                let local_start_offset = list_offset(OffsetSpec::EarliestLocal).await?;
+                let offset = local_start_offset.max(self.next_offset);
+                let response = fetch(offset).await?;
+                (response, offset)
             }
-            fetched => (fetched?, 0),
+            Err(error) => return Err(error),
         };
-        Ok((
-            fetched.log_start_offset.max(skipped_end),
-            fetched.high_watermark,
-            fetched.batches,
-        ))
+
+        Ok(Fetched {
+            start_offset: response.log_start_offset.max(skipped_end),
+            high_watermark: response.high_watermark,
+            batches: response.batches,
+        })
     }
 
+    /// Queues the complete batches of a response. A batch with a wrong checksum or offset marks the
+    /// replica as damaged.
     fn add_batches(&mut self, mut bytes: Bytes) {
         self.read_bytes += bytes.len() as u64;
-        while !bytes.is_empty() && self.end_offset.is_none_or(|end| self.next_offset < end) {
-            let header = AnyBatch::parse(&bytes)
-                .ok()
-                .filter(|header| header.size_bytes() <= bytes.len());
-            let Some(header) = header else {
-                // Only the first batch of a response is always complete.
-                self.failure = self.batches.is_empty().then_some(Failure::Damaged);
-                return;
+
+        while !bytes.is_empty() && !self.has_reached_end() {
+            let header = match AnyBatch::parse(&bytes) {
+                Ok(header) if header.size_bytes() <= bytes.len() => header,
+                _ => {
+                    // Only the first batch of a response is always complete.
+                    let is_first = self.batches.is_empty();
+                    self.failure = is_first.then_some(Failure::Damaged);
+                    return;
+                }
             };
-            match Batch::new(header, bytes.split_to(header.size_bytes())) {
+
+            let batch_bytes = bytes.split_to(header.size_bytes());
+            match Batch::new(header, batch_bytes) {
                 Some(batch) if batch.offsets.end > self.next_offset => {
                     self.next_offset = batch.offsets.end;
                     self.batches.push_back(batch);
@@ -297,6 +356,7 @@ where
             Err(error) if error.code() == Some(ErrorCode::OffsetOutOfRange) => error,
             fetched => return fetched,
         };
+
         match start_offset().await? {
             start_offset if start_offset > offset => offset = start_offset,
             _ => return Err(error),
@@ -329,6 +389,7 @@ mod tests {
                 .now_or_never()
                 .unwrap()
         };
+
         assert_eq!(fetched(0).unwrap(), 50);
         assert_eq!(
             fetched(200).unwrap_err().code(),

@@ -27,11 +27,14 @@ pub struct SearchOffsets {
 /// select other data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub struct Cursor(pub(super) Vec<(i32, Option<SearchOffsets>)>);
+pub struct Cursor {
+    /// The index of each partition, and its offsets if they are known.
+    pub(super) entries: Vec<(i32, Option<SearchOffsets>)>,
+}
 
 impl fmt::Display for Cursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entries = self.0.iter().map(|(index, offsets)| match offsets {
+        let entries = self.entries.iter().map(|(index, offsets)| match offsets {
             Some(SearchOffsets {
                 start,
                 position,
@@ -48,27 +51,31 @@ impl FromStr for Cursor {
 
     fn from_str(text: &str) -> Result<Self, OperationError> {
         let entries: Option<_> = text.split_terminator('_').map(parse_entry).collect();
-        let invalid =
-            || OperationError::Invalid("invalid cursor; start the search again".to_owned());
-        entries.map(Self).ok_or_else(invalid)
+        let Some(entries) = entries else {
+            let message = "invalid cursor; start the search again";
+            return Err(OperationError::Invalid(message.to_owned()));
+        };
+        Ok(Self { entries })
     }
 }
 
+/// Parses `index` or `index.start.position.end`. The offsets must be in order and not negative.
 fn parse_entry(text: &str) -> Option<(i32, Option<SearchOffsets>)> {
     let numbers: Vec<i64> = text
         .split('.')
         .map(|number| number.parse().ok())
         .collect::<Option<_>>()?;
+
     let (index, offsets) = match numbers[..] {
         [index] => (index, None),
-        [index, start, position, end] if [0, start, position, end].is_sorted() => (
-            index,
-            Some(SearchOffsets {
+        [index, start, position, end] if [0, start, position, end].is_sorted() => {
+            let offsets = SearchOffsets {
                 start,
                 position,
                 end,
-            }),
-        ),
+            };
+            (index, Some(offsets))
+        }
         _ => return None,
     };
     Some((index.try_into().ok()?, offsets))
@@ -97,6 +104,7 @@ pub struct Coverage {
     pub cursor: Cursor,
 }
 
+/// Progress of a search in one partition.
 #[derive(Clone, Debug, Serialize)]
 pub struct PartitionCoverage {
     pub partition: i32,
@@ -126,18 +134,21 @@ impl Coverage {
     /// Returns whether the whole range has been searched. Only then does a search without matches
     /// prove that there are none.
     pub fn is_complete(&self) -> bool {
-        let mut partitions = self.partitions.iter();
-        partitions.all(|partition| partition.total() == Some(partition.searched))
+        self.partitions
+            .iter()
+            .all(|partition| partition.total() == Some(partition.searched))
     }
 
     /// Returns the searched share of the range, from 0 to 1. Partitions with unknown offsets are
     /// left out.
     pub fn fraction(&self) -> f64 {
-        let (mut searched, mut total) = (0.0, 0.0);
+        let mut searched = 0.0;
+        let mut total = 0.0;
         for partition in &self.partitions {
             searched += partition.searched as f64;
             total += partition.total().unwrap_or(0) as f64;
         }
+
         if total > 0.0 {
             searched / total
         } else {
@@ -147,11 +158,10 @@ impl Coverage {
 
     /// Returns the number of searched records that could not be decoded, on this page only.
     pub fn undecodable(&self) -> u64 {
-        let counts = self
-            .partitions
+        self.partitions
             .iter()
-            .map(|partition| partition.undecodable);
-        counts.fold(0, u64::saturating_add)
+            .map(|partition| partition.undecodable)
+            .fold(0, u64::saturating_add)
     }
 }
 
@@ -163,6 +173,7 @@ mod tests {
     fn cursors_are_validated() {
         let text = "0.0.17.9223372036854775807_1_2.5.5.5";
         assert_eq!(text.parse::<Cursor>().unwrap().to_string(), text);
+
         for text in [
             "x",
             "_",

@@ -19,7 +19,17 @@ use crate::lookup::find_topic;
 use crate::records::{Bound, Missing, ScanOptions, offsets};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
+/// Number of attempts up to which empty responses are retried even after the leader timeout.
 const THROTTLED_ATTEMPTS_MAX: u32 = 10;
+
+/// The range of a search in one partition, as its leader reports it.
+struct PartitionRange {
+    offsets: SearchOffsets,
+    /// Offset at which the range would end with `read_uncommitted`.
+    uncommitted_end: i64,
+}
+
+type Ranges = BTreeMap<TopicPartition, PartitionRange>;
 
 /// Looks up the leaders, and the ranges that the cursor does not have.
 pub(super) async fn open(
@@ -30,103 +40,94 @@ pub(super) async fn open(
     for name in topic_names(&request.partitions) {
         topics.insert(name, find_topic(client, name).await?);
     }
+
     let mut partitions = Vec::new();
     let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
     for name in &request.partitions {
-        let topic = topics.get(&*name.topic);
-        let Some((topic, found)) =
-            topic.and_then(|topic| Some((topic, topic.partition(name.partition)?)))
-        else {
-            return Err(OperationError::Invalid(format!(
-                "there is no partition {name}"
-            )));
-        };
-        partitions.push(PartitionSearch::new(
-            name.clone(),
-            topic.id,
-            found.leader,
-            request.order,
-        ));
-        if let Some(leader) = found.leader {
+        let no_partition = || OperationError::Invalid(format!("there is no partition {name}"));
+        let topic = topics.get(&*name.topic).ok_or_else(no_partition)?;
+        let metadata = topic.partition(name.partition).ok_or_else(no_partition)?;
+
+        let partition =
+            PartitionSearch::new(name.clone(), topic.id, metadata.leader, request.order);
+        partitions.push(partition);
+        if let Some(leader) = metadata.leader {
             by_leader.entry(leader).or_default().push(name.clone());
         }
     }
+
     // A search with a cursor also sends these requests, so that it waits for all unresponsive
     // leaders at the same time.
     let mut lookups = Vec::new();
     for names in by_leader.values() {
         lookups.push(request.options.in_time(find_ranges(client, names, request)));
     }
-    let ranges: BTreeMap<_, _> = by_leader
-        .keys()
-        .copied()
-        .zip(join_all(lookups).await)
-        .collect();
-    for (at, partition) in partitions.iter_mut().enumerate() {
-        partition.offsets = request
-            .cursor
-            .as_ref()
-            .and_then(|cursor| cursor.0.get(at)?.1);
-        match partition.leader.and_then(|leader| ranges.get(&leader)) {
+    let results = join_all(lookups).await;
+    let by_leader: BTreeMap<_, _> = by_leader.keys().copied().zip(results).collect();
+
+    for (index, partition) in partitions.iter_mut().enumerate() {
+        if let Some(cursor) = &request.cursor
+            && let Some((_, offsets)) = cursor.entries.get(index)
+        {
+            partition.offsets = *offsets;
+        }
+
+        match partition.leader.and_then(|leader| by_leader.get(&leader)) {
             Some(Ok(ranges)) => {
-                if let Some(&(offsets, uncommitted_end)) = ranges.get(&partition.name) {
-                    partition.offsets.get_or_insert(offsets);
-                    partition.ends_at_open_transaction = offsets.end < uncommitted_end;
+                if let Some(range) = ranges.get(&partition.name) {
+                    // The offsets of the cursor take precedence, so that all pages cover the same
+                    // range.
+                    partition.offsets.get_or_insert(range.offsets);
+                    partition.ends_at_open_transaction = range.offsets.end < range.uncommitted_end;
                 }
             }
             Some(Err(OperationError::Client(error))) => {
-                partition.missing = Some(Missing::failed(partition.leader, error))
+                partition.missing = Some(Missing::failed(partition.leader, error));
             }
             Some(Err(error)) => partition.missing = Some(Missing::new(partition.leader, error)),
             None => partition.missing = Some(Missing::without_leader()),
         }
     }
+
     Ok(partitions)
 }
 
-/// Returns the range of each partition, and the offset at which it would end with
-/// `read_uncommitted`.
+/// Resolves the bounds of the request to the range of each partition.
 async fn find_ranges(
     client: &Client,
     partitions: &[TopicPartition],
     request: &SearchRequest,
-) -> Result<BTreeMap<TopicPartition, (SearchOffsets, i64)>, OperationError> {
-    let starts = offsets(client, partitions, request.from, request.options.isolation).await?;
-    // This request comes first, so that records that arrive between the two are not taken for an
-    // open transaction.
-    let uncommitted_ends = offsets(
-        client,
-        partitions,
-        request.until,
-        Isolation::ReadUncommitted,
-    )
-    .await?;
+) -> Result<Ranges, OperationError> {
+    let find = |bound, isolation| offsets(client, partitions, bound, isolation);
+    let starts = find(request.from, request.options.isolation).await?;
+
+    // The uncommitted ends are requested first, so that records that arrive between the two
+    // requests are not taken for an open transaction.
+    let uncommitted_ends = find(request.until, Isolation::ReadUncommitted).await?;
     let ends = match request.options.isolation {
         Isolation::ReadUncommitted => uncommitted_ends.clone(),
-        isolation => offsets(client, partitions, request.until, isolation).await?,
+        isolation => find(request.until, isolation).await?,
     };
-    let ranges = starts
-        .into_iter()
-        .zip(ends.into_values().zip(uncommitted_ends.into_values()))
-        .map(|((name, start), (end, uncommitted_end))| {
-            let end = end.max(start);
-            let position = match request.order {
-                Order::NewestFirst => end,
-                Order::OldestFirst => start,
-            };
-            (
-                name,
-                (
-                    SearchOffsets {
-                        start,
-                        position,
-                        end,
-                    },
-                    uncommitted_end,
-                ),
-            )
-        });
-    Ok(ranges.collect())
+
+    let mut ranges = Ranges::new();
+    let both_ends = ends.into_values().zip(uncommitted_ends.into_values());
+    for ((name, start), (end, uncommitted_end)) in starts.into_iter().zip(both_ends) {
+        let end = end.max(start);
+        let position = match request.order {
+            Order::NewestFirst => end,
+            Order::OldestFirst => start,
+        };
+        let range = PartitionRange {
+            offsets: SearchOffsets {
+                start,
+                position,
+                end,
+            },
+            uncommitted_end,
+        };
+        ranges.insert(name, range);
+    }
+    Ok(ranges)
 }
 
 /// Fetches from one partition, and follows its leader.
@@ -140,9 +141,10 @@ pub(super) struct Fetcher<'a> {
 impl Fetcher<'_> {
     /// Returns batches at the fetch offset of the partition, or `None` if its range has shrunk
     /// because records were deleted. Retries until the leader timeout is over.
-    pub async fn fetch(self) -> Result<Option<FetchedBatches>, ClientError> {
+    pub async fn fetch(mut self) -> Result<Option<FetchedBatches>, ClientError> {
         let deadline = Instant::now() + self.options.leader_timeout;
-        let (name, offset) = (self.partition.name.clone(), self.partition.fetch_offset());
+        let offset = self.partition.fetch_offset();
+
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -150,42 +152,61 @@ impl Fetcher<'_> {
                 Ok(fetched) => return Ok(Some(fetched)),
                 Err(error) => error,
             };
-            if error.code() == Some(ErrorCode::OffsetOutOfRange) {
-                let earliest = Bound::At(Position::Earliest);
-                let lookup = offsets(
-                    self.client,
-                    slice::from_ref(&name),
-                    earliest,
-                    Isolation::ReadUncommitted,
-                );
-                let starts = self.options.in_time(lookup).await.unwrap_or_default();
-                if starts
-                    .get(&name)
-                    .is_some_and(|start| self.partition.skip_deleted(*start))
-                {
-                    return Ok(None);
-                }
+
+            if error.code() == Some(ErrorCode::OffsetOutOfRange) && self.skip_deleted().await {
+                return Ok(None);
             }
+
             // The throttle time of a single response can exceed the timeout.
             let may_be_throttled = error.code() == Some(ErrorCode::OffsetNotAvailable)
                 && attempts < THROTTLED_ATTEMPTS_MAX;
-            if !error.is_temporary() || (Instant::now() >= deadline && !may_be_throttled) {
+            let has_timed_out = Instant::now() >= deadline && !may_be_throttled;
+            if !error.is_temporary() || has_timed_out {
                 return Err(error);
             }
+
             sleep(RETRY_BACKOFF).await;
-            match self.options.in_time(self.client.topic(&name.topic)).await {
-                Ok(topic) if topic.id == self.partition.topic_id => {
-                    self.partition.leader = topic.leader(name.partition).ok();
-                }
-                Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => {}
-                _ => {
-                    let message = format!("topic {} was deleted", name.topic);
-                    return Err(ApiError::new(ErrorCode::UnknownTopicId, Some(&message)).into());
-                }
+            self.refresh_leader().await?;
+        }
+    }
+
+    /// Looks up the log start offset, and removes the offsets before it from the range. Returns
+    /// whether the fetch offset was among them.
+    async fn skip_deleted(&mut self) -> bool {
+        let name = &self.partition.name;
+        let lookup = offsets(
+            self.client,
+            slice::from_ref(name),
+            Bound::At(Position::Earliest),
+            Isolation::ReadUncommitted,
+        );
+        let starts = self.options.in_time(lookup).await.unwrap_or_default();
+
+        match starts.get(name) {
+            Some(&log_start_offset) => self.partition.skip_deleted(log_start_offset),
+            None => false,
+        }
+    }
+
+    /// Looks up the current leader. Fails if the topic was deleted, even if it has been created
+    /// again.
+    async fn refresh_leader(&mut self) -> Result<(), ClientError> {
+        let name = &self.partition.name;
+        match self.options.in_time(self.client.topic(&name.topic)).await {
+            Ok(topic) if topic.id == self.partition.topic_id => {
+                self.partition.leader = topic.leader(name.partition).ok();
+                Ok(())
+            }
+            // The next attempt goes to the previous leader.
+            Err(error) if error.code() != Some(ErrorCode::UnknownTopicOrPartition) => Ok(()),
+            _ => {
+                let message = format!("topic {} was deleted", name.topic);
+                Err(ApiError::new(ErrorCode::UnknownTopicId, Some(&message)).into())
             }
         }
     }
 
+    /// Fetches at `offset` once. A response without records is an error.
     async fn attempt(&self, offset: i64) -> Result<FetchedBatches, ClientError> {
         // Only a `read_committed` response lists the aborted transactions, so it is used up to the
         // last stable offset.
@@ -193,6 +214,7 @@ impl Fetcher<'_> {
         if fetched.next_offset == offset && self.options.isolation == Isolation::ReadUncommitted {
             fetched = self.send(offset, Isolation::ReadUncommitted).await?;
         }
+
         if fetched.next_offset == offset {
             return Err(no_records(offset));
         }
@@ -203,6 +225,7 @@ impl Fetcher<'_> {
         let name = &self.partition.name;
         let no_leader = || ApiError::new(ErrorCode::LeaderNotAvailable, None);
         let leader = self.partition.leader.ok_or_else(no_leader)?;
+
         let settings = ConsumerSettings {
             isolation,
             reset: None,
@@ -211,14 +234,13 @@ impl Fetcher<'_> {
             max_bytes: self.fetch_bytes,
             partition_bytes: self.fetch_bytes,
         };
-        let (topic, offsets) = (
-            (&*name.topic, self.partition.topic_id),
-            [(name.partition, offset)],
-        );
-        let limit = self.options.leader_timeout;
+        let topic = (&*name.topic, self.partition.topic_id);
+        let offsets = [(name.partition, offset)];
+        let timeout = self.options.leader_timeout;
+
         let mut results = self
             .client
-            .fetch_batches(leader, topic, &offsets, &settings, limit)
+            .fetch_batches(leader, topic, &offsets, &settings, timeout)
             .await?;
         results
             .remove(&name.partition)

@@ -1,8 +1,9 @@
 //! Resumable search over partitions, whose matches are merged by timestamp.
 //!
 //! ```text
-//! next: partition with the lowest rank -> has a match: return it
-//!                                      -> otherwise: fetch for it and the following partitions, scan, repeat
+//! next: partition with the lowest rank
+//!       -> has a match: return it
+//!       -> otherwise: fetch for it and the following partitions, scan, repeat
 //! ```
 //!
 //! The rank of a partition is the timestamp of its next match, or of the last record that was read
@@ -22,7 +23,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use ottla_base::TopicPartition;
-use ottla_client::{Client, ClientError, Position};
+use ottla_client::{Client, ClientError, FetchedBatches, Position};
 use serde::{Deserialize, Serialize};
 use tokio::task::yield_now;
 use tokio::time::Instant;
@@ -31,7 +32,7 @@ use super::{Bound, FoundRecord, Missing, RecordMatcher, ScanOptions};
 use crate::OperationError;
 pub use cursor::{Coverage, Cursor, PartitionCoverage, SearchOffsets};
 use fetch::Fetcher;
-use partition::PartitionSearch;
+use partition::{PartitionSearch, Rank};
 
 /// Limit for the matches that wait for their turn. Above it, the partitions that are needed last
 /// discard theirs.
@@ -107,6 +108,7 @@ pub struct Search {
     partitions: Vec<PartitionSearch>,
     /// Number of matches that still fit in the page.
     remaining: usize,
+    /// Time at which the next progress event is due.
     progress_at: Instant,
     /// Size of the largest response so far. A response has at least one batch, so it can exceed the
     /// requested size.
@@ -115,8 +117,11 @@ pub struct Search {
 
 /// Limits for one round of fetches.
 struct Limits {
+    /// Limit for the matches of all partitions.
     buffered_bytes: usize,
+    /// Requested size of each response.
     fetch_bytes: usize,
+    /// Number of concurrent Fetch requests.
     fetches: usize,
 }
 
@@ -127,13 +132,15 @@ impl Search {
         client: Arc<Client>,
         request: SearchRequest,
     ) -> Result<Self, OperationError> {
-        if let Some(Cursor(entries)) = &request.cursor {
-            let indexes = request.partitions.iter().map(|name| name.partition);
-            if !indexes.eq(entries.iter().map(|(index, _)| *index)) {
+        if let Some(cursor) = &request.cursor {
+            let requested_indexes = request.partitions.iter().map(|name| name.partition);
+            let cursor_indexes = cursor.entries.iter().map(|(index, _)| *index);
+            if !requested_indexes.eq(cursor_indexes) {
                 let message = "the cursor belongs to other partitions; start the search again";
                 return Err(OperationError::Invalid(message.to_owned()));
             }
         }
+
         let partitions = fetch::open(&client, &request).await?;
         Ok(Self {
             client,
@@ -159,14 +166,17 @@ impl Search {
                 self.progress_at = Instant::now() + PROGRESS_INTERVAL;
                 return Ok(SearchEvent::Progress(self.coverage()));
             }
-            let first = self.ranks().min().filter(|_| self.remaining > 0);
-            let Some((_, index)) = first else {
-                return Ok(SearchEvent::Done(self.coverage()));
+
+            let index = match self.ranks().min() {
+                Some((_, index)) if self.remaining > 0 => index,
+                _ => return Ok(SearchEvent::Done(self.coverage())),
             };
+
             if let Some(found) = self.partitions[index].pop() {
                 self.remaining -= 1;
                 return Ok(SearchEvent::Match(found));
             }
+
             self.read(matcher).await?;
         }
     }
@@ -174,19 +184,31 @@ impl Search {
     /// Returns the coverage of the events so far. It is also valid after an error, or if the caller
     /// stops early.
     pub fn coverage(&self) -> Coverage {
-        let partitions = self.partitions.iter();
+        let partitions = self
+            .partitions
+            .iter()
+            .map(PartitionSearch::coverage)
+            .collect();
+        let entries = self
+            .partitions
+            .iter()
+            .map(|partition| (partition.name.partition, partition.offsets))
+            .collect();
         Coverage {
-            partitions: partitions.clone().map(PartitionSearch::coverage).collect(),
-            cursor: Cursor(partitions.map(|p| (p.name.partition, p.offsets)).collect()),
+            partitions,
+            cursor: Cursor { entries },
         }
     }
 
     /// Returns the rank and the index of each partition that may have further matches.
-    fn ranks(&self) -> impl Iterator<Item = ((i64, i64), usize)> {
-        let partitions = self.partitions.iter().enumerate();
-        partitions.filter_map(|(index, partition)| Some((partition.rank(index)?, index)))
+    fn ranks(&self) -> impl Iterator<Item = (Rank, usize)> {
+        self.partitions
+            .iter()
+            .enumerate()
+            .filter_map(|(index, partition)| Some((partition.rank(index)?, index)))
     }
 
+    /// Returns the indexes of these partitions, in the order in which the search needs them.
     fn ranked_indexes(&self) -> Vec<usize> {
         let mut ranks: Vec<_> = self.ranks().collect();
         ranks.sort_unstable();
@@ -202,26 +224,32 @@ impl Search {
 
     /// Divides the memory that is available now.
     fn limits(&self) -> Limits {
-        let (available_bytes, held_bytes) =
-            (self.options.memory.available_bytes(), self.memory_bytes());
-        let buffered_bytes =
-            BUFFERED_BYTES_MAX.min(available_bytes.saturating_add(held_bytes) / MEMORY_DIVISOR);
+        let available_bytes = self.options.memory.available_bytes();
+        let held_bytes = self.memory_bytes();
+
+        let usable_bytes = available_bytes.saturating_add(held_bytes);
+        let buffered_bytes = BUFFERED_BYTES_MAX.min(usable_bytes / MEMORY_DIVISOR);
         let fetch_bytes =
             (buffered_bytes / self.partitions.len()).clamp(FETCH_BYTES_MIN, FETCH_BYTES_MAX);
+
+        // Until the first response has arrived, assume the largest batch that the options allow.
         let response_bytes = self
             .response_bytes_max
-            .unwrap_or(self.options.batch_bytes_max);
+            .unwrap_or(self.options.batch_bytes_max)
+            .max(fetch_bytes);
+        let fitting_responses = available_bytes / MEMORY_DIVISOR / response_bytes;
+
         // If the buffer is nearly full, matches that are read ahead would be discarded again.
         let fetches_max = if held_bytes < buffered_bytes / 2 {
             FETCHES_MAX
         } else {
             1
         };
+
         Limits {
             buffered_bytes,
             fetch_bytes,
-            fetches: (available_bytes / MEMORY_DIVISOR / response_bytes.max(fetch_bytes))
-                .clamp(1, fetches_max),
+            fetches: fitting_responses.clamp(1, fetches_max),
         }
     }
 
@@ -232,8 +260,12 @@ impl Search {
         let Some(&first) = indexes.first() else {
             return Ok(());
         };
+
         let limits = self.limits();
         self.limit_memory(first, limits.buffered_bytes);
+
+        // The fetches are created in the order of the partitions, and `indexes` must match their
+        // results.
         indexes.truncate(limits.fetches);
         indexes.sort_unstable();
         let mut fetches = Vec::new();
@@ -249,30 +281,15 @@ impl Search {
             }
         }
         let results = join_all(fetches).await;
+
         for (index, result) in indexes.into_iter().zip(results) {
             match result {
                 Ok(Some(fetched)) => {
-                    let bytes = fetched
-                        .batches
-                        .iter()
-                        .map(|batch| batch.header.size_bytes())
-                        .sum();
-                    self.response_bytes_max = self.response_bytes_max.max(Some(bytes));
-                    let partition = &mut self.partitions[index];
-                    let window_bytes =
-                        (limits.buffered_bytes / WINDOWS_PER_BUFFER).max(FETCH_BYTES_MIN);
-                    partition
-                        .scan(
-                            fetched,
-                            &self.options,
-                            self.remaining,
-                            window_bytes,
-                            matcher,
-                        )
-                        .await?;
+                    self.scan(index, fetched, &limits, matcher).await?;
                     self.limit_memory(first, limits.buffered_bytes);
                     yield_now().await;
                 }
+                // Records were deleted. The next round fetches from the new start of the range.
                 Ok(None) => {}
                 Err(error) => self.report_missing(index, &error),
             }
@@ -280,15 +297,38 @@ impl Search {
         Ok(())
     }
 
-    /// Discards windows until the memory is within its limit. The partition `kept` is exempt, so
-    /// that the search advances.
-    fn limit_memory(&mut self, kept: usize, bytes_max: usize) {
+    /// Searches the response for the partition at `index`.
+    async fn scan<M: RecordMatcher>(
+        &mut self,
+        index: usize,
+        fetched: FetchedBatches,
+        limits: &Limits,
+        matcher: &mut M,
+    ) -> Result<(), M::Error> {
+        let response_bytes = fetched
+            .batches
+            .iter()
+            .map(|batch| batch.header.size_bytes())
+            .sum();
+        self.response_bytes_max = self.response_bytes_max.max(Some(response_bytes));
+
+        let window_bytes = (limits.buffered_bytes / WINDOWS_PER_BUFFER).max(FETCH_BYTES_MIN);
+        let matches_max = self.remaining;
+        self.partitions[index]
+            .scan(fetched, &self.options, matches_max, window_bytes, matcher)
+            .await
+    }
+
+    /// Discards windows until the memory is within its limit. The partition at `exempt_index` keeps
+    /// its window, so that the search advances.
+    fn limit_memory(&mut self, exempt_index: usize, bytes_max: usize) {
         let mut bytes = self.memory_bytes();
         if bytes <= bytes_max {
             return;
         }
+
         for index in self.ranked_indexes().into_iter().rev() {
-            if index != kept && bytes > bytes_max {
+            if index != exempt_index && bytes > bytes_max {
                 bytes -= self.partitions[index].memory_bytes();
                 self.partitions[index].discard_window();
             }
@@ -297,13 +337,14 @@ impl Search {
 
     /// Stops reading a partition. If its leader does not respond, the leader's other partitions
     /// stop too, so that the search does not wait for each of them.
-    fn report_missing(&mut self, failed: usize, error: &ClientError) {
-        let leader = self.partitions[failed].leader;
+    fn report_missing(&mut self, failed_index: usize, error: &ClientError) {
+        let leader = self.partitions[failed_index].leader;
         let is_unreachable = matches!(error, ClientError::Peer(_) | ClientError::NoBroker(_));
+
         for (index, partition) in self.partitions.iter_mut().enumerate() {
             let is_affected =
                 is_unreachable && partition.leader == leader && partition.rank(index).is_some();
-            if index == failed || is_affected {
+            if index == failed_index || is_affected {
                 partition.discard_window();
                 partition.missing = Some(Missing::failed(leader, error));
             }

@@ -8,8 +8,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use ottla_base::{TopicPartition, Uuid};
-use ottla_client::FetchedBatches;
-use ottla_client::TransactionOutcome;
+use ottla_client::{FetchedBatches, TransactionOutcome};
 use ottla_peers::{Memory, Reservation};
 use ottla_storage::batch::AnyBatch;
 use tokio::task::yield_now;
@@ -19,40 +18,54 @@ use crate::OperationError;
 use crate::records::scan::{Scan, ScanError};
 use crate::records::{FoundRecord, Missing, RecordMatcher, ScanOptions};
 
-/// Number of offsets in the first window if the newest records come first, and its maximum growth
-/// for each further one.
+/// Number of offsets in the first window if the newest records come first.
 const SPAN_INITIAL: i64 = 64;
+/// Maximum factor by which a window has more offsets than the previous one.
 const SPAN_GROWTH_MAX: f64 = 8.0;
 
+/// Key by which the partitions are merged: the timestamp and then the index of the partition, both
+/// negated if the newest records come first. The lowest rank is next.
+pub(super) type Rank = (i64, i64);
+
+/// The range, the position and the current window of a search in one partition.
 pub(super) struct PartitionSearch {
     pub name: TopicPartition,
     pub topic_id: Uuid,
     pub leader: Option<i32>,
+    /// `None` if neither the cursor nor the leader has provided the range.
     pub offsets: Option<SearchOffsets>,
     pub ends_at_open_transaction: bool,
     pub missing: Option<Missing>,
+
     order: Order,
     window: Option<Window>,
     /// Timestamp that the remaining records are not expected to precede in the order of the search.
     frontier: Option<i64>,
     /// Number of offsets in the next window, if the newest records come first.
     span: i64,
+
     /// Undecodable records in previous windows.
     undecodable: u64,
     batch_error: Option<String>,
 }
 
+/// Consecutive offsets that are read completely before any of their matches is returned.
 #[derive(Default)]
 struct Window {
     offsets: Range<i64>,
+    /// The first offset that has not been read yet.
     fetch_offset: i64,
     fetched_bytes: usize,
+
     /// In ascending order of offsets.
     matches: VecDeque<FoundRecord>,
     matches_bytes: usize,
+
+    /// Runs of offsets whose records could not be decoded.
     undecodable: Vec<Range<i64>>,
     /// Covers the capacity of `undecodable`.
     reservation: Reservation,
+
     /// Frontier of the partition after the matches have been returned.
     frontier: Option<i64>,
 }
@@ -65,11 +78,13 @@ impl Window {
     /// Returns the number of offsets with which a window of similar records reaches its target
     /// size.
     fn next_span(&self, target_bytes: usize) -> i64 {
-        let growth = target_bytes as f64 / self.fetched_bytes.max(self.matches_bytes) as f64;
-        let span = (self.offsets.end - self.offsets.start) as f64 * growth.min(SPAN_GROWTH_MAX);
+        let window_bytes = self.fetched_bytes.max(self.matches_bytes);
+        let growth = (target_bytes as f64 / window_bytes as f64).min(SPAN_GROWTH_MAX);
+        let span = (self.offsets.end - self.offsets.start) as f64 * growth;
         (span as i64).max(1)
     }
 
+    /// Records undecodable offsets. Fails if the memory limit is reached.
     fn add_undecodable(
         &mut self,
         offsets: Range<i64>,
@@ -79,6 +94,7 @@ impl Window {
             Some(last) if last.end == offsets.start => last.end = offsets.end,
             _ => self.undecodable.push(offsets),
         }
+
         let bytes = self.undecodable.capacity() * size_of::<Range<i64>>();
         if bytes > self.reservation.bytes() {
             self.reservation = memory.reserve(bytes)?;
@@ -97,13 +113,14 @@ impl Window {
         let offset = found.consumed.record.offset;
         self.matches_bytes += found.memory_bytes();
         self.matches.push_back(found);
+
         match order {
-            Order::OldestFirst
-                if self.matches.len() >= matches_max || self.matches_bytes > bytes_max =>
-            {
-                self.offsets.end = offset + 1;
+            Order::OldestFirst => {
+                let is_full = self.matches.len() >= matches_max || self.matches_bytes > bytes_max;
+                if is_full {
+                    self.offsets.end = offset + 1;
+                }
             }
-            Order::OldestFirst => {}
             Order::NewestFirst => {
                 while self.matches.len() > 1
                     && (self.matches.len() > matches_max || self.matches_bytes > bytes_max)
@@ -138,22 +155,21 @@ impl PartitionSearch {
 
     /// Returns the offsets that have not been searched yet.
     fn remaining(&self) -> Range<i64> {
-        self.offsets.map_or(0..0, |offsets| match self.order {
+        let Some(offsets) = self.offsets else {
+            return 0..0;
+        };
+        match self.order {
             Order::NewestFirst => offsets.start..offsets.position,
             Order::OldestFirst => offsets.position..offsets.end,
-        })
+        }
     }
 
     /// Returns the match that is next in this partition, if it is known.
     fn head(&self) -> Option<&FoundRecord> {
-        let matches = &self
-            .window
-            .as_ref()
-            .filter(|window| window.is_read())?
-            .matches;
+        let window = self.window.as_ref().filter(|window| window.is_read())?;
         match self.order {
-            Order::NewestFirst => matches.back(),
-            Order::OldestFirst => matches.front(),
+            Order::NewestFirst => window.matches.back(),
+            Order::OldestFirst => window.matches.front(),
         }
     }
 
@@ -161,19 +177,22 @@ impl PartitionSearch {
         self.missing.is_none() && self.head().is_none() && !self.remaining().is_empty()
     }
 
-    /// Returns the key of the merge, in which the lowest comes first, or `None` if the partition
-    /// has nothing to return. `index` orders equal timestamps.
-    pub fn rank(&self, index: usize) -> Option<(i64, i64)> {
+    /// Returns `None` if the partition has nothing to return. `index` orders equal timestamps.
+    pub fn rank(&self, index: usize) -> Option<Rank> {
         let timestamp = match self.head() {
             Some(head) => Some(head.consumed.record.timestamp),
             None if self.needs_fetch() => self.frontier,
             None => return None,
         };
-        Some(match (timestamp, self.order) {
+
+        let index = index as i64;
+        let rank = match (timestamp, self.order) {
+            // No timestamp is known yet, so this partition may have the next match.
             (None, _) => (i64::MIN, i64::MIN),
-            (Some(timestamp), Order::NewestFirst) => (timestamp.saturating_neg(), -(index as i64)),
-            (Some(timestamp), Order::OldestFirst) => (timestamp, index as i64),
-        })
+            (Some(timestamp), Order::NewestFirst) => (timestamp.saturating_neg(), -index),
+            (Some(timestamp), Order::OldestFirst) => (timestamp, index),
+        };
+        Some(rank)
     }
 
     /// Returns the next match if it is known, and moves the position past it.
@@ -184,6 +203,7 @@ impl PartitionSearch {
             Order::OldestFirst => window.matches.pop_front()?,
         };
         window.matches_bytes -= found.memory_bytes();
+
         let offset = found.consumed.record.offset;
         self.move_past(offset..offset + 1);
         self.close_finished_window();
@@ -199,6 +219,7 @@ impl PartitionSearch {
         }
     }
 
+    /// Moves the position past the window once it is read and all its matches have been returned.
     fn close_finished_window(&mut self) {
         if let Some(window) = &self.window
             && window.is_read()
@@ -212,17 +233,18 @@ impl PartitionSearch {
 
     /// Frees the memory of the window. The partition keeps its rank.
     pub fn discard_window(&mut self) {
-        self.frontier = self
-            .head()
-            .map(|head| head.consumed.record.timestamp)
-            .or(self.frontier);
+        if let Some(head) = self.head() {
+            self.frontier = Some(head.consumed.record.timestamp);
+        }
         self.undecodable = self.undecodable();
         self.window = None;
     }
 
     pub fn memory_bytes(&self) -> usize {
-        let bytes = |window: &Window| window.matches_bytes + size_of_val(&window.undecodable[..]);
-        self.window.as_ref().map_or(0, bytes)
+        match &self.window {
+            Some(window) => window.matches_bytes + size_of_val(&window.undecodable[..]),
+            None => 0,
+        }
     }
 
     /// Removes the offsets before the log start offset from the range. Returns false if the next
@@ -231,6 +253,7 @@ impl PartitionSearch {
         if log_start_offset <= self.fetch_offset() {
             return false;
         }
+
         self.discard_window();
         if let Some(offsets) = &mut self.offsets {
             offsets.start = log_start_offset.clamp(offsets.start, offsets.end);
@@ -239,6 +262,7 @@ impl PartitionSearch {
         true
     }
 
+    /// Returns the offset of the next fetch, which continues the window or starts a new one.
     pub fn fetch_offset(&self) -> i64 {
         let remaining = self.remaining();
         match (&self.window, self.order) {
@@ -252,11 +276,11 @@ impl PartitionSearch {
 
     /// Starts a window with the first response for it.
     fn new_window(&self, fetched: &FetchedBatches) -> Window {
-        let (remaining, fetch_offset) = (self.remaining(), self.fetch_offset());
-        let offsets = match (
-            self.order,
-            fetched.batches.first().map(|batch| batch.header),
-        ) {
+        let remaining = self.remaining();
+        let fetch_offset = self.fetch_offset();
+        let first_header = fetched.batches.first().map(|batch| batch.header);
+
+        let offsets = match (self.order, first_header) {
             (Order::OldestFirst, _) => remaining.start..remaining.end.min(fetched.next_offset),
             // Include all of the first batch. Otherwise, the next window would decompress it again.
             (Order::NewestFirst, Some(AnyBatch::Current(first))) => {
@@ -264,6 +288,7 @@ impl PartitionSearch {
             }
             (Order::NewestFirst, _) => fetch_offset..remaining.end,
         };
+
         Window {
             fetch_offset: offsets.start,
             offsets,
@@ -284,15 +309,18 @@ impl PartitionSearch {
         window_bytes: usize,
         matcher: &mut M,
     ) -> Result<(), M::Error> {
+        // The window is put back only at the end, so that an error or a cancellation discards it.
         let mut window = self
             .window
             .take()
             .unwrap_or_else(|| self.new_window(&fetched));
+
         for batch in &fetched.batches {
             if batch.header.last_offset() < window.offsets.end {
                 window.fetched_bytes += batch.header.size_bytes();
             }
         }
+
         let unread = window.fetch_offset..window.offsets.end;
         let mut scan = Scan::new(self.name.clone(), unread, options, fetched.batches);
         for scanned in &mut scan {
@@ -309,14 +337,15 @@ impl PartitionSearch {
                     continue;
                 }
             };
+
             let offset = found.consumed.record.offset;
-            let is_skipped =
-                matcher.skips_aborted() && found.transaction == Some(TransactionOutcome::Aborted);
-            let verdict = if is_skipped {
+            let is_aborted = found.transaction == Some(TransactionOutcome::Aborted);
+            let verdict = if matcher.skips_aborted() && is_aborted {
                 false.into()
             } else {
                 matcher.check(&found.consumed).await?
             };
+
             if verdict.is_undecodable {
                 window.add_undecodable(offset..offset + 1, &options.memory)?;
             }
@@ -326,18 +355,24 @@ impl PartitionSearch {
                     .map_err(OperationError::from)?;
                 window.add_match(found, self.order, matches_max, window_bytes);
             }
+
+            // `add_match` may have moved the end of the window.
             if offset + 1 >= window.offsets.end {
                 break;
             }
         }
+
+        let first_timestamp = scan.timestamps.map(|(first, _)| first);
+        let last_timestamp = scan.timestamps.map(|(_, last)| last);
         window.frontier = match self.order {
-            Order::NewestFirst => window.frontier.or(scan.timestamps.map(|(first, _)| first)),
-            Order::OldestFirst => scan.timestamps.map(|(_, last)| last),
+            Order::NewestFirst => window.frontier.or(first_timestamp),
+            Order::OldestFirst => last_timestamp,
         };
         window.fetch_offset = fetched.next_offset;
         if window.is_read() {
             self.span = window.next_span(window_bytes);
         }
+
         self.window = Some(window);
         self.close_finished_window();
         Ok(())
@@ -346,30 +381,32 @@ impl PartitionSearch {
     /// Counts the undecodable records that the position has passed, so that no record counts on two
     /// pages.
     fn undecodable(&self) -> u64 {
-        let Some((window, offsets)) = self.window.as_ref().zip(self.offsets) else {
+        let (Some(window), Some(offsets)) = (&self.window, self.offsets) else {
             return self.undecodable;
         };
+
         let passed = match self.order {
             Order::NewestFirst => offsets.position..window.offsets.end,
             Order::OldestFirst => window.offsets.start..offsets.position,
         };
-        let overlap = |run: &Range<i64>| {
-            run.end
-                .min(passed.end)
-                .saturating_sub(run.start.max(passed.start))
-        };
-        let counts = window
-            .undecodable
-            .iter()
-            .map(|run| u64::try_from(overlap(run)).unwrap_or(0));
-        counts.fold(self.undecodable, u64::saturating_add)
+
+        let mut count = self.undecodable;
+        for run in &window.undecodable {
+            let start = run.start.max(passed.start);
+            let end = run.end.min(passed.end);
+            let overlap = u64::try_from(end.saturating_sub(start)).unwrap_or(0);
+            count = count.saturating_add(overlap);
+        }
+        count
     }
 
     pub fn coverage(&self) -> PartitionCoverage {
-        let searched = self.offsets.map_or(0, |offsets| match self.order {
-            Order::NewestFirst => offsets.end.abs_diff(offsets.position),
-            Order::OldestFirst => offsets.position.abs_diff(offsets.start),
-        });
+        let searched = match (self.offsets, self.order) {
+            (Some(offsets), Order::NewestFirst) => offsets.end.abs_diff(offsets.position),
+            (Some(offsets), Order::OldestFirst) => offsets.position.abs_diff(offsets.start),
+            (None, _) => 0,
+        };
+
         PartitionCoverage {
             partition: self.name.partition,
             offsets: self.offsets,
