@@ -14,6 +14,13 @@ use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio_rustls::rustls::ServerConfig;
 
+/// The values of Kafka's BrokerState that a node reports.
+const STARTING: u8 = 1;
+const RECOVERY: u8 = 2;
+const RUNNING: u8 = 3;
+const SHUTTING_DOWN: u8 = 7;
+
+/// The phases of a node from its start to its shutdown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum NodeState {
     #[default]
@@ -49,17 +56,17 @@ impl NodeStatus {
     /// can be restarted).
     fn probe(&self, path: &str) -> (StatusCode, String) {
         let state = *self.0.lock();
+
         let passes = match path {
             "/live" => true,
             "/started" => matches!(state, NodeState::Lagging(_) | NodeState::Ready),
             "/ready" => state == NodeState::Ready,
             _ => {
-                return (
-                    StatusCode::NOT_FOUND,
-                    "Not found. This port serves only /live, /started and /ready.\n".to_owned(),
-                );
+                let text = "Not found. This port serves only /live, /started and /ready.\n";
+                return (StatusCode::NOT_FOUND, text.to_owned());
             }
         };
+
         let text = match state {
             NodeState::LoadingMetadata => "loading the metadata, which needs a quorum",
             NodeState::LoadingLogs => "loading the logs",
@@ -68,25 +75,24 @@ impl NodeStatus {
             NodeState::Ready => "ready",
             NodeState::ShuttingDown => "shutting down",
         };
-        (
-            if passes {
-                StatusCode::OK
-            } else {
-                StatusCode::SERVICE_UNAVAILABLE
-            },
-            format!("{text}\n"),
-        )
+        let status = if passes {
+            StatusCode::OK
+        } else {
+            StatusCode::SERVICE_UNAVAILABLE
+        };
+        (status, format!("{text}\n"))
     }
 
     /// Responds with Kafka's BrokerState. Strimzi's operator does not restart a broker in the state
     /// RECOVERY.
     fn broker_state(&self, path: &str) -> (StatusCode, String) {
         let code = match *self.0.lock() {
-            NodeState::LoadingMetadata | NodeState::Fenced => 1,
-            NodeState::LoadingLogs => 2,
-            NodeState::Lagging(_) | NodeState::Ready => 3,
-            NodeState::ShuttingDown => 7,
+            NodeState::LoadingMetadata | NodeState::Fenced => STARTING,
+            NodeState::LoadingLogs => RECOVERY,
+            NodeState::Lagging(_) | NodeState::Ready => RUNNING,
+            NodeState::ShuttingDown => SHUTTING_DOWN,
         };
+
         match path.trim_end_matches('/') {
             "/v1/broker-state" => (StatusCode::OK, format!(r#"{{"brokerState":{code}}}"#)),
             _ => (StatusCode::NOT_FOUND, String::new()),
@@ -117,6 +123,7 @@ impl Probes {
             .await
     }
 
+    /// Answers all requests on these addresses with `respond`, which receives the path.
     async fn listen(
         &mut self,
         listeners: &[Address],
@@ -131,13 +138,13 @@ impl Probes {
             tls,
             ..Site::default()
         };
+
         let (_, mut failures) = listen(listeners, &site, &mut self.tasks).await;
-        failures.pop().map_or(Ok(()), |(address, error)| {
-            Err(io::Error::new(
-                error.kind(),
-                format!("cannot listen on {address}: {error}"),
-            ))
-        })
+        if let Some((address, error)) = failures.pop() {
+            let message = format!("cannot listen on {address}: {error}");
+            return Err(io::Error::new(error.kind(), message));
+        }
+        Ok(())
     }
 }
 
@@ -150,12 +157,14 @@ mod tests {
         let status = NodeStatus::default();
         let passed =
             || ["/live", "/started", "/ready"].map(|path| status.probe(path).0.is_success());
+
         status.set(NodeState::LoadingLogs);
         assert_eq!(passed(), [true, false, false]);
         assert_eq!(
             status.broker_state("/v1/broker-state/").1,
             r#"{"brokerState":2}"#
         );
+
         status.set(NodeState::Lagging(1));
         assert_eq!(passed(), [true, true, false]);
     }

@@ -22,6 +22,7 @@ pub struct Disks {
     permits: BlockingPermits,
 }
 
+/// The size and the free space of the file system of one directory.
 pub(super) struct Space {
     dir: String,
     total_bytes: u64,
@@ -39,13 +40,19 @@ impl Disks {
         }
     }
 
+    /// Returns the space of each directory that can be read, or nothing if a file system hangs.
     pub(super) async fn read(&self, client: &Owner) -> Vec<Space> {
         let dirs = self.dirs.clone();
-        let read = move || dirs.into_iter().filter_map(space).collect::<Vec<_>>();
-        let spaces = timeout(WAIT_MAX, async {
-            self.permits.acquire(client).await.run(read).await
-        });
-        spaces.await.ok().flatten().unwrap_or_default()
+        let read_spaces = move || dirs.into_iter().filter_map(space).collect::<Vec<_>>();
+        let read = async {
+            let permit = self.permits.acquire(client).await;
+            permit.run(read_spaces).await
+        };
+
+        match timeout(WAIT_MAX, read).await {
+            Ok(Some(spaces)) => spaces,
+            Ok(None) | Err(_) => Vec::new(),
+        }
     }
 }
 
@@ -63,6 +70,7 @@ pub(super) fn write(page: &mut Page<'_>, spaces: &[Space]) {
     for space in spaces {
         samples.with(&[&space.dir], space.total_bytes);
     }
+
     let mut samples = page.family(&DISK_USABLE);
     for space in spaces {
         samples.with(&[&space.dir], space.usable_bytes);

@@ -25,18 +25,17 @@ impl Endpoint {
     /// name. An address that is not available is logged and does not prevent the start.
     pub async fn open(settings: &ConsoleSettings, sources: Sources) -> Self {
         let rule_file = sources.node.config.get(keys::OTTLA_METRICS_EXPORTER_FILE);
-        let (scraper, mut tasks) = (
-            Arc::new(Scraper::new(sources, settings.metrics_allowlist.clone())),
-            JoinSet::new(),
-        );
-        let shared = scraper.clone();
-        let scrape = get(
+        let scraper = Arc::new(Scraper::new(sources, settings.metrics_allowlist.clone()));
+
+        let route_scraper = scraper.clone();
+        let scrape_route = get(
             move |Extension(client): Extension<Client>, Query(options)| {
-                scrape(shared, client, options)
+                scrape(route_scraper, client, options)
             },
         );
-        let router = Router::new().route("/metrics", scrape.clone());
-        let own_router = if rule_file.is_empty() {
+        let router = Router::new().route("/metrics", scrape_route.clone());
+
+        let listener_router = if rule_file.is_empty() {
             router.clone().fallback((
                 StatusCode::NOT_FOUND,
                 "Not found. This port serves only /metrics.\n",
@@ -47,20 +46,28 @@ impl Endpoint {
                 "serving metrics with the rules of the JMX exporter"
             );
             ottla_tasks::spawn_blocking(move || scraper.load_rules());
+
             // The path is arbitrary in version 0 of the exporter, and configurable in version 1.
             Router::new()
                 .route("/-/healthy", get("OK\n"))
-                .fallback(scrape)
+                .fallback(scrape_route)
         };
+
         let site = Site {
-            router: own_router,
+            router: listener_router,
             trusted_proxies: settings.trusted_proxies.as_slice().into(),
             tls: None,
         };
+        let mut tasks = JoinSet::new();
         let (_, failures) = listen(&settings.metrics_listeners, &site, &mut tasks).await;
         for (listener, error) in failures {
-            tracing::warn!(%listener, %error, "cannot listen on an address of ottla.metrics.listeners");
+            tracing::warn!(
+                %listener,
+                %error,
+                "cannot listen on an address of ottla.metrics.listeners"
+            );
         }
+
         Self { router, tasks }
     }
 
@@ -76,16 +83,17 @@ impl Endpoint {
     }
 }
 
+/// Handles a request for the metrics.
 async fn scrape(scraper: Arc<Scraper>, client: Client, options: Options) -> Response {
-    let (network, _running) = (client.caller.network(), client.connection.start_request());
-    match scraper.scrape(&Owner::Network(network), options).await {
-        Some(page) => {
-            let headers = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
-            (headers, client.connection.hold_page(network, page).await).into_response()
-        }
-        None => {
-            let why = "Failed to collect metrics. See the log.\n";
-            (StatusCode::INTERNAL_SERVER_ERROR, why).into_response()
-        }
-    }
+    let network = client.caller.network();
+    let _running = client.connection.start_request();
+
+    let Some(page) = scraper.scrape(&Owner::Network(network), options).await else {
+        let message = "Failed to collect metrics. See the log.\n";
+        return (StatusCode::INTERNAL_SERVER_ERROR, message).into_response();
+    };
+
+    let headers = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
+    let body = client.connection.hold_page(network, page).await;
+    (headers, body).into_response()
 }

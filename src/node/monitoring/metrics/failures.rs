@@ -11,11 +11,20 @@ use super::families::*;
 use super::sources::Sources;
 
 pub(super) fn write(page: &mut Page<'_>, sources: &Sources) {
-    let (node, failures) = (&sources.node, &sources.node.meters.failures);
+    let node = &sources.node;
+    errors(page, node);
+    authentications(page, sources);
+    quotas(page, node);
+    throttling(page, node);
+    certificates(page, node);
+}
+
+fn errors(page: &mut Page<'_>, node: &Node) {
     let mut samples = page.family(&REQUEST_ERRORS);
-    for (request, error, count) in failures.errors() {
+    for (request, error, count) in node.meters.failures.errors() {
         samples.with(&[request, error.name()], count);
     }
+
     for (family, reason) in [
         (&INVALID_CHECKSUMS, InvalidRecords::Checksum),
         (&INVALID_OFFSETS, InvalidRecords::OffsetOrSequence),
@@ -23,18 +32,20 @@ pub(super) fn write(page: &mut Page<'_>, sources: &Sources) {
     ] {
         page.one(family, node.meters.events.invalid(reason));
     }
-    authentications(page, sources);
-    quotas(page, node);
-    let throttled = failures.throttled();
+}
+
+fn throttling(page: &mut Page<'_>, node: &Node) {
+    let throttled = node.meters.failures.throttled();
+
     let mut samples = page.family(&THROTTLED_REQUESTS);
     for (request, throttled) in &throttled {
         samples.with(&[request], throttled.requests);
     }
+
     let mut samples = page.family(&THROTTLE_TIME);
     for (request, throttled) in &throttled {
         samples.with(&[request], throttled.time_ms as f64 / 1000.0);
     }
-    certificates(page, node);
 }
 
 fn authentications(page: &mut Page<'_>, sources: &Sources) {
@@ -45,6 +56,7 @@ fn authentications(page: &mut Page<'_>, sources: &Sources) {
         counts.failed += sources.connections.stats(listener).failed_tls_handshakes;
         listeners.push((listener.name.as_str(), counts));
     }
+
     type Value = fn(&LoginCounts) -> u64;
     let families: [(&'static Family, Value); 5] = [
         (&AUTHENTICATIONS, |counts| counts.successful),
@@ -59,15 +71,15 @@ fn authentications(page: &mut Page<'_>, sources: &Sources) {
             samples.with(&[name], value(counts));
         }
     }
+
     let expired: u64 = listeners.iter().map(|(_, counts)| counts.expired).sum();
     page.one(&ALL_EXPIRED_CONNECTIONS, expired);
 }
 
 fn quotas(page: &mut Page<'_>, node: &Node) {
-    page.one(
-        &EXEMPT_REQUEST_TIME,
-        node.quotas.exempt_time(node.clock.now_ms()),
-    );
+    let exempt_time = node.quotas.exempt_time(node.clock.now_ms());
+    page.one(&EXEMPT_REQUEST_TIME, exempt_time);
+
     for (measured, rate, throttle_time) in [
         (
             Measured::ProducedBytes,
@@ -86,10 +98,12 @@ fn quotas(page: &mut Page<'_>, node: &Node) {
         ),
     ] {
         let entities = node.quotas.usage(measured, node.clock.now_ms());
+
         let mut samples = page.family(rate);
         for ((user, client_id), usage) in &entities {
             samples.with(&[user, client_id], usage.per_second);
         }
+
         let mut samples = page.family(throttle_time);
         for ((user, client_id), usage) in &entities {
             samples.with(&[user, client_id], usage.throttle_ms);
@@ -97,16 +111,15 @@ fn quotas(page: &mut Page<'_>, node: &Node) {
     }
 }
 
+/// Writes the earliest expiry time of each certificate subject of each TLS listener.
 fn certificates(page: &mut Page<'_>, node: &Node) {
     let mut samples = page.family(&CERTIFICATE_EXPIRY);
     for listener in &node.config.listeners.all {
-        let Some(identity) = node
-            .tls
-            .identity(&listener.name)
-            .map(|identity| identity.load_full())
-        else {
+        let Some(identity) = node.tls.identity(&listener.name) else {
             continue;
         };
+        let identity = identity.load_full();
+
         // Several certificates can have the same subject, but their samples must not have the same
         // labels.
         let mut earliest: BTreeMap<&str, i64> = BTreeMap::new();
@@ -114,6 +127,7 @@ fn certificates(page: &mut Page<'_>, node: &Node) {
             let ends_s = earliest.entry(&certificate.subject).or_insert(i64::MAX);
             *ends_s = certificate.ends_s.min(*ends_s);
         }
+
         for (subject, ends_s) in earliest {
             samples.with(&[&listener.name, subject], ends_s);
         }

@@ -7,29 +7,39 @@ use ottla_metadata::Image;
 use super::Page;
 use super::families::*;
 
-/// The group protocols, with the family and the states of each.
-static PROTOCOLS: [(&str, &Family, &[&str]); 4] = [
-    (
-        "classic",
-        &CLASSIC_GROUPS,
-        &[
+/// A group protocol, with the family that counts its groups by state.
+struct Protocol {
+    name: &'static str,
+    family: &'static Family,
+    states: &'static [&'static str],
+}
+
+static PROTOCOLS: [Protocol; 4] = [
+    Protocol {
+        name: "classic",
+        family: &CLASSIC_GROUPS,
+        states: &[
             "Empty",
             "Stable",
             "Dead",
             "PreparingRebalance",
             "CompletingRebalance",
         ],
-    ),
-    (
-        "consumer",
-        &CONSUMER_GROUPS,
-        &["Empty", "Stable", "Dead", "Assigning", "Reconciling"],
-    ),
-    ("share", &SHARE_GROUPS, &["Empty", "Stable", "Dead"]),
-    (
-        "streams",
-        &STREAMS_GROUPS,
-        &[
+    },
+    Protocol {
+        name: "consumer",
+        family: &CONSUMER_GROUPS,
+        states: &["Empty", "Stable", "Dead", "Assigning", "Reconciling"],
+    },
+    Protocol {
+        name: "share",
+        family: &SHARE_GROUPS,
+        states: &["Empty", "Stable", "Dead"],
+    },
+    Protocol {
+        name: "streams",
+        family: &STREAMS_GROUPS,
+        states: &[
             "Empty",
             "Stable",
             "Dead",
@@ -37,7 +47,7 @@ static PROTOCOLS: [(&str, &Family, &[&str]); 4] = [
             "Reconciling",
             "NotReady",
         ],
-    ),
+    },
 ];
 
 /// One committed offset.
@@ -49,74 +59,77 @@ struct Offset<'a> {
     lag: Option<i64>,
 }
 
+impl Offset<'_> {
+    fn labels(&self) -> [&str; 3] {
+        [self.group, self.topic, &self.partition]
+    }
+}
+
 pub(super) fn write(page: &mut Page<'_>, node: &Node, coordinated: &Coordinated) {
     let groups = &coordinated.groups;
     states(page, coordinated);
     page.one(&GROUP_METADATA_OFFSETS, coordinated.offset_count);
     page.one(&GROUPS_LEFT_OUT, coordinated.left_out);
     page.one(&OFFSET_COUNT, coordinated.offset_count);
+
     let mut partitions = page.family(&COORDINATOR_PARTITIONS);
     for state in ["active", "loading", "failed"] {
-        partitions.with(
-            &[state],
-            coordinated.partitions.get(state).copied().unwrap_or(0),
-        );
+        let count = coordinated.partitions.get(state).copied().unwrap_or(0);
+        partitions.with(&[state], count);
     }
+
     let mut members = page.family(&GROUP_MEMBERS);
     for group in groups {
         members.with(&[&group.group.group_id], group.members);
     }
+
     let image = node.image.load_full();
     let offsets: Vec<Offset<'_>> = groups
         .iter()
         .flat_map(|group| offsets(&image, group))
         .collect();
+    offsets_and_lag(page, &offsets);
+}
+
+/// Writes the committed offsets and the lag, for each partition and as the sum for each topic.
+fn offsets_and_lag(page: &mut Page<'_>, offsets: &[Offset<'_>]) {
     let mut samples = page.family(&GROUP_OFFSET);
-    for offset in &offsets {
-        samples.with(
-            &[offset.group, offset.topic, &offset.partition],
-            offset.committed,
-        );
+    for offset in offsets {
+        samples.with(&offset.labels(), offset.committed);
     }
+
     let mut samples = page.family(&GROUP_LAG);
-    for offset in &offsets {
-        samples.with(
-            &[offset.group, offset.topic, &offset.partition],
-            or_nan(offset.lag),
-        );
+    for offset in offsets {
+        samples.with(&offset.labels(), or_nan(offset.lag));
     }
+
     let topics = || offsets.chunk_by(|a, b| (a.group, a.topic) == (b.group, b.topic));
     let mut samples = page.family(&GROUP_OFFSET_SUM);
     for topic in topics() {
         let sum: i64 = topic.iter().map(|offset| offset.committed).sum();
-        samples.with(&names(topic), sum);
+        samples.with(&topic_labels(topic), sum);
     }
+
     let mut samples = page.family(&GROUP_LAG_SUM);
     for topic in topics() {
-        let sum = topic.iter().map(|offset| offset.lag).sum();
-        samples.with(&names(topic), or_nan(sum));
+        // The sum is unknown if the lag of any partition is.
+        let sum: Option<i64> = topic.iter().map(|offset| offset.lag).sum();
+        samples.with(&topic_labels(topic), or_nan(sum));
     }
 }
 
+/// Writes the number of groups by protocol and state.
 fn states(page: &mut Page<'_>, coordinated: &Coordinated) {
-    let count = |protocol: &str, state: Option<&str>| -> usize {
-        let selected = coordinated
-            .states
-            .iter()
-            .filter(|((own_protocol, own_state), _)| {
-                own_protocol.eq_ignore_ascii_case(protocol)
-                    && state.is_none_or(|state| state == *own_state)
-            });
-        selected.map(|(_, count)| count).sum()
-    };
-    for (protocol, family, states) in PROTOCOLS {
-        page.family(&GROUP_COUNT)
-            .with(&[protocol], count(protocol, None));
-        for state in states {
-            page.family(family)
-                .with(&[state], count(protocol, Some(state)));
+    for protocol in &PROTOCOLS {
+        let total = count_groups(coordinated, protocol.name, None);
+        page.family(&GROUP_COUNT).with(&[protocol.name], total);
+
+        for state in protocol.states {
+            let count = count_groups(coordinated, protocol.name, Some(state));
+            page.family(protocol.family).with(&[state], count);
         }
     }
+
     for (family, state) in [
         (&GROUPS, None),
         (&EMPTY_GROUPS, Some("Empty")),
@@ -125,8 +138,19 @@ fn states(page: &mut Page<'_>, coordinated: &Coordinated) {
         (&PREPARING_GROUPS, Some("PreparingRebalance")),
         (&COMPLETING_GROUPS, Some("CompletingRebalance")),
     ] {
-        page.one(family, count("classic", state));
+        page.one(family, count_groups(coordinated, "classic", state));
     }
+}
+
+/// Returns the number of groups of a protocol that are in `state`, or in any state if it is `None`.
+fn count_groups(coordinated: &Coordinated, protocol: &str, state: Option<&str>) -> usize {
+    coordinated
+        .states
+        .iter()
+        .filter(|((group_protocol, _), _)| group_protocol.eq_ignore_ascii_case(protocol))
+        .filter(|((_, group_state), _)| state.is_none_or(|state| state == *group_state))
+        .map(|(_, count)| count)
+        .sum()
 }
 
 /// Returns NaN for an unknown lag. Omitting the sample would silently lower a sum in Prometheus.
@@ -135,7 +159,7 @@ fn or_nan(lag: Option<i64>) -> f64 {
 }
 
 /// Returns the group and topic that these offsets have in common.
-fn names<'a>(offsets: &[Offset<'a>]) -> [&'a str; 2] {
+fn topic_labels<'a>(offsets: &[Offset<'a>]) -> [&'a str; 2] {
     offsets
         .first()
         .map_or(["", ""], |first| [first.group, first.topic])

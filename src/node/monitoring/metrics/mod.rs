@@ -4,6 +4,9 @@
 //!
 //! Nearly all values are calculated during the scrape, from offsets, logs and the cluster metadata.
 //! Request handling only updates a few counters. A scrape holds locks of requests only briefly.
+//!
+//! `families` declares the metrics. During a scrape, the `write` function of each area adds its
+//! values to a `Page`, which names them with the rules in `exporter`.
 
 mod balancer;
 mod disks;
@@ -37,8 +40,10 @@ use ottla_config::MetricsAllowlist;
 use ottla_http::{BlockingPermits, Owner};
 use parking_lot::Mutex;
 use serde::Deserialize;
+use tokio::time::timeout;
 
 pub use self::disks::Disks;
+use self::disks::Space;
 pub use self::endpoint::Endpoint;
 use self::exporter::Names;
 use self::page::Page;
@@ -68,12 +73,19 @@ pub(crate) struct Options {
 pub(crate) struct Scraper {
     sources: Sources,
     /// Locked only on blocking threads.
-    state: Mutex<(RuleSets, Rates)>,
+    state: Mutex<State>,
     started: Instant,
     permits: BlockingPermits,
     idle: Idle,
     disks: Disks,
     allowlist: MetricsAllowlist,
+}
+
+/// The data that is kept from one scrape to the next.
+#[derive(Default)]
+struct State {
+    rule_sets: RuleSets,
+    rates: Rates,
 }
 
 impl Scraper {
@@ -94,46 +106,67 @@ impl Scraper {
     pub async fn scrape(self: Arc<Self>, client: &Owner, options: Options) -> Option<String> {
         let permit = self.permits.acquire(client).await;
         let scrape_started = Instant::now();
+
         let (groups, spaces) =
             tokio::join!(groups_with_lag(&self.sources.node), self.disks.read(client));
-        let page = permit.run(move || {
-            let (sources, node) = (&self.sources, &self.sources.node);
-            let (rule_sets, rates) = &mut *self.state.lock();
-            let exporter = rule_sets
-                .get(&node.config, options.names)
-                .inspect_err(log_invalid_rules)
-                .ok()?;
-            rates.start_scrape(self.started.elapsed());
-            let mut page = Page::new(exporter, rates);
-            self.idle.write(&mut page);
-            server::write(&mut page, sources);
-            failures::write(&mut page, sources);
-            disks::write(&mut page, &spaces);
-            // Dashboards count the brokers by these metrics.
-            if node.config.is_broker {
-                partitions::write(&mut page, node);
-                if let Some(groups) = &groups {
-                    groups::write(&mut page, node, groups);
-                }
-                share_groups::write(&mut page, node);
-                remote::write(&mut page, node);
+
+        let render = move || self.render(&options, groups.as_ref(), &spaces, scrape_started);
+        permit.run(render).await?
+    }
+
+    /// Collects the remaining metrics, and returns the text of all. Blocks.
+    fn render(
+        &self,
+        options: &Options,
+        groups: Option<&Coordinated>,
+        spaces: &[Space],
+        scrape_started: Instant,
+    ) -> Option<String> {
+        let sources = &self.sources;
+        let node = &sources.node;
+
+        let mut state = self.state.lock();
+        let State { rule_sets, rates } = &mut *state;
+        let exporter = match rule_sets.get(&node.config, options.names) {
+            Ok(exporter) => exporter,
+            Err(error) => {
+                log_invalid_rules(&error);
+                return None;
             }
-            balancer::write(&mut page, node);
-            principals::write(&mut page, node, options.client_ids);
-            process::write(&mut page, node);
-            page.one(&families::SCRAPE_ERROR, u8::from(groups.is_none()));
-            page.one(
-                &families::SCRAPE_DURATION,
-                scrape_started.elapsed().as_secs_f64(),
-            );
-            Some(page.into_text(&self.allowlist))
-        });
-        page.await?
+        };
+        rates.start_scrape(self.started.elapsed());
+        let mut page = Page::new(exporter, rates);
+
+        self.idle.write(&mut page);
+        server::write(&mut page, sources);
+        failures::write(&mut page, sources);
+        disks::write(&mut page, spaces);
+
+        // Dashboards count the brokers by these metrics, so a dedicated controller must not serve
+        // them.
+        if node.config.is_broker {
+            partitions::write(&mut page, node);
+            if let Some(groups) = groups {
+                groups::write(&mut page, node, groups);
+            }
+            share_groups::write(&mut page, node);
+            remote::write(&mut page, node);
+        }
+
+        balancer::write(&mut page, node);
+        principals::write(&mut page, node, options.client_ids);
+        process::write(&mut page, node);
+
+        let scrape_duration = scrape_started.elapsed();
+        page.one(&families::SCRAPE_ERROR, u8::from(groups.is_none()));
+        page.one(&families::SCRAPE_DURATION, scrape_duration.as_secs_f64());
+        Some(page.into_text(&self.allowlist))
     }
 
     /// Loads the rules before the first scrape, so that an error is logged at startup. Blocks.
     fn load_rules(&self) {
-        if let Err(error) = self.state.lock().0.get(&self.sources.node.config, None) {
+        let mut state = self.state.lock();
+        if let Err(error) = state.rule_sets.get(&self.sources.node.config, None) {
             log_invalid_rules(&error);
         }
     }
@@ -143,9 +176,11 @@ fn log_invalid_rules(error: &anyhow::Error) {
     tracing::error!(%error, "metrics are unavailable");
 }
 
+/// Returns the groups that this node coordinates, with the log end offsets for their lag. Returns
+/// `None` if a coordinator does not respond in time.
 async fn groups_with_lag(node: &Node) -> Option<Coordinated> {
-    let coordinated = tokio::time::timeout(GROUPS_WAIT_MAX, coordinated(node));
-    let mut coordinated = coordinated.await.ok()?;
+    let mut coordinated = timeout(GROUPS_WAIT_MAX, coordinated(node)).await.ok()?;
+
     let offsets = coordinated
         .groups
         .iter_mut()

@@ -22,13 +22,16 @@ pub const PERCENTILES: [(f64, &str); 6] = [
     (0.99, "99thPercentile"),
     (0.999, "999thPercentile"),
 ];
+/// The attributes of Yammer's meter, in the order of the result of [`Rates::update`].
 const RATES: [&str; 4] = [
     "MeanRate",
     "OneMinuteRate",
     "FiveMinuteRate",
     "FifteenMinuteRate",
 ];
+const NANOS_PER_SECOND: f64 = 1e9;
 
+/// Collects the samples of one scrape, and groups them by their name for Prometheus.
 pub struct Page<'a> {
     exporter: &'a mut Exporter,
     rates: &'a mut Rates,
@@ -36,10 +39,11 @@ pub struct Page<'a> {
     metrics: BTreeMap<String, Metric>,
 }
 
+/// All samples with one name for Prometheus.
 struct Metric {
     metric_type: Type,
     help: &'static str,
-    /// Samples that are known to be unique.
+    /// Samples that are known to be unique, already in the text format.
     lines: String,
     /// Samples from the rules of a file, which may have equal labels.
     samples: Vec<(Arc<Series>, f64)>,
@@ -51,6 +55,7 @@ pub struct Samples<'p, 'a> {
     family: &'static Family,
     /// The MBean without its tags, if the family has one.
     object: Option<ObjectName<'static>>,
+    /// The attribute of the MBean, for the kinds that have a single one.
     attribute: &'static str,
     label_names: Vec<String>,
     /// Results of built-in rules, which are the same for all samples, in the order of the
@@ -73,12 +78,14 @@ impl<'a> Page<'a> {
         self.exporter.dialect != Dialect::BuiltIn
     }
 
+    /// Returns a writer for the samples of a family.
     pub fn family(&mut self, family: &'static Family) -> Samples<'_, 'a> {
         let (name, attribute) = family
             .name
             .split_once('/')
             .unwrap_or((family.name, "Value"));
         let object = ObjectName::parse(name);
+
         let label_name = |key: &&str| {
             if object.is_some() {
                 self.exporter.label_name(key)
@@ -87,6 +94,7 @@ impl<'a> Page<'a> {
             }
         };
         let label_names = family.labels.iter().map(label_name).collect();
+
         Samples {
             page: self,
             family,
@@ -108,17 +116,21 @@ impl<'a> Page<'a> {
         samples.attributes(&[], [(samples.attribute, Value::Text(value))]);
     }
 
+    /// Passes the metric with this name to `add_sample`. The metric is created if it is new.
     fn add(
         &mut self,
         name: &str,
         metric_type: Type,
         help: &'static str,
-        add: impl FnOnce(&mut Metric),
+        add_sample: impl FnOnce(&mut Metric),
     ) {
+        // The count and the sum are part of their summary, and have no declaration of their own.
         let name = match (metric_type, name.rsplit_once('_')) {
             (Type::Summary, Some((stem, "count" | "sum"))) if !self.has_rule_file() => stem,
             _ => name,
         };
+
+        // The name is only copied for the first sample.
         let metric = match self.metrics.get_mut(name) {
             Some(metric) => metric,
             None => self.metrics.entry(name.to_owned()).or_insert(Metric {
@@ -128,27 +140,31 @@ impl<'a> Page<'a> {
                 samples: Vec::new(),
             }),
         };
+
+        // Rules can give one name several types.
         if metric.metric_type != metric_type {
             metric.metric_type = Type::Untyped;
         }
-        add(metric);
+        add_sample(metric);
     }
 
+    /// Ends the scrape, and returns the metrics that the allowlist permits in the text format.
     pub fn into_text(self, allowlist: &MetricsAllowlist) -> String {
         self.exporter.evict_unused();
+
         let mut text = String::new();
-        for (name, metric) in self
-            .metrics
-            .into_iter()
-            .filter(|(name, _)| allowlist.allows(name))
-        {
-            metric.write(&mut text, &name, self.exporter.dialect);
+        for (name, metric) in self.metrics {
+            if allowlist.allows(&name) {
+                metric.write(&mut text, &name, self.exporter.dialect);
+            }
         }
         text
     }
 }
 
 impl Metric {
+    /// Appends the declaration and the samples. Samples with equal labels are treated as the JMX
+    /// exporter of this dialect does.
     fn write(self, text: &mut String, name: &str, dialect: Dialect) {
         let needs_suffix = dialect != Dialect::BuiltIn
             && self.metric_type == Type::Counter
@@ -164,18 +180,20 @@ impl Metric {
             "# HELP {declared} {}\n# TYPE {declared} {metric_type}\n{}",
             self.help, self.lines
         );
-        let mut remaining: HashSet<_> = self
+
+        let mut unwritten_labels: HashSet<_> = self
             .samples
             .iter()
             .map(|(series, _)| &series.labels)
             .collect();
-        let has_duplicates = remaining.len() < self.samples.len();
+        let has_duplicates = unwritten_labels.len() < self.samples.len();
         for (series, value) in &self.samples {
             if dialect == Dialect::Version1 {
-                let source =
-                    format_labels(has_duplicates.then_some(("_objectname", &*series.source)));
-                write_sample(text, declared, [&source, &series.labels], *value);
-            } else if remaining.remove(&series.labels) {
+                // Version 1 distinguishes duplicates by a label with their MBean.
+                let source_label = has_duplicates.then_some(("_objectname", &*series.source));
+                let source_label = format_labels(source_label);
+                write_sample(text, declared, [&source_label, &series.labels], *value);
+            } else if unwritten_labels.remove(&series.labels) {
                 // Version 0 keeps one of the duplicates, and adds the suffix only in the
                 // declaration.
                 write_sample(text, name, ["", &series.labels], *value);
@@ -184,6 +202,7 @@ impl Metric {
     }
 }
 
+/// Appends one line. `labels` has two formatted lists, of which each can be empty.
 fn write_sample(text: &mut String, name: &str, labels: [&str; 2], value: f64) {
     // Writing to a string cannot fail.
     let _ = match labels {
@@ -197,31 +216,43 @@ impl Samples<'_, '_> {
     /// Writes the value of a gauge, or the count of a meter. `labels` has the values of the labels
     /// of the family, or of the first ones.
     pub fn with(&mut self, labels: &[&str], value: impl AsPrimitive<f64>) {
-        let (family, value, attribute) = (self.family, value.as_(), self.attribute);
-        match family.kind {
-            _ if self.object.is_none() => self.without_mbean(labels, value),
-            Kind::Meter | Kind::TimeMeter => {
-                let unit = if family.kind == Kind::Meter { 1.0 } else { 1e9 };
-                let rates = self.page.rates.update(family.name, labels, value / unit);
-                self.numbers(
-                    labels,
-                    [("Count", value)]
-                        .into_iter()
-                        .chain(RATES.into_iter().zip(rates)),
-                );
-            }
-            Kind::Total => {
-                let [_, rate, ..] = self.page.rates.update(family.name, labels, value);
-                self.numbers(
-                    labels,
-                    [
-                        (&*format!("{attribute}-total"), value),
-                        (&*format!("{attribute}-rate"), rate),
-                    ],
-                );
-            }
-            _ => self.numbers(labels, [(attribute, value)]),
+        let value = value.as_();
+        if self.object.is_none() {
+            self.without_mbean(labels, value);
+            return;
         }
+
+        match self.family.kind {
+            Kind::Meter => self.meter(labels, value, 1.0),
+            Kind::TimeMeter => self.meter(labels, value, NANOS_PER_SECOND),
+            Kind::Total => self.total(labels, value),
+            _ => self.numbers(labels, [(self.attribute, value)]),
+        }
+    }
+
+    /// Writes the count of a meter, and its rates in multiples of `unit` per second.
+    fn meter(&mut self, labels: &[&str], count: f64, unit: f64) {
+        let rates = self
+            .page
+            .rates
+            .update(self.family.name, labels, count / unit);
+
+        let attributes = [("Count", count)]
+            .into_iter()
+            .chain(RATES.into_iter().zip(rates));
+        self.numbers(labels, attributes);
+    }
+
+    /// Writes the two attributes of the kind [`Kind::Total`].
+    fn total(&mut self, labels: &[&str], total: f64) {
+        let [_, one_minute_rate, ..] = self.page.rates.update(self.family.name, labels, total);
+
+        let total_name = format!("{}-total", self.attribute);
+        let rate_name = format!("{}-rate", self.attribute);
+        self.numbers(
+            labels,
+            [(&*total_name, total), (&*rate_name, one_minute_rate)],
+        );
     }
 
     /// Writes a histogram in multiples of `unit`. Its quantiles are those of [`PERCENTILES`].
@@ -236,18 +267,23 @@ impl Samples<'_, '_> {
             ("Mean", values.mean),
             ("StdDev", values.standard_deviation),
         ];
-        // Kafka's MBean has no sum.
-        let sum = (!self.page.has_rule_file()).then_some(("Sum", values.sum));
+
+        // Kafka's MBean has no sum, so only the built-in rules get one.
+        let sum = if self.page.has_rule_file() {
+            None
+        } else {
+            Some(("Sum", values.sum))
+        };
+
         let scaled = percentiles
             .chain(statistics)
             .chain(sum)
             .map(|(name, value)| (name, value / unit));
-        self.numbers(
-            labels,
-            [("Count", values.count as f64)].into_iter().chain(scaled),
-        );
+        let attributes = [("Count", values.count as f64)].into_iter().chain(scaled);
+        self.numbers(labels, attributes);
     }
 
+    /// Writes a sample under the name of its family, without applying any rule.
     fn without_mbean(&mut self, labels: &[&str], value: f64) {
         let Family {
             name, kind, help, ..
@@ -256,6 +292,7 @@ impl Samples<'_, '_> {
         if self.page.has_rule_file() && name.starts_with("kafka_") {
             return;
         }
+
         let metric_type = if kind == Kind::Counter {
             Type::Counter
         } else {
@@ -272,68 +309,89 @@ impl Samples<'_, '_> {
         labels: &[&str],
         attributes: impl IntoIterator<Item = (&'v str, f64)>,
     ) {
-        self.attributes(
-            labels,
-            attributes
-                .into_iter()
-                .map(|(name, value)| (name, Value::Number(value))),
-        );
+        let attributes = attributes
+            .into_iter()
+            .map(|(name, value)| (name, Value::Number(value)));
+        self.attributes(labels, attributes);
     }
 
+    /// Writes the attributes of one MBean under the names that the rules give them.
     fn attributes<'v>(
         &mut self,
         labels: &[&str],
         attributes: impl IntoIterator<Item = (&'v str, Value<'v>)>,
     ) {
-        let (Some(object), help) = (&self.object, self.family.help) else {
+        if self.page.has_rule_file() {
+            self.apply_file_rules(labels, attributes);
+        } else {
+            self.apply_built_in_rules(labels, attributes);
+        }
+    }
+
+    /// Applies rules that see the MBean without its tags. They run only for the first sample of the
+    /// family.
+    fn apply_built_in_rules<'v>(
+        &mut self,
+        labels: &[&str],
+        attributes: impl IntoIterator<Item = (&'v str, Value<'v>)>,
+    ) {
+        let Some(object) = &self.object else {
             return;
         };
-        if self.page.has_rule_file() {
-            let (mut object, keys) = (object.clone(), self.family.labels.iter().copied());
-            let constants = keys.clone().filter_map(|key| key.split_once('='));
-            keys.zip(labels.iter().copied())
-                .chain(constants)
-                .for_each(|(key, value)| object.add_tag(key, value));
-            for (name, value) in attributes {
-                if let Some(series) = self.page.exporter.series(&object, name, value)
-                    && let Some(value) = series.value(value)
-                {
-                    self.page
-                        .add(&series.name, series.metric_type, help, |metric| {
-                            metric.samples.push((series.clone(), value))
-                        });
-                }
-            }
-            return;
-        }
+        let help = self.family.help;
         let labels = self.format(labels);
-        for (at, (name, value)) in attributes.into_iter().enumerate() {
-            if at == self.built_in.len() {
-                self.built_in
-                    .push(self.page.exporter.series(object, name, value));
+
+        for (index, (name, value)) in attributes.into_iter().enumerate() {
+            if index == self.built_in.len() {
+                let series = self.page.exporter.series(object, name, value);
+                self.built_in.push(series);
             }
-            if let Some(Some(series)) = self.built_in.get(at)
+
+            if let Some(Some(series)) = self.built_in.get(index)
                 && let Some(value) = series.value(value)
             {
-                self.page
-                    .add(&series.name, series.metric_type, help, |metric| {
-                        write_sample(
-                            &mut metric.lines,
-                            &series.name,
-                            [&labels, &series.labels],
-                            value,
-                        )
-                    });
+                let write = |metric: &mut Metric| {
+                    let all_labels = [&*labels, &*series.labels];
+                    write_sample(&mut metric.lines, &series.name, all_labels, value);
+                };
+                self.page.add(&series.name, series.metric_type, help, write);
             }
         }
     }
 
+    /// Applies the rules of an operator's file, which see the complete name of the MBean as Kafka
+    /// registers it.
+    fn apply_file_rules<'v>(
+        &mut self,
+        labels: &[&str],
+        attributes: impl IntoIterator<Item = (&'v str, Value<'v>)>,
+    ) {
+        let Some(mut object) = self.object.clone() else {
+            return;
+        };
+        let help = self.family.help;
+
+        let keys = self.family.labels;
+        for (key, value) in keys.iter().zip(labels) {
+            object.add_tag(key, value);
+        }
+        for (key, constant) in keys.iter().filter_map(|key| key.split_once('=')) {
+            object.add_tag(key, constant);
+        }
+
+        for (name, value) in attributes {
+            if let Some(series) = self.page.exporter.series(&object, name, value)
+                && let Some(value) = series.value(value)
+            {
+                let push = |metric: &mut Metric| metric.samples.push((series.clone(), value));
+                self.page.add(&series.name, series.metric_type, help, push);
+            }
+        }
+    }
+
+    /// Formats these values with the label names of the family.
     fn format(&self, labels: &[&str]) -> String {
-        format_labels(
-            self.label_names
-                .iter()
-                .map(String::as_str)
-                .zip(labels.iter().copied()),
-        )
+        let names = self.label_names.iter().map(String::as_str);
+        format_labels(names.zip(labels.iter().copied()))
     }
 }

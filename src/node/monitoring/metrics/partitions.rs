@@ -42,17 +42,16 @@ impl PartitionMetrics {
     pub fn of_all(node: &Node) -> (Vec<Self>, TrafficCounts) {
         let image = node.image.load();
         let (partitions, deleted) = node.replicas.all_and_deleted();
-        let metrics = partitions.iter().map(|partition| {
+
+        let mut metrics = Vec::with_capacity(partitions.len());
+        for partition in &partitions {
             let id = partition.id();
             let topic = image.topics.by_id(id.topic_id);
-            Self::of(
-                partition,
-                node.config.node_id,
-                topic.and_then(|t| t.partitions.get(&id.partition)),
-            )
-        });
-        let mut metrics: Vec<Self> = metrics.collect();
+            let state = topic.and_then(|topic| topic.partitions.get(&id.partition));
+            metrics.push(Self::of(partition, node.config.node_id, state));
+        }
         metrics.sort_by(|a, b| (&a.topic, a.index).cmp(&(&b.topic, b.index)));
+
         (metrics, deleted)
     }
 
@@ -76,11 +75,11 @@ impl PartitionMetrics {
         }
     }
 
-    fn isr(&self) -> usize {
+    fn isr_count(&self) -> usize {
         self.state.as_ref().map_or(0, |state| state.isr.len())
     }
 
-    fn replicas(&self) -> usize {
+    fn replica_count(&self) -> usize {
         self.state.as_ref().map_or(0, |state| state.replicas.len())
     }
 
@@ -88,10 +87,24 @@ impl PartitionMetrics {
         self.state.as_deref().is_some_and(is_under_replicated)
     }
 
+    fn is_under_min_isr(&self) -> bool {
+        self.isr_count() < self.required_in_sync()
+    }
+
+    fn is_at_min_isr(&self) -> bool {
+        self.isr_count() == self.required_in_sync()
+    }
+
+    fn is_reassigning(&self) -> bool {
+        self.state
+            .as_ref()
+            .is_some_and(|state| !state.adding.is_empty() || !state.removing.is_empty())
+    }
+
     /// Returns the required number of in-sync replicas. If `min.insync.replicas` exceeds the number
     /// of replicas, all of them are sufficient.
     fn required_in_sync(&self) -> usize {
-        self.min_isr.min(self.replicas())
+        self.min_isr.min(self.replica_count())
     }
 }
 
@@ -100,16 +113,19 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     traffic(page, &partitions, deleted);
     counts(page, node, &partitions);
     producers(page, node);
+
     let (sent, fetched) = node.replicas.throttled_rates();
     page.one(&LEADER_THROTTLED_RATE, sent);
     page.one(&FOLLOWER_THROTTLED_RATE, fetched);
+
     let rows: Vec<(String, PartitionMetrics)> = partitions
         .into_iter()
         .map(|row| (row.index.to_string(), row))
         .collect();
-    replicas(page, &rows);
-    led(page, &rows);
+    logs(page, &rows);
+    leaders(page, &rows);
     followers(page, &rows);
+
     purgatories(page, node);
     topics(page, &node.image.load(), node.config.node_id);
 }
@@ -117,24 +133,34 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
 /// Writes the metrics of the producer states. Omits replicas whose append lock is held for long, as
 /// on a stalled disk.
 fn producers(page: &mut Page<'_>, node: &Node) {
+    // As in Kafka, a transaction is late five minutes after the maximum timeout.
     const LATE_MARGIN_MS: i64 = 300_000;
+    // Limit for the sum of the waits for all replicas.
     const LOCK_WAITS_MAX: Duration = Duration::from_millis(200);
+
     let timeout_ms = i64::from(node.config.get(keys::TRANSACTION_MAX_TIMEOUT_MS));
-    let late_ms = 1..node.clock.now_ms() - timeout_ms - LATE_MARGIN_MS;
-    let (started, mut ids, mut late) = (Instant::now(), 0, 0);
+    let late_before_ms = node.clock.now_ms() - timeout_ms - LATE_MARGIN_MS;
+
+    let started = Instant::now();
+    let mut producer_ids = 0;
+    let mut late_partitions: usize = 0;
     for partition in node.replicas.all() {
         let wait = LOCK_WAITS_MAX.saturating_sub(started.elapsed());
-        let read = partition.log().try_read_producers(wait, |state| {
+        let summary = partition.log().try_read_producers(wait, |state| {
             (state.count(), state.oldest_transaction_timestamp_ms())
         });
-        let (count, oldest_ms) = read.unwrap_or_default();
-        ids += count;
-        late += usize::from(
-            oldest_ms.is_some_and(|at_ms| late_ms.contains(&at_ms)) && partition.is_leader(),
-        );
+        let (count, oldest_transaction_ms) = summary.unwrap_or_default();
+
+        producer_ids += count;
+        let is_late =
+            oldest_transaction_ms.is_some_and(|at_ms| (1..late_before_ms).contains(&at_ms));
+        if is_late && partition.is_leader() {
+            late_partitions += 1;
+        }
     }
-    page.one(&PRODUCER_IDS, ids);
-    page.one(&LATE_TRANSACTIONS, late);
+
+    page.one(&PRODUCER_IDS, producer_ids);
+    page.one(&LATE_TRANSACTIONS, late_partitions);
 }
 
 /// Writes the traffic of each topic and the total. The total does not decrease when a topic is
@@ -146,6 +172,7 @@ fn traffic(page: &mut Page<'_>, partitions: &[PartitionMetrics], deleted: Traffi
         all += partition.traffic;
         *topics.entry(&partition.topic).or_default() += partition.traffic;
     }
+
     type Count = fn(&TrafficCounts) -> u64;
     let families: [(&'static Family, Count); 7] = [
         (&MESSAGES_IN, |counts| counts.messages_in),
@@ -156,69 +183,61 @@ fn traffic(page: &mut Page<'_>, partitions: &[PartitionMetrics], deleted: Traffi
         (&FETCH_REQUESTS, |counts| counts.fetch_requests),
         (&FETCH_FAILURES, |counts| counts.failed_fetch_requests),
     ];
+
     // Kafka creates the meter of a topic at its first event.
     let count_min = u64::from(page.has_rule_file());
     for (family, count) in families {
         let mut samples = page.family(family);
         samples.with(&[], count(&all));
-        for (topic, counts) in topics
-            .iter()
-            .filter(|(_, counts)| count(counts) >= count_min)
-        {
-            samples.with(&[topic], count(counts));
+        for (topic, counts) in &topics {
+            if count(counts) >= count_min {
+                samples.with(&[topic], count(counts));
+            }
         }
     }
+
     page.one(&REPLICATION_BYTES_IN, all.replication_bytes_in);
     page.one(&REPLICATION_BYTES_OUT, all.replication_bytes_out);
 }
 
 /// Writes the metrics of Kafka's ReplicaManager.
 fn counts(page: &mut Page<'_>, node: &Node, partitions: &[PartitionMetrics]) {
-    let led = || partitions.iter().filter(|partition| partition.is_leader);
     let image = node.image.load();
-    let placed = image
+    let assigned = image
         .topics
         .iter()
-        .flat_map(|topic| topic.partitions.values());
-    let placed = placed
+        .flat_map(|topic| topic.partitions.values())
         .filter(|state| state.replicas.contains(&node.config.node_id))
         .count();
-    page.one(&LEADER_COUNT, led().count());
     let online = partitions.iter().filter(|row| !row.is_offline).count();
+
+    let leaders = || partitions.iter().filter(|row| row.is_leader);
+    page.one(&LEADER_COUNT, leaders().count());
     page.one(&PARTITION_COUNT, online);
-    page.one(&OFFLINE_REPLICAS, placed.saturating_sub(online));
-    page.one(
-        &UNDER_REPLICATED,
-        led().filter(|row| row.is_under_replicated()).count(),
-    );
-    page.one(
-        &UNDER_MIN_ISR,
-        led()
-            .filter(|row| row.isr() < row.required_in_sync())
-            .count(),
-    );
-    page.one(
-        &AT_MIN_ISR,
-        led()
-            .filter(|row| row.isr() == row.required_in_sync())
-            .count(),
-    );
-    let is_moving = |state: &Arc<State>| !state.adding.is_empty() || !state.removing.is_empty();
-    page.one(
-        &REASSIGNING,
-        led()
-            .filter(|row| row.state.as_ref().is_some_and(is_moving))
-            .count(),
-    );
-    let isr = node.replicas.isr_counts();
-    page.one(&ISR_SHRINKS, isr.shrinks());
-    page.one(&ISR_EXPANDS, isr.expands());
-    page.one(&ISR_FAILURES, isr.failed());
+    // A replica whose log could not be opened is only in the metadata.
+    page.one(&OFFLINE_REPLICAS, assigned.saturating_sub(online));
+
+    type Condition = fn(&PartitionMetrics) -> bool;
+    let families: [(&'static Family, Condition); 4] = [
+        (&UNDER_REPLICATED, PartitionMetrics::is_under_replicated),
+        (&UNDER_MIN_ISR, PartitionMetrics::is_under_min_isr),
+        (&AT_MIN_ISR, PartitionMetrics::is_at_min_isr),
+        (&REASSIGNING, PartitionMetrics::is_reassigning),
+    ];
+    for (family, condition) in families {
+        page.one(family, leaders().filter(|row| condition(row)).count());
+    }
+
+    let isr_changes = node.replicas.isr_counts();
+    page.one(&ISR_SHRINKS, isr_changes.shrinks());
+    page.one(&ISR_EXPANDS, isr_changes.expands());
+    page.one(&ISR_FAILURES, isr_changes.failed());
 }
 
-/// A replica, and its partition index as a label.
+/// The partition index as a label, and the replica.
 type Row = (String, PartitionMetrics);
 
+/// Writes one sample for each row, with the labels `topic` and `partition`.
 fn each<'a, V: AsPrimitive<f64>>(
     page: &mut Page<'_>,
     family: &'static Family,
@@ -231,26 +250,28 @@ fn each<'a, V: AsPrimitive<f64>>(
     }
 }
 
-fn replicas(page: &mut Page<'_>, rows: &[Row]) {
+fn logs(page: &mut Page<'_>, rows: &[Row]) {
     each(page, &LOG_SIZE, rows.iter(), |row| row.size_bytes);
     each(page, &LOG_START, rows.iter(), |row| row.log_start);
     each(page, &LOG_END, rows.iter(), |row| row.log_end);
     each(page, &LOG_SEGMENTS, rows.iter(), |row| row.segments);
 }
 
-fn led(page: &mut Page<'_>, rows: &[Row]) {
+fn leaders(page: &mut Page<'_>, rows: &[Row]) {
     let led = || rows.iter().filter(|(_, row)| row.is_leader);
-    each(page, &REPLICAS_COUNT, led(), PartitionMetrics::replicas);
-    each(page, &ISR_COUNT, led(), PartitionMetrics::isr);
+
+    each(page, &REPLICAS_COUNT, led(), |row| row.replica_count());
+    each(page, &ISR_COUNT, led(), |row| row.isr_count());
     each(page, &PARTITION_UNDER_REPLICATED, led(), |row| {
         u8::from(row.is_under_replicated())
     });
     each(page, &PARTITION_UNDER_MIN_ISR, led(), |row| {
-        u8::from(row.isr() < row.required_in_sync())
+        u8::from(row.is_under_min_isr())
     });
     each(page, &PARTITION_AT_MIN_ISR, led(), |row| {
-        u8::from(row.isr() == row.required_in_sync())
+        u8::from(row.is_at_min_isr())
     });
+
     each(page, &STABLE_LAG, led(), |row| {
         (row.high_watermark - row.last_stable).max(0)
     });
@@ -259,32 +280,32 @@ fn led(page: &mut Page<'_>, rows: &[Row]) {
 }
 
 fn followers(page: &mut Page<'_>, rows: &[Row]) {
-    let (mut samples, mut lag_max) = (page.family(&FOLLOWER_LAG), 0);
-    for (index, row) in rows
-        .iter()
-        .filter(|(_, row)| !row.is_leader && !row.is_offline)
-    {
-        if let Some(state) = row.state.as_ref().filter(|state| state.has_leader()) {
-            samples.with(
-                &[
-                    &format!("ReplicaFetcherThread-0-{}", state.leader),
-                    &row.topic,
-                    index,
-                ],
-                row.follower_lag,
-            );
-            lag_max = lag_max.max(row.follower_lag);
+    let mut samples = page.family(&FOLLOWER_LAG);
+    let mut lag_max = 0;
+    for (index, row) in rows {
+        let Some(state) = &row.state else {
+            continue;
+        };
+        let is_following = !row.is_leader && !row.is_offline && state.has_leader();
+        if !is_following {
+            continue;
         }
+
+        // Kafka labels the lag with the name of the fetcher thread for this leader.
+        let client_id = format!("ReplicaFetcherThread-0-{}", state.leader);
+        samples.with(&[&client_id, &row.topic, index], row.follower_lag);
+        lag_max = lag_max.max(row.follower_lag);
     }
+
     page.one(&FOLLOWER_LAG_MAX, lag_max);
 }
 
 fn purgatories(page: &mut Page<'_>, node: &Node) {
     let mut delayed = DelayedRequests::default();
-    node.replicas
-        .all()
-        .iter()
-        .for_each(|partition| partition.count_delayed(&mut delayed));
+    for partition in node.replicas.all() {
+        partition.count_delayed(&mut delayed);
+    }
+
     for family in [&DELAYED_REQUESTS, &PURGATORY_SIZE] {
         let mut samples = page.family(family);
         samples.with(&["Produce"], delayed.writes);
@@ -304,19 +325,22 @@ fn topics(page: &mut Page<'_>, image: &Image, node_id: i32) {
     let is_reported = |state: &State| {
         state.leader == node_id || (!state.has_leader() && lowest_id == Some(node_id))
     };
-    let (mut samples, mut reported) = (page.family(&TOPIC_PARTITIONS), Vec::new());
+
+    let mut samples = page.family(&TOPIC_PARTITIONS);
+    let mut reported = Vec::new();
     for topic in image.topics.iter() {
-        for (index, state) in topic
-            .partitions
-            .iter()
-            .filter(|(_, state)| is_reported(state))
-        {
+        for (index, state) in topic.partitions.iter() {
+            if !is_reported(state) {
+                continue;
+            }
+
             if *index == 0 {
                 samples.with(&[&topic.name], topic.partitions.len());
             }
             reported.push((&topic.name, index.to_string(), state));
         }
     }
+
     type Value = fn(&State) -> f64;
     let families: [(&'static Family, Value); 5] = [
         (&TOPIC_LEADER, |state| state.leader.into()),
@@ -337,6 +361,7 @@ fn topics(page: &mut Page<'_>, image: &Image, node_id: i32) {
     }
 }
 
+/// Returns whether the ISR lacks replicas other than those that a reassignment is adding.
 fn is_under_replicated(state: &State) -> bool {
     state.isr.len() + state.adding.len() < state.replicas.len()
 }

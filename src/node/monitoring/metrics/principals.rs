@@ -8,17 +8,19 @@ use super::families::*;
 
 pub(super) fn write(page: &mut Page<'_>, node: &Node, has_client_ids: bool) {
     let principals = node.activity.usage();
+
+    // The label values and the usage of each sample.
     let mut rows: Vec<(Vec<&str>, &Usage)> = Vec::new();
     for (principal, usage) in &principals {
         if has_client_ids {
-            let by_client_id = usage.by_client_id.iter();
-            rows.extend(
-                by_client_id.map(|(id, usage)| (vec![principal.as_str(), id.as_str()], usage)),
-            );
+            for (client_id, usage) in &usage.by_client_id {
+                rows.push((vec![principal.as_str(), client_id.as_str()], usage));
+            }
         } else {
             rows.push((vec![principal.as_str()], &usage.total));
         }
     }
+
     type Value = fn(&Usage) -> f64;
     let families: [(&'static Family, Value); 6] = [
         (&CLIENT_REQUESTS, |usage| usage.requests as f64),

@@ -11,15 +11,17 @@ use super::families::*;
 
 pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
-        let taken = usage.user_time() + usage.system_time();
-        page.one(&PROCESS_CPU, taken.num_microseconds() as f64 / 1e6);
+        let cpu_time = usage.user_time() + usage.system_time();
+        page.one(&PROCESS_CPU, cpu_time.num_microseconds() as f64 / 1e6);
     }
+
     let memory = fs::read_to_string("/proc/self/status").unwrap_or_default();
     for (family, field) in [(&PROCESS_RESIDENT, "VmRSS"), (&PROCESS_VIRTUAL, "VmSize")] {
         if let Some(kib) = number(&memory, field) {
             page.one(family, kib * 1024);
         }
     }
+
     let io = fs::read_to_string("/proc/self/io").unwrap_or_default();
     for (family, field) in [
         (&DISK_READ, "read_bytes"),
@@ -34,6 +36,7 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
             page.one(family, value);
         }
     }
+
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         // The file descriptor that is open to read this directory is not counted.
         page.one(&PROCESS_FDS, open.count().saturating_sub(1));
@@ -41,6 +44,7 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     if let Ok((limit, _)) = getrlimit(Resource::RLIMIT_NOFILE) {
         page.one(&PROCESS_FDS_MAX, limit);
     }
+
     page.one(&PROCESS_START, node.started_ms as f64 / 1000.0);
 }
 

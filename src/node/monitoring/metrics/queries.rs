@@ -12,7 +12,7 @@ use anyhow::{Result, anyhow, ensure};
 use ottla_api::request_metrics::{Distribution, request_names};
 use ottla_config::{BrokerConfig, ConsoleSettings, MetricsAllowlist};
 use ottla_pattern::{JavaPattern, Limits};
-use regex::Regex;
+use regex::{Captures, Regex};
 use serde_json::Value;
 
 use super::exporter::{Exporter, matches_wildcards, read_text, yaml_options};
@@ -47,15 +47,32 @@ const NODE_LABELS: [&str; 6] = [
     "listener",
     "networkProcessor",
 ];
+/// A string literal of PromQL, in any of its three quotes.
 const STRING: &str = r#""(?:[^"\\]|\\.)*"|'[^']*'|`[^`]*`"#;
-/// Comments, ranges, variables, numbers, lists of labels, keywords, and names of functions.
-const OTHER_TOKENS: &str = r"#.*|\[[^\]]*\]|\$\{[^}]*\}|[$\d]\w*|(?i:(?:\w+\s+)?\b(?:by|without)|on|ignoring|group_left|group_right)\s*\([^)]*\)|(?i:and|or|unless|bool|offset|group_left|group_right|inf|nan)\b|\w+\s*\(";
+/// Tokens that are not selectors. They are matched so that no word in them is taken for the name of
+/// a metric.
+const OTHER_TOKENS: &str = concat!(
+    // Comments and ranges
+    r"#.*|\[[^\]]*\]",
+    // Variables and numbers
+    r"|\$\{[^}]*\}|[$\d]\w*",
+    // Lists of labels
+    r"|(?i:(?:\w+\s+)?\b(?:by|without)|on|ignoring|group_left|group_right)\s*\([^)]*\)",
+    // Keywords
+    r"|(?i:and|or|unless|bool|offset|group_left|group_right|inf|nan)\b",
+    // Names of functions
+    r"|\w+\s*\(",
+);
+/// The label that holds the name of a metric.
+const NAME_LABEL: &str = "__name__";
 
 /// All series that a cluster with one configuration can serve.
 pub struct Catalog {
     /// Labels of the series, by their name. `*` stands for any text.
     series: BTreeMap<String, Vec<BTreeMap<String, String>>>,
+    /// Matches one token of a query. Only selectors have captures.
     token: Regex,
+    /// Matches one label matcher, and captures its label, operator and quoted value.
     matcher: Regex,
 }
 
@@ -71,40 +88,55 @@ pub struct QueryReport {
     pub other_metrics: BTreeSet<String>,
 }
 
+/// A series selector of PromQL, such as `name{label="value"}`.
 struct Selector<'a> {
     name: &'a str,
-    /// Label, operator and value.
-    matchers: Vec<[&'a str; 3]>,
+    matchers: Vec<Matcher<'a>>,
+}
+
+/// A condition on a label. Negative conditions are not extracted.
+#[derive(Clone, Copy)]
+struct Matcher<'a> {
+    label: &'a str,
+    /// `=` or `=~`.
+    operator: &'a str,
+    value: &'a str,
+}
+
+/// A PromQL expression in a file.
+struct Query {
+    /// The kind and the name of its alert, recording rule or panel.
+    title: String,
+    expression: String,
 }
 
 impl Catalog {
     /// Fails if the rules of the JMX exporter cannot be loaded. Blocks on disk I/O.
     pub fn of(config: &BrokerConfig) -> Result<Self> {
         let allowlist = ConsoleSettings::of(config).metrics_allowlist;
-        Self::of_page(&example_page(
-            &mut Exporter::configured(config)?,
-            ALL,
-            &allowlist,
-        ))
+        let mut exporter = Exporter::configured(config)?;
+        let page = example_page(&mut exporter, ALL, &allowlist);
+        Self::of_page(&page)
     }
 
+    /// Collects the series of a page in the text format, whose samples have the syntax of
+    /// selectors.
     pub(super) fn of_page(page: &str) -> Result<Self> {
+        let braces = format!(r"\{{(?<in_braces>(?:{STRING}|\$\{{[^}}]*\}}|[^}}])*)\}}");
+        let selector = format!(r"(?<name>[\w:$]+)?\s*{braces}|(?<bare_name>[\w:$]+)");
         let mut catalog = Self {
             series: BTreeMap::new(),
-            token: Regex::new(&format!(
-                r"{STRING}|{OTHER_TOKENS}|([\w:$]+)?\s*\{{((?:{STRING}|\$\{{[^}}]*\}}|[^}}])*)\}}|([\w:$]+)"
-            ))?,
+            token: Regex::new(&format!("{STRING}|{OTHER_TOKENS}|{selector}"))?,
             matcher: Regex::new(&format!(r"(\w+)\s*(=~?)\s*({STRING})"))?,
         };
+
         for Selector { name, matchers } in catalog.selectors(page) {
             let labels = matchers
                 .iter()
-                .map(|[label, _, value]| ((*label).to_owned(), value.replace(ANY, "*")));
-            catalog
-                .series
-                .entry(name.replace(ANY, "*"))
-                .or_default()
-                .push(labels.collect());
+                .map(|matcher| (matcher.label.to_owned(), matcher.value.replace(ANY, "*")))
+                .collect();
+            let series = catalog.series.entry(name.replace(ANY, "*")).or_default();
+            series.push(labels);
         }
         Ok(catalog)
     }
@@ -124,153 +156,237 @@ impl Catalog {
         let mut queries = Vec::new();
         find_queries(&parse(text)?, "", &mut queries)?;
         ensure!(!queries.is_empty(), "the file has no queries (`expr`)");
+
+        // A metric that a recording rule of the same file defines does not come from a node.
+        let is_recorded = |name: &str| {
+            queries
+                .iter()
+                .any(|query| query.title.strip_prefix("record ") == Some(name))
+        };
+
         let mut report = QueryReport::default();
-        for (title, query) in &queries {
-            let (mut is_checked, mut missing) = (false, BTreeSet::new());
-            let is_recorded = |name| {
-                queries
-                    .iter()
-                    .any(|(title, _)| title.strip_prefix("record ") == Some(name))
-            };
-            for selector in self
-                .selectors(query)
-                .into_iter()
-                .filter(|selector| !is_recorded(selector.name))
-            {
-                let (name, unmatched) = (selector.name, self.unmatched(&selector));
-                let is_of_node =
-                    !name.contains([':', '$']) && NODE_NAMES.iter().any(|part| name.contains(part));
-                if !is_of_node && unmatched.as_deref() == Some(name) {
+        for query in &queries {
+            let mut is_checked = false;
+            let mut missing = BTreeSet::new();
+            for selector in self.selectors(&query.expression) {
+                let name = selector.name;
+                if is_recorded(name) {
+                    continue;
+                }
+
+                let unmatched = self.unmatched(&selector);
+                let is_unknown_name = unmatched.as_deref() == Some(name);
+                if is_unknown_name && !is_node_metric(name) {
                     report.other_metrics.insert(name.to_owned());
                 } else {
                     is_checked = true;
                     missing.extend(unmatched);
                 }
             }
-            report.checked += usize::from(is_checked);
+
+            if is_checked {
+                report.checked += 1;
+            }
             if !missing.is_empty() {
-                report
-                    .without_data
-                    .push((title.replace('\n', " "), missing));
+                let title = query.title.replace('\n', " ");
+                report.without_data.push((title, missing));
             }
         }
+
         Ok(report)
     }
 
     fn selectors<'a>(&self, text: &'a str) -> Vec<Selector<'a>> {
-        let selectors = self.token.captures_iter(text).filter_map(|token| {
-            let list = token.get(2).map(|list| list.as_str());
-            let matchers = self
-                .matcher
-                .captures_iter(list.unwrap_or_default())
-                .map(|matcher| {
-                    let (_, [label, operator, quoted]) = matcher.extract();
-                    [
-                        label,
-                        operator,
-                        quoted.get(1..quoted.len() - 1).unwrap_or_default(),
-                    ]
-                });
-            let matchers: Vec<_> = matchers.collect();
-            let in_braces = matchers
-                .iter()
-                .find(|matcher| matches!(matcher, ["__name__", ..]))
-                .map(|[.., name]| *name);
-            let name = token
-                .get(1)
-                .or(token.get(3))
-                .map(|name| name.as_str())
-                .or(in_braces)
-                .or_else(|| list?.trim().strip_prefix('"')?.split('"').next())
-                .or(list)?;
-            Some(Selector { name, matchers })
-        });
-        selectors.collect()
+        self.token
+            .captures_iter(text)
+            .filter_map(|token| self.selector(&token))
+            .collect()
     }
 
-    /// Returns the part of a selector that no series matches. A label that the series lack may be
-    /// one that Prometheus adds.
-    fn unmatched(&self, Selector { name, matchers }: &Selector<'_>) -> Option<String> {
-        let is_pattern = matchers
-            .iter()
-            .any(|matcher| matches!(matcher, ["__name__", "=~", _]));
-        let is_named = value_filter(if is_pattern { "=~" } else { "=" }, name);
-        let named = self.series.iter().filter(|(own, _)| is_named(own));
-        let mut series: Vec<_> = named.flat_map(|(_, series)| series).collect();
-        if series.is_empty() {
-            return Some((*name).to_owned());
-        }
-        let has_variable = |value: &str| {
-            value.trim_end_matches('$').contains('$')
-                || value.contains("[[")
-                || value.contains("{{")
+    /// Returns `None` if the token is not a selector.
+    fn selector<'a>(&self, token: &Captures<'a>) -> Option<Selector<'a>> {
+        let group = |name| token.name(name).map(|group| group.as_str());
+        let in_braces = group("in_braces");
+        let matchers = self.matchers(in_braces.unwrap_or_default());
+
+        let name = match group("name").or(group("bare_name")) {
+            Some(name) => name,
+            None => name_in_braces(in_braces?, &matchers),
         };
-        for [label, operator, value] in matchers.iter().filter(|[.., value]| !has_variable(value)) {
-            if !NODE_LABELS.contains(label)
-                && series.iter().all(|labels| !labels.contains_key(*label))
-            {
+        Some(Selector { name, matchers })
+    }
+
+    fn matchers<'a>(&self, in_braces: &'a str) -> Vec<Matcher<'a>> {
+        let mut matchers = Vec::new();
+        for captures in self.matcher.captures_iter(in_braces) {
+            let (_, [label, operator, quoted]) = captures.extract();
+            let value = quoted.get(1..quoted.len() - 1).unwrap_or_default();
+            matchers.push(Matcher {
+                label,
+                operator,
+                value,
+            });
+        }
+        matchers
+    }
+
+    /// Returns the part of a selector that no series matches: its name, or its name with one
+    /// matcher.
+    fn unmatched(&self, selector: &Selector<'_>) -> Option<String> {
+        let name = selector.name;
+        let is_pattern = selector
+            .matchers
+            .iter()
+            .any(|matcher| matcher.label == NAME_LABEL && matcher.operator == "=~");
+        let matches_name = value_filter(if is_pattern { "=~" } else { "=" }, name);
+
+        let mut series: Vec<_> = self
+            .series
+            .iter()
+            .filter(|(series_name, _)| matches_name(series_name))
+            .flat_map(|(_, series)| series)
+            .collect();
+        if series.is_empty() {
+            return Some(name.to_owned());
+        }
+
+        for &Matcher {
+            label,
+            operator,
+            value,
+        } in &selector.matchers
+        {
+            // A label that the series lack may be one that Prometheus adds.
+            let is_node_label = NODE_LABELS.contains(&label)
+                || series.iter().any(|labels| labels.contains_key(label));
+            if !is_node_label || has_variable(value) {
                 continue;
             }
-            let is_selected = value_filter(operator, value);
-            series.retain(|labels| is_selected(labels.get(*label).map_or("", String::as_str)));
+
+            let matches_value = value_filter(operator, value);
+            series.retain(|labels| matches_value(labels.get(label).map_or("", String::as_str)));
+
             // Ottla does not count responses without an error.
-            if series.is_empty() || [*label, *value] == ["error", "NONE"] {
+            let selects_successes = label == "error" && value == "NONE";
+            if series.is_empty() || selects_successes {
                 return Some(format!("{name}{{{label}{operator}\"{value}\"}}"));
             }
         }
+
         None
     }
 }
 
+/// Returns the name of a selector that starts with its braces: `{__name__="name"}` or `{"name"}`.
+/// If it has none, the contents of the braces stand for it.
+fn name_in_braces<'a>(in_braces: &'a str, matchers: &[Matcher<'a>]) -> &'a str {
+    if let Some(matcher) = matchers.iter().find(|matcher| matcher.label == NAME_LABEL) {
+        return matcher.value;
+    }
+
+    match in_braces.trim().strip_prefix('"') {
+        Some(quoted) => quoted.split_once('"').map_or(quoted, |(name, _)| name),
+        None => in_braces,
+    }
+}
+
+/// Returns whether a name is that of a metric of a Kafka node. A colon marks the result of a
+/// recording rule, and `$` a variable.
+fn is_node_metric(name: &str) -> bool {
+    !name.contains([':', '$']) && NODE_NAMES.iter().any(|part| name.contains(part))
+}
+
+/// Returns whether a value contains a variable of Grafana or a template of Helm. A trailing `$` is
+/// the anchor of a regular expression.
+fn has_variable(value: &str) -> bool {
+    value.trim_end_matches('$').contains('$') || value.contains("[[") || value.contains("{{")
+}
+
 /// Returns a filter for the values in the catalog that a matcher can select.
 fn value_filter(operator: &str, value: &str) -> impl Fn(&str) -> bool {
-    let pattern =
-        (operator == "=~").then(|| JavaPattern::whole(&value.replace("\\\\", "\\"), Limits::NAMES));
-    move |own| match &pattern {
-        None => matches_wildcards(own, value),
-        Some(Ok(pattern)) => own.starts_with('*') || pattern.is_match(own) != Ok(false),
+    let pattern = if operator == "=~" {
+        let unescaped = value.replace("\\\\", "\\");
+        Some(JavaPattern::whole(&unescaped, Limits::NAMES))
+    } else {
+        None
+    };
+
+    move |candidate| match &pattern {
+        None => matches_wildcards(candidate, value),
+        Some(Ok(pattern)) => candidate.starts_with('*') || pattern.is_match(candidate) != Ok(false),
         Some(Err(_)) => true,
     }
 }
 
+/// Parses JSON, or else YAML, whose documents become the elements of an array.
 fn parse(text: &str) -> Result<Value> {
-    let yaml = |_| serde_saphyr::from_multiple_with_options(text, yaml_options()).map(Value::Array);
-    Ok(serde_json::from_str(text).or_else(yaml)?)
+    if let Ok(json) = serde_json::from_str(text) {
+        return Ok(json);
+    }
+
+    let documents = serde_saphyr::from_multiple_with_options(text, yaml_options())?;
+    Ok(Value::Array(documents))
 }
 
-/// Collects the queries with the name of their alert, recording rule or panel.
-fn find_queries(value: &Value, title: &str, queries: &mut Vec<(String, String)>) -> Result<()> {
+/// Collects the queries in a value. `title` is that of the enclosing alert, recording rule or
+/// panel.
+fn find_queries(value: &Value, title: &str, queries: &mut Vec<Query>) -> Result<()> {
     for element in value.as_array().into_iter().flatten() {
         find_queries(element, title, queries)?;
     }
-    let kinds = [("alert", "alert"), ("record", "record"), ("title", "panel")];
-    let own_title = kinds
-        .iter()
-        .find_map(|(key, kind)| Some(format!("{kind} {}", value.get(key)?.as_str()?)));
+
+    let own_title = title_of(value);
     let title = own_title.as_deref().unwrap_or(title);
-    for (key, value) in value.as_object().into_iter().flatten() {
-        match (key.rsplit('.').next(), value.as_str()) {
-            (Some("expr"), Some(query)) => queries.push((title.to_owned(), query.to_owned())),
+    for (key, field) in value.as_object().into_iter().flatten() {
+        match (key.rsplit('.').next(), field.as_str()) {
+            (Some("expr"), Some(expression)) => queries.push(Query {
+                title: title.to_owned(),
+                expression: expression.to_owned(),
+            }),
+
             // A variable without data empties the panels that use it.
-            (Some("query"), Some(query)) => {
-                let of_labels = query
-                    .strip_prefix("label_values(")
-                    .and_then(|rest| Some(rest.rsplit_once(',')?.0));
-                let query = of_labels.or(query.strip_prefix("query_result"));
-                queries.extend(
-                    query.map(|query| ("variable of the dashboard".to_owned(), query.to_owned())),
-                );
+            (Some("query"), Some(definition)) => {
+                if let Some(expression) = variable_expression(definition) {
+                    queries.push(Query {
+                        title: "variable of the dashboard".to_owned(),
+                        expression: expression.to_owned(),
+                    });
+                }
             }
+
             // A ConfigMap contains files as strings.
-            (_, Some(file)) if file.contains("expr:") || file.contains("\"expr\"") => find_queries(
-                &parse(file).map_err(|error| anyhow!("{key}: {error}"))?,
-                title,
-                queries,
-            )?,
-            _ => find_queries(value, title, queries)?,
+            (_, Some(file)) if file.contains("expr:") || file.contains("\"expr\"") => {
+                let contents = parse(file).map_err(|error| anyhow!("{key}: {error}"))?;
+                find_queries(&contents, title, queries)?;
+            }
+
+            _ => find_queries(field, title, queries)?,
         }
     }
+
     Ok(())
+}
+
+/// Returns the kind and the name of an object that is an alert, a recording rule or a panel.
+fn title_of(value: &Value) -> Option<String> {
+    for (key, kind) in [("alert", "alert"), ("record", "record"), ("title", "panel")] {
+        if let Some(name) = value.get(key).and_then(Value::as_str) {
+            return Some(format!("{kind} {name}"));
+        }
+    }
+    None
+}
+
+/// Returns the PromQL in the definition of a Grafana variable, which is
+/// `label_values(expression, label)` or `query_result(expression)`.
+fn variable_expression(definition: &str) -> Option<&str> {
+    match definition.strip_prefix("label_values(") {
+        Some(arguments) => {
+            let (expression, _label) = arguments.rsplit_once(',')?;
+            Some(expression)
+        }
+        None => definition.strip_prefix("query_result"),
+    }
 }
 
 /// Returns a page with a sample for each form that the labels of these families can have.
@@ -286,11 +402,13 @@ pub(super) fn example_page(
         quantiles: vec![0.0; PERCENTILES.len()],
         ..Distribution::default()
     };
+
     for family in families {
         if family.kind == Kind::Text {
             page.text(family, ANY);
             continue;
         }
+
         let mut samples = page.family(family);
         for labels in example_labels(family) {
             match family.kind {
@@ -299,9 +417,11 @@ pub(super) fn example_page(
             }
         }
     }
+
     page.into_text(allowlist)
 }
 
+/// Returns the lists of label values with which a family can be written.
 fn example_labels(family: &Family) -> Vec<Vec<&'static str>> {
     match family.labels {
         ["request"] => request_names().map(|name| vec![name]).collect(),
@@ -309,12 +429,9 @@ fn example_labels(family: &Family) -> Vec<Vec<&'static str>> {
         ["delayedOperation"] => vec![vec!["Produce"], vec!["Fetch"]],
         ["topic"] => vec![vec![ANY], vec![]],
         ["user", _] => vec![vec![ANY, ANY], vec![ANY, ""], vec!["", ANY]],
-        labels => vec![
-            labels
-                .iter()
-                .filter(|key| !key.contains('='))
-                .map(|_| ANY)
-                .collect(),
-        ],
+        keys => {
+            let variable_keys = keys.iter().filter(|key| !key.contains('='));
+            vec![vec![ANY; variable_keys.count()]]
+        }
     }
 }

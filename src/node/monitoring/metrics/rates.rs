@@ -6,6 +6,8 @@ use std::time::Duration;
 
 /// Time constants of `OneMinuteRate`, `FiveMinuteRate` and `FifteenMinuteRate`.
 const PERIODS_S: [f64; 3] = [60.0, 300.0, 900.0];
+/// Lower limit for the time between two scrapes, by which the counts are divided.
+const INTERVAL_MIN_S: f64 = 0.001;
 
 /// The meters of the current and of the previous scrape, by family and labels.
 #[derive(Default)]
@@ -24,32 +26,35 @@ struct Meter {
 }
 
 impl Rates {
+    /// Begins a scrape. Meters that the previous scrape has not updated are forgotten.
     pub fn start_scrape(&mut self, uptime: Duration) {
         self.previous = std::mem::take(&mut self.current);
-        self.interval_s = (uptime.as_secs_f64() - self.uptime_s).max(0.001);
+        self.interval_s = (uptime.as_secs_f64() - self.uptime_s).max(INTERVAL_MIN_S);
         self.uptime_s += self.interval_s;
     }
 
     /// Returns the rates per second since the start of the node, and over 1, 5 and 15 minutes.
     pub fn update(&mut self, family: &'static str, labels: &[&str], count: f64) -> [f64; 4] {
-        let (key, mean) = ((family, labels.join("\n")), count / self.uptime_s);
+        let key = (family, labels.join("\n"));
+        let mean = count / self.uptime_s;
+
         // In the first scrape, the averages start at the mean. Meters that appear later start at
         // zero.
-        let initial = if self.uptime_s > self.interval_s {
-            0.0
-        } else {
-            mean
-        };
+        let is_later_scrape = self.uptime_s > self.interval_s;
+        let initial = if is_later_scrape { 0.0 } else { mean };
         let mut meter = self.previous.remove(&key).unwrap_or(Meter {
             count: 0.0,
             averages: [initial; 3],
         });
+
         // The count of a topic decreases when one of its replicas leaves this node.
         let rate = (count - meter.count).max(0.0) / self.interval_s;
         for (average, period_s) in meter.averages.iter_mut().zip(PERIODS_S) {
-            *average = rate + (*average - rate) * (-self.interval_s / period_s).exp();
+            let decay = (-self.interval_s / period_s).exp();
+            *average = rate + (*average - rate) * decay;
         }
         self.current.insert(key, Meter { count, ..meter });
+
         let [one, five, fifteen] = meter.averages;
         [mean, one, five, fifteen]
     }

@@ -9,6 +9,7 @@ use ottla_config::{Settings as _, keys};
 use super::Page;
 use super::families::*;
 
+/// A family, and its value for one partition.
 type Column = (&'static Family, fn(&RemoteStats) -> u64);
 
 static COLUMNS: &[Column] = &[
@@ -40,12 +41,11 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     let mut topics = BTreeMap::<_, Vec<_>>::new();
     for partition in node.replicas.all() {
         if let Some(stats) = partition.remote_stats() {
-            topics
-                .entry(partition.name().topic.clone())
-                .or_default()
-                .push(stats);
+            let topic = partition.name().topic.clone();
+            topics.entry(topic).or_default().push(stats);
         }
     }
+
     let has_totals =
         page.has_rule_file() && node.config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
     for (family, value) in COLUMNS {
@@ -57,12 +57,18 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
             samples.with(&[topic], partitions.iter().map(value).sum::<u64>());
         }
     }
+
+    waits(page, node);
+}
+
+/// Writes the number of partitions with waiting work, by topic and kind of work.
+fn waits(page: &mut Page<'_>, node: &Node) {
     let mut waits = BTreeMap::<_, u64>::new();
     for wait in node.replicas.remote_waits() {
-        *waits
-            .entry((wait.partition.topic, wait.kind.name()))
-            .or_default() += 1;
+        let key = (wait.partition.topic, wait.kind.name());
+        *waits.entry(key).or_default() += 1;
     }
+
     let mut samples = page.family(&REMOTE_WAITS);
     for ((topic, kind), partitions) in waits {
         samples.with(&[&topic, kind], partitions);

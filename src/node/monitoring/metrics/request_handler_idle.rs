@@ -12,49 +12,74 @@ use super::families::{HANDLER_IDLE, NETWORK_IDLE};
 /// Minimum measurement time. Over a shorter time, the share has little meaning.
 const WINDOW: Duration = Duration::from_secs(10);
 
+/// Derives the idle time from the busy time that the Tokio runtime measures.
 pub struct Idle {
     runtime: RuntimeMetrics,
     readings: Mutex<Readings>,
 }
 
 struct Readings {
+    /// Time of the latest reading.
     at: Instant,
+    /// Busy time of an average thread at that time.
     busy: Duration,
     /// Idle time of an average thread since the start. It never decreases.
     idle: Duration,
-    /// Time and `idle` at the start of the previous and of the current window.
-    windows: [(Instant, Duration); 2],
+
+    /// The idle share is measured from the start of the previous window, so that it covers at least
+    /// one whole window.
+    previous_window: WindowStart,
+    current_window: WindowStart,
+}
+
+#[derive(Clone, Copy)]
+struct WindowStart {
+    at: Instant,
+    idle: Duration,
 }
 
 impl Idle {
     /// Starts to measure the current runtime.
     pub fn watch() -> Self {
-        let (runtime, at, idle) = (Handle::current().metrics(), Instant::now(), Duration::ZERO);
+        let runtime = Handle::current().metrics();
+        let start = WindowStart {
+            at: Instant::now(),
+            idle: Duration::ZERO,
+        };
+
         let readings = Mutex::new(Readings {
-            at,
+            at: start.at,
             busy: busy_time(&runtime),
-            idle,
-            windows: [(at, idle); 2],
+            idle: start.idle,
+            previous_window: start,
+            current_window: start,
         });
         Self { runtime, readings }
     }
 
     pub(super) fn write(&self, page: &mut Page<'_>) {
-        let last = &mut *self.readings.lock();
-        let (now, busy) = (Instant::now(), busy_time(&self.runtime));
-        last.idle += (now - last.at).saturating_sub(busy.saturating_sub(last.busy));
-        (last.at, last.busy) = (now, busy);
-        if now - last.windows[1].0 >= WINDOW {
-            last.windows = [last.windows[1], (now, last.idle)];
+        let mut readings = self.readings.lock();
+        let now = Instant::now();
+        let busy = busy_time(&self.runtime);
+
+        let elapsed = now - readings.at;
+        let newly_busy = busy.saturating_sub(readings.busy);
+        readings.idle += elapsed.saturating_sub(newly_busy);
+        readings.at = now;
+        readings.busy = busy;
+
+        if now - readings.current_window.at >= WINDOW {
+            readings.previous_window = readings.current_window;
+            readings.current_window = WindowStart {
+                at: now,
+                idle: readings.idle,
+            };
         }
-        let (since, idle_before) = last.windows[0];
-        page.one(
-            &NETWORK_IDLE,
-            last.idle
-                .saturating_sub(idle_before)
-                .div_duration_f64(now - since),
-        );
-        page.one(&HANDLER_IDLE, last.idle.as_nanos());
+
+        let start = readings.previous_window;
+        let recent_idle = readings.idle.saturating_sub(start.idle);
+        page.one(&NETWORK_IDLE, recent_idle.div_duration_f64(now - start.at));
+        page.one(&HANDLER_IDLE, readings.idle.as_nanos());
     }
 }
 

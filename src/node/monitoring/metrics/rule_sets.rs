@@ -9,11 +9,17 @@ use ottla_config::{BrokerConfig, Settings as _, keys};
 
 use super::exporter::{Exporter, Names};
 
+/// The configured rules, and the built-in ones that scrapes have requested.
 #[derive(Default)]
 pub struct RuleSets {
-    /// The configured rules, and the contents of their file at the last attempt to load it.
-    configured: Option<(Exporter, Option<Vec<u8>>)>,
+    configured: Option<Configured>,
     built_in: HashMap<Names, Exporter>,
+}
+
+struct Configured {
+    exporter: Exporter,
+    /// The contents of the rule file at the last attempt to load it.
+    contents: Option<Vec<u8>>,
 }
 
 impl RuleSets {
@@ -25,19 +31,21 @@ impl RuleSets {
         let contents = std::fs::read(config.get(keys::OTTLA_METRICS_EXPORTER_FILE)).ok();
         let exporter = match self.configured.take() {
             None => Exporter::configured(config)?,
-            Some((exporter, known)) if known == contents => exporter,
-            Some((previous, _)) => Exporter::configured(config).unwrap_or_else(|error| {
+            Some(previous) if previous.contents == contents => previous.exporter,
+            Some(previous) => Exporter::configured(config).unwrap_or_else(|error| {
                 tracing::warn!(%error, "keeping the previous rules for metrics");
-                previous
+                previous.exporter
             }),
         };
-        let (configured, _) = self.configured.insert((exporter, contents));
+        let configured = self.configured.insert(Configured { exporter, contents });
+
         let Some(names) = names else {
-            return Ok(configured);
+            return Ok(&mut configured.exporter);
         };
-        Ok(match self.built_in.entry(names) {
+        let built_in = match self.built_in.entry(names) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => entry.insert(Exporter::built_in(names)?),
-        })
+        };
+        Ok(built_in)
     }
 }

@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_api::Node;
+use ottla_api::configs::loggers;
 use ottla_api::request_metrics::Quantity;
 use ottla_metadata::image::topics::NO_LEADER;
 use ottla_replica::log_cleaner::CleanerStats;
@@ -16,119 +17,125 @@ use super::sources::Sources;
 /// Kafka's averages and maxima cover two samples of 30 seconds.
 const LOAD_WINDOW: Duration = Duration::from_secs(60);
 
+/// Values of Kafka's BrokerState.
 const RUNNING: u8 = 3;
 const PENDING_CONTROLLED_SHUTDOWN: u8 = 6;
+
+/// The families for the progress in the metadata log. Brokers and controllers have different names
+/// for them.
+struct MetadataFamilies {
+    offset: &'static Family,
+    timestamp: &'static Family,
+    lag: &'static Family,
+    errors: &'static Family,
+}
+
+static CONTROLLER_METADATA: MetadataFamilies = MetadataFamilies {
+    offset: &APPLIED_OFFSET,
+    timestamp: &APPLIED_TIMESTAMP,
+    lag: &APPLIED_LAG,
+    errors: &METADATA_ERRORS,
+};
+static BROKER_METADATA: MetadataFamilies = MetadataFamilies {
+    offset: &BROKER_APPLIED_OFFSET,
+    timestamp: &BROKER_APPLIED_TIMESTAMP,
+    lag: &BROKER_APPLIED_LAG,
+    errors: &BROKER_METADATA_ERRORS,
+};
 
 pub(super) fn write(page: &mut Page<'_>, sources: &Sources) {
     let node = &sources.node;
     requests(page, node);
-    for listener in &node.config.listeners.all {
+    connections(page, sources);
+    raft(page, node);
+    cluster(page, node);
+
+    if node.config.is_controller {
+        controller(page, node);
+        metadata(page, node, &CONTROLLER_METADATA);
+    }
+    if node.config.is_broker {
+        broker(page, node);
+        metadata(page, node, &BROKER_METADATA);
+    }
+
+    repairs(page, node);
+    if let Some(cleaner_stats) = &sources.cleaner {
+        cleaner(page, &cleaner_stats());
+    }
+
+    page.text(&CLUSTER_ID, &node.cluster_id);
+    page.one(&DROPPED_LOG_LINES, loggers::dropped_lines());
+    page.family(&BUILD).with(&[env!("CARGO_PKG_VERSION")], 1);
+}
+
+fn connections(page: &mut Page<'_>, sources: &Sources) {
+    for listener in &sources.node.config.listeners.all {
         let stats = sources.connections.stats(listener);
+        let closed = stats.accepted.saturating_sub(stats.open);
+
         for (family, value) in [
             (&CONNECTIONS, stats.open),
             (&CREATED_CONNECTIONS, stats.accepted),
-            (
-                &CLOSED_CONNECTIONS,
-                stats.accepted.saturating_sub(stats.open),
-            ),
+            (&CLOSED_CONNECTIONS, closed),
         ] {
             page.family(family).with(&[&listener.name], value);
         }
     }
-    raft(page, node);
-    cluster(page, node);
-    if node.config.is_controller {
-        controller(page, node);
-        metadata(
-            page,
-            node,
-            [
-                &APPLIED_OFFSET,
-                &APPLIED_TIMESTAMP,
-                &APPLIED_LAG,
-                &METADATA_ERRORS,
-            ],
-        );
-    }
-    if node.config.is_broker {
-        broker(page, node);
-        metadata(
-            page,
-            node,
-            [
-                &BROKER_APPLIED_OFFSET,
-                &BROKER_APPLIED_TIMESTAMP,
-                &BROKER_APPLIED_LAG,
-                &BROKER_METADATA_ERRORS,
-            ],
-        );
-    }
-
-    repairs(page, node);
-    if let Some(cleaner) = &sources.cleaner {
-        self::cleaner(page, &cleaner());
-    }
-    page.text(&CLUSTER_ID, &node.cluster_id);
-    page.one(
-        &DROPPED_LOG_LINES,
-        ottla_api::configs::loggers::dropped_lines(),
-    );
-    page.family(&BUILD).with(&[env!("CARGO_PKG_VERSION")], 1);
 }
 
 fn broker(page: &mut Page<'_>, node: &Node) {
     let dirs = node.replicas.log_dirs().dirs();
-    page.one(
-        &OFFLINE_DIRS,
-        dirs.iter().filter(|dir| dir.is_offline()).count(),
-    );
+    let offline_dirs = dirs.iter().filter(|dir| dir.is_offline()).count();
+    page.one(&OFFLINE_DIRS, offline_dirs);
     for dir in dirs {
         page.family(&DIR_OFFLINE)
             .with(&[&dir.path().to_string_lossy()], u8::from(dir.is_offline()));
     }
+
     let sessions = node.fetch.session_stats();
     page.one(&FETCH_SESSIONS, sessions.sessions);
     page.one(&FETCH_SESSION_PARTITIONS, sessions.partitions);
     page.one(&FETCH_SESSION_EVICTIONS, sessions.evictions);
+
+    let failed_verifications = &node.meters.events.failed_verifications;
     page.one(
         &FAILED_VERIFICATIONS,
-        node.meters
-            .events
-            .failed_verifications
-            .load(Ordering::Relaxed),
+        failed_verifications.load(Ordering::Relaxed),
     );
+
+    let group_loads = node.groups.load_times(LOAD_WINDOW);
+    let transaction_loads = node.transactions.load_times(LOAD_WINDOW);
     for (average, max, times) in [
-        (
-            &GROUP_LOAD_AVG,
-            &GROUP_LOAD_MAX,
-            node.groups.load_times(LOAD_WINDOW),
-        ),
+        (&GROUP_LOAD_AVG, &GROUP_LOAD_MAX, group_loads),
         (
             &TRANSACTION_LOAD_AVG,
             &TRANSACTION_LOAD_MAX,
-            node.transactions.load_times(LOAD_WINDOW),
+            transaction_loads,
         ),
     ] {
+        // Both values are NaN if no partition was loaded in the window.
         let times_ms = || times.iter().map(|time| time.as_secs_f64() * 1000.0);
         page.one(average, times_ms().sum::<f64>() / times.len() as f64);
         page.one(max, times_ms().fold(f64::NAN, f64::max));
     }
 }
 
-/// Writes the progress in the metadata log. Brokers and controllers have different names for it.
-fn metadata(
-    page: &mut Page<'_>,
-    node: &Node,
-    [offset, timestamp, lag, errors]: [&'static Family; 4],
-) {
+/// Writes the progress in the metadata log.
+fn metadata(page: &mut Page<'_>, node: &Node, families: &MetadataFamilies) {
     let metrics = node.controller.quorum().metrics;
     let applied_ms = metrics.applied_timestamp_ms;
-    page.one(offset, node.image.load().offset);
-    page.one(timestamp, applied_ms);
+    page.one(families.offset, node.image.load().offset);
+    page.one(families.timestamp, applied_ms);
+
     // The timestamp is unknown until the first commit after a start.
-    let lag_ms = (applied_ms > 0).then(|| node.clock.now_ms().saturating_sub(applied_ms));
-    page.one(lag, lag_ms.map_or(f64::NAN, |lag_ms| lag_ms as f64));
-    page.one(errors, metrics.errors);
+    let lag_ms = if applied_ms > 0 {
+        node.clock.now_ms().saturating_sub(applied_ms) as f64
+    } else {
+        f64::NAN
+    };
+    page.one(families.lag, lag_ms);
+    page.one(families.errors, metrics.errors);
 }
 
 fn repairs(page: &mut Page<'_>, node: &Node) {
@@ -137,23 +144,25 @@ fn repairs(page: &mut Page<'_>, node: &Node) {
         .iter()
         .filter(|log| log.first_damaged_offset().is_some());
     page.one(&DAMAGED_REPLICAS, damaged.count());
+
     let partitions = node.replicas.all();
-    page.one(
-        &LOST_OFFSETS,
-        partitions
-            .iter()
-            .map(|partition| partition.lost_offsets())
-            .sum::<u64>(),
-    );
+    let lost_offsets: u64 = partitions
+        .iter()
+        .map(|partition| partition.lost_offsets())
+        .sum();
+    page.one(&LOST_OFFSETS, lost_offsets);
+
     let counts = node.replicas.repair_counts();
     page.one(&REPAIRED_SEGMENTS, counts.segments());
     page.one(&REPAIR_BYTES, counts.fetched_bytes());
     page.one(&DROPPED_OFFSETS, counts.dropped_offsets());
+
     page.one(&SCRUB_BYTES, node.scrubber.read_bytes());
     let mut findings = page.family(&SCRUB_FINDINGS);
     for (kind, count) in node.scrubber.finding_counts() {
         findings.with(&[kind.name()], count);
     }
+
     let mut ages = page.family(&SCRUB_AGE);
     for dir in node.scrubber.progress() {
         ages.with(&[&dir.path.to_string_lossy()], dir.age_ms / 1000);
@@ -166,6 +175,9 @@ fn requests(page: &mut Page<'_>, node: &Node) {
     for count in &counts {
         samples.with(&[count.request, &count.version.to_string()], count.count);
     }
+
+    // Times are measured in microseconds and served in milliseconds.
+    let quantiles = PERCENTILES.map(|(quantile, _)| quantile);
     for (family, quantity, divisor) in [
         (&REQUEST_TIMES, Quantity::TotalTime, 1000.0),
         (&REQUEST_LOCAL_TIMES, Quantity::LocalTime, 1000.0),
@@ -173,10 +185,7 @@ fn requests(page: &mut Page<'_>, node: &Node) {
         (&REQUEST_BYTES, Quantity::RequestBytes, 1.0),
     ] {
         let mut samples = page.family(family);
-        for (request, values) in node
-            .meters
-            .distributions(quantity, &PERCENTILES.map(|(share, _)| share))
-        {
+        for (request, values) in node.meters.distributions(quantity, &quantiles) {
             samples.histogram(&[request], &values, divisor);
         }
     }
@@ -190,12 +199,15 @@ fn raft(page: &mut Page<'_>, node: &Node) {
     page.one(&RAFT_LOG_END, quorum.log_end_offset);
     page.text(&RAFT_STATE, quorum.state);
     page.one(&CONTROLLER_ID, quorum.leader_id);
-    let stored_voters = Some(node.image.load().voters.len()).filter(|count| *count > 0);
-    page.one(
-        &RAFT_VOTERS,
-        stored_voters.unwrap_or(node.config.voters.len()),
-    );
+
+    // A static quorum has its voters only in the configuration.
+    let voters = match node.image.load().voters.len() {
+        0 => node.config.voters.len(),
+        stored => stored,
+    };
+    page.one(&RAFT_VOTERS, voters);
     page.one(&RAFT_VOTE, quorum.voted_id);
+
     let metrics = quorum.metrics;
     page.one(&RAFT_APPENDS, metrics.appended_records_per_second);
     page.one(&RAFT_FETCHES, metrics.fetched_records_per_second);
@@ -208,25 +220,24 @@ fn raft(page: &mut Page<'_>, node: &Node) {
 
 /// Writes the cluster metrics that are available on every node.
 fn cluster(page: &mut Page<'_>, node: &Node) {
-    let (image, id) = (node.image.load(), node.config.node_id);
-    page.one(
-        &BROKERS,
-        image
-            .brokers
-            .values()
-            .filter(|broker| broker.is_active())
-            .count(),
-    );
-    let Some(own) = image.brokers.get(&id) else {
+    let image = node.image.load();
+    let id = node.config.node_id;
+
+    let active_brokers = image.brokers.values().filter(|broker| broker.is_active());
+    page.one(&BROKERS, active_brokers.count());
+
+    let Some(registration) = image.brokers.get(&id) else {
         return;
     };
-    let state = if own.in_controlled_shutdown {
+
+    let state = if registration.in_controlled_shutdown {
         PENDING_CONTROLLED_SHUTDOWN
     } else {
         RUNNING
     };
     page.one(&BROKER_STATE, state);
-    if let Some(endpoint) = own.endpoints.first() {
+
+    if let Some(endpoint) = registration.endpoints.first() {
         let address = format!("{}:{}", endpoint.host, endpoint.port);
         page.family(&BROKER_INFO)
             .with(&[&id.to_string(), &address], 1);
@@ -234,26 +245,28 @@ fn cluster(page: &mut Page<'_>, node: &Node) {
 }
 
 fn controller(page: &mut Page<'_>, node: &Node) {
-    let (image, id) = (node.image.load(), node.config.node_id);
+    let image = node.image.load();
     let partitions = || {
         image
             .topics
             .iter()
             .flat_map(|topic| topic.partitions.values())
     };
+
     let quorum = node.controller.quorum();
-    page.one(&ACTIVE_CONTROLLERS, u8::from(quorum.leader_id == id));
-    page.one(
-        &COMMITTED_OFFSET,
-        image.offset.max(quorum.high_watermark - 1),
-    );
+    let is_active = quorum.leader_id == node.config.node_id;
+    let committed_offset = image.offset.max(quorum.high_watermark - 1);
+    page.one(&ACTIVE_CONTROLLERS, u8::from(is_active));
+    page.one(&COMMITTED_OFFSET, committed_offset);
 
     let leaderless = partitions().filter(|state| state.leader == NO_LEADER);
     page.one(&OFFLINE_PARTITIONS, leaderless.count());
-    let elsewhere = partitions().filter(|state| state.replicas.first() != Some(&state.leader));
-    page.one(&IMBALANCE, elsewhere.count());
+    let imbalanced = partitions().filter(|state| state.replicas.first() != Some(&state.leader));
+    page.one(&IMBALANCE, imbalanced.count());
+
     page.one(&GLOBAL_TOPICS, image.topics.len());
     page.one(&GLOBAL_PARTITIONS, partitions().count());
+
     let fenced = image
         .brokers
         .values()
@@ -266,14 +279,17 @@ fn controller(page: &mut Page<'_>, node: &Node) {
 
 fn cleaner(page: &mut Page<'_>, cleaner: &CleanerStats) {
     page.one(&CLEANER_DIRTY, cleaner.max_dirty_percent);
+
     let mut partitions = page.family(&CLEANER_UNCLEANABLE);
     for dir in &cleaner.uncleanable {
         partitions.with(&[&dir.dir.display().to_string()], dir.partitions);
     }
+
     let mut bytes = page.family(&CLEANER_UNCLEANABLE_BYTES);
     for dir in &cleaner.uncleanable {
         bytes.with(&[&dir.dir.display().to_string()], dir.bytes);
     }
+
     page.one(&CLEANER_RECOPIED, cleaner.cleaner_recopy_percent);
     page.one(&CLEANER_TIME, cleaner.max_clean_time_secs);
     page.one(&CLEANER_DELAY, cleaner.max_compaction_delay_secs);

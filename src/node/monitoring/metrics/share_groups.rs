@@ -16,28 +16,33 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     ] {
         samples.with(&[name], node.meters.events.acknowledged(acknowledgement));
     }
+
+    dead_letters(page, node);
+}
+
+fn dead_letters(page: &mut Page<'_>, node: &Node) {
     let groups = node.dead_letters.counts();
-    let values = groups.values().map(|counts| {
-        [
-            counts.written_records,
-            counts.produce_requests,
-            counts.failed_produce_requests,
-            counts.dropped_records,
-        ]
-    });
-    let families = [
-        &DEAD_LETTER_RECORDS,
-        &DEAD_LETTER_REQUESTS,
-        &DEAD_LETTER_FAILURES,
-        &DEAD_LETTERS_DROPPED,
-    ];
-    for (column, family) in families.into_iter().enumerate() {
-        let mut samples = page.family(family);
-        for (group_id, values) in groups.keys().zip(values.clone()) {
-            // As in Kafka, a group has no record count before its first dead letter.
-            if column > 0 || values[0] > 0 {
-                samples.with(&[group_id], values[column]);
-            }
+
+    let mut samples = page.family(&DEAD_LETTER_RECORDS);
+    for (group_id, counts) in &groups {
+        // As in Kafka, a group has no record count before its first dead letter.
+        if counts.written_records > 0 {
+            samples.with(&[group_id], counts.written_records);
         }
+    }
+
+    let mut samples = page.family(&DEAD_LETTER_REQUESTS);
+    for (group_id, counts) in &groups {
+        samples.with(&[group_id], counts.produce_requests);
+    }
+
+    let mut samples = page.family(&DEAD_LETTER_FAILURES);
+    for (group_id, counts) in &groups {
+        samples.with(&[group_id], counts.failed_produce_requests);
+    }
+
+    let mut samples = page.family(&DEAD_LETTERS_DROPPED);
+    for (group_id, counts) in &groups {
+        samples.with(&[group_id], counts.dropped_records);
     }
 }

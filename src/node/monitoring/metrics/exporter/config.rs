@@ -12,21 +12,28 @@ use serde_saphyr::{DuplicateKeyPolicy, Options};
 use super::Dialect;
 use super::object_name::{ObjectName, ObjectNamePattern};
 
+/// Names of attributes by MBean.
 type Attributes = BTreeMap<ObjectNamePattern, Vec<String>>;
 
+/// The keys of the file that affect the metrics.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Config {
     pub lowercase_output_name: bool,
     pub lowercase_output_label_names: bool,
     pub infer_counter_type_from_name: bool,
+
+    // `whitelist` and `blacklist` are the older names of `include` and `exclude`.
     include_object_names: Option<Vec<ObjectNamePattern>>,
     whitelist_object_names: Option<Vec<ObjectNamePattern>>,
     exclude_object_names: Option<Vec<ObjectNamePattern>>,
     blacklist_object_names: Option<Vec<ObjectNamePattern>>,
     include_object_name_attributes: Attributes,
     exclude_object_name_attributes: Attributes,
+
     rules: Option<Vec<Rule>>,
+
+    // These are read only to reject the settings that are not supported.
     http_server: Option<BTreeMap<String, IgnoredAny>>,
     metric_customizers: Vec<IgnoredAny>,
 }
@@ -42,9 +49,11 @@ impl Config {
     pub fn parse(text: &str, dialect: Dialect) -> Result<Self> {
         let config: Option<Self> = serde_saphyr::from_str_with_options(text, yaml_options())?;
         let mut config = config.unwrap_or_default();
+
         for key in ["authentication", "ssl"] {
+            let is_set = config.http_server.iter().any(|keys| keys.contains_key(key));
             ensure!(
-                !config.http_server.iter().any(|keys| keys.contains_key(key)),
+                !is_set,
                 "httpServer.{key} is not supported; remove it, and protect the port with a proxy"
             );
         }
@@ -52,13 +61,14 @@ impl Config {
             config.metric_customizers.is_empty(),
             "metricCustomizers is not supported"
         );
+
         if dialect == Dialect::Version0 {
             config.include_object_name_attributes.clear();
         }
         if config.rules.is_none() {
-            config.rules = Some(vec![
-                RuleText::default().try_into().map_err(anyhow::Error::msg)?,
-            ]);
+            // The empty rule matches all attributes, and exports them in the default format.
+            let rule = Rule::try_from(RuleText::default()).map_err(anyhow::Error::msg)?;
+            config.rules = Some(vec![rule]);
         }
         Ok(config)
     }
@@ -67,16 +77,12 @@ impl Config {
         self.rules.as_deref().unwrap_or_default()
     }
 
-    /// Applies the include and exclude lists.
+    /// Returns whether the include and exclude lists permit an attribute.
     pub fn includes(&self, name: &ObjectName<'_>, attribute: &str) -> bool {
-        let has_name = |patterns: &Vec<ObjectNamePattern>| {
-            patterns.iter().any(|pattern| pattern.matches(name))
-        };
-        let has_attribute = |lists: &Attributes| {
-            lists.iter().any(|(pattern, list)| {
-                list.iter().any(|own| own == attribute) && pattern.equals(name)
-            })
-        };
+        self.includes_object(name) && self.includes_attribute(name, attribute)
+    }
+
+    fn includes_object(&self, name: &ObjectName<'_>) -> bool {
         let included = self
             .include_object_names
             .as_ref()
@@ -85,11 +91,23 @@ impl Config {
             .exclude_object_names
             .as_ref()
             .or(self.blacklist_object_names.as_ref());
-        included.is_none_or(has_name)
-            && !excluded.is_some_and(has_name)
-            && (self.include_object_name_attributes.is_empty()
-                || has_attribute(&self.include_object_name_attributes))
-            && !has_attribute(&self.exclude_object_name_attributes)
+
+        let is_listed = |patterns: &Vec<ObjectNamePattern>| {
+            patterns.iter().any(|pattern| pattern.matches(name))
+        };
+        included.is_none_or(is_listed) && !excluded.is_some_and(is_listed)
+    }
+
+    fn includes_attribute(&self, name: &ObjectName<'_>, attribute: &str) -> bool {
+        let included = &self.include_object_name_attributes;
+        let excluded = &self.exclude_object_name_attributes;
+
+        let is_listed = |lists: &Attributes| {
+            lists.iter().any(|(pattern, list)| {
+                list.iter().any(|listed| listed == attribute) && pattern.equals(name)
+            })
+        };
+        (included.is_empty() || is_listed(included)) && !is_listed(excluded)
     }
 }
 
@@ -102,6 +120,7 @@ pub enum Type {
     Untyped,
 }
 
+/// A rule as it is written in the file.
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 struct RuleText {
@@ -115,6 +134,7 @@ struct RuleText {
     labels: BTreeMap<String, Option<String>>,
 }
 
+/// A rule with its compiled pattern and replacements.
 #[derive(Deserialize)]
 #[serde(try_from = "RuleText")]
 pub struct Rule {
@@ -136,8 +156,10 @@ impl TryFrom<RuleText> for Rule {
     type Error = String;
 
     fn try_from(rule: RuleText) -> Result<Self, String> {
+        // As in the exporter, the pattern is not anchored.
         let pattern = JavaPattern::whole(&format!(".*(?:{}).*", rule.pattern), Limits::NAMES)
             .map_err(|error| format!("invalid pattern {}: {error}", rule.pattern))?;
+
         // The exporter accepts an invalid replacement as long as its rule matches nothing.
         let template = |text: &str| {
             Template::parse(text, &pattern, MissingGroup::Invalid).unwrap_or_else(|expected| {
@@ -149,37 +171,54 @@ impl TryFrom<RuleText> for Rule {
                 Template::default()
             })
         };
+
+        let name = rule.name.as_deref().map(template);
         let labels = rule
             .labels
             .iter()
-            .filter_map(|(name, value)| Some((template(name), template(value.as_ref()?))));
-        let value = rule.value.as_deref().filter(|value| !value.is_empty());
-        let continues_after_colon = rule
-            .pattern
-            .replace("(?:", "(")
-            .trim_end_matches([':', ' '])
-            .contains(':');
-        let factor = rule.value_factor.as_deref().unwrap_or("1");
+            .filter_map(|(name, value)| Some((template(name), template(value.as_ref()?))))
+            .collect();
+        let value_text = rule.value.as_deref().filter(|value| !value.is_empty());
+        let value = value_text.map(template);
+
+        let value_factor = parse_factor(rule.value_factor.as_deref().unwrap_or("1"))?;
+        let metric_type = match rule.r#type.as_str() {
+            "COUNTER" => Type::Counter,
+            "GAUGE" => Type::Gauge,
+            "SUMMARY" => Type::Summary,
+            _ => Type::Untyped,
+        };
+
+        let value_uses_groups = value_text.is_some_and(|value| value.contains('$'));
+        let reads_value =
+            !rule.cache && (continues_after_colon(&rule.pattern) || value_uses_groups);
+
         Ok(Self {
-            name: rule.name.as_deref().map(template),
-            labels: labels.collect(),
-            value: value.map(template),
-            value_factor: factor
-                .replace('_', "")
-                .trim_end_matches(['d', 'f'])
-                .parse()
-                .map_err(|_| format!("valueFactor {factor} is not a number"))?,
-            metric_type: match rule.r#type.as_str() {
-                "COUNTER" => Type::Counter,
-                "GAUGE" => Type::Gauge,
-                "SUMMARY" => Type::Summary,
-                _ => Type::Untyped,
-            },
+            pattern,
+            name,
+            labels,
+            value,
+            value_factor,
+            metric_type,
             is_snake_case: rule.attr_name_snake_case,
             hides_value: rule.cache,
-            reads_value: !rule.cache
-                && (continues_after_colon || value.is_some_and(|value| value.contains('$'))),
-            pattern,
+            reads_value,
         })
     }
+}
+
+/// Returns whether a pattern continues after a colon, which separates the attribute from its value.
+fn continues_after_colon(pattern: &str) -> bool {
+    // The colon of a non-capturing group matches nothing.
+    let pattern = pattern.replace("(?:", "(");
+    pattern.trim_end_matches([':', ' ']).contains(':')
+}
+
+/// Parses a number that may have underscores, and Java's suffix for a double or a float.
+fn parse_factor(factor: &str) -> Result<f64, String> {
+    factor
+        .replace('_', "")
+        .trim_end_matches(['d', 'f'])
+        .parse()
+        .map_err(|_| format!("valueFactor {factor} is not a number"))
 }

@@ -14,6 +14,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, anyhow};
 use ottla_config::{BrokerConfig, Settings as _, keys};
+use ottla_pattern::Match;
 use serde::Deserialize;
 
 use self::config::{Config, Rule};
@@ -34,6 +35,7 @@ pub enum Names {
     StrimziReporter,
 }
 
+/// The origin of a set of rules, which determines how they are applied.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Dialect {
     /// The rules do not see the tags of a metric, which become labels. The cache then does not grow
@@ -41,9 +43,11 @@ pub enum Dialect {
     BuiltIn,
     /// The exporter before version 1.0.
     Version0,
+    /// The exporter from version 1.0 on.
     Version1,
 }
 
+/// Value of an attribute of an MBean.
 #[derive(Clone, Copy)]
 pub enum Value<'a> {
     Number(f64),
@@ -59,14 +63,15 @@ pub struct Series {
     pub labels: Box<str>,
     /// The object name and the attribute, in the form that rules match.
     pub source: Arc<str>,
+    /// The value with which the rule replaces that of the attribute.
     value: Option<f64>,
     value_factor: f64,
 }
 
 impl Series {
     /// Returns the value of the sample, or `None` for a string that the rule does not replace.
-    pub fn value(&self, of_attribute: Value<'_>) -> Option<f64> {
-        match (self.value, of_attribute) {
+    pub fn value(&self, attribute_value: Value<'_>) -> Option<f64> {
+        match (self.value, attribute_value) {
             (Some(number), _) | (None, Value::Number(number)) => Some(number * self.value_factor),
             (None, Value::Text(_)) => None,
         }
@@ -86,9 +91,11 @@ struct Cached {
     series: Option<Arc<Series>>,
     /// Number of rules before the matching one. Those that read the value are tried in each scrape.
     preceding_rules: usize,
+    /// Whether the current scrape has used the result.
     is_used: bool,
 }
 
+/// An attribute of an MBean, to which rules are applied.
 #[derive(Clone, Copy)]
 struct Attribute<'a> {
     object: &'a ObjectName<'a>,
@@ -120,10 +127,10 @@ impl Exporter {
     pub fn configured(config: &BrokerConfig) -> Result<Self> {
         let path = config.get(keys::OTTLA_METRICS_EXPORTER_FILE);
         if path.is_empty() {
-            return Self::built_in(serde_json::from_value(
-                config.get(keys::OTTLA_METRICS_NAMES).into(),
-            )?);
+            let names = serde_json::from_value(config.get(keys::OTTLA_METRICS_NAMES).into())?;
+            return Self::built_in(names);
         }
+
         let dialect = match config.get(keys::OTTLA_METRICS_EXPORTER_VERSION).as_str() {
             "0" => Dialect::Version0,
             _ => Dialect::Version1,
@@ -146,27 +153,38 @@ impl Exporter {
         if source.len() > NAME_BYTES_MAX {
             return None;
         }
+
         let attribute = Attribute {
             object,
             name,
             value,
             source,
         };
-        let (config, dialect) = (&self.config, self.dialect);
+        let config = &self.config;
+        let dialect = self.dialect;
+
+        // The result for a string is never reused, because the string can be part of it.
         let cached = match (self.cache.get_mut(source), value) {
             (Some(cached), Value::Number(_)) => cached,
             _ => {
                 let cached = attribute.first_match(config, dialect);
-                let key = cached
-                    .series
-                    .as_ref()
-                    .map_or_else(|| source.into(), |series| series.source.clone());
+                // The key shares its memory with the series.
+                let key = match &cached.series {
+                    Some(series) => series.source.clone(),
+                    None => source.into(),
+                };
                 self.cache.entry(key).insert_entry(cached).into_mut()
             }
         };
         cached.is_used = true;
-        let mut preceding = config.rules().iter().take(cached.preceding_rules);
-        match preceding.find(|rule| rule.reads_value && attribute.matches(rule)) {
+
+        // An earlier rule that reads the value takes precedence if it matches the current value.
+        let value_rule = config
+            .rules()
+            .iter()
+            .take(cached.preceding_rules)
+            .find(|rule| rule.reads_value && attribute.matches(rule));
+        match value_rule {
             Some(rule) => attribute.apply(rule, config, dialect),
             None => cached.series.clone(),
         }
@@ -185,12 +203,14 @@ impl Exporter {
 }
 
 impl Attribute<'_> {
+    /// Applies the first matching rule among those that do not read the value.
     fn first_match(self, config: &Config, dialect: Dialect) -> Cached {
         let rules = if config.includes(self.object, self.name) {
             config.rules()
         } else {
             &[]
         };
+
         let preceding_rules = rules
             .iter()
             .take_while(|rule| rule.reads_value || !self.matches(rule))
@@ -198,6 +218,7 @@ impl Attribute<'_> {
         let series = rules
             .get(preceding_rules)
             .and_then(|rule| self.apply(rule, config, dialect));
+
         Cached {
             series,
             preceding_rules,
@@ -214,6 +235,7 @@ impl Attribute<'_> {
             // Java prints a double with a decimal point.
             (Value::Number(number), _) => &format!("{number:?}"),
         };
+
         if rule.is_snake_case {
             format!("{}<>{}: {value}", self.object, snake_case(self.name))
         } else {
@@ -222,80 +244,112 @@ impl Attribute<'_> {
     }
 
     fn matches(self, rule: &Rule) -> bool {
-        rule.pattern.is_match(&self.text(rule)).unwrap_or_else(|error| {
-            tracing::warn!(attribute = self.source, %error, "skipped a rule of the JMX exporter");
-            false
-        })
+        match rule.pattern.is_match(&self.text(rule)) {
+            Ok(is_match) => is_match,
+            Err(error) => {
+                tracing::warn!(
+                    attribute = self.source,
+                    %error,
+                    "skipped a rule of the JMX exporter"
+                );
+                false
+            }
+        }
     }
 
+    /// Returns the series that a matching rule creates, or `None` if its name is empty or its value
+    /// is not a number.
     fn apply(self, rule: &Rule, config: &Config, dialect: Dialect) -> Option<Arc<Series>> {
         let text = self.text(rule);
-        let found = rule.pattern.find_all(&text, 1).ok()?.pop()?;
-        let value = rule
-            .value
-            .as_ref()
-            .map(|value| value.expand(&text, &found).trim().parse())
-            .transpose()
-            .ok()?;
-        let (name, pairs): (_, Vec<_>) = if let Some(name) = &rule.name {
-            let labels = rule
-                .labels
-                .iter()
-                .map(|(name, value)| (name.expand(&text, &found), value.expand(&text, &found)));
-            (name.expand(&text, &found), labels.collect())
-        } else {
-            let ((_, first), others) = self.object.properties.split_first()?;
-            let attribute = if rule.is_snake_case {
-                &snake_case(self.name)
-            } else {
-                self.name
-            };
-            let labels = others
-                .iter()
-                .map(|(key, value)| ((*key).to_owned(), value.to_string()));
-            (
-                format!("{}_{first}_{attribute}", self.object.domain),
-                labels.collect(),
-            )
+        let captures = rule.pattern.find_all(&text, 1).ok()?.pop()?;
+
+        let value = match &rule.value {
+            Some(template) => Some(template.expand(&text, &captures).trim().parse().ok()?),
+            None => None,
         };
-        // The order makes equal sets of labels comparable.
-        let mut pairs: Vec<_> = pairs
-            .into_iter()
-            .map(|(name, value)| (label_name(&name, config), value))
-            .collect();
-        pairs.retain(|(name, value)| !name.is_empty() && !value.is_empty());
-        pairs.sort();
-        pairs.dedup_by(|a, b| a.0 == b.0);
-        let (mut name, mut metric_type) = (
-            safe_name(&name, config.lowercase_output_name),
-            rule.metric_type,
-        );
+        let (name, labels) = match &rule.name {
+            Some(template) => (
+                template.expand(&text, &captures),
+                expand_labels(rule, &text, &captures),
+            ),
+            None => self.default_format(rule)?,
+        };
+
+        let mut name = safe_name(&name, config.lowercase_output_name);
+        let mut metric_type = rule.metric_type;
         if dialect == Dialect::Version1 {
             if config.infer_counter_type_from_name && name.ends_with("_total") {
                 metric_type = Type::Counter;
             } else if metric_type == Type::Summary {
                 metric_type = Type::Untyped;
             }
-            while let Some((stem, "total" | "created" | "bucket" | "info")) = name.rsplit_once('_')
-            {
-                name.truncate(stem.len());
-            }
+            strip_reserved_suffixes(&mut name);
         }
-        let labels = format_labels(
-            pairs
-                .iter()
-                .map(|(name, value)| (name.as_str(), value.as_str())),
-        )
-        .into();
-        let series = Series {
+        if name.is_empty() {
+            return None;
+        }
+
+        Some(Arc::new(Series {
             name: name.into(),
             metric_type,
-            labels,
+            labels: canonical_labels(labels, config).into(),
             source: self.source.into(),
             value,
             value_factor: rule.value_factor,
+        }))
+    }
+
+    /// Returns the name and the labels for a rule without a name. The name consists of the domain,
+    /// the value of the first property and the attribute. The other properties become labels.
+    fn default_format(self, rule: &Rule) -> Option<(String, Labels)> {
+        let ((_, first_value), other_properties) = self.object.properties.split_first()?;
+        let attribute = if rule.is_snake_case {
+            &snake_case(self.name)
+        } else {
+            self.name
         };
-        (!series.name.is_empty()).then(|| Arc::new(series))
+
+        let name = format!("{}_{first_value}_{attribute}", self.object.domain);
+        let labels = other_properties
+            .iter()
+            .map(|(key, value)| ((*key).to_owned(), value.to_string()))
+            .collect();
+        Some((name, labels))
+    }
+}
+
+/// Names and values of labels.
+type Labels = Vec<(String, String)>;
+
+fn expand_labels(rule: &Rule, text: &str, captures: &Match) -> Labels {
+    rule.labels
+        .iter()
+        .map(|(name, value)| (name.expand(text, captures), value.expand(text, captures)))
+        .collect()
+}
+
+/// Formats labels so that equal sets have the same text: sorted, with valid names, and without
+/// empty or repeated labels.
+fn canonical_labels(mut labels: Labels, config: &Config) -> String {
+    for (name, _) in &mut labels {
+        *name = label_name(name, config);
+    }
+    labels.retain(|(name, value)| !name.is_empty() && !value.is_empty());
+    labels.sort();
+    labels.dedup_by(|(name, _), (previous_name, _)| name == previous_name);
+
+    format_labels(
+        labels
+            .iter()
+            .map(|(name, value)| (name.as_str(), value.as_str())),
+    )
+}
+
+/// Removes the suffixes that have a meaning in Prometheus' formats, as version 1 of the exporter
+/// does.
+fn strip_reserved_suffixes(name: &mut String) {
+    while let Some((stem, "total" | "created" | "bucket" | "info")) = name.rsplit_once('_') {
+        name.truncate(stem.len());
     }
 }
 
@@ -314,13 +368,15 @@ fn safe_name(text: &str, is_lowercase: bool) -> String {
     if text.starts_with(|c: char| c.is_ascii_digit()) {
         name.push('_');
     }
+
     for c in text.chars() {
         if c.is_ascii_alphanumeric() || c == ':' {
-            name.push(if is_lowercase {
+            let c = if is_lowercase {
                 c.to_ascii_lowercase()
             } else {
                 c
-            });
+            };
+            name.push(c);
         } else if !name.ends_with('_') {
             name.push('_');
         }
@@ -328,10 +384,14 @@ fn safe_name(text: &str, is_lowercase: bool) -> String {
     name
 }
 
+/// Converts `OneMinuteRate` to `one_minute_rate`. Consecutive capitals stay in one word.
 fn snake_case(attribute: &str) -> String {
-    let (mut name, mut previous) = (String::new(), '_');
+    let mut name = String::new();
+    let mut previous = '_';
+
     for c in attribute.chars() {
-        if c.is_ascii_uppercase() && !previous.is_ascii_uppercase() && previous != '_' {
+        let starts_word = c.is_ascii_uppercase() && !previous.is_ascii_uppercase();
+        if starts_word && previous != '_' {
             name.push('_');
         }
         name.push(c.to_ascii_lowercase());
@@ -356,6 +416,7 @@ pub fn format_labels<'a>(labels: impl IntoIterator<Item = (&'a str, &'a str)>) -
     text
 }
 
+/// Escapes the value of a label for the text format.
 fn escape(text: &str) -> String {
     text.replace('\\', "\\\\")
         .replace('"', "\\\"")

@@ -9,6 +9,7 @@ use serde::Deserialize;
 /// Characters that Kafka encodes in the user of a quota.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.');
 
+/// The name of an MBean. Its properties keep the order in which Kafka registers them.
 #[derive(Clone)]
 pub struct ObjectName<'a> {
     pub domain: &'a str,
@@ -29,14 +30,14 @@ impl<'a> ObjectName<'a> {
     /// Adds the tag of a metric. Kafka omits empty values, and quotes those with special
     /// characters.
     pub fn add_tag(&mut self, key: &'a str, value: &'a str) {
-        let value = if value.is_empty() {
+        if value.is_empty() {
             return;
-        } else if key == "user" {
+        }
+
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "_-%. \t".contains(c);
+        let value = if key == "user" {
             utf8_percent_encode(value, ENCODED).into()
-        } else if value
-            .chars()
-            .all(|c| c.is_ascii_alphanumeric() || "_-%. \t".contains(c))
-        {
+        } else if value.chars().all(is_plain) {
             value.into()
         } else {
             let escaped = super::escape(value).replace('*', "\\*").replace('?', "\\?");
@@ -50,8 +51,9 @@ impl<'a> ObjectName<'a> {
 impl fmt::Display for ObjectName<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.domain)?;
-        for (at, (key, value)) in self.properties.iter().enumerate() {
-            write!(f, "{}{key}={value}", if at == 0 { "<" } else { ", " })?;
+        for (index, (key, value)) in self.properties.iter().enumerate() {
+            let separator = if index == 0 { "<" } else { ", " };
+            write!(f, "{separator}{key}={value}")?;
         }
         f.write_str(">")
     }
@@ -87,37 +89,60 @@ impl ObjectNamePattern {
         let Some(pattern) = ObjectName::parse(&self.0) else {
             return true;
         };
+
         let permits_others = self
             .0
             .split([':', ','])
             .skip(1)
             .any(|property| property == "*");
+        let has_property = |key: &str, value_pattern: &str| {
+            name.properties.iter().any(|(name_key, value)| {
+                *name_key == key && matches_wildcards(value_pattern, value)
+            })
+        };
+
         matches_wildcards(pattern.domain, name.domain)
             && (permits_others || pattern.properties.len() == name.properties.len())
-            && pattern.properties.iter().all(|(key, expected)| {
-                name.properties
-                    .iter()
-                    .any(|(own, value)| own == key && matches_wildcards(expected, value))
-            })
+            && pattern
+                .properties
+                .iter()
+                .all(|(key, value)| has_property(key, value))
     }
 }
 
 /// Matches a pattern in which `*` stands for any text, and `?` for one byte.
 pub fn matches_wildcards(pattern: &str, text: &str) -> bool {
-    let (mut pattern, mut text) = (pattern.as_bytes(), text.as_bytes());
+    let mut pattern = pattern.as_bytes();
+    let mut text = text.as_bytes();
     // The remaining pattern and text after the last `*`.
-    let mut retry: Option<(&[u8], &[u8])> = None;
+    let mut after_star: Option<(&[u8], &[u8])> = None;
+
     loop {
-        (pattern, text) = match (pattern, text, retry) {
-            ([], [], _) => return true,
-            ([b'*', rest @ ..], ..) => *retry.insert((rest, text)),
-            ([expected, pattern @ ..], [byte, text @ ..], _)
+        match (pattern, text) {
+            ([], []) => return true,
+
+            // A `*` first matches the empty text.
+            ([b'*', pattern_rest @ ..], _) => {
+                pattern = pattern_rest;
+                after_star = Some((pattern, text));
+            }
+
+            ([expected, pattern_rest @ ..], [byte, text_rest @ ..])
                 if expected == byte || *expected == b'?' =>
             {
-                (pattern, text)
+                pattern = pattern_rest;
+                text = text_rest;
             }
-            (.., Some((pattern, [_, text @ ..]))) => *retry.insert((pattern, text)),
-            _ => return false,
-        };
+
+            // After a mismatch, the last `*` matches one more byte.
+            _ => {
+                let Some((star_pattern, [_, text_rest @ ..])) = after_star else {
+                    return false;
+                };
+                pattern = star_pattern;
+                text = text_rest;
+                after_star = Some((pattern, text));
+            }
+        }
     }
 }
