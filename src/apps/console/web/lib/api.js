@@ -50,19 +50,21 @@ async function send(path, { query = {}, body, signal }, isRetry = false) {
     "X-CSRF-Token": session.get()?.csrf_token ?? "",
   };
   const init = body === undefined ? {} : { method: "POST", headers, body: JSON.stringify(body) };
-  const response = await fetch(`api/v1/${path}${queryString(query)}`, { ...init, signal }).catch(
-    () => null,
-  );
+  const url = `api/v1/${path}${queryString(query)}`;
+  const response = await fetch(url, { ...init, signal }).catch(() => null);
   if (!response) throw networkError();
   if (response.ok) return response;
+
   /** @type {Api.Error | undefined} */
   const error = (await response.json().catch(() => null))?.error;
   if (!error?.code) throw networkError(`The request failed with HTTP status ${response.status}.`);
   if (error.code !== "csrf" || isRetry) throw apiError(error);
+
   // A login in another tab also replaces the token. The request must not run as that other user.
   const principal = session.get()?.user?.principal;
   await loadSession();
   if (session.get()?.user?.principal !== principal) throw apiError(error);
+
   return send(path, { query, body, signal }, true);
 }
 
@@ -71,17 +73,18 @@ const json = (response) =>
   response.json().catch(() => Promise.reject(networkError("The response is incomplete.")));
 
 /**
- * @type {<P extends Api.GetPath>(path: P, query?: Api.Parameters<P>, signal?: AbortSignal) => Promise<Api.Output<P>>}
+ * @type {<P extends Api.GetPath>(path: P, query?: Api.Parameters<P>, signal?: AbortSignal)
+ *   => Promise<Api.Output<P>>}
  */
 export function get(path, query, signal) {
   const timeout = AbortSignal.timeout(READ_TIMEOUT_MS);
-  return send(path, { query, signal: signal ? AbortSignal.any([signal, timeout]) : timeout }).then(
-    json,
-  );
+  const abortOrTimeout = signal ? AbortSignal.any([signal, timeout]) : timeout;
+  return send(path, { query, signal: abortOrTimeout }).then(json);
 }
 
 /**
- * @type {<P extends Api.PostPath>(path: P, body: Api.Body<P>, signal?: AbortSignal) => Promise<Api.Output<P>>}
+ * @type {<P extends Api.PostPath>(path: P, body: Api.Body<P>, signal?: AbortSignal)
+ *   => Promise<Api.Output<P>>}
  */
 export const post = (path, body, signal) => send(path, { body, signal }).then(json);
 
@@ -95,11 +98,14 @@ export function keepSessionAlive() {
   let reportedMs = -Infinity;
   const report = () => {
     const method = session.get()?.user?.method;
+    const hasLoggedIn = method === "password" || method === "oidc";
     const elapsedMs = Math.abs(Date.now() - reportedMs);
-    if ((method !== "password" && method !== "oidc") || elapsedMs < KEEP_ALIVE_INTERVAL_MS) return;
+    if (!hasLoggedIn || elapsedMs < KEEP_ALIVE_INTERVAL_MS) return;
+
     reportedMs = Date.now();
     post("session/keep-alive", {}).catch(() => {});
   };
+
   for (const type of ["pointerdown", "keydown", "wheel"])
     addEventListener(type, report, { capture: true, passive: true });
 }
@@ -115,17 +121,22 @@ export function keepSessionAlive() {
 export async function* stream(path, options) {
   const { body } = await send(path, options);
   const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+
   let unfinished = "";
   for (;;) {
     const chunk = (await reader?.read().catch(() => null))?.value;
     if (chunk === undefined) throw networkError("The connection to the node was lost.");
+
+    // A chunk can end in the middle of a line.
     const lines = chunk.split("\n");
     lines[0] = unfinished + lines[0];
     unfinished = lines.pop() ?? "";
+
     /** @type {Api.Line<Api.StreamPath>[]} */
     const messages = lines.filter(Boolean).map((line) => JSON.parse(line));
     const items = messages.filter((line) => line.type === "item").map(({ item }) => item);
     if (items.length) yield items;
+
     const last = messages.find(({ type }) => type === "end" || type === "error");
     if (last?.type === "error") throw apiError(last.error);
     if (last) return;

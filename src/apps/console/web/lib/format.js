@@ -36,8 +36,14 @@ export const ratio = (/** @type {Numeric} */ part, /** @type {Numeric} */ total)
 /** Rounded size in binary units: "1.24 GiB". */
 export function bytes(/** @type {Numeric} */ size) {
   const units = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
-  let [value, unit] = [Number(size), 0];
-  for (; Math.abs(value) >= 1023.5 && unit < units.length - 1; unit++) value /= 1024;
+  let value = Number(size);
+  let unit = 0;
+  // From 1023.5, the value would be rounded to 1024.
+  while (Math.abs(value) >= 1023.5 && unit < units.length - 1) {
+    value /= 1024;
+    unit++;
+  }
+
   return `${Math.abs(value) < 100 ? rounded.format(value) : Math.round(value)} ${units[unit]}`;
 }
 
@@ -60,10 +66,12 @@ const offsetMinutes = (/** @type {number} */ ms) =>
 /** Name of the chosen time zone at a time: "UTC", "UTC+5:30". */
 export function zoneName(timeMs = Date.now()) {
   const offset = offsetMinutes(timeMs);
-  const [hours, minutes] = [Math.trunc(Math.abs(offset) / 60), Math.abs(offset) % 60];
-  return offset
-    ? `UTC${offset < 0 ? "−" : "+"}${hours}${minutes ? `:${pad(minutes)}` : ""}`
-    : "UTC";
+  if (!offset) return "UTC";
+
+  const sign = offset < 0 ? "−" : "+";
+  const hours = Math.trunc(Math.abs(offset) / 60);
+  const minutes = Math.abs(offset) % 60;
+  return minutes ? `UTC${sign}${hours}:${pad(minutes)}` : `UTC${sign}${hours}`;
 }
 
 /**
@@ -74,6 +82,7 @@ export function zoneName(timeMs = Date.now()) {
 export function timeParts(timeMs) {
   const ms = Number(timeMs);
   if (!(ms >= 0 && ms < Date.UTC(9999, 11, 31))) return null;
+
   const [date, clock, millis] = new Date(ms + offsetMinutes(ms) * 6e4).toISOString().split(/[T.Z]/);
   return { date, clock, millis, zone: zoneName(ms), iso: new Date(ms).toISOString() };
 }
@@ -111,6 +120,16 @@ export function settingHint(/** @type {string} */ name) {
 }
 
 /**
+ * Returns the factor of each unit that the value of a setting may have.
+ * @returns {Record<string, bigint>}
+ */
+function unitsOf(/** @type {string} */ name) {
+  if (isDuration(name)) return DURATION_UNITS;
+  if (isSize(name)) return { ...SIZE_UNITS, ...BINARY_UNITS };
+  return {};
+}
+
+/**
  * Replaces a duration or size with its number: "7d" becomes "604800000". The cluster validates all
  * other text.
  * @param {string} name
@@ -118,17 +137,14 @@ export function settingHint(/** @type {string} */ name) {
  */
 export function parseSetting(name, text) {
   if (name.startsWith("retention.") && text.trim().toLowerCase() === "unlimited") return "-1";
-  const units = isDuration(name)
-    ? DURATION_UNITS
-    : isSize(name)
-      ? { ...SIZE_UNITS, ...BINARY_UNITS }
-      : {};
+
   const [, digits, fraction = "", unit] =
     /^(\d+)(?:\.(\d+))?\s*([a-z]+)$/.exec(text.trim().toLowerCase()) ?? [];
-  const factor = Object.entries(units).find(([key]) => key.toLowerCase() === unit)?.[1];
-  return factor
-    ? String((BigInt(digits + fraction) * factor) / 10n ** BigInt(fraction.length))
-    : text.trim();
+  const factor = Object.entries(unitsOf(name)).find(([key]) => key.toLowerCase() === unit)?.[1];
+  if (!factor) return text.trim();
+
+  // Dividing last keeps the calculation in integers: 1.5h is 15 * 3600000 / 10.
+  return String((BigInt(digits + fraction) * factor) / 10n ** BigInt(fraction.length));
 }
 
 /**
@@ -140,6 +156,7 @@ export function parseSetting(name, text) {
 export function explainSetting(name, value) {
   if (value === null || !(isDuration(name) || isSize(name))) return null;
   if (value === INT64_MAX || (value === "-1" && name.startsWith("retention."))) return "unlimited";
+
   if (!/^[1-9]\d{3,}$/.test(value)) return null;
   return isDuration(name) ? duration(value) : bytes(value);
 }

@@ -13,7 +13,8 @@ import { createStore } from "./store.js";
  * @typedef {object} Resource
  * @property {T | undefined} data The last successful response.
  * @property {ApiError | undefined} error Why the last request failed.
- * @property {boolean} isLoading No response for the current query has arrived; `data` belongs to an earlier query.
+ * @property {boolean} isLoading No response for the current query has arrived; `data` belongs to an
+ *   earlier query.
  * @property {() => void} reload
  */
 
@@ -48,9 +49,13 @@ export function useApi(path, query, { everyMs } = {}) {
   );
   const [attempt, setAttempt] = useState(0);
   const isPaused = !visible.use() && everyMs !== undefined;
+
+  const reloadCount = generation.use();
+
   useEffect(() => {
     if (path === null) return setState({});
     if (isPaused && state.url === url) return;
+
     const abort = new AbortController();
     let timer = 0;
     const load = async () => {
@@ -59,6 +64,7 @@ export function useApi(path, query, { everyMs } = {}) {
         (error) => ({ data: undefined, error }),
       );
       if (abort.signal.aborted) return;
+
       setState((old) => ({
         url,
         error,
@@ -66,12 +72,14 @@ export function useApi(path, query, { everyMs } = {}) {
       }));
       if (everyMs && !isPaused) timer = setTimeout(load, everyMs);
     };
+
     load();
     return () => {
       abort.abort();
       clearTimeout(timer);
     };
-  }, [url, everyMs, isPaused, attempt, generation.use()]);
+  }, [url, everyMs, isPaused, attempt, reloadCount]);
+
   const isLoading = path !== null && state.url !== url;
   return {
     data: state.data,
@@ -90,8 +98,10 @@ export function useApi(path, query, { everyMs } = {}) {
  * @param {Api.Parameters<P>} [options.query]
  * @param {Api.Body<P>} [options.body] Makes the request a POST.
  * @param {(items: Api.Item<P>[]) => void} options.onItems Receives at least one item.
- * @param {() => void} [options.onStart] Runs before each connection; the place to discard earlier items.
- * @param {boolean} [options.isLive] Closes the stream in a hidden tab, and reconnects after a transient failure.
+ * @param {() => void} [options.onStart] Runs before each connection; the place to discard earlier
+ *   items.
+ * @param {boolean} [options.isLive] Closes the stream in a hidden tab, and reconnects after a
+ *   transient failure.
  */
 export function useStream(path, options) {
   const { query, body, isLive = false } = options;
@@ -101,14 +111,19 @@ export function useStream(path, options) {
   const [state, setState] = useState(/** @type {State} */ ({ status: "idle" }));
   const [attempt, setAttempt] = useState(0);
   const [cancelled, setCancelled] = useState("");
+
   const key = JSON.stringify([path, queryString(query ?? {}), body, attempt]);
   const isPaused = !visible.use() && isLive;
+
+  // New callbacks must not restart the stream, so the effect reads them through a ref.
   const latest = useRef(options);
   latest.current = options;
+
   useLayoutEffect(() => {
     if (cancelled === key) return setState({ status: "cancelled" });
     setCancelled("");
     if (path === null || isPaused) return setState({ status: "idle" });
+
     const abort = new AbortController();
     let timer = 0;
     const read = async () => {
@@ -127,12 +142,14 @@ export function useStream(path, options) {
         if (isLive && TRANSIENT.includes(error.code)) timer = setTimeout(restart, RECONNECT_MS);
       }
     };
+
     read();
     return () => {
       abort.abort();
       clearTimeout(timer);
     };
   }, [key, isPaused, cancelled === key]);
+
   const restart = () => setAttempt((n) => n + 1);
   return { ...state, cancel: () => setCancelled(key), restart };
 }

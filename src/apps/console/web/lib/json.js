@@ -7,7 +7,8 @@
  * @typedef {object} JsonNode
  * @property {"object" | "array" | "string" | "number" | "boolean" | "null"} kind
  * @property {string} text The source text of the value.
- * @property {[string | number, JsonNode][]} [entries] Decoded key or index, and value. Only in objects and arrays.
+ * @property {[string | number, JsonNode][]} [entries] Decoded key or index, and value. Only in
+ *   objects and arrays.
  */
 
 const DEPTH_MAX = 128;
@@ -51,12 +52,22 @@ export const withSymbols = (/** @type {string} */ text) =>
  */
 export function parseJson(source) {
   let position = 0;
-  const skip = (/** @type {RegExp} */ pattern) => {
+
+  /** Advances past `pattern`, and returns whether it matches at the position. */
+  function skip(/** @type {RegExp} */ pattern) {
     pattern.lastIndex = position;
-    return pattern.test(source) && ((position = pattern.lastIndex), true);
-  };
-  const accept = (/** @type {string} */ char) =>
-    skip(SPACE) && source[position] === char && ++position > 0;
+    if (!pattern.test(source)) return false;
+    position = pattern.lastIndex;
+    return true;
+  }
+
+  /** Advances past white space, and past `char` if that follows. */
+  function accept(/** @type {string} */ char) {
+    skip(SPACE);
+    if (source[position] !== char) return false;
+    position++;
+    return true;
+  }
 
   /** @returns {JsonNode | null} */
   function value(/** @type {number} */ depth) {
@@ -64,23 +75,30 @@ export function parseJson(source) {
     const start = position;
     /** @type {(kind: JsonNode["kind"], entries?: JsonNode["entries"]) => JsonNode} */
     const node = (kind, entries) => ({ kind, text: source.slice(start, position), entries });
+
     if (accept('"')) {
       // One pattern for the whole string would overflow the stack of the regular expression engine
       // on large values.
       while (skip(UNESCAPED) && skip(ESCAPE));
       return source[position++] === '"' ? node("string") : null;
     }
+
     if (skip(LITERAL)) return node(KINDS[source[start]] ?? "number");
+
     const isObject = accept("{");
     if (depth >= DEPTH_MAX || !(isObject || accept("["))) return null;
     /** @type {[JsonNode["kind"], string]} */
     const [kind, close] = isObject ? ["object", "}"] : ["array", "]"];
     /** @type {[string | number, JsonNode][]} */
     const entries = [];
+
     while (!accept(close)) {
       if (entries.length && !accept(",")) return null;
+
+      // At the maximum depth, `value` rejects objects and arrays.
       const key = isObject ? value(DEPTH_MAX) : null;
       if (isObject && !(key?.kind === "string" && accept(":"))) return null;
+
       const child = value(depth + 1);
       if (!child) return null;
       entries.push([key ? unquote(key.text) : entries.length, child]);
@@ -89,7 +107,8 @@ export function parseJson(source) {
   }
 
   const root = value(0);
-  return skip(SPACE) && position === source.length ? root : null;
+  skip(SPACE);
+  return position === source.length ? root : null;
 }
 
 /**
@@ -100,8 +119,8 @@ export function parseJson(source) {
 export function fieldExpression(root, path) {
   const isIdentifier = (/** @type {string} */ key) =>
     /^[A-Za-z_]\w*$/.test(key) && !/^(in|true|false|null)$/.test(key);
-  return (
-    root +
-    path.map((key) => (isIdentifier(String(key)) ? `.${key}` : `[${JSON.stringify(key)}]`)).join("")
+  const accessors = path.map((key) =>
+    isIdentifier(String(key)) ? `.${key}` : `[${JSON.stringify(key)}]`,
   );
+  return root + accessors.join("");
 }

@@ -25,8 +25,8 @@ export const classes = (/** @type {unknown[]} */ ...names) => names.filter(Boole
 export function stylesheet(href) {
   return new Promise((onload, reject) => {
     const onerror = () => reject(new Error(`Failed to load ${href}.`));
-    document.head.append(
-      Object.assign(document.createElement("link"), { rel: "stylesheet", href, onload, onerror }),
-    );
+    const link = document.createElement("link");
+    Object.assign(link, { rel: "stylesheet", href, onload, onerror });
+    document.head.append(link);
   });
 }

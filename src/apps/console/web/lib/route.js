@@ -32,9 +32,10 @@ export const useRoute = route.use;
  */
 export function queryString(query) {
   const present = Object.entries(query).filter(([, value]) => value != null && value !== false);
-  return present.length
-    ? `?${new URLSearchParams(present.map(([key, value]) => [key, String(value)]))}`
-    : "";
+  if (present.length === 0) return "";
+
+  const parameters = new URLSearchParams(present.map(([key, value]) => [key, String(value)]));
+  return `?${parameters}`;
 }
 
 /**
@@ -72,6 +73,7 @@ export function setQuery(changes, { push = false } = {}) {
 export function match(path, segments) {
   const parts = path ? path.split("/") : [];
   if (segments.length > parts.length) return null;
+
   /** @type {Record<string, string>} */
   const params = {};
   for (const [index, part] of parts.entries()) {

@@ -37,18 +37,21 @@ export function createStore(value) {
 function createPreference(name, choices) {
   const key = `ottla.${name}`;
   const store = createStore(choices[0]);
+
   // Browsers that block site data throw on each access. The choice then lasts until the page is
   // closed.
   try {
     const saved = localStorage.getItem(key);
     if (saved !== null && choices.includes(saved)) store.set(saved);
   } catch {}
+
   const set = (/** @type {string} */ choice) => {
     store.set(choice);
     try {
       localStorage.setItem(key, choice);
     } catch {}
   };
+
   return { ...store, set };
 }
 

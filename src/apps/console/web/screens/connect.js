@@ -55,25 +55,34 @@ const COLUMNS = {
   topics: { label: "Topics", cell: (row) => html`<${Topics} connector=${row} max=${2} />` },
 };
 
+/** @param {{topics: {name: string}[]}} props */
+function StatusTopicLinks({ topics }) {
+  const links = topics.map(
+    ({ name }) =>
+      html`<a class="button" href=${href(["connect"], { status_topic: name })}>${name}</a>`,
+  );
+  return html`
+    <p class="section">
+      Without a URL, the console can show the states in a cluster's status topic:
+    </p>
+    <div class="row">${links}</div>`;
+}
+
 function NotConfigured() {
   const candidates = useApi("topics", { filter: "status" }).data?.items ?? [];
   const compacted = candidates
     .filter((topic) => topic.cleanup_policy?.includes("compact") ?? true)
     .slice(0, 5);
+
   return html`
     <${PageHeader} title="Connect" />
     <div class="table"><${Empty} icon="connect" title="No Connect cluster is configured">
-      <p>To see and operate connectors, add the URL of a worker to <code>server.properties</code> and restart this
+      <p>${"To see and operate connectors, add the URL of a worker to "}
+        <code>server.properties</code> and restart this
         node. Choose any name in place of <code>main</code>.</p>
-      <${Command} text="ottla.console.connect.main.url=http://localhost:8083" label="Copy the setting" />
-      ${
-        compacted.length > 0 &&
-        html`<p class="section">Without a URL, the console can show the states in a cluster's status topic:</p>
-        <div class="row">${compacted.map(
-          ({ name }) =>
-            html`<a class="button" href=${href(["connect"], { status_topic: name })}>${name}</a>`,
-        )}</div>`
-      }
+      <${Command} text="ottla.console.connect.main.url=http://localhost:8083"
+        label="Copy the setting" />
+      ${compacted.length > 0 && html`<${StatusTopicLinks} topics=${compacted} />`}
     <//></div>`;
 }
 
@@ -82,15 +91,19 @@ function FromStatusTopic({ topic }) {
   const list = useList();
   const resource = useApi("connect/status-topic", { topic }, { everyMs: 15_000 });
   const { plainName, state, tasks, topics } = COLUMNS;
+
   const columns = [plainName, state, tasks, topics].map((column) => ({
     ...column,
     sort: undefined,
   }));
+
   return html`
     <${PageHeader} title=${topic} crumbs=${[{ label: "Connect", href: href(["connect"]) }]}
       status=${html`<${Badge}>read-only<//>`} />
-    <${Notice}>These states are from the status topic. Settings, error messages and actions need${" "}
-      <code>${URL_SETTING}</code>.<//>
+    <${Notice}>
+      These states are from the status topic. Settings, error messages and actions need${" "}
+      <code>${URL_SETTING}</code>.
+    <//>
     <div class="toolbar"><${Filter} list=${list} label="Filter connectors" /></div>
     <${Loaded} resource=${resource}>${({ items }) => html`
       <${Table} caption="Connectors" columns=${columns} rowKey=${({ name }) => name} list=${list}
@@ -100,22 +113,29 @@ function FromStatusTopic({ topic }) {
 }
 
 /** @param {{isComplete: boolean}} props */
-const NoConnectors = ({ isComplete }) =>
-  isComplete
-    ? html`<${Empty} icon="connect" title="No connectors yet">
-      <p>A source connector copies data from another system into topics, and a sink connector copies it out.</p>
-    <//>`
-    : html`<${Empty} icon="connect" title="The connectors are unknown">
-      <p>Check that the worker runs, and that <code>${URL_SETTING}</code> names its REST listener.</p>
+function NoConnectors({ isComplete }) {
+  if (!isComplete) {
+    return html`<${Empty} icon="connect" title="The connectors are unknown">
+      <p>${"Check that the worker runs, and that "}
+        <code>${URL_SETTING}</code> names its REST listener.</p>
     <//>`;
+  }
+
+  const explanation =
+    "A source connector copies data from another system into topics, " +
+    "and a sink connector copies it out.";
+  return html`<${Empty} icon="connect" title="No connectors yet"><p>${explanation}</p><//>`;
+}
 
 function Connectors() {
   const list = useList({ sort: "state" });
   const resource = useApi("connectors", list.query, { everyMs: 5000 });
   const clusters = resource.data?.clusters ?? [];
+
   const editable = clusters
     .filter((cluster) => !cluster.edit_denied)
     .map((cluster) => cluster.name);
+
   const { name, state, cluster, type, tasks, lag, topics } = COLUMNS;
   const columns = [
     name,
@@ -126,17 +146,21 @@ function Connectors() {
     lag,
     topics,
   ];
+
+  const total = resource.data && html`<${Badge}>${integer(resource.data.total)}<//>`;
+  const create =
+    resource.data &&
+    html`<${Action} id="create" kind="primary" icon="plus" text="Create connector"
+      denied=${editable.length === 0 && clusters[0].edit_denied}>
+      <${CreateConnector} clusters=${editable} />
+    <//>`;
+
   return html`
-    <${PageHeader} title="Connect" status=${resource.data && html`<${Badge}>${integer(resource.data.total)}<//>`}>
-      ${
-        resource.data &&
-        html`<${Action} id="create" kind="primary" icon="plus" text="Create connector"
-          denied=${editable.length === 0 && clusters[0].edit_denied}><${CreateConnector} clusters=${editable} /><//>`
-      }
-    <//>
+    <${PageHeader} title="Connect" status=${total}>${create}<//>
     <div class="toolbar"><${Filter} list=${list} label="Filter by connector or topic" /></div>
     <${Loaded} resource=${resource}>${(page) => html`
-      <${Table} caption="Connectors" columns=${columns} rowKey=${(row) => `${row.cluster}.${row.name}`} list=${list}
+      <${Table} caption="Connectors" columns=${columns}
+        rowKey=${(row) => `${row.cluster}.${row.name}`} list=${list}
         page=${page} isLoading=${resource.isLoading}
         empty=${html`<${NoConnectors} isComplete=${page.omissions.length === 0} />`} />`}
     <//>`;

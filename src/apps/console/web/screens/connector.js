@@ -23,17 +23,32 @@ const FAILURES_MAX = 5;
 const heading = (/** @type {Api.TraceCause} */ { exception, message }) =>
   [exception, message].filter(Boolean).join(": ");
 
+/** Names the failed instances: "Tasks 0, 2" or "The connector". */
+function subjectOf(/** @type {Api.InstanceView[]} */ instances) {
+  const tasks = instances.map(({ task }) => task).filter((task) => task !== null);
+  if (tasks.length === 0) return "The connector";
+  return `${tasks.length > 1 ? "Tasks" : "Task"} ${tasks.join(", ")}`;
+}
+
+/** An exception that the root cause has led to. */
+function consequence(/** @type {Api.TraceCause} */ { exception, message }) {
+  const text = heading({ exception: exception && simpleName(exception), message, frames: "" });
+  return html`<li class="clamped">Led to ${text}</li>`;
+}
+
 /** @param {{instances: Api.InstanceView[]}} props Instances with the same root cause. */
 function Failure({ instances }) {
   const { causes } = instances[0];
   const [root, ...outer] = causes;
-  const tasks = instances.map(({ task }) => task).filter((task) => task !== null);
-  const subject = tasks.length
-    ? `${tasks.length > 1 ? "Tasks" : "Task"} ${tasks.join(", ")}`
-    : "The connector";
+  const subject = subjectOf(instances);
   const trace = causes
     .map((cause) => `${heading(cause)}\n${cause.frames.replace(/^/gm, "  ")}`)
     .join("\nLed to: ");
+  const stackTrace = html`<details>
+    <summary>Stack trace, root cause first</summary>
+    <pre>${trace}</pre>
+  </details>`;
+
   return html`<section class="failure bad">
     <div class="row spread">
       <h2>${subject} failed${root?.exception && `: ${simpleName(root.exception)}`}</h2>
@@ -41,14 +56,8 @@ function Failure({ instances }) {
     </div>
     ${root?.message && html`<p class="mono">${root.message}</p>`}
     ${!root && html`<p>The worker reports no cause. See its log.</p>`}
-    ${
-      outer.length > 0 &&
-      html`<ul>${outer.map(
-        ({ exception, message }) => html`<li class="clamped">
-          Led to ${heading({ exception: exception && simpleName(exception), message, frames: "" })}</li>`,
-      )}</ul>`
-    }
-    ${root && html`<details><summary>Stack trace, root cause first</summary><pre>${trace}</pre></details>`}
+    ${outer.length > 0 && html`<ul>${outer.map(consequence)}</ul>`}
+    ${root && stackTrace}
   </section>`;
 }
 
@@ -59,8 +68,12 @@ function Failures({ instances }) {
   const groups = [...new Set(failed.map(cause))].map((text) =>
     failed.filter((other) => cause(other) === text),
   );
-  return html`${groups.slice(0, FAILURES_MAX).map((group) => html`<${Failure} instances=${group} />`)}
-    ${groups.length > FAILURES_MAX && html`<p class="soft">The tasks below list the other causes.</p>`}`;
+
+  const shown = groups.slice(0, FAILURES_MAX);
+  const more = html`<p class="soft">The tasks below list the other causes.</p>`;
+  return html`
+    ${shown.map((group) => html`<${Failure} instances=${group} />`)}
+    ${groups.length > FAILURES_MAX && more}`;
 }
 
 /** @param {TabProps} props */
@@ -68,6 +81,7 @@ function Figures({ connector, instances, offsets }) {
   const { consumer_group: group, dead_letter_topic: deadLetters, failed_tasks: failed } = connector;
   const workers = new Set(instances.map(({ worker }) => worker).filter(Boolean));
   const isSink = connector.type === "sink";
+
   const facts = [
     ["Class", html`<code>${connector.class}</code>`],
     [isSink ? "Reads" : "Writes", html`<${Topics} connector=${connector} />`],
@@ -77,21 +91,23 @@ function Figures({ connector, instances, offsets }) {
       html`<a href=${href(["topics", deadLetters])}>${deadLetters}</a>`,
     ],
   ];
+  const lag = html`<${Stat} label="Lag" detail="Since the last commit">
+    ${offsets.isLoading ? "…" : html`<${Count} value=${offsets.data?.lag} />`}
+  <//>`;
+
   return html`
     <${Stats}>
       <${Stat} label="Running tasks" tone=${failed ? "bad" : undefined}
         detail=${failed ? `${integer(failed)} failed` : "None failed"}>
         ${integer(connector.running_tasks)} of ${integer(connector.tasks)}
       <//>
-      ${
-        isSink &&
-        html`<${Stat} label="Lag" detail="Since the last commit">
-          ${offsets.isLoading ? "…" : html`<${Count} value=${offsets.data?.lag} />`}<//>`
-      }
+      ${isSink && lag}
       <${Stat} label="Topics" detail=${isSink ? "Read by this sink" : "Written by this source"}>
         ${integer(connector.topics.length + connector.hidden_topics)}
       <//>
-      <${Stat} label="Cluster" detail="Runs on ${plural(workers.size, "worker")}">${connector.cluster}<//>
+      <${Stat} label="Cluster" detail="Runs on ${plural(workers.size, "worker")}">
+        ${connector.cluster}
+      <//>
     <//>
     <${Facts} items=${facts.filter((fact) => Array.isArray(fact))} />`;
 }
@@ -103,7 +119,9 @@ function Actions({ connector, instances, operate_denied: denied }) {
    * @type {(action: Parameters<typeof Operate>[0]["action"], rest?: {kind: "primary"}) => Children}
    */
   const button = (action, rest) =>
-    html`<${Operate} key=${action} connector=${connector} action=${action} denied=${denied} ...${rest} />`;
+    html`<${Operate} key=${action} connector=${connector} action=${action} denied=${denied}
+      ...${rest} />`;
+
   return [
     connector.state === "failed" && button("restart_failed", { kind: "primary" }),
     button(state === "paused" || state === "stopped" ? "resume" : "pause"),
@@ -122,20 +140,25 @@ export default function Connector({ cluster, connector, tab }) {
     { cluster, connector },
     { everyMs: 10_000 },
   );
+
   /** @type {TabProps | undefined} */
   const props = resource.data && { ...resource.data, offsets };
   const status =
     props &&
-    html`<${State} state=${props.connector.state} /><${Badge}>${capitalized(props.connector.type)}<//>`;
-  return html`
-    <${PageHeader} title=${connector} crumbs=${[{ label: "Connect", href: href(["connect"]) }]} status=${status}>
-      ${props && html`<${Actions} ...${props} />`}
-    <//>
-    <${Loaded} resource=${resource}>${() =>
-      props &&
-      html`
+    html`<${State} state=${props.connector.state} />
+      <${Badge}>${capitalized(props.connector.type)}<//>`;
+  const content = () =>
+    props &&
+    html`
       <${Failures} ...${props} />
       <${Figures} ...${props} />
-      <${Tabs} label="Connector" tabs=${TABS} base=${["connect", cluster, connector]} current=${tab} props=${props} />`}
-    <//>`;
+      <${Tabs} label="Connector" tabs=${TABS} base=${["connect", cluster, connector]}
+        current=${tab} props=${props} />`;
+
+  return html`
+    <${PageHeader} title=${connector} crumbs=${[{ label: "Connect", href: href(["connect"]) }]}
+      status=${status}>
+      ${props && html`<${Actions} ...${props} />`}
+    <//>
+    <${Loaded} resource=${resource}>${content}<//>`;
 }

@@ -52,7 +52,8 @@ const CHARTS = [
 /** @type {Lookup<Api.Diagnosis["verdict"], string>} */
 const ADVICE = {
   reading:
-    "The lag counts from the last commit, so it includes records that the consumers have already fetched.",
+    "The lag counts from the last commit, " +
+    "so it includes records that the consumers have already fetched.",
   not_committing:
     "Either the application commits this rarely, or it hangs while its client prefetches.",
   blocked: "Consumers with read_committed cannot continue until the transaction is aborted.",
@@ -62,7 +63,13 @@ const ADVICE = {
 };
 
 const UNSAMPLED =
-  "Apache Kafka coordinates this group and keeps no samples, so it is unknown whether the group is stuck.";
+  "Apache Kafka coordinates this group and keeps no samples, " +
+  "so it is unknown whether the group is stuck.";
+const STUCK_AT_RECORD =
+  "A consumer that commits in batches restarts before the failing record. " +
+  "Find its offset in the application's log.";
+const STUCK_IN_SEVERAL_PARTITIONS =
+  "Several partitions have stopped. Check the application and the services that it depends on.";
 
 const hasKafkaCoordinator = (/** @type {Details} */ { omissions, coordinator }) =>
   omissions.some((omission) => omission.broker === coordinator && omission.code === "unsupported");
@@ -82,19 +89,21 @@ const suspectsRecord = (/** @type {Api.Diagnosis} */ diagnosis) =>
 function scalingAdvice(/** @type {Details} */ { members, partitions }) {
   const assigned = partitions.filter(({ member }) => member !== null).length;
   if (assigned === 0) return undefined;
-  const size = `The group has ${plural(members.length, "member")} for ${plural(assigned, "partition")}`;
-  return assigned > members.length
-    ? `${size}, so more members can share the work.`
-    : `${size}, so more members would be idle. Process records faster, or add partitions and members.`;
+
+  const memberCount = plural(members.length, "member");
+  const size = `The group has ${memberCount} for ${plural(assigned, "partition")}`;
+  if (assigned > members.length) return `${size}, so more members can share the work.`;
+  return (
+    `${size}, so more members would be idle. ` +
+    "Process records faster, or add partitions and members."
+  );
 }
 
 function adviceFor(/** @type {Details} */ details) {
   const { diagnosis } = details.group;
   switch (diagnosis.verdict) {
     case "stuck":
-      return suspectsRecord(diagnosis)
-        ? "A consumer that commits in batches restarts before the failing record. Find its offset in the application's log."
-        : "Several partitions have stopped. Check the application and the services that it depends on.";
+      return suspectsRecord(diagnosis) ? STUCK_AT_RECORD : STUCK_IN_SEVERAL_PARTITIONS;
     case "falling_behind":
       return scalingAdvice(details);
     case "behind":
@@ -112,10 +121,12 @@ function nextSteps(/** @type {Details} */ details) {
   /** @type {(to: string, text: string, icon: IconName) => Children} */
   const link = (to, text, icon) =>
     html`<a class="button" href=${to}><${Icon} name=${icon} />${text}</a>`;
+
   switch (diagnosis.verdict) {
     case "stuck": {
       const { topic, partition, offset } = diagnosis;
       if (!suspectsRecord(diagnosis)) return undefined;
+
       const row = details.partitions.find(
         (row) => row.topic === topic && row.partition === partition,
       );
@@ -129,8 +140,9 @@ function nextSteps(/** @type {Details} */ details) {
     case "waiting":
     case "blocked": {
       const { topic, partition, transaction } = diagnosis;
+      const firstRecord = recordLink(topic, partition, transaction.first_offset);
       return html`${link(href(["cluster", "transactions"]), "Show open transactions", "clock")}
-        ${link(recordLink(topic, partition, transaction.first_offset), "Open the record", "search")}`;
+        ${link(firstRecord, "Open the record", "search")}`;
     }
     case "throttled":
       return link(href(["access", "quotas"]), "Show quotas", "access");
@@ -150,29 +162,40 @@ function Explanation(details) {
   const id = verdict === "stuck" || verdict === "skewed" ? group.diagnosis.member : null;
   const { label, tone } = verdictOf(group);
   const member = members.find((member) => member.id === id);
+  const assignment =
+    member && ` The partition is assigned to ${member.client_id} on ${member.host}.`;
   const steps = nextSteps(details);
   const advice = adviceFor(details);
+
   return html`<${Notice} tone=${tone} title=${tone && `${label}.`}>
-    ${explanation}${member && ` The partition is assigned to ${member.client_id} on ${member.host}.`}
+    ${explanation}${assignment}
     ${advice && html`<p class="soft">${advice}</p>`}
     ${steps && html`<div class="row">${steps}</div>`}
   <//>`;
 }
 
+function retentionTone(/** @type {Api.GroupSummary} */ group) {
+  if (Number(group.deleted) > 0) return "bad";
+  if (expiresSoon(group) && !keepsUp(group)) return "warn";
+  return undefined;
+}
+
 /** @param {Details} details */
 function Retention({ group, partitions }) {
-  const tone =
-    Number(group.deleted) > 0 ? "bad" : expiresSoon(group) && !keepsUp(group) ? "warn" : undefined;
+  const tone = retentionTone(group);
   /** @type {(value: Children, detail?: string) => Children} */
   const stat = (value, detail) =>
     html`<${Stat} label="Until retention" detail=${detail} tone=${tone}>${value}<//>`;
+
   if (tone === "bad")
     return stat("Passed", `${plural(group.deleted ?? 0, "unread record")} deleted`);
   if (group.expires_in_ms === "0") return stat("Now", "Unread records may be deleted");
+
   const time = group.expires_in_ms && html`<${Duration} value=${group.expires_in_ms} />`;
   if (group.has_size_limit)
     return stat(time ? html`≤ ${time}` : "By size", "A size limit also deletes records");
   if (time) return stat(time, "Then unread records are lost");
+
   if (group.lag === "0") return stat(html`<${Absent} />`, "No unread records");
   const unknown = partitions.find(
     (one) => one.offset !== null && one.lag !== "0" && one.expiry === null,
@@ -181,70 +204,96 @@ function Retention({ group, partitions }) {
   return stat(html`<${Unknown} reason=${unknown?.expiry_error ?? unknown?.time_lag_error} />`);
 }
 
-/** @param {Details} details */
-function Figures(details) {
-  const { group, partitions, dead_letters: deadLetters } = details;
-  const {
-    verdict,
-    trend,
-    catch_up_ms: catchUpMs,
-    known_lag: knownLag,
-    unknown_partitions: unknown,
-  } = group.diagnosis;
-  const known = `${integer(partitions.length - unknown)} of ${plural(partitions.length, "partition")}`;
-  const records =
-    group.type === "share"
-      ? "Unread or in flight"
-      : verdict === "reading"
-        ? "Uncommitted records"
-        : "Unread records";
-  const lagDetail =
-    group.lag === null && knownLag !== null ? `${compact(knownLag)} in ${known}` : records;
+/** Says which records the lag counts, or which part of it is known. */
+function lagDetail(/** @type {Details} */ { group, partitions }) {
+  const { verdict, known_lag: knownLag, unknown_partitions: unknown } = group.diagnosis;
+  if (group.lag === null && knownLag !== null) {
+    const known = integer(partitions.length - unknown);
+    return `${compact(knownLag)} in ${known} of ${plural(partitions.length, "partition")}`;
+  }
+
+  if (group.type === "share") return "Unread or in flight";
+  return verdict === "reading" ? "Uncommitted records" : "Unread records";
+}
+
+function timeLagDetail(/** @type {Details} */ { group, partitions }) {
   const reason = partitions.find((partition) => partition.time_lag_error)?.time_lag_error;
-  const rates =
-    trend && `${rate(trend.written_per_second)} written, ${rate(trend.read_per_second)} read`;
-  const trendDetail = catchUpMs && !keepsUp(group) ? `Catches up in ${duration(catchUpMs)}` : rates;
-  const queue =
-    deadLetters?.topic &&
-    html`<a href=${href(["topics", deadLetters.topic])}>${deadLetters.topic}</a>`;
-  return html`<${Stats}>
-    <${Stat} label="Lag" detail=${lagDetail}><${Lag} value=${group.lag} isCompacted=${group.has_compacted_lag} /><//>
-    <${Stat} label="Time lag" detail=${reason ? `Unknown: ${reason}` : `Age of the oldest ${verdict === "reading" ? "uncommitted" : "unread"} record`}>
-      <${TimeLag} ms=${group.time_lag_ms} /><//>
-    <${Stat} label="Trend" detail=${trendDetail}><${LagChange} group=${group} /><//>
-    <${Retention} ...${details} />
-    ${
-      deadLetters &&
-      html`<${Stat} label="Dead letters" detail=${deadLetters.topic === "" ? "No dead-letter queue" : queue}>
-      <${Count} value=${deadLetters.records} /><//>`
-    }
+  if (reason) return `Unknown: ${reason}`;
+
+  const state = group.diagnosis.verdict === "reading" ? "uncommitted" : "unread";
+  return `Age of the oldest ${state} record`;
+}
+
+function trendDetail(/** @type {Details} */ { group }) {
+  const { trend, catch_up_ms: catchUpMs } = group.diagnosis;
+  if (catchUpMs && !keepsUp(group)) return `Catches up in ${duration(catchUpMs)}`;
+  return trend && `${rate(trend.written_per_second)} written, ${rate(trend.read_per_second)} read`;
+}
+
+/** @param {NonNullable<Details["dead_letters"]>} props */
+function DeadLetters({ topic, records }) {
+  const queue = topic && html`<a href=${href(["topics", topic])}>${topic}</a>`;
+  return html`<${Stat} label="Dead letters" detail=${topic === "" ? "No dead-letter queue" : queue}>
+    <${Count} value=${records} />
   <//>`;
 }
 
 /** @param {Details} details */
-const Description = ({ group, coordinator, assignor }) => html`
-  ${[
-    `${group.type[0].toUpperCase()}${group.type.slice(1)} group`,
-    group.state,
-    assignor && `assignor ${assignor}`,
-  ]
-    .filter(Boolean)
-    .join(
-      " · ",
-    )}${" · coordinated by "}<a href=${href(["cluster", "brokers", coordinator])}>broker ${coordinator}</a>`;
+function Figures(details) {
+  const { group, dead_letters: deadLetters } = details;
+  return html`<${Stats}>
+    <${Stat} label="Lag" detail=${lagDetail(details)}>
+      <${Lag} value=${group.lag} isCompacted=${group.has_compacted_lag} />
+    <//>
+    <${Stat} label="Time lag" detail=${timeLagDetail(details)}>
+      <${TimeLag} ms=${group.time_lag_ms} />
+    <//>
+    <${Stat} label="Trend" detail=${trendDetail(details)}><${LagChange} group=${group} /><//>
+    <${Retention} ...${details} />
+    ${deadLetters && html`<${DeadLetters} ...${deadLetters} />`}
+  <//>`;
+}
 
 /** @param {Details} details */
-const Actions = (details) => html`
-  <${Action} id="reset" icon="reload" text="Reset offsets" denied=${denial(details, "Read")}>
-    <${ResetOffsets} group=${details.group} /><//>
-  ${
-    details.group.topics.length > 1 &&
-    html`<${Action} id="delete-offsets" text="Delete offsets" denied=${denial(details, "Delete")}>
-      <${DeleteOffsets} group=${details.group} /><//>`
-  }
-  <${Action} id="delete" icon="trash" text="Delete" denied=${denial(details, "Delete")}>
-    <${DeleteGroup} group=${details.group} /><//>
-  <${SkipRecord} group=${details.group} />`;
+function Description({ group, coordinator, assignor }) {
+  const type = `${group.type[0].toUpperCase()}${group.type.slice(1)} group`;
+  const facts = [type, group.state, assignor && `assignor ${assignor}`].filter(Boolean);
+  return html`${facts.join(" · ")}${" · coordinated by "}
+    <a href=${href(["cluster", "brokers", coordinator])}>broker ${coordinator}</a>`;
+}
+
+/** @param {Details} details */
+function Actions(details) {
+  const { group } = details;
+  const deleteOffsets = html`<${Action} id="delete-offsets" text="Delete offsets"
+    denied=${denial(details, "Delete")}>
+    <${DeleteOffsets} group=${group} />
+  <//>`;
+
+  return html`
+    <${Action} id="reset" icon="reload" text="Reset offsets" denied=${denial(details, "Read")}>
+      <${ResetOffsets} group=${group} />
+    <//>
+    ${group.topics.length > 1 && deleteOffsets}
+    <${Action} id="delete" icon="trash" text="Delete" denied=${denial(details, "Delete")}>
+      <${DeleteGroup} group=${group} />
+    <//>
+    <${SkipRecord} group=${group} />`;
+}
+
+/** @param {{name: string, details: Details}} props */
+function Consumption({ name, details }) {
+  // Brokers do not sample share groups, and a user without the permission already sees a notice.
+  const hasHistory =
+    details.group.type !== "share" &&
+    !details.omissions.some((omission) => omission.subject === "history") &&
+    !hasKafkaCoordinator(details);
+
+  return html`
+    <${Figures} ...${details} />
+    ${hasHistory && html`<${History} charts=${CHARTS} subject=${name} hidesOmissions />`}
+    <${Partitions} ...${details} denied=${denial(details, "Read")} />`;
+}
 
 /** @param {{group: string}} props */
 export default function Group({ group: name }) {
@@ -252,10 +301,7 @@ export default function Group({ group: name }) {
     useApi("group", { group: name }, { everyMs: 5000 })
   );
   const details = resource.data;
-  // Brokers do not sample share groups, and a user without the permission already sees a notice.
-  const hasHistory =
-    details?.group.type !== "share" &&
-    !details?.omissions.some((omission) => omission.subject === "history");
+
   return html`
     <${PageHeader} title=${name} crumbs=${[{ label: "Groups", href: href(["groups"]) }]}
       status=${details && html`<${Verdict} group=${details.group} />`}
@@ -264,12 +310,7 @@ export default function Group({ group: name }) {
     <//>
     <${Loaded} resource=${resource}>${(details) => html`
       ${details.group.diagnosis.verdict !== "current" && html`<${Explanation} ...${details} />`}
-      ${
-        hasTopics(details.group) &&
-        html`<${Figures} ...${details} />
-        ${hasHistory && !hasKafkaCoordinator(details) && html`<${History} charts=${CHARTS} subject=${name} hidesOmissions />`}
-        <${Partitions} ...${details} denied=${denial(details, "Read")} />`
-      }
+      ${hasTopics(details.group) && html`<${Consumption} name=${name} details=${details} />`}
       <${Members} ...${details} />
       <${Rebalances} ...${details} />`}
     <//>`;

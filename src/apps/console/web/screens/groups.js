@@ -20,23 +20,29 @@ const TYPES = [
 ];
 
 /** @param {{type?: string}} props */
-const NoGroups = ({ type }) =>
-  type
-    ? html`<${Empty} icon="group" title="No ${type} groups" />`
-    : html`<${Empty} icon="group" title="No groups yet">
-      <p>A group appears here when a consumer joins it, if you may describe it. To start a consumer:</p>
-      <${Command} text="ottla consume orders --group billing" />
-    <//>`;
+function NoGroups({ type }) {
+  if (type) return html`<${Empty} icon="group" title="No ${type} groups" />`;
+
+  return html`<${Empty} icon="group" title="No groups yet">
+    <p>
+      A group appears here when a consumer joins it, if you may describe it. To start a consumer:
+    </p>
+    <${Command} text="ottla consume orders --group billing" />
+  <//>`;
+}
 
 export default function Groups() {
   const type = useRoute().query.type || undefined;
   const list = useList({ sort: "verdict" });
   const groups = useApi("groups", { ...list.query, type }, { everyMs: 5000 });
+  const total = groups.data && html`<${Badge}>${integer(groups.data.total)}<//>`;
+
   return html`
-    <${PageHeader} title="Groups" status=${groups.data && html`<${Badge}>${integer(groups.data.total)}<//>`} />
+    <${PageHeader} title="Groups" status=${total} />
     <div class="toolbar">
       <${Filter} list=${list} label="Filter groups" />
-      <${Segmented} label="Type" options=${TYPES} value=${type ?? ""} onChange=${(type) => list.set({ type })} />
+      <${Segmented} label="Type" options=${TYPES} value=${type ?? ""}
+        onChange=${(type) => list.set({ type })} />
     </div>
     <${Loaded} resource=${groups}>${(page) => html`
       <${GroupTable} list=${list} page=${page} isLoading=${groups.isLoading}

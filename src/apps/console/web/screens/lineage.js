@@ -16,6 +16,7 @@ const TABS = [
 /** @param {{tab?: string}} props */
 export default function Lineage({ tab }) {
   return html`
-    <${PageHeader} title="Lineage" description="How records flow between applications, connectors and topics." />
+    <${PageHeader} title="Lineage"
+      description="How records flow between applications, connectors and topics." />
     <${Tabs} label="Lineage" tabs=${TABS} base=${["lineage"]} current=${tab} />`;
 }

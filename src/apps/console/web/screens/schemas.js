@@ -51,19 +51,26 @@ export default function Schemas() {
   const list = useList({ sort: "name" });
   const subjects = useApi(hasRegistry ? "subjects" : null, list.query);
   if (!hasRegistry) return html`<${PageHeader} title="Schemas" /><${NoRegistry} />`;
+
   const { default_compatibility: level, change_denied: denied } = subjects.data ?? {};
+  const total = subjects.data && html`<${Badge}>${integer(subjects.data.total)}<//>`;
+  const setDefault =
+    level &&
+    html`<${Action} id="compatibility" icon="edit" text="Default compatibility: ${levelName(level)}"
+      denied=${denied}>
+      <${SetCompatibility} subject=${null} current=${level} />
+    <//>`;
+
   return html`
-    <${PageHeader} title="Schemas" status=${subjects.data && html`<${Badge}>${integer(subjects.data.total)}<//>`}>
-      ${
-        level &&
-        html`<${Action} id="compatibility" icon="edit" text="Default compatibility: ${levelName(level)}" denied=${denied}>
-          <${SetCompatibility} subject=${null} current=${level} /><//>`
-      }
-      <${Action} id="register" kind="primary" icon="plus" text="Register a schema" denied=${denied}><${RegisterSchema} /><//>
+    <${PageHeader} title="Schemas" status=${total}>
+      ${setDefault}
+      <${Action} id="register" kind="primary" icon="plus" text="Register a schema" denied=${denied}>
+        <${RegisterSchema} />
+      <//>
     <//>
     <div class="toolbar"><${Filter} list=${list} label="Filter subjects" /></div>
     <${Loaded} resource=${subjects}>${(page) => html`
-      <${Table} caption="Subjects" columns=${COLUMNS} rowKey=${({ name }) => name} list=${list} page=${page}
-        isLoading=${subjects.isLoading} empty=${html`<${NoSubjects} />`} />`}
+      <${Table} caption="Subjects" columns=${COLUMNS} rowKey=${({ name }) => name} list=${list}
+        page=${page} isLoading=${subjects.isLoading} empty=${html`<${NoSubjects} />`} />`}
     <//>`;
 }

@@ -20,7 +20,8 @@ await stylesheet(import.meta.resolve("./topic/topic.css"));
  * @typedef {object} TabProps
  * @property {Api.TopicSummary} topic
  * @property {Api.PartitionRow[]} partitions
- * @property {(operation: string) => string | null} denied Why the user may not perform an operation, such as "write".
+ * @property {(operation: string) => string | null} denied Why the user may not perform an
+ *   operation, such as "write".
  */
 
 /** @returns {TabProps} */
@@ -45,7 +46,10 @@ const Figure = ({ label, hint, children }) =>
 function RetentionFigure({ topic, denied }) {
   const [entered, setEntered] = useState(/** @type {string | undefined} */ (undefined));
   const isOpen = useRoute().query.dialog === "retention";
-  useEffect(() => void (isOpen || setEntered(undefined)), [isOpen]);
+  useEffect(() => {
+    if (!isOpen) setEntered(undefined);
+  }, [isOpen]);
+
   const reason = useSession().read_only_reason ?? denied("alter_configs");
   const isEditable = hasRetention(topic) && !reason;
   const submit = (/** @type {FormEvent} */ event) => {
@@ -53,35 +57,50 @@ function RetentionFigure({ topic, denied }) {
     setQuery({ dialog: "retention" });
   };
   const field = () => html`<form onSubmit=${submit}>
-    <input aria-label="Retention" title="Type a retention such as 12h or 3d, and press Enter" autocomplete="off"
-      autocapitalize="off" enterkeyhint="go" value=${entered ?? retentionText(topic)}
-      onFocus=${(event) => event.currentTarget.select()} onInput=${(event) => setEntered(event.currentTarget.value)}
+    <input aria-label="Retention" title="Type a retention such as 12h or 3d, and press Enter"
+      autocomplete="off" autocapitalize="off" enterkeyhint="go"
+      value=${entered ?? retentionText(topic)}
+      onFocus=${(event) => event.currentTarget.select()}
+      onInput=${(event) => setEntered(event.currentTarget.value)}
       onKeyDown=${(event) => event.key === "Escape" && setEntered(undefined)} />
   </form>`;
+
   const limit = sizeLimit(topic);
-  return html`<${Figure} label="Retention" hint=${topic.cleanup_policy && `cleanup.policy=${topic.cleanup_policy}`}>
+  const limitNote = limit && html`<small>or ${limit}</small>`;
+  const dialog = html`<${EditSetting} topic=${topic.name} name="retention.ms"
+    entered=${entered} />`;
+  const hint = topic.cleanup_policy && `cleanup.policy=${topic.cleanup_policy}`;
+
+  return html`<${Figure} label="Retention" hint=${hint}>
     ${isEditable && topic.retention_ms !== null ? field() : html`<${Retention} topic=${topic} />`}
-    ${entered !== undefined ? html`<small>Not saved. Press Enter.</small>` : limit && html`<small>or ${limit}</small>`}
-    ${isEditable && isOpen && html`<${EditSetting} topic=${topic.name} name="retention.ms" entered=${entered} />`}<//>`;
+    ${entered !== undefined ? html`<small>Not saved. Press Enter.</small>` : limitNote}
+    ${isEditable && isOpen && dialog}
+  <//>`;
 }
+
+/** @param {{remote: Api.Remote}} props */
+const RemoteFigure = ({ remote }) => html`<${Figure} label="Remote size">
+  <${Bytes} value=${remote.size_bytes} />
+  <small>Copy lag: <${Bytes} value=${remote.copy_lag_bytes} /></small>
+<//>`;
 
 /** @param {TabProps & {remote?: Api.Remote | null}} props */
 const Figures = ({ topic, denied, remote }) => html`<dl class="topic-figures">
   <${Figure} label="Records" hint="Compacted records and transaction markers also have offsets">
-    ${Number(topic.records) > 0 && html`<small>up to</small>`}<${Count} value=${topic.records} /><//>
-  <${Figure} label=${remote ? "Local size" : "Size"} hint="Without replication"><${Bytes} value=${topic.size_bytes} /><//>
-  ${
-    remote &&
-    html`<${Figure} label="Remote size"><${Bytes} value=${remote.size_bytes} />
-    <small>Copy lag: <${Bytes} value=${remote.copy_lag_bytes} /></small><//>`
-  }
+    ${Number(topic.records) > 0 && html`<small>up to</small>`}<${Count} value=${topic.records} />
+  <//>
+  <${Figure} label=${remote ? "Local size" : "Size"} hint="Without replication">
+    <${Bytes} value=${topic.size_bytes} />
+  <//>
+  ${remote && html`<${RemoteFigure} remote=${remote} />`}
   <${Figure} label="Partitions">${integer(topic.partitions)}<//>
   <${Figure} label="Replication factor">${integer(topic.replication_factor)}<//>
   <${RetentionFigure} key=${topic.name} topic=${topic} denied=${denied} />
 </dl>`;
 
 /**
- * @type {{id: string, icon: IconName, text: string, needs?: string, Form: (props: {topic: Api.TopicSummary}) => Children}[]}
+ * @type {{id: string, icon: IconName, text: string, needs?: string,
+ *   Form: (props: {topic: Api.TopicSummary}) => Children}[]}
  */
 const ACTIONS = [
   {
@@ -108,37 +127,40 @@ const ACTIONS = [
 function Actions({ topic, denied }) {
   const [isOpen, setOpen] = useState(false);
   const menu = useRef(/** @type {HTMLElement | null} */ (null));
-  const [{ dialog }, { read_only_reason }] = [useRoute().query, useSession()];
+  const { dialog } = useRoute().query;
+  const { read_only_reason } = useSession();
+
   const reason = (/** @type {string | undefined} */ needs) =>
     read_only_reason ?? (needs && denied(needs));
   const Form = ACTIONS.find(({ id, needs }) => id === dialog && !reason(needs))?.Form;
+
+  // A click or a key press outside of the menu closes it.
   useEffect(() => {
     const abort = new AbortController();
-    const leave = (/** @type {Event} */ { target }) =>
-      menu.current?.contains(/** @type {Node} */ (target)) || setOpen(false);
+    const leave = (/** @type {Event} */ { target }) => {
+      if (!menu.current?.contains(/** @type {Node} */ (target))) setOpen(false);
+    };
     for (const type of ["pointerdown", "keyup"])
       document.addEventListener(type, leave, { signal: abort.signal });
     return () => abort.abort();
   }, []);
+
   const close = (/** @type {string | null} */ dialog) => {
     setOpen(false);
     menu.current?.querySelector("button")?.focus();
     setQuery({ dialog });
   };
-  return html`<div class="topic-menu" ref=${menu} onKeyDown=${(event) => event.key === "Escape" && close(null)}>
+  const entries = ACTIONS.map(
+    ({ id, icon, text, needs }) =>
+      html`<${Button} kind="quiet" icon=${icon} aria-haspopup="dialog" denied=${reason(needs)}
+        onClick=${() => close(id)}>${text}<//>`,
+  );
+
+  return html`
+    <div class="topic-menu" ref=${menu}
+      onKeyDown=${(event) => event.key === "Escape" && close(null)}>
       <${Button} icon="down" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>Actions<//>
-      ${
-        isOpen &&
-        html`<div>${ACTIONS.map(
-          ({
-            id,
-            icon,
-            text,
-            needs,
-          }) => html`<${Button} kind="quiet" icon=${icon} aria-haspopup="dialog"
-        denied=${reason(needs)} onClick=${() => close(id)}>${text}<//>`,
-        )}</div>`
-      }
+      ${isOpen && html`<div>${entries}</div>`}
     </div>
     ${Form && html`<${Form} topic=${topic} />`}`;
 }
@@ -148,17 +170,24 @@ export default function Topic({ topic: name, tab }) {
   const resource = useApi("topic", { topic: name }, { everyMs: 5000 });
   const props = resource.data && tabProps(resource.data);
   const remote = resource.data?.remote;
+
   const status =
     props &&
-    html`<${Health} topic=${props.topic} />${props.topic.is_internal && html`<${Badge}>internal<//>`}`;
+    html`<${Health} topic=${props.topic} />
+      ${props.topic.is_internal && html`<${Badge}>internal<//>`}`;
+  const remoteError =
+    remote?.error && html`<${Notice} tone="bad" title="Tiered storage fails.">${remote.error}<//>`;
+  const content = () =>
+    props &&
+    html`
+      ${remoteError}
+      <${Tabs} label="Topic" tabs=${topicTabs} base=${["topics", name]} current=${tab}
+        props=${props} />`;
+
   return html`
-    <${PageHeader} title=${name} crumbs=${[{ label: "Topics", href: href(["topics"]) }]} status=${status}>
+    <${PageHeader} title=${name} crumbs=${[{ label: "Topics", href: href(["topics"]) }]}
+      status=${status}>
       ${props && html`<${Figures} ...${props} remote=${remote} /><${Actions} ...${props} />`}
     <//>
-    <${Loaded} resource=${resource}>${() =>
-      props &&
-      html`
-      ${remote?.error && html`<${Notice} tone="bad" title="Tiered storage fails.">${remote.error}<//>`}
-      <${Tabs} label="Topic" tabs=${topicTabs} base=${["topics", name]} current=${tab} props=${props} />`}
-    <//>`;
+    <${Loaded} resource=${resource}>${content}<//>`;
 }

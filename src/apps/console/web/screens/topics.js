@@ -31,14 +31,16 @@ function clients(
 ) {
   if (count === null) return html`<${Unknown} />`;
   if (count === 0) return html`<${Absent} />`;
-  return html`<a class="figure" href=${href(["topics", topic.name, tab])} aria-label="${count} ${tab} of ${topic.name}">
-    ${integer(count)}</a>`;
+  return html`<a class="figure" href=${href(["topics", topic.name, tab])}
+    aria-label="${count} ${tab} of ${topic.name}">${integer(count)}</a>`;
 }
 
 function largestLag(/** @type {Api.TopicRow} */ { groups, lag_max: lag, lag_max_group: group }) {
   if (groups === 0) return html`<${Absent} />`;
   if (lag === null || group === null) return html`<${Unknown} />`;
-  return html`<a class="figure" href=${href(["groups", group])} title="Group ${group}">${compact(lag)}</a>`;
+  return html`<a class="figure" href=${href(["groups", group])} title="Group ${group}">
+    ${compact(lag)}
+  </a>`;
 }
 
 /**
@@ -46,10 +48,13 @@ function largestLag(/** @type {Api.TopicRow} */ { groups, lag_max: lag, lag_max_
  * @returns {Column<Api.TopicRow>[]}
  */
 function columns(link) {
-  const name = (/** @type {Api.TopicRow} */ topic) =>
-    html`<a href=${link(topic.name)}>${topic.name}</a> ${topic.is_internal && html`<${Badge}>internal<//>`}`;
+  const name = (/** @type {Api.TopicRow} */ topic) => {
+    const badge = topic.is_internal && html`<${Badge}>internal<//>`;
+    return html`<a href=${link(topic.name)}>${topic.name}</a> ${badge}`;
+  };
   const retention = (/** @type {Api.TopicRow} */ topic) =>
     html`<span class="number" title=${sizeLimit(topic)}><${Retention} topic=${topic} /></span>`;
+
   return [
     { label: "Name", sort: "name", cell: name },
     {
@@ -102,9 +107,13 @@ function columns(link) {
   ];
 }
 
+const NO_TOPICS_ADVICE =
+  "Topics that you may describe appear here. " +
+  "Create one with the button above, or on the command line:";
+
 const NoTopics = () =>
   html`<${Empty} icon="topic" title="No topics yet">
-    <p>Topics that you may describe appear here. Create one with the button above, or on the command line:</p>
+    <p>${NO_TOPICS_ADVICE}</p>
     <${Command} text="ottla topic create orders" />
   <//>`;
 
@@ -116,22 +125,29 @@ export default function Topics() {
     { ...list.query, internal: internal === "true" },
     { everyMs: 5000 },
   );
+
   const link = (/** @type {string} */ name) =>
     setting ? href(["topics", name, "settings"], { filter: setting }) : href(["topics", name]);
   const dismiss = html`<${Button} kind="quiet" icon="close" label="Dismiss"
     onClick=${() => setQuery({ setting: null })} />`;
+  const settingNotice = html`<${Notice} action=${dismiss}>
+    Choose a topic to see its <code>${setting}</code>.
+  <//>`;
+  const total = topics.data && html`<${Badge}>${integer(topics.data.total)}<//>`;
+
   return html`
-    <${PageHeader} title="Topics" status=${topics.data && html`<${Badge}>${integer(topics.data.total)}<//>`}>
+    <${PageHeader} title="Topics" status=${total}>
       <${Action} id="create" kind="primary" icon="plus" text="Create topic"><${CreateTopic} /><//>
     <//>
-    ${setting && html`<${Notice} action=${dismiss}>Choose a topic to see its <code>${setting}</code>.<//>`}
+    ${setting && settingNotice}
     <div class="toolbar">
       <${Filter} list=${list} label="Filter topics" />
       <${Checkbox} label="Internal topics" checked=${internal === "true"}
         onChange=${(event) => list.set({ internal: event.currentTarget.checked })} />
     </div>
     <${Loaded} resource=${topics}>${(page) => html`
-      <${Table} caption="Topics" columns=${columns(link)} rowKey=${(topic) => topic.name} list=${list}
-        page=${page} isLoading=${topics.isLoading} empty=${html`<${NoTopics} />`} />`}
+      <${Table} caption="Topics" columns=${columns(link)} rowKey=${(topic) => topic.name}
+        list=${list} page=${page} isLoading=${topics.isLoading}
+        empty=${html`<${NoTopics} />`} />`}
     <//>`;
 }

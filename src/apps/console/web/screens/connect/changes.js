@@ -27,21 +27,27 @@ const ACTIONS = {
 
 /**
  * Other props go to `Action`.
- * @param {{connector: Api.ConnectorSummary, action: keyof typeof ACTIONS} & import("../../ui/button.js").ButtonProps} props
+ * @param {{connector: Api.ConnectorSummary, action: keyof typeof ACTIONS}
+ *   & import("../../ui/button.js").ButtonProps} props
  */
 export function Operate({ connector: { cluster, name }, action, ...rest }) {
   const [icon, text, title, done] = ACTIONS[action];
-  const leave = () => action === "delete" && navigate(href(["connect"]), { replace: true });
+  const leave = () => {
+    if (action === "delete") navigate(href(["connect"]), { replace: true });
+  };
+
   return html`<${Action} id=${action} icon=${icon} text=${text} ...${rest}>
-    <${ChangeDialog} name="operate-connector" title=${title} done="${done} ${name}." onApplied=${leave}
-      change=${() => ({ cluster, connector: name, action })} />
+    <${ChangeDialog} name="operate-connector" title=${title} done="${done} ${name}."
+      onApplied=${leave} change=${() => ({ cluster, connector: name, action })} />
   <//>`;
 }
 
 /** @param {{connector: Api.ConnectorSummary, task: number, denied: string | null}} props */
 export const RestartTask = ({ connector: { cluster, name }, task, denied }) =>
-  html`<${Action} id="restart:${task}" kind="quiet" icon="reload" label="Restart task ${task}" denied=${denied}>
-    <${ChangeDialog} name="operate-connector" title="Restart task" done="Restarting task ${task} of ${name}."
+  html`<${Action} id="restart:${task}" kind="quiet" icon="reload" label="Restart task ${task}"
+    denied=${denied}>
+    <${ChangeDialog} name="operate-connector" title="Restart task"
+      done="Restarting task ${task} of ${name}."
       change=${() => ({ cluster, connector: name, action: { restart_task: task } })} />
   <//>`;
 
@@ -55,17 +61,19 @@ export function EditOffset({
     const next = sink ? `{"kafka_offset":${BigInt(fields.offset)}}` : fields.offset.trim();
     return next === offset ? null : { cluster, connector: name, partition, offset: next || null };
   };
+
   const label = `Edit the offset of ${sink ? `${sink.topic}-${sink.partition}` : partition}`;
-  return html`<${Action} id="offset:${partition}" kind="quiet" icon="edit" label=${label} denied=${denied}>
-    <${ChangeDialog} name="set-connector-offset" title="Edit offset" submit="Set offset" change=${change}
-      done="Set an offset of ${name}.">
-      ${
-        sink
-          ? html`<${IntegerField} label="Offset in ${sink.topic}-${sink.partition}" name="offset" required
-            defaultValue=${sink.offset} hint="The next record that the connector reads." />`
-          : html`<${TextArea} label="Offset" name="offset" isCode defaultValue=${offset}
-            hint="JSON in the format of the connector. An empty field resets the offset." />`
-      }
+  const field = sink
+    ? html`<${IntegerField} label="Offset in ${sink.topic}-${sink.partition}" name="offset" required
+        defaultValue=${sink.offset} hint="The next record that the connector reads." />`
+    : html`<${TextArea} label="Offset" name="offset" isCode defaultValue=${offset}
+        hint="JSON in the format of the connector. An empty field resets the offset." />`;
+
+  return html`<${Action} id="offset:${partition}" kind="quiet" icon="edit" label=${label}
+    denied=${denied}>
+    <${ChangeDialog} name="set-connector-offset" title="Edit offset" submit="Set offset"
+      change=${change} done="Set an offset of ${name}.">
+      ${field}
     <//>
   <//>`;
 }

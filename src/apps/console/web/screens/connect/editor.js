@@ -27,6 +27,17 @@ const MODES = [
   { value: "form", label: "Form" },
   { value: "json", label: "JSON" },
 ];
+const UNLISTED_SETTINGS_HINT =
+  "For settings that the plugin does not list, such as those of a transformation, switch to JSON.";
+/**
+ * The type of the plugins that each of these settings can name.
+ * @type {Lookup<string, string>}
+ */
+const PLUGIN_TYPES = {
+  "key.converter": "converter",
+  "value.converter": "converter",
+  "header.converter": "header_converter",
+};
 
 /**
  * Parses settings, or the body of Connect's request that creates a connector. Numbers keep their
@@ -35,18 +46,24 @@ const MODES = [
 function parseSettings(/** @type {string} */ text) {
   const root = parseJson(text);
   if (root?.kind !== "object") return null;
+
   const outer = root.entries ?? [];
-  const inner = outer.find(([key, node]) => key === "config" && node.kind === "object")?.[1]
-    .entries;
+  const config = outer.find(([key, node]) => key === "config" && node.kind === "object");
+  const inner = config?.[1].entries;
   const entries = inner ? [...outer.filter(([key]) => key === "name"), ...inner] : outer;
   if (entries.some(([, node]) => node.entries || node.kind === "null")) return null;
+
   return Object.fromEntries(
     entries.map(([key, node]) => [key, node.kind === "string" ? unquote(node.text) : node.text]),
   );
 }
 
 /**
- * @param {{definition: Definition, value?: string, plugins: Api.Plugin[], onValue: (value: string) => void}} props
+ * @param {object} props
+ * @param {Definition} props.definition
+ * @param {string} [props.value]
+ * @param {Api.Plugin[]} props.plugins
+ * @param {(value: string) => void} props.onValue
  */
 function SettingField({ definition, value = "", plugins, onValue }) {
   const { name, type, required, default_value: fallback, documentation } = definition;
@@ -60,37 +77,41 @@ function SettingField({ definition, value = "", plugins, onValue }) {
     value,
     onInput: (/** @type {FieldEvent} */ event) => onValue(event.currentTarget.value),
   };
-  /** @type {Lookup<string, string>} */
-  const kind = {
-    "key.converter": "converter",
-    "value.converter": "converter",
-    "header.converter": "header_converter",
-  };
+
   const classes = plugins
-    .filter((plugin) => plugin.type === kind[name])
+    .filter((plugin) => plugin.type === PLUGIN_TYPES[name])
     .map((plugin) => plugin.class);
   const choices = type === "BOOLEAN" ? ["true", "false"] : classes;
   if (choices.length > 0) {
+    const defaultLabel = fallback ? `Default (${fallback})` : "Default";
     const options = [...new Set(["", ...choices, value])].map((value) => ({
       value,
-      label: value ? simpleName(value) : `Default${fallback ? ` (${fallback})` : ""}`,
+      label: value ? simpleName(value) : defaultLabel,
     }));
     return html`<${Select} ...${field} options=${options} />`;
   }
+
   // An input element would remove the line breaks.
   if (value.includes("\n")) return html`<${TextArea} ...${field} isCode />`;
-  const secret = type === "PASSWORD" &&
-    !value.startsWith("${") && { type: "password", autocomplete: "new-password" };
+
+  // A value such as `${file:…}` refers to a secret, and is not one itself.
+  const isSecret = type === "PASSWORD" && !value.startsWith("${");
+  const secret = isSecret && { type: "password", autocomplete: "new-password" };
   return html`<${Field} ...${field} ...${secret} isCode placeholder=${fallback ?? ""} />`;
 }
 
 /**
- * @param {{cluster: string, settings: Settings, plugins: Api.Plugin[], set: (name: string, value: string) => void}} props
+ * @param {object} props
+ * @param {string} props.cluster
+ * @param {Settings} props.settings
+ * @param {Api.Plugin[]} props.plugins
+ * @param {(name: string, value: string) => void} props.set
  */
 function PluginFields({ cluster, settings, plugins, set }) {
   const { data, error } = useApi("connect/plugin", { cluster, class: settings[CLASS] });
   // A field stays visible when the user empties it.
   const [added, setAdded] = useState(Object.keys(settings));
+
   /** @type {Definition[]} */
   const definitions = data?.items ?? [];
   const important = definitions.filter(
@@ -104,6 +125,7 @@ function PluginFields({ cluster, settings, plugins, set }) {
   const others = definitions
     .map(({ name }) => name)
     .filter((name) => !names.has(name) && !FIXED.includes(name));
+
   const add = (/** @type {FieldEvent} */ { currentTarget }) => {
     setAdded([...added, currentTarget.value]);
     currentTarget.value = "";
@@ -112,39 +134,54 @@ function PluginFields({ cluster, settings, plugins, set }) {
     { value: "", label: "Choose…" },
     ...others.sort().map((value) => ({ value, label: value })),
   ];
+
+  const warning =
+    error &&
+    html`<${Notice} tone="warn" title="The settings of this plugin are unknown.">
+      ${error.message}
+    <//>`;
+  const fields = shown.map(
+    (name) => html`<${SettingField} key=${name} value=${settings[name]} plugins=${plugins}
+      definition=${definitions.find((definition) => definition.name === name) ?? { name }}
+      onValue=${(value) => set(name, value)} />`,
+  );
   return html`
-    ${error && html`<${Notice} tone="warn" title="The settings of this plugin are unknown.">${error.message}<//>`}
-    ${shown.map(
-      (name) => html`<${SettingField} key=${name} value=${settings[name]} plugins=${plugins}
-        definition=${definitions.find((definition) => definition.name === name) ?? { name }}
-        onValue=${(value) => set(name, value)} />`,
-    )}
+    ${warning}
+    ${fields}
     <${Select} key="add" label="Add a setting" options=${options} onChange=${add}
-      hint="For settings that the plugin does not list, such as those of a transformation, switch to JSON." />`;
+      hint=${UNLISTED_SETTINGS_HINT} />`;
+}
+
+/** Returns why the settings cannot be validated yet, or false if they can. */
+function problemOf(/** @type {Settings | null} */ settings) {
+  if (!settings) return "Enter a JSON object whose values are strings.";
+  return FIXED.some((name) => !settings[name]) && "Enter a name and choose a plugin.";
 }
 
 /**
  * Without a name in `initial`, the dialog creates a connector. Other props go to `ChangeDialog`.
  * @template {"create-connector" | "edit-connector"} Name
- * @param {{name: Name, cluster: string, initial: Settings, change: (settings: Settings) => Api.Change<Name>}
+ * @param {{name: Name, cluster: string, initial: Settings,
+ *   change: (settings: Settings) => Api.Change<Name>}
  *   & Omit<Parameters<typeof ChangeDialog<Name>>[0], "name" | "change">} props
  */
 function Editor({ cluster, initial, change, children, ...rest }) {
   const [settings, setSettings] = useState(initial);
+  // The text of the JSON editor, or null while the form is shown.
   const [text, setText] = useState(/** @type {string | null} */ (null));
   const [validated, setValidated] = useState("");
   const { data, error } = useApi("connect/plugins", { cluster });
   const plugins = data?.items ?? [];
+
   const current = text === null ? settings : parseSettings(text);
-  const problem = !current
-    ? "Enter a JSON object whose values are strings."
-    : FIXED.some((name) => !current[name]) && "Enter a name and choose a plugin.";
+  const problem = problemOf(current);
   const snapshot = JSON.stringify([cluster, current]);
   const draft = () => {
     if (!current || problem || validated !== snapshot)
       throw new Error(problem || "Validate the settings to see what will change.");
     return change(current);
   };
+
   const set = (/** @type {string} */ name, /** @type {string} */ value) => {
     const { [name]: _, ...others } = settings;
     setSettings(value ? { ...settings, [name]: value } : others);
@@ -154,6 +191,7 @@ function Editor({ cluster, initial, change, children, ...rest }) {
     setSettings(current);
     setText(mode === "json" ? JSON.stringify(current, null, 2) : null);
   };
+
   const classes = plugins
     .filter(({ type }) => type === "source" || type === "sink")
     .map((plugin) => plugin.class);
@@ -165,50 +203,56 @@ function Editor({ cluster, initial, change, children, ...rest }) {
     value: settings[name] ?? "",
     onInput: (/** @type {FieldEvent} */ event) => set(name, event.currentTarget.value),
   });
+
+  const nameAndPlugin =
+    !initial.name &&
+    html`<div class="pair">
+      <${Field} label="Name" ...${input("name")} placeholder="orders-to-s3" />
+      <${Select} label="Plugin" options=${options} ...${input(CLASS)} />
+    </div>`;
+  const pluginFields =
+    settings[CLASS] &&
+    html`<${PluginFields} key=${settings[CLASS]} cluster=${cluster} settings=${settings}
+      plugins=${plugins} set=${set} />`;
   const form = html`
     ${error && html`<${Notice} tone="bad">${error.message}<//>`}
-    ${
-      !initial.name &&
-      html`<div class="pair">
-        <${Field} label="Name" ...${input("name")} placeholder="orders-to-s3" />
-        <${Select} label="Plugin" options=${options} ...${input(CLASS)} />
-      </div>`
-    }
-    ${
-      settings[CLASS] &&
-      html`<${PluginFields} key=${settings[CLASS]} cluster=${cluster} settings=${settings} plugins=${plugins}
-        set=${set} />`
-    }`;
+    ${nameAndPlugin}
+    ${pluginFields}`;
+  const jsonEditor =
+    text !== null &&
+    html`<${TextArea} label="Settings" isCode rows="14" value=${text}
+      hint="An object of settings, or the body of a request to POST /connectors."
+      onInput=${(event) => setText(event.currentTarget.value)} />`;
+
   const validate = (/** @type {ClickEvent} */ { currentTarget }) => {
     setValidated(snapshot);
     currentTarget.form?.querySelector(".preview")?.scrollIntoView();
   };
+
   return html`<${ChangeDialog} ...${rest} change=${draft}
     action=${html`<${Button} icon="check" denied=${problem} onClick=${validate}>Validate<//>`}>
-    <div class="long-form"><${Segmented} label="Editor" options=${MODES} value=${text === null ? "form" : "json"} onChange=${setMode} /></div>
+    <div class="long-form">
+      <${Segmented} label="Editor" options=${MODES} value=${text === null ? "form" : "json"}
+        onChange=${setMode} />
+    </div>
     ${children}
-    ${
-      text === null
-        ? form
-        : html`<${TextArea} label="Settings" isCode rows="14" value=${text}
-          hint="An object of settings, or the body of a request to POST /connectors."
-          onInput=${(event) => setText(event.currentTarget.value)} />`
-    }
+    ${text === null ? form : jsonEditor}
   <//>`;
 }
 
 /** @param {{clusters: string[]}} props */
 export function CreateConnector({ clusters }) {
   const [cluster, setCluster] = useState(clusters[0]);
-  return html`<${Editor} name="create-connector" title="Create connector" cluster=${cluster} initial=${{}}
+  const options = clusters.map((value) => ({ value, label: value }));
+  const clusterField = html`<${Select} label="Connect cluster" options=${options} value=${cluster}
+    onInput=${(event) => setCluster(event.currentTarget.value)} />`;
+
+  return html`<${Editor} name="create-connector" title="Create connector" cluster=${cluster}
+    initial=${{}}
     change=${(settings) => ({ cluster, connector: settings.name.trim(), settings })}
     done=${({ connector }) => `Created connector ${connector}.`}
     onApplied=${({ connector }) => navigate(href(["connect", cluster, connector]))}>
-    ${
-      clusters.length > 1 &&
-      html`<${Select} label="Connect cluster" options=${clusters.map((value) => ({ value, label: value }))}
-        value=${cluster} onInput=${(event) => setCluster(event.currentTarget.value)} />`
-    }
+    ${clusters.length > 1 && clusterField}
   <//>`;
 }
 
@@ -226,6 +270,8 @@ export function EditConnector({ connector: { cluster, name }, settings }) {
       settings: Object.fromEntries(changed.map((key) => [key, next[key] ?? null])),
     };
   };
-  return html`<${Editor} name="edit-connector" title="Edit ${name}" submit="Apply" cluster=${cluster}
-    initial=${initial} change=${change} done="Changed the settings of ${name}." />`;
+
+  return html`<${Editor} name="edit-connector" title="Edit ${name}" submit="Apply"
+    cluster=${cluster} initial=${initial} change=${change}
+    done="Changed the settings of ${name}." />`;
 }

@@ -36,12 +36,18 @@ export default function Offsets({ connector, instances, offsets, operate_denied 
   const isStopped = instances[0]?.state === "stopped";
   const denied =
     operate_denied ?? (isStopped ? null : "Stop the connector before you change its offsets.");
+
   const edit = (/** @type {Api.OffsetView} */ row) =>
     html`<${EditOffset} connector=${connector} row=${row} denied=${denied} />`;
   const columns = [
     ...(connector.type === "sink" ? SINK_COLUMNS : SOURCE_COLUMNS),
     { label: "Actions", isAction: true, cell: edit },
   ];
+  const empty = html`<${Empty} icon="clock" title="No committed offsets">
+    <p>${"A worker commits offsets once per "}
+      <code>offset.flush.interval.ms</code>, by default each minute.</p>
+  <//>`;
+
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter partitions" />
@@ -49,9 +55,6 @@ export default function Offsets({ connector, instances, offsets, operate_denied 
     </div>
     <${Loaded} resource=${offsets}>${({ items }) => html`
       <${Table} caption="Offsets" columns=${columns} rowKey=${(row) => row.partition} list=${list}
-        page=${localPage(list, items, columns, (row) => row.partition)}
-        empty=${html`<${Empty} icon="clock" title="No committed offsets">
-          <p>A worker commits offsets once per <code>offset.flush.interval.ms</code>, by default each minute.</p>
-        <//>`} />`}
+        page=${localPage(list, items, columns, (row) => row.partition)} empty=${empty} />`}
     <//>`;
 }

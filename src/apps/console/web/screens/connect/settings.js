@@ -22,6 +22,11 @@ const COLUMNS = [
 export default function Settings({ connector, settings, edit_denied: denied }) {
   const list = useList({ limit: 200 });
   const rows = Object.entries(settings);
+  const hasMasks = rows.some(([, value]) => value.includes(MASK));
+  const maskHint = html`<p class="hint">
+    ${MASK} stands for a secret, or for a topic that you may not describe.
+  </p>`;
+
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter settings" />
@@ -34,8 +39,5 @@ export default function Settings({ connector, settings, edit_denied: denied }) {
     </div>
     <${Table} caption="Settings" columns=${COLUMNS} rowKey=${([name]) => name} list=${list}
       page=${localPage(list, rows, COLUMNS, (row) => row.join(" "))} />
-    ${
-      rows.some(([, value]) => value.includes(MASK)) &&
-      html`<p class="hint">${MASK} stands for a secret, or for a topic that you may not describe.</p>`
-    }`;
+    ${hasMasks && maskHint}`;
 }

@@ -32,6 +32,7 @@ export function Topics({ connector: { topics, hidden_topics: hidden }, max = Inf
     hidden > 0 &&
       html`<span class="soft" title="Needs Describe on the topic">${integer(hidden)} hidden</span>`,
   ].filter(Boolean);
+
   if (parts.length === 0) return html`<span class="soft">none yet</span>`;
   return parts.map((part, index) => html`${index > 0 && ", "}${part}`);
 }

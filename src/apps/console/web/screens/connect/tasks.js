@@ -29,6 +29,8 @@ export default function Tasks({ connector, instances, operate_denied: denied }) 
         html`<${RestartTask} connector=${connector} task=${task} denied=${denied} />`,
     },
   ];
-  return html`<${Table} caption="Tasks" columns=${columns} rows=${instances} rowKey=${({ task }) => task ?? -1}
+
+  return html`<${Table} caption="Tasks" columns=${columns} rows=${instances}
+    rowKey=${({ task }) => task ?? -1}
     empty=${html`<${Empty} icon="clock" title="No worker has started this connector yet" />`} />`;
 }

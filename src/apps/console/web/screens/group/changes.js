@@ -25,6 +25,7 @@ export function ResetOffsets({ group }) {
     { value: "", label: "All" },
     ...group.topics.map((name) => ({ value: name, label: name })),
   ];
+
   const change = (/** @type {Fields} */ { partition, time, offset, shift }) => ({
     group: group.name,
     topic: topic || null,
@@ -33,26 +34,29 @@ export function ResetOffsets({ group }) {
       { time: { time_ms: parseTime(time) }, offset: { offset }, shift: { shift } }[mode] ??
       /** @type {"start" | "end"} */ (mode),
   });
-  const value = {
+
+  const positionField = {
     time: html`<${TimeField} label="Time" name="time" required />`,
     offset: html`<${IntegerField} label="Offset" name="offset" required />`,
-    shift: html`<${Field} label="Records" name="shift" required pattern="[+\\-]?[0-9]{1,18}" placeholder="-100"
-      title="A number, negative to go back" />`,
+    shift: html`<${Field} label="Records" name="shift" required pattern="[+\\-]?[0-9]{1,18}"
+      placeholder="-100" title="A number, negative to go back" />`,
   }[mode];
-  return html`<${ChangeDialog} name="reset-offsets" title="Reset offsets" change=${change} retryKey=${group.members}
-    done="Reset the offsets of ${group.name}.">
-    ${
-      Boolean(group.members) &&
-      html`<${Notice} tone="warn" title="The group has ${plural(group.members ?? 0, "member")}.">
-      Offsets can change only while its consumers are stopped.<//>`
-    }
+  const activeWarning = html`<${Notice} tone="warn"
+    title="The group has ${plural(group.members ?? 0, "member")}.">
+    Offsets can change only while its consumers are stopped.
+  <//>`;
+
+  return html`<${ChangeDialog} name="reset-offsets" title="Reset offsets" change=${change}
+    retryKey=${group.members} done="Reset the offsets of ${group.name}.">
+    ${Boolean(group.members) && activeWarning}
     <${Select} label="Move to" options=${POSITIONS} value=${mode}
       onInput=${(event) => setMode(event.currentTarget.value)} />
-    ${value && html`<div key=${mode}>${value}</div>`}
+    ${positionField && html`<div key=${mode}>${positionField}</div>`}
     <div class="pair">
-      <${Select} label="Topic" options=${topics} value=${topic} onInput=${(event) => setTopic(event.currentTarget.value)} />
-      <${Field} label="Partition" name="partition" type="number" min="0" max="2147483647" placeholder="All"
-        disabled=${!topic} />
+      <${Select} label="Topic" options=${topics} value=${topic}
+        onInput=${(event) => setTopic(event.currentTarget.value)} />
+      <${Field} label="Partition" name="partition" type="number" min="0" max="2147483647"
+        placeholder="All" disabled=${!topic} />
     </div>
   <//>`;
 }
@@ -72,10 +76,12 @@ export function SkipRecord({ group }) {
   const [, topic, partition, offset] =
     /^skip:(.+):(\d+):(\d+)$/.exec(useRoute().query.dialog ?? "") ?? [];
   if (!topic) return null;
+
   const change = () => ({ group: group.name, topic, partition: Number(partition), offset });
-  return html`<${ChangeDialog} name="skip-record" title="Skip the record" change=${change} retryKey=${group.members}
-    done="Skipped offset ${offset} of ${topic}-${partition}.">
-    <p>The failing record is at or after offset ${offset}. If the application commits in batches, this record may be
+  return html`<${ChangeDialog} name="skip-record" title="Skip the record" change=${change}
+    retryKey=${group.members} done="Skipped offset ${offset} of ${topic}-${partition}.">
+    <p>The failing record is at or after offset ${offset}
+      ${". If the application commits in batches, this record may be"}
       ${" "}valid. Skip it only if the application's log names it.</p>
   <//>`;
 }
@@ -83,13 +89,15 @@ export function SkipRecord({ group }) {
 /** @param {Props} props */
 export function DeleteOffsets({ group }) {
   const topics = group.topics.map((name) => ({ value: name, label: name }));
-  return html`<${ChangeDialog} name="delete-offsets" title="Delete offsets" retryKey=${group.members}
-    change=${({ topic }) => ({ group: group.name, topic })} done="Deleted offsets of ${group.name}.">
+  return html`<${ChangeDialog} name="delete-offsets" title="Delete offsets"
+    retryKey=${group.members} change=${({ topic }) => ({ group: group.name, topic })}
+    done="Deleted offsets of ${group.name}.">
     <${Select} label="Topic" name="topic" options=${topics} />
   <//>`;
 }
 
 /** @param {Props} props */
 export const DeleteGroup = ({ group: { name, members } }) =>
-  html`<${ChangeDialog} name="delete-group" title="Delete group" change=${() => ({ group: name })} retryKey=${members}
-    done="Deleted group ${name}." onApplied=${() => navigate(href(["groups"]), { replace: true })} />`;
+  html`<${ChangeDialog} name="delete-group" title="Delete group" change=${() => ({ group: name })}
+    retryKey=${members} done="Deleted group ${name}."
+    onApplied=${() => navigate(href(["groups"]), { replace: true })} />`;

@@ -42,8 +42,10 @@ export function verdictOf(/** @type {Api.GroupSummary} */ { diagnosis }) {
 export const keepsUp = (/** @type {Api.GroupSummary} */ group) => verdictOf(group).tone === "good";
 
 /** @param {{value: string | null, isCompacted: boolean}} props */
-export const Lag = ({ value, isCompacted }) =>
-  html`${isCompacted && Number(value) > 0 && html`<span class="soft">up to </span>`}<${Count} value=${value} />`;
+export function Lag({ value, isCompacted }) {
+  const isUpperBound = isCompacted && Number(value) > 0;
+  return html`${isUpperBound && html`<span class="soft">up to </span>`}<${Count} value=${value} />`;
+}
 
 /**
  * Returns false for a group without offsets and assignments, such as that of Kafka Connect's
@@ -87,22 +89,33 @@ export function LagChange({ group }) {
     return html`<span class="soft">steady</span>`;
   if (!trend)
     return html`<${Unknown} reason="The coordinator has seen too few commits of this group" />`;
+
   const change = trend.lag_change_per_second;
-  return html`<span class="number">${change > 0 ? "+" : "−"}${rate(Math.max(0.1, Math.abs(change)))}</span>`;
+  const sign = change > 0 ? "+" : "−";
+  return html`<span class="number">${sign}${rate(Math.max(0.1, Math.abs(change)))}</span>`;
+}
+
+/** Says when retention deletes unread records. Returns false if no limit is known. */
+function expiryText(/** @type {Api.GroupSummary} */ group) {
+  const inMs = group.expires_in_ms;
+  if (inMs === "0") return "May expire now";
+
+  const limits = [];
+  if (group.has_size_limit) limits.push("by size");
+  if (inMs) limits.push(`in ${duration(inMs)}`);
+  return limits.length > 0 && `Expires ${limits.join(" or ")}`;
 }
 
 /** Returns the time to catch up or the effect of retention, whichever matters. */
 function outlook(/** @type {Api.GroupSummary} */ group) {
-  const { deleted, expires_in_ms: inMs, diagnosis } = group;
+  const { deleted, diagnosis } = group;
   if (Number(deleted) > 0)
     return html`<${Badge} tone="bad">${compact(deleted ?? 0)} lost to retention<//>`;
   if (keepsUp(group)) return html`<${Absent} />`;
-  const limits = [group.has_size_limit && "by size", inMs && `in ${duration(inMs)}`].filter(
-    Boolean,
-  );
-  const expiry =
-    inMs === "0" ? "May expire now" : limits.length > 0 && `Expires ${limits.join(" or ")}`;
+
+  const expiry = expiryText(group);
   if (expiresSoon(group)) return html`<${Badge} tone="warn">${expiry}<//>`;
+
   const text = diagnosis?.catch_up_ms ? `Catches up in ${duration(diagnosis.catch_up_ms)}` : expiry;
   return text ? html`<span class="soft">${text}</span>` : html`<${Absent} />`;
 }
@@ -120,10 +133,11 @@ function name(/** @type {Api.GroupSummary} */ group) {
 function trend(/** @type {Api.GroupSummary} */ group) {
   const { tone } = verdictOf(group);
   const isDrawn = group.recent_lags.length > 1 && !keepsUp(group);
-  return html`<span class="trend">${
+  const sparkline =
     isDrawn &&
-    html`<${Sparkline} values=${group.recent_lags} label="Lag of the last 10 minutes" tone=${tone} />`
-  }<span><${LagChange} group=${group} /></span></span>`;
+    html`<${Sparkline} values=${group.recent_lags} label="Lag of the last 10 minutes"
+      tone=${tone} />`;
+  return html`<span class="trend">${sparkline}<span><${LagChange} group=${group} /></span></span>`;
 }
 
 const withTopics =
@@ -171,4 +185,5 @@ const COLUMNS = [
  * @param {Children} props.empty
  */
 export const GroupTable = (props) =>
-  html`<${Table} caption="Groups" columns=${COLUMNS} rowKey=${(group) => group.name} ...${props} />`;
+  html`<${Table} caption="Groups" columns=${COLUMNS} rowKey=${(group) => group.name}
+    ...${props} />`;

@@ -26,8 +26,9 @@ export const recordLink = (topic, partition, offset) =>
 
 function partitionName(/** @type {Api.PartitionView} */ row, /** @type {boolean} */ isProblem) {
   const stall = isStalled(row) && `No commit progress for ${duration(row.stalled_ms ?? 0)}`;
+  const problem = row.open_transaction ? "Blocked" : "Stuck";
   return html`<a href=${href(["topics", row.topic])}>${keyOf(row)}</a>
-    ${isProblem && html`${" "}<${Badge} tone="bad">${row.open_transaction ? "Blocked" : "Stuck"}<//>`}
+    ${isProblem && html`${" "}<${Badge} tone="bad">${problem}<//>`}
     ${stall && html`<small>${stall}</small>`}`;
 }
 
@@ -35,8 +36,22 @@ function nextRecord(/** @type {Api.PartitionView} */ row) {
   const offset = row.first_unread ?? row.offset;
   if (offset === null) return html`<span class="soft">no commit</span>`;
   if (row.lag === "0") return html`<${Integer} value=${offset} />`;
-  return html`<a href=${recordLink(row.topic, row.partition, offset)} title="Open the next unread record">
-    ${integer(offset)}</a>`;
+  return html`<a href=${recordLink(row.topic, row.partition, offset)}
+    title="Open the next unread record">${integer(offset)}</a>`;
+}
+
+/**
+ * Returns whether a partition is among those that have stopped the group.
+ * @param {Api.PartitionView} row
+ * @param {Api.Diagnosis} diagnosis
+ */
+function isProblem(row, diagnosis) {
+  if (diagnosis.verdict !== "stuck" && diagnosis.verdict !== "blocked") return false;
+  if (keyOf(row) === `${diagnosis.topic}-${diagnosis.partition}`) return true;
+
+  // The diagnosis names only one of the stuck partitions.
+  const hasOthers = diagnosis.verdict === "stuck" && diagnosis.stuck_partitions > 1;
+  return hasOthers && isStalled(row) && !row.open_transaction;
 }
 
 /** @param {Details & {denied: string | false}} props */
@@ -49,30 +64,31 @@ export function Partitions({ group, partitions, members, denied }) {
     order: isBehind ? "desc" : "asc",
     limit: ROWS_MAX,
   });
-  const isProblem = (/** @type {Api.PartitionView} */ row) =>
-    (diagnosis.verdict === "stuck" || diagnosis.verdict === "blocked") &&
-    (keyOf(row) === `${diagnosis.topic}-${diagnosis.partition}` ||
-      (diagnosis.verdict === "stuck" &&
-        diagnosis.stuck_partitions > 1 &&
-        isStalled(row) &&
-        !row.open_transaction));
+
   const largest = partitions.map(({ lag }) => big(lag) ?? 0n).reduce((a, b) => (a > b ? a : b), 0n);
   const byId = new Map(members.map((member) => [member.id, member]));
   const memberName = (/** @type {Api.PartitionView} */ row) =>
     byId.get(row.member ?? "")?.client_id ?? null;
-  const lag = (/** @type {Api.PartitionView} */ row) =>
-    html`<${Bar} ratio=${row.lag === null ? null : ratio(row.lag, largest)} tone=${isProblem(row) ? "bad" : undefined}>
-      ${row.lag === null ? html`<${Unknown} reason=${row.lag_error} />` : html`<${Lag} value=${row.lag} isCompacted=${row.is_compacted} />`}<//>`;
+  const lag = (/** @type {Api.PartitionView} */ row) => {
+    const value =
+      row.lag === null
+        ? html`<${Unknown} reason=${row.lag_error} />`
+        : html`<${Lag} value=${row.lag} isCompacted=${row.is_compacted} />`;
+    return html`<${Bar} ratio=${row.lag === null ? null : ratio(row.lag, largest)}
+      tone=${isProblem(row, diagnosis) ? "bad" : undefined}>${value}<//>`;
+  };
   const skip = (/** @type {Api.PartitionView} */ row) =>
     row.first_unread !== null &&
-    html`<${Action} id=${skipAction(row.topic, row.partition, row.first_unread)} kind="quiet" icon="skip"
-      label="Skip the next record of ${keyOf(row)}" denied=${denied} />`;
+    html`<${Action} id=${skipAction(row.topic, row.partition, row.first_unread)} kind="quiet"
+      icon="skip" label="Skip the next record of ${keyOf(row)}" denied=${denied} />`;
+
   /** @type {Column<Api.PartitionView>[]} */
   const columns = [
     {
       label: "Partition",
       sort: "partition",
-      cell: (row) => partitionName(row, isProblem(row)),
+      cell: (row) => partitionName(row, isProblem(row, diagnosis)),
+      // The addend gives all numbers the same length, so that they sort correctly as text.
       value: (row) => `${row.topic} ${1e10 + row.partition}`,
     },
     {
@@ -103,8 +119,10 @@ export function Partitions({ group, partitions, members, denied }) {
   const shown = columns.filter(
     ({ sort }) => sort !== "member" || partitions.some(({ member }) => member !== null),
   );
+
   return html`<${Section} title="Partitions">
-    <${Table} caption="Partitions" columns=${shown} rowKey=${keyOf} list=${list} page=${localPage(list, partitions, shown)} />
+    <${Table} caption="Partitions" columns=${shown} rowKey=${keyOf} list=${list}
+      page=${localPage(list, partitions, shown)} />
   <//>`;
 }
 
@@ -112,22 +130,24 @@ export function Partitions({ group, partitions, members, denied }) {
 export function Members({ members, tasks }) {
   const list = useList({ sort: "client", prefix: "members_", limit: ROWS_MAX });
   if (members.length === 0) return null;
+
   const client = (
     /** @type {Api.MemberView} */ { id, instance_id: instance, client_id: clientId },
   ) =>
     html`<a href=${href(["clients"], { client_id: clientId })}>${clientId || "(no client id)"}</a>
       <small>${instance === null ? id : `Static member ${instance}`}</small>`;
   const taskIds = (/** @type {Api.MemberView} */ member, /** @type {boolean} */ isActive) => {
-    const own = (tasks ?? []).filter(
-      (one) => one.member === member.id && (one.role === "active") === isActive,
+    const assigned = (tasks ?? []).filter(
+      (task) => task.member === member.id && (task.role === "active") === isActive,
     );
-    const ids = own.flatMap(({ subtopology, partitions }) =>
+    const ids = assigned.flatMap(({ subtopology, partitions }) =>
       partitions.map((index) => `${subtopology}_${index}`),
     );
     return ids.length
       ? html`<span class="chips">${ids.map((id) => html`<span class="chip">${id}</span>`)}</span>`
       : html`<${Absent} />`;
   };
+
   /** @type {Column<Api.MemberView>[]} */
   const columns = [
     { label: "Client", sort: "client", value: (member) => member.client_id, cell: client },
@@ -142,6 +162,7 @@ export function Members({ members, tasks }) {
       cell: (member) => taskIds(member, false),
     });
   }
+
   return html`<${Section} title="Members">
     <${Table} caption="Members" columns=${columns} rowKey=${(member) => member.id} list=${list}
       page=${localPage(list, members, columns)} />
@@ -151,6 +172,7 @@ export function Members({ members, tasks }) {
 /** @param {Details} props */
 export function Rebalances({ rebalances }) {
   if (rebalances.length === 0) return null;
+
   /** @type {Column<Api.Rebalance>[]} */
   const columns = [
     { label: "Time", cell: (row) => html`<${Time} ms=${row.time_ms} />` },
@@ -158,6 +180,7 @@ export function Rebalances({ rebalances }) {
   ];
   const rows = rebalances.map((row, index) => ({ ...row, index }));
   return html`<${Section} title="Last rebalances">
-    <${Table} caption="Last rebalances" columns=${columns} rowKey=${(row) => row.index} rows=${rows} />
+    <${Table} caption="Last rebalances" columns=${columns} rowKey=${(row) => row.index}
+      rows=${rows} />
   <//>`;
 }

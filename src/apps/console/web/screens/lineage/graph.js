@@ -64,18 +64,25 @@ const describe = (/** @type {Api.PlacedNode} */ { kind, owner }) =>
   (kind === "application" && owner) || KINDS[kind][1];
 
 function heading(/** @type {number} */ column) {
+  if (column === 0) return "Topic";
   if (Math.abs(column) === 1) return column < 0 ? "Writers" : "Readers";
-  return column === 0
-    ? "Topic"
-    : `${column < 0 ? "Upstream" : "Downstream"} ${column % 2 ? "applications" : "topics"}`;
+
+  const direction = column < 0 ? "Upstream" : "Downstream";
+  return `${direction} ${column % 2 ? "applications" : "topics"}`;
 }
 
 /**
- * @param {{edges: Api.Edge[], nodes: Api.PlacedNode[], heightPx: number, centreOf: (node: Api.PlacedNode) => number, active?: Api.PlacedNode}} props
+ * @param {object} props
+ * @param {Api.Edge[]} props.edges
+ * @param {Api.PlacedNode[]} props.nodes
+ * @param {number} props.heightPx
+ * @param {(node: Api.PlacedNode) => number} props.centreOf
+ * @param {Api.PlacedNode} [props.active] The node under the pointer or with the focus.
  */
 function Edges({ edges, nodes, heightPx, centreOf, active }) {
   const path = (/** @type {Api.Edge} */ { from, to, evidence, bytes_per_second: rate }) => {
-    const [start, end] = [centreOf(nodes[from]), centreOf(nodes[to])];
+    const start = centreOf(nodes[from]);
+    const end = centreOf(nodes[to]);
     const state = classes(
       evidence.includes("acl") && "unused",
       Number(rate) > 0 && "flowing",
@@ -84,18 +91,21 @@ function Edges({ edges, nodes, heightPx, centreOf, active }) {
     return html`<path class=${state} d="M0 ${start}C50 ${start} 50 ${end} 100 ${end}"
       stroke-width=${Math.min(4, 1.25 + Math.log10(1 + (rate ?? 0) / 100) / 2)} />`;
   };
-  return html`<svg viewBox="0 0 100 ${heightPx}" preserveAspectRatio="none" height=${heightPx} aria-hidden="true">
-    ${edges.map(path)}</svg>`;
+
+  return html`<svg viewBox="0 0 100 ${heightPx}" preserveAspectRatio="none" height=${heightPx}
+    aria-hidden="true">${edges.map(path)}</svg>`;
 }
 
 /** @param {{nodes: Api.PlacedNode[], edges: Api.Edge[]}} props */
 function Graph({ nodes, edges }) {
   const [activeIndex, setActive] = useState(-1);
+
   const numbers = [...new Set(nodes.map((node) => node.column))].sort((a, b) => a - b);
   const columns = new Map(
     numbers.map((number) => [number, nodes.filter((node) => node.column === number)]),
   );
   const heightPx = ROW_PX * Math.max(...[...columns.values()].map((column) => column.length));
+
   // Short columns are centred, but stay within the first screen of a tall graph.
   const topOf = (/** @type {Api.PlacedNode[]} */ column) =>
     Math.max(0, (Math.min(heightPx, 8 * ROW_PX) - column.length * ROW_PX) / 2);
@@ -103,30 +113,44 @@ function Graph({ nodes, edges }) {
     const column = columns.get(node.column) ?? [];
     return topOf(column) + (column.indexOf(node) + 0.5) * ROW_PX;
   };
+
   const box = (/** @type {Api.PlacedNode} */ node) => {
-    const [enter, leave] = [() => setActive(nodes.indexOf(node)), () => setActive(-1)];
+    const enter = () => setActive(nodes.indexOf(node));
+    const leave = () => setActive(-1);
     const inbound = edges.filter(({ to }) => nodes[to] === node);
     const arrow = classes(
       inbound.length > 0 && "target",
       inbound.some((edge) => Number(edge.bytes_per_second) > 0) && "flowing",
     );
-    return html`<li><a class=${classes("node", `is-${node.kind}`, node.column === 0 && "centre", arrow)}
-      href=${link(node)} title=${node.name} onPointerEnter=${enter} onPointerLeave=${leave} onFocus=${enter} onBlur=${leave}>
-      <${Icon} name=${KINDS[node.kind][0]} /><strong>${clientName(node.name)}</strong><small>${describe(node)}</small>
-    </a></li>`;
+    const className = classes("node", `is-${node.kind}`, node.column === 0 && "centre", arrow);
+
+    return html`<li>
+      <a class=${className} href=${link(node)} title=${node.name}
+        onPointerEnter=${enter} onPointerLeave=${leave} onFocus=${enter} onBlur=${leave}>
+        <${Icon} name=${KINDS[node.kind][0]} />
+        <strong>${clientName(node.name)}</strong>
+        <small>${describe(node)}</small>
+      </a>
+    </li>`;
   };
+  const edgesInto = (/** @type {number} */ number) =>
+    html`<${Edges} edges=${edges.filter(({ to }) => nodes[to].column === number)} nodes=${nodes}
+      heightPx=${heightPx} centreOf=${centreOf} active=${nodes[activeIndex]} />`;
+  const columnsWithEdges = [...columns].map(
+    ([number, column], index) => html`
+      ${index > 0 && edgesInto(number)}
+      <div>
+        <small>${heading(number)}</small>
+        <ul style=${{ "--top": `${topOf(column)}px` }}>${column.map(box)}</ul>
+      </div>`,
+  );
+
   return html`<figure class="lineage card" aria-label="Lineage of ${nodes[0].name}">
-    <div class="lineage-columns">${[...columns].map(
-      ([number, column], index) => html`
-      ${
-        index > 0 &&
-        html`<${Edges} edges=${edges.filter(({ to }) => nodes[to].column === number)} nodes=${nodes}
-        heightPx=${heightPx} centreOf=${centreOf} active=${nodes[activeIndex]} />`
-      }
-      <div><small>${heading(number)}</small><ul style=${{ "--top": `${topOf(column)}px` }}>${column.map(box)}</ul></div>`,
-    )}</div>
+    <div class="lineage-columns">${columnsWithEdges}</div>
     <p class="key" aria-hidden="true">
-      <span><i class="flowing" />Flowing</span><span><i />Idle</span><span><i class="unused" />Permitted, but unused</span>
+      <span><i class="flowing" />Flowing</span>
+      <span><i />Idle</span>
+      <span><i class="unused" />Permitted, but unused</span>
     </p>
   </figure>`;
 }
@@ -141,6 +165,7 @@ function Flows({ nodes, edges }) {
       ...evidence.filter((source) => source in EVIDENCE).map((source) => EVIDENCE[source]),
       ...groups.map((group) => html`group <a href=${href(["groups", group])}>${group}</a>`),
     ]);
+
   /** @type {Column<Api.Edge>[]} */
   const columns = [
     { label: "From", cell: ({ from }) => end(nodes[from]) },
@@ -157,29 +182,35 @@ function Flows({ nodes, edges }) {
     { label: "Evidence", isWide: true, cell: evidence },
   ];
   const rows = edges.toSorted((a, b) => nodes[a.from].column - nodes[b.from].column);
+
   return html`<${Section} title="Flows">
-    <${Table} caption="Flows" columns=${columns} rowKey=${({ from, to }) => `${from} ${to}`} list=${list}
-      page=${localPage(list, rows, columns)} />
+    <${Table} caption="Flows" columns=${columns} rowKey=${({ from, to }) => `${from} ${to}`}
+      list=${list} page=${localPage(list, rows, columns)} />
   <//>`;
 }
 
 /** A field that suggests topics. Choosing a suggestion or pressing Enter opens the topic. */
 function TopicChooser() {
-  const [id, [text, setText]] = [useId(), useState("")];
-  const { data } = useApi("search", { q: useDebounced(text, 200) });
+  const id = useId();
+  const [text, setText] = useState("");
+  const settledText = useDebounced(text, 200);
+  const { data } = useApi("search", { q: settledText });
   const names = (data?.items ?? []).filter(({ kind }) => kind === "topic").map(({ name }) => name);
+
   const open = (/** @type {string} */ topic) => {
     setText("");
     setQuery({ topic, offset: null }, { push: true });
   };
   const input = (/** @type {FieldEvent} */ { currentTarget: { value }, inputType }) => {
     const isChosen = !inputType || inputType === "insertReplacementText";
-    return isChosen && names.includes(value) ? open(value) : setText(value);
+    if (isChosen && names.includes(value)) open(value);
+    else setText(value);
   };
+
   return html`<div class="filter">
     <${Icon} name="search" />
-    <input type="search" list=${id} aria-label="Go to a topic" placeholder="Go to a topic" autocomplete="off"
-      autocapitalize="off" spellcheck=${false} value=${text} onInput=${input}
+    <input type="search" list=${id} aria-label="Go to a topic" placeholder="Go to a topic"
+      autocomplete="off" autocapitalize="off" spellcheck=${false} value=${text} onInput=${input}
       onKeyDown=${({ key }) => key === "Enter" && text.trim() && open(text.trim())} />
     <datalist id=${id}>${names.map((name) => html`<option value=${name} />`)}</datalist>
   </div>`;
@@ -188,13 +219,22 @@ function TopicChooser() {
 /** @param {Api.TopicGraph} props */
 function Result({ nodes, edges, omitted }) {
   if (edges.length === 0) {
-    return html`<div class="table"><${Empty} icon="lineage"
-      title=${nodes.length ? `No known writers or readers of ${nodes[0].name}` : "No traffic yet"}>
-      <p>The graph is built from the requests of clients, the offsets of groups and the topics of connectors.</p>
-    <//></div>`;
+    const title = nodes.length
+      ? `No known writers or readers of ${nodes[0].name}`
+      : "No traffic yet";
+    const explanation =
+      "The graph is built from the requests of clients, " +
+      "the offsets of groups and the topics of connectors.";
+    return html`<div class="table">
+      <${Empty} icon="lineage" title=${title}><p>${explanation}</p><//>
+    </div>`;
   }
+
+  const omission =
+    omitted > 0 &&
+    html`<${Notice}>The graph omits ${plural(omitted, "node")}, because it shows at most 100.<//>`;
   return html`
-    ${omitted > 0 && html`<${Notice}>The graph omits ${plural(omitted, "node")}, because it shows at most 100.<//>`}
+    ${omission}
     <${Graph} nodes=${nodes} edges=${edges} /><${Flows} nodes=${nodes} edges=${edges} />`;
 }
 

@@ -25,16 +25,18 @@ export const Since = ({ ms }) =>
  * @param {string} props.empty
  */
 function Unused({ list, resource, caption, columns, empty }) {
-  const none = (
-    /** @type {{omissions: Api.Omission[]}} */ { omissions },
-  ) => html`<${Empty} icon="good" title=${empty}>
-    ${omissions.length > 0 && html`<p>Topics whose leaders have no client data are not checked.</p>`}<//>`;
+  const none = (/** @type {{omissions: Api.Omission[]}} */ { omissions }) => {
+    const caveat = html`<p>Topics whose leaders have no client data are not checked.</p>`;
+    return html`<${Empty} icon="good" title=${empty}>${omissions.length > 0 && caveat}<//>`;
+  };
+
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter by name" /><${Since} ms=${resource.data?.since_ms} />
     </div>
     <${Loaded} resource=${resource}>${(page) => html`
-      <${Table} caption=${caption} columns=${columns} rowKey=${(row) => ("name" in row ? row.name : JSON.stringify(row))} list=${list}
+      <${Table} caption=${caption} columns=${columns}
+        rowKey=${(row) => ("name" in row ? row.name : JSON.stringify(row))} list=${list}
         page=${page} isLoading=${resource.isLoading} empty=${none(page)} />`}
     <//>`;
 }
@@ -82,8 +84,9 @@ const ACL_COLUMNS = [
 /** @param {{without: "readers" | "writers", columns: Column<Api.UnusedTopic>[]}} props */
 function UnusedTopics({ without, columns }) {
   const list = useList({ sort: "name" });
-  return html`<${Unused} list=${list} resource=${useApi("lineage/topics", { ...list.query, without }, POLL)}
-    caption="Topics without ${without}" columns=${columns} empty="No topic without ${without}" />`;
+  const resource = useApi("lineage/topics", { ...list.query, without }, POLL);
+  return html`<${Unused} list=${list} resource=${resource} caption="Topics without ${without}"
+    columns=${columns} empty="No topic without ${without}" />`;
 }
 
 export const WithoutReaders = () =>
@@ -94,6 +97,7 @@ export const WithoutWriters = () =>
 
 export function UnusedAcls() {
   const list = useList({ sort: "name" });
-  return html`<${Unused} list=${list} resource=${useApi("lineage/acls", list.query, POLL)} caption="Unused ACLs"
+  const resource = useApi("lineage/acls", list.query, POLL);
+  return html`<${Unused} list=${list} resource=${resource} caption="Unused ACLs"
     columns=${ACL_COLUMNS} empty="No unused ACL for reading or writing" />`;
 }

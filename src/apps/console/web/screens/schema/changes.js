@@ -17,13 +17,16 @@ function parseReferences(/** @type {string} */ text) {
 }
 
 /**
- * @param {{subject?: string, base?: Api.SubjectDetails}} props `base` is the version from which the text starts.
+ * @param {object} props
+ * @param {string} [props.subject]
+ * @param {Api.SubjectDetails} [props.base] The version from which the text starts.
  */
 export function RegisterSchema({ subject = "", base }) {
   const text = base ? formatted(base.schema) : "";
   const references = base?.references
     .map((used) => `${used.name}=${used.subject ?? ""}@${used.version}`)
     .join("\n");
+
   const change = (/** @type {Fields} */ fields) => {
     const schema = fields.schema.replaceAll("\r\n", "\n");
     if (schema === text && fields.references === references)
@@ -35,12 +38,17 @@ export function RegisterSchema({ subject = "", base }) {
       references: parseReferences(fields.references),
     };
   };
+
   const types = Object.entries(TYPES).map(([value, label]) => ({ value, label }));
-  return html`<${ChangeDialog} name="register-schema" title=${base ? `New version of ${subject}` : "Register a schema"}
-    submit="Register" change=${change} done=${({ subject }) => `Registered a version of ${subject}.`}
+  const subjectField = html`<${Field} label="Subject" name="subject" required
+    defaultValue=${subject} placeholder="orders-value" />`;
+
+  return html`<${ChangeDialog} name="register-schema"
+    title=${base ? `New version of ${subject}` : "Register a schema"} submit="Register"
+    change=${change} done=${({ subject }) => `Registered a version of ${subject}.`}
     onApplied=${({ subject }) => navigate(href(["schemas", subject], { compare: base?.version }))}>
     <div class="pair">
-      ${!base && html`<${Field} label="Subject" name="subject" required defaultValue=${subject} placeholder="orders-value" />`}
+      ${!base && subjectField}
       <${Select} label="Type" name="type" options=${types} defaultValue=${base?.type} />
     </div>
     <${TextArea} label="Schema" name="schema" required isCode rows="12" defaultValue=${text} />
@@ -60,9 +68,12 @@ export function DeleteSchema({ subject, selected: { version, versions } }) {
   ];
   const leave = (/** @type {Api.Change<"delete-schema">} */ change) =>
     navigate(href(change.version ? ["schemas", subject] : ["schemas"]), { replace: true });
+  const done = (/** @type {Api.Change<"delete-schema">} */ { version }) =>
+    version ? `Deleted version ${version} of ${subject}.` : `Deleted subject ${subject}.`;
+
   return html`<${ChangeDialog} name="delete-schema" title="Delete schema" onApplied=${leave}
     change=${(fields) => ({ subject, version: fields.version ? Number(fields.version) : null })}
-    done=${({ version }) => `Deleted ${version ? `version ${version} of` : "subject"} ${subject}.`}>
+    done=${done}>
     <${Select} label="Versions to delete" name="version" options=${options} />
   <//>`;
 }
@@ -79,7 +90,9 @@ export function SetCompatibility({ subject, current }) {
   }));
   const options = subject ? [{ value: "", label: "Default of the registry" }, ...levels] : levels;
   const name = subject ? "compatibility level" : "default compatibility level";
-  return html`<${ChangeDialog} name="set-schema-compatibility" title="Set the ${name}" submit="Apply"
+
+  return html`<${ChangeDialog} name="set-schema-compatibility" title="Set the ${name}"
+    submit="Apply"
     change=${({ level }) => (level === (current ?? "") ? null : { subject, level: level || null })}
     done="Changed the ${name} of ${subject ?? "the registry"}.">
     <${Select} label="Level" name="level" options=${options} defaultValue=${current ?? ""} />

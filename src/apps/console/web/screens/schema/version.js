@@ -39,11 +39,13 @@ const LINE_CHARS_MAX = 100;
  */
 function indented({ kind, text, entries }, indent = "") {
   if (!entries) return text;
+
   const [open, close] = kind === "object" ? "{}" : "[]";
   const key = (/** @type {string | number} */ name) =>
     kind === "object" ? `${JSON.stringify(name)}: ` : "";
   const parts = entries.map(([name, node]) => key(name) + indented(node, `${indent}  `));
   const line = open + parts.join(", ") + close;
+
   const isListOfObjects = entries.length > 0 && entries.every(([, node]) => node.kind === "object");
   const fits =
     indent &&
@@ -51,6 +53,7 @@ function indented({ kind, text, entries }, indent = "") {
     indent.length + line.length <= LINE_CHARS_MAX &&
     !line.includes("\n");
   if (fits || parts.length === 0) return line;
+
   return `${open}\n${parts.map((part) => `${indent}  ${part}`).join(",\n")}\n${indent}${close}`;
 }
 
@@ -62,19 +65,25 @@ export function formatted(/** @type {string} */ schema) {
 
 /** @param {{references: Api.SubjectDetails["references"]}} props */
 export const References = ({ references }) =>
-  references.map(
-    ({ name, subject, version }) => html`<div><code>${name}</code>${" from "}
-      ${
-        subject === null
-          ? html`<span class="soft">a hidden subject</span>`
-          : html`<a href=${href(["schemas", subject], { version })}>${subject}, version ${version}</a>`
-      }</div>`,
-  );
+  references.map(({ name, subject, version }) => {
+    const source =
+      subject === null
+        ? html`<span class="soft">a hidden subject</span>`
+        : html`<a href=${href(["schemas", subject], { version })}>
+            ${subject}, version ${version}
+          </a>`;
+    return html`<div><code>${name}</code>${" from "}${source}</div>`;
+  });
+
+const SUPPORTED_REGISTRIES =
+  "Any registry with the API of Confluent Schema Registry works, " +
+  "such as Karapace or Apicurio Registry.";
 
 export const NoRegistry = () =>
   html`<div class="table"><${Empty} icon="schema" title="No schema registry is configured">
     <p>With a registry, the console shows schemas and decodes Avro, Protobuf and JSON Schema records. Add its URL
       to <code>server.properties</code> and restart this node.</p>
-    <${Command} text="ottla.console.schema.registry.url=http://localhost:8081" label="Copy the setting" />
-    <p class="section">Any registry with the API of Confluent Schema Registry works, such as Karapace or Apicurio Registry.</p>
+    <${Command} text="ottla.console.schema.registry.url=http://localhost:8081"
+      label="Copy the setting" />
+    <p class="section">${SUPPORTED_REGISTRIES}</p>
   <//></div>`;

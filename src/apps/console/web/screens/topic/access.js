@@ -21,22 +21,30 @@ function Sections({ access, topic }) {
     { ...list.query, resource_type: "topic", resource: topic },
     { everyMs: 10_000 },
   );
-  const create = html`<${Action} id="create-acls" icon="plus" text="Create ACLs" denied=${denied(access, "alter")}>
-    <${CreateAcls} access=${access} topic=${topic} /><//>`;
+
+  const create = html`<${Action} id="create-acls" icon="plus" text="Create ACLs"
+    denied=${denied(access, "alter")}>
+    <${CreateAcls} access=${access} topic=${topic} />
+  <//>`;
+
   return html`
-    <${Section} title="ACLs" description="For this topic, a prefix of its name, or all topics." actions=${create}>
-      <${Loaded} resource=${acls}>${(
-        page,
-      ) => html`<${RuleTable} access=${access} list=${list} page=${page}
-        empty=${html`<${NoAcls} access=${access} isSelection />`} />`}<//>
+    <${Section} title="ACLs" description="For this topic, a prefix of its name, or all topics."
+      actions=${create}>
+      <${Loaded} resource=${acls}>${(page) => html`
+        <${RuleTable} access=${access} list=${list} page=${page}
+          empty=${html`<${NoAcls} access=${access} isSelection />`} />`}
+      <//>
     <//>
     <${Section} title="Check a permission"><${CheckForm} access=${access} topic=${topic} /><//>
-    <${Section} title="Latest refusals"><${AclRefusalTable} list=${refusals} topic=${topic} /><//>`;
+    <${Section} title="Latest refusals">
+      <${AclRefusalTable} list=${refusals} topic=${topic} />
+    <//>`;
 }
 
 /** @param {import("../topic.js").TabProps} props */
 export default function Access({ topic }) {
-  return html`<${Loaded} resource=${useApi("access")}>${(access) => {
+  const resource = useApi("access");
+  return html`<${Loaded} resource=${resource}>${(access) => {
     if (!access.has_authorizer) return html`<${NoAuthorizer} />`;
     const message = denied(access, "describe");
     if (message) return html`<${ErrorState} error=${{ code: "forbidden", message }} />`;

@@ -43,15 +43,18 @@ export function CreateTopic() {
     { value: "compact", label: "Compact" },
     { value: "compact,delete", label: "Compact and delete" },
   ];
+
   return html`<${ChangeDialog} name="create-topic" title="Create topic" change=${change}
-    done=${({ topic }) => `Created topic ${topic}.`} onApplied=${({ topic }) => navigate(href(["topics", topic]))}>
+    done=${({ topic }) => `Created topic ${topic}.`}
+    onApplied=${({ topic }) => navigate(href(["topics", topic]))}>
     <${Field} label="Name" name="topic" required maxlength="249" placeholder="orders" />
     <div class="pair">
       <${Field} label="Partitions" name="partitions" type="number" min="1" max="2147483647"
         placeholder="Cluster default" />
-      <${Field} label="Replication factor" name="replication_factor" type="number" min="1" max="32767"
-        placeholder="Cluster default" />
-      <${Field} label="Retention" name="retention" placeholder="Cluster default" hint="For example 12h or 7d." />
+      <${Field} label="Replication factor" name="replication_factor" type="number" min="1"
+        max="32767" placeholder="Cluster default" />
+      <${Field} label="Retention" name="retention" placeholder="Cluster default"
+        hint="For example 12h or 7d." />
       <${Select} label="Cleanup policy" name="cleanup" options=${policies} />
     </div>
     <details>
@@ -65,14 +68,16 @@ export function CreateTopic() {
 /** @param {Props} props */
 export const DeleteTopic = ({ topic: { name } }) =>
   html`<${ChangeDialog} name="delete-topic" title="Delete topic" change=${() => ({ topic: name })}
-    done="Deleted topic ${name}." onApplied=${() => navigate(href(["topics"]), { replace: true })} />`;
+    done="Deleted topic ${name}."
+    onApplied=${() => navigate(href(["topics"]), { replace: true })} />`;
 
 /** @param {Props} props */
 export const AddPartitions = ({ topic: { name, partitions } }) =>
   html`<${ChangeDialog} name="add-partitions" title="Add partitions"
     done=${({ total }) => `${name} now has ${total} partitions.`}
     change=${({ total }) => ({ topic: name, total: Number(total) })}>
-    <${Field} label="New total" name="total" type="number" required min=${partitions + 1} max="2147483647"
+    <${Field} label="New total" name="total" type="number" required min=${partitions + 1}
+      max="2147483647"
       hint="The topic has ${plural(partitions, "partition")}. The number can only grow." />
   <//>`;
 
@@ -90,30 +95,34 @@ export function TrimTopic({ topic: { name, partitions } }) {
     partition: optionalNumber(partition),
     before: { time: { time_ms: parseTime(time) }, offset: { offset } }[mode] ?? "end",
   });
-  return html`<${ChangeDialog} name="trim-topic" title="Trim topic" submit="Delete records" change=${change}
-    done="Trimmed topic ${name}.">
+  const offsetField = html`<${IntegerField} label="Offset" name="offset" required
+    hint="The record at this offset is kept." />`;
+
+  return html`<${ChangeDialog} name="trim-topic" title="Trim topic" submit="Delete records"
+    change=${change} done="Trimmed topic ${name}.">
     <div class="pair">
       <${Select} label="Records to delete" options=${modes} value=${mode}
         onInput=${(event) => setMode(event.currentTarget.value)} />
-      <${Field} label="Partition" name="partition" type="number" min="0" max=${partitions - 1} placeholder="All" />
+      <${Field} label="Partition" name="partition" type="number" min="0" max=${partitions - 1}
+        placeholder="All" />
     </div>
     ${mode === "time" && html`<${TimeField} label="Time" name="time" required />`}
-    ${
-      mode === "offset" &&
-      html`<${IntegerField} label="Offset" name="offset" required
-      hint="The record at this offset is kept." />`
-    }
+    ${mode === "offset" && offsetField}
   <//>`;
 }
 
 /**
  * Edits or resets one setting.
- * @param {{topic: string, name: string, entered?: string}} props `entered` replaces the current value in the field.
+ * @param {object} props
+ * @param {string} props.topic
+ * @param {string} props.name
+ * @param {string} [props.entered] Replaces the current value in the field.
  */
 export function EditSetting({ topic, name, entered }) {
   const { data, error } = useApi("topic/settings", { topic });
   const [isReset, setReset] = useState(false);
   if (!data && !error) return null;
+
   /** @type {Api.TopicSetting | undefined} */
   const setting = data?.settings.find((setting) => setting.name === name);
   // A sensitive value is unknown to the page, so an empty field leaves it unchanged.
@@ -122,6 +131,7 @@ export function EditSetting({ topic, name, entered }) {
     const next = isReset ? null : parseSetting(name, value);
     return next === current ? null : { topic, settings: { [name]: next } };
   };
+
   const field = {
     label: "Value",
     name: "value",
@@ -129,21 +139,24 @@ export function EditSetting({ topic, name, entered }) {
     disabled: isReset,
   };
   const booleans = ["true", "false"].map((value) => ({ value, label: value }));
-  return html`<${ChangeDialog} name="edit-topic-settings" title="Edit ${name}" submit="Apply" change=${change}
-    done="Changed ${name} of ${topic}.">
-    ${error && html`<${Notice} tone="warn" title="The current value is unknown.">${error.message}<//>`}
+  const valueField =
+    setting?.type === "boolean"
+      ? html`<${Select} ...${field} options=${booleans} />`
+      : html`<${Field} ...${field} isCode type=${setting?.is_sensitive ? "password" : "text"}
+          hint=${settingHint(name)} onFocus=${(event) => event.currentTarget.select()} />`;
+  const defaultValue = setting && html`<${SettingValue} name=${name} value=${setting.default} />`;
+  const resetField = html`<${Checkbox} checked=${isReset}
+    onInput=${(event) => setReset(event.currentTarget.checked)}
+    label=${html`Reset to the default: ${defaultValue}`} />`;
+  const warning =
+    error &&
+    html`<${Notice} tone="warn" title="The current value is unknown.">${error.message}<//>`;
+
+  return html`<${ChangeDialog} name="edit-topic-settings" title="Edit ${name}" submit="Apply"
+    change=${change} done="Changed ${name} of ${topic}.">
+    ${warning}
     ${setting?.doc && html`<p class="soft"><${Doc} text=${setting.doc} /></p>`}
-    ${
-      setting?.type === "boolean"
-        ? html`<${Select} ...${field} options=${booleans} />`
-        : html`<${Field} ...${field} isCode type=${setting?.is_sensitive ? "password" : "text"}
-          hint=${settingHint(name)}
-          onFocus=${(event) => event.currentTarget.select()} />`
-    }
-    ${
-      setting?.source === "topic" &&
-      html`<${Checkbox} checked=${isReset} onInput=${(event) => setReset(event.currentTarget.checked)}
-      label=${html`Reset to the default: <${SettingValue} name=${name} value=${setting.default} />`} />`
-    }
+    ${valueField}
+    ${setting?.source === "topic" && resetField}
   <//>`;
 }

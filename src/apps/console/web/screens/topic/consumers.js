@@ -14,14 +14,20 @@ import { GroupTable } from "../group/summary.js";
 export default function Consumers({ topic: { name } }) {
   const list = useList({ sort: "verdict" });
   const groups = useApi("groups", { ...list.query, topic: name }, { everyMs: 5000 });
+
+  const explanation =
+    "Groups that you may describe appear here " +
+    "once they are assigned a partition or commit an offset.";
   const empty = html`<${Empty} icon="group" level="3" title="No group reads this topic">
-    <p>Groups that you may describe appear here once they are assigned a partition or commit an offset.</p>
+    <p>${explanation}</p>
     <${Command} text="ottla consume ${name} --group test" />
   <//>`;
   const lineage = html`<a class="button" href=${href(["lineage"], { topic: name })}
     title="Also shows consumers without a group"><${Icon} name="lineage" />Lineage</a>`;
-  return html`<${Section} title="Groups" actions=${lineage}
-    description="The lag counts only this topic. The status and the trend cover all topics of a group.">
+  const description =
+    "The lag counts only this topic. The status and the trend cover all topics of a group.";
+
+  return html`<${Section} title="Groups" actions=${lineage} description=${description}>
     <${Loaded} resource=${groups}>${(page) => html`
       <${GroupTable} list=${list} page=${page} isLoading=${groups.isLoading} empty=${empty} />`}
     <//>

@@ -22,18 +22,29 @@ const big = (/** @type {string | null} */ value) => (value === null ? null : Big
 const factor = (/** @type {Row} */ row) => row.replicas.length - row.adding.length;
 const hasProblem = (/** @type {Row} */ row) => row.leader === null || row.isr.length < factor(row);
 
+/**
+ * @param {Row} row
+ * @param {number} broker
+ */
+function replicaRole(row, broker) {
+  if (broker === row.leader) return "leader";
+  if (row.isr.includes(broker)) return "in sync";
+  return row.adding.includes(broker) ? "being added" : "out of sync";
+}
+
 /** @param {{row: Row}} props */
-const Replicas = ({ row }) =>
-  html`<span class="chips">${row.replicas.map((broker) => {
+function Replicas({ row }) {
+  const chips = row.replicas.map((broker) => {
     const isLeader = broker === row.leader;
     const isInSync = row.isr.includes(broker);
-    const absence = row.adding.includes(broker) ? "being added" : "out of sync";
-    const role = isLeader ? "leader" : isInSync ? "in sync" : absence;
+    const role = replicaRole(row, broker);
     return html`<span class=${classes("chip", isLeader && "leader", !isInSync && "lagging")}
       title="Broker ${broker}: ${role}">
       ${broker}<span class="sr-only"> ${role}, </span>
     </span>`;
-  })}</span>`;
+  });
+  return html`<span class="chips">${chips}</span>`;
+}
 
 /** @param {Row} row */
 function state(row) {
@@ -46,12 +57,14 @@ function state(row) {
 /**
  * Describes how the records are spread over the partitions whose offsets are known.
  * @param {Row[]} rows
- * @param {boolean} isCompacted The offsets of a compacted topic say little about the records that remain.
+ * @param {boolean} isCompacted The offsets of a compacted topic say little about the records that
+ *   remain.
  */
 function distribution(rows, isCompacted) {
   const counts = rows.flatMap(({ records }) => (records === null ? [] : [records]));
   const total = counts.reduce((a, b) => a + b, 0n);
   const largest = counts.reduce((a, b) => (a > b ? a : b), 0n);
+
   const isSkewed = (/** @type {bigint | null} */ records) =>
     !isCompacted &&
     records !== null &&
@@ -66,6 +79,7 @@ function columns(/** @type {ReturnType<typeof distribution>} */ { largest, meanR
     html`<${Bar} ratio=${records === null ? null : ratio(records, largest)}
       mark=${records === null || !largest ? undefined : meanRatio}
       tone=${isSkewed(records) ? "warn" : undefined}><${Count} value=${records} /><//>`;
+
   return [
     {
       label: "Partition",
@@ -117,6 +131,13 @@ function columns(/** @type {ReturnType<typeof distribution>} */ { largest, meanR
   ];
 }
 
+/** @param {{partition: number}} props */
+const SkewNotice = ({ partition }) =>
+  html`<${Notice} title="The partitions are skewed.">
+    Partition ${partition} has more than twice as many records as the others have on average.
+    ${" "}A frequent key is the usual cause.
+  <//>`;
+
 /** @param {import("../topic.js").TabProps} props */
 export default function Partitions({ topic, partitions }) {
   const list = useList({ sort: "partition" });
@@ -129,6 +150,7 @@ export default function Partitions({ topic, partitions }) {
     onItems: (items) =>
       setLiveEnds(new Map(items.at(-1)?.partitions.map((one) => [one.partition, one.end_offset]))),
   });
+
   const rows = partitions.map((partition) => {
     const start = partition.start_offset;
     const end = (status === "open" && liveEnds.get(partition.partition)) || partition.end_offset;
@@ -140,12 +162,15 @@ export default function Partitions({ topic, partitions }) {
       records: difference !== null && difference < 0n ? 0n : difference,
     };
   });
+
   const spread = distribution(rows, topic.cleanup_policy?.includes("compact") ?? false);
   const largest = rows.find(
     ({ records }) => records === spread.largest && spread.isSkewed(records),
   );
+
   const all = columns(spread);
   const page = localPage(list, onlyProblems ? rows.filter(hasProblem) : rows, all);
+
   return html`
     <div class="toolbar spread">
       <${Checkbox} label="Only partitions with problems" checked=${onlyProblems}
@@ -155,13 +180,8 @@ export default function Partitions({ topic, partitions }) {
         <span><i class="chip lagging" />Out of sync</span><span><i class="mean" />Mean</span>
       </p>
     </div>
-    ${
-      largest &&
-      html`<${Notice} title="The partitions are skewed.">
-      Partition ${largest.partition} has more than twice as many records as the others have on average.
-      ${" "}A frequent key is the usual cause.
-    <//>`
-    }
-    <${Table} caption="Partitions" columns=${all} rowKey=${(row) => row.partition} list=${list} page=${page}
+    ${largest && html`<${SkewNotice} partition=${largest.partition} />`}
+    <${Table} caption="Partitions" columns=${all} rowKey=${(row) => row.partition} list=${list}
+      page=${page}
       empty=${html`<${Empty} icon="good" title="All replicas are in sync" />`} />`;
 }

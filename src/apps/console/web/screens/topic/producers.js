@@ -45,16 +45,20 @@ const ID_COLUMNS = [
 /** @param {{isComplete: boolean}} props */
 const NoProducers = ({ isComplete }) =>
   html`<${Empty} icon="send" title=${isComplete ? "No producers" : "No known producers"}>
-    <p>The brokers ${isComplete ? "" : "with client data "}have seen no write since their start or in the last 24 hours.</p>
+    <p>The brokers ${isComplete ? "" : "with client data "}
+      have seen no write since their start or in the last 24 hours.</p>
   <//>`;
 
 /** @param {{ids: Api.ProducerId[], partitions: number}} props */
 function ProducerIds({ ids, partitions }) {
   const list = useList({ limit: 10, prefix: "ids_" });
-  return html`<${Section} title="Producer ids"
-    description="For ${plural(partitions, "partition")} without client data, only idempotent producers are known.">
-    <${Table} caption="Producer ids" columns=${ID_COLUMNS} rowKey=${(row) => row.producer_id} list=${list}
-      page=${localPage(list, ids, ID_COLUMNS)} />
+  const description =
+    `For ${plural(partitions, "partition")} without client data, ` +
+    "only idempotent producers are known.";
+
+  return html`<${Section} title="Producer ids" description=${description}>
+    <${Table} caption="Producer ids" columns=${ID_COLUMNS} rowKey=${(row) => row.producer_id}
+      list=${list} page=${localPage(list, ids, ID_COLUMNS)} />
   <//>`;
 }
 
@@ -64,28 +68,34 @@ export default function Producers({ topic }) {
   const resource = useApi("topic/producers", { topic: topic.name }, { everyMs: 5000 });
   const text = (/** @type {Api.Producer} */ row) =>
     [row.client_id, row.principal, ...row.software].join(" ");
-  return html`<${Loaded} resource=${resource}>${({
-    producers,
-    refusals,
-    producer_ids,
-    unobserved_partitions,
-    omissions,
-  }) => {
+
+  const content = (/** @type {Api.Output<"topic/producers">} */ data) => {
+    const { producers, refusals, producer_ids, unobserved_partitions, omissions } = data;
     const isDenied = omissions.some(
       (omission) => omission.subject === "client data" && omission.code === "forbidden",
     );
+
     const table = html`
       <div class="toolbar spread">
         <${Filter} list=${list} label="Filter producers" />
-        <a class="button" href=${href(["lineage"], { topic: topic.name })}><${Icon} name="lineage" />Lineage</a>
+        <a class="button" href=${href(["lineage"], { topic: topic.name })}>
+          <${Icon} name="lineage" />Lineage
+        </a>
       </div>
-      <${Table} caption="Producers" columns=${COLUMNS} list=${list} page=${localPage(list, producers, COLUMNS, text)}
+      <${Table} caption="Producers" columns=${COLUMNS} list=${list}
+        page=${localPage(list, producers, COLUMNS, text)}
         rowKey=${(row) => JSON.stringify([row.principal, row.client_id])}
         empty=${html`<${NoProducers} isComplete=${unobserved_partitions === 0} />`} />`;
+    const refusalSection = html`<${Section} title="Refusals">
+      <${RefusalTable} rows=${refusals} />
+    <//>`;
+    const ids = html`<${ProducerIds} ids=${producer_ids} partitions=${unobserved_partitions} />`;
+
     return html`
       ${!isDenied && table}
-      ${refusals.length > 0 && html`<${Section} title="Refusals"><${RefusalTable} rows=${refusals} /><//>`}
-      ${producer_ids.length > 0 && html`<${ProducerIds} ids=${producer_ids} partitions=${unobserved_partitions} />`}
+      ${refusals.length > 0 && refusalSection}
+      ${producer_ids.length > 0 && ids}
       ${!isDenied && html`<${History} charts=${CHARTS} subject=${topic.name} hidesOmissions />`}`;
-  }}<//>`;
+  };
+  return html`<${Loaded} resource=${resource}>${content}<//>`;
 }

@@ -25,33 +25,44 @@ export default function Records({ topic, partitions, denied }) {
   const search = readSearch(topic.name, url);
   const selection = useSelection(JSON.stringify([search, url.live, attempt]));
   const navigation = useNavigation(selection);
+
   const restart = (changes = {}) => {
     changeSearch(changes);
     setAttempt((n) => n + 1);
   };
   const refresh = () => (url.live ? selection.clear() : restart());
-  const produce = html`<${Action} id="produce" kind="primary" icon="send" text="Produce" denied=${denied("write")}>
-    <${Produce} topic=${topic} onApplied=${refresh} /><//>`;
+
+  const produce = html`<${Action} id="produce" kind="primary" icon="send" text="Produce"
+    denied=${denied("write")}>
+    <${Produce} topic=${topic} onApplied=${refresh} />
+  <//>`;
   if (denied("read")) {
-    return html`<${Empty} icon="lock" title="Permission denied"><p>${denied("read")}</p>${produce}<//>`;
+    return html`<${Empty} icon="lock" title="Permission denied">
+      <p>${denied("read")}</p>
+      ${produce}
+    <//>`;
   }
+
   const key = JSON.stringify([search, url.cursor, url.back, attempt]);
   const list = { search, selection, onList: navigation.onList, onRefresh: refresh };
+  const List = url.live ? Tail : Results;
+  const detail = html`<${Detail} topic=${topic} denied=${denied} navigation=${navigation}
+    onApplied=${refresh} />`;
+
   return html`
     <div class="stack records">
       <div class="row record-toolbar">
-        <${SearchBox} value=${url.q ?? ""} onSearch=${(q) => restart({ q: q || null, all: null })} />
-        <${Button} icon="play" aria-pressed=${Boolean(url.live)} onClick=${() => changeSearch({ live: !url.live })}>
-          Live<//>
+        <${SearchBox} value=${url.q ?? ""}
+          onSearch=${(q) => restart({ q: q || null, all: null })} />
+        <${Button} icon="play" aria-pressed=${Boolean(url.live)}
+          onClick=${() => changeSearch({ live: !url.live })}>Live<//>
         ${features.export && html`<${Export} search=${search} selected=${selection.records} />`}
         ${produce}
       </div>
       <${Options} url=${url} partitions=${partitions} />
       <div class="record-split">
-        <div class="stack">
-          ${url.live ? html`<${Tail} key=${key} ...${list} />` : html`<${Results} key=${key} ...${list} />`}
-        </div>
-        ${navigation.isOpen && html`<${Detail} topic=${topic} denied=${denied} navigation=${navigation} onApplied=${refresh} />`}
+        <div class="stack"><${List} key=${key} ...${list} /></div>
+        ${navigation.isOpen && detail}
       </div>
     </div>`;
 }

@@ -13,6 +13,10 @@ import { formatted, levelName, NoRegistry, References, typeName } from "../schem
 
 const SUBJECTS_MAX = 10;
 
+/** @param {{references: Api.SubjectDetails["references"]}} props */
+const ReferenceFacts = ({ references }) =>
+  html`<${Facts} items=${[["References", html`<${References} references=${references} />`]]} />`;
+
 /** @param {{subject: string}} props */
 function Latest({ subject }) {
   const resource = useApi("subject", { subject });
@@ -20,10 +24,12 @@ function Latest({ subject }) {
   const level = compatibility?.level
     ? ` · compatibility: ${levelName(compatibility.level).toLowerCase()}`
     : "";
-  return html`<${Section} title=${subject} description=${type && `${typeName(type)} · version ${version} · id ${id}${level}`}
+  const description = type && `${typeName(type)} · version ${version} · id ${id}${level}`;
+
+  return html`<${Section} title=${subject} description=${description}
     actions=${html`<a class="button" href=${href(["schemas", subject])}>All versions</a>`}>
     <${Loaded} resource=${resource}>${({ schema, references }) => html`
-      ${references.length > 0 && html`<${Facts} items=${[["References", html`<${References} references=${references} />`]]} />`}
+      ${references.length > 0 && html`<${ReferenceFacts} references=${references} />`}
       <${Code} text=${formatted(schema)} label="Schema of ${subject}" />`}
     <//>
   <//>`;
@@ -32,7 +38,8 @@ function Latest({ subject }) {
 /** @param {{topic: string, denied: Denial}} props */
 const NoSchema = ({ topic, denied }) =>
   html`<div class="table"><${Empty} icon="schema" title="No schema found">
-    <p>The registry has no subject such as <code>${topic}-value</code> that you may see. Subjects that are named
+    <p>${"The registry has no subject such as "}
+      <code>${topic}-value</code> that you may see. Subjects that are named
       after a record type are in the <a href=${href(["schemas"])}>list of schemas</a>.</p>
     <${Action} id="register" icon="plus" text="Register a schema" denied=${denied}>
       <${RegisterSchema} subject="${topic}-value" /><//>
@@ -47,9 +54,12 @@ export default function Schema({ topic: { name } }) {
     limit: SUBJECTS_MAX,
   });
   if (!hasRegistry) return html`<${NoRegistry} />`;
+
+  const allSubjects = (/** @type {number} */ total) =>
+    html`<a href=${href(["schemas"], { filter: name })}>All ${total} subjects</a>`;
   return html`<${Loaded} resource=${subjects}>${({ items, total, change_denied: denied }) => html`
     ${items.map((subject) => html`<${Latest} key=${subject.name} subject=${subject.name} />`)}
     ${total === 0 && html`<${NoSchema} topic=${name} denied=${denied} />`}
-    ${total > items.length && html`<a href=${href(["schemas"], { filter: name })}>All ${total} subjects</a>`}`}
+    ${total > items.length && allSubjects(total)}`}
   <//>`;
 }

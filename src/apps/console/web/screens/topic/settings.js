@@ -48,12 +48,13 @@ const isOverride = (/** @type {Api.TopicSetting} */ setting) => setting.source =
 /** @param {Api.TopicSetting} setting */
 function value(setting) {
   if (setting.is_sensitive) return html`<span class="soft">hidden</span>`;
-  return html`<${SettingValue} name=${setting.name} value=${setting.value} />
-    ${
-      isOverride(setting) &&
-      html`<small>Default: <${SettingValue} name=${setting.name} value=${setting.default} />
-      </small>`
-    }`;
+
+  const defaultNote = html`<small>
+    Default: <${SettingValue} name=${setting.name} value=${setting.default} />
+  </small>`;
+  return html`
+    <${SettingValue} name=${setting.name} value=${setting.value} />
+    ${isOverride(setting) && defaultNote}`;
 }
 
 /** @param {Api.TopicSetting} setting */
@@ -68,10 +69,12 @@ export default function Settings({ topic, denied }) {
   const list = useList({ limit: 200 });
   const onlyOverrides = useRoute().query.overrides === "true";
   const resource = useApi("topic/settings", { topic: topic.name });
-  const edit = (
-    /** @type {Api.TopicSetting} */ { name },
-  ) => html`<${Action} id="edit:${name}" kind="quiet" icon="edit" label="Edit ${name}"
-    denied=${denied("alter_configs")}><${EditSetting} topic=${topic.name} name=${name} /><//>`;
+
+  const edit = (/** @type {Api.TopicSetting} */ { name }) =>
+    html`<${Action} id="edit:${name}" kind="quiet" icon="edit" label="Edit ${name}"
+      denied=${denied("alter_configs")}>
+      <${EditSetting} topic=${topic.name} name=${name} />
+    <//>`;
   /** @type {Column<Api.TopicSetting>[]} */
   const columns = [
     {
@@ -83,12 +86,14 @@ export default function Settings({ topic, denied }) {
     { label: "Source", isOptional: true, cell: source },
     { label: "Actions", isAction: true, cell: edit },
   ];
+
   const page = (/** @type {Api.TopicSetting[]} */ settings) => {
     const rows = settings
       .filter((setting) => !onlyOverrides || isOverride(setting))
       .sort((a, b) => rank(a) - rank(b));
     return localPage(list, rows, columns, ({ name, doc }) => `${name} ${doc ?? ""}`);
   };
+
   return html`
     <div class="toolbar">
       <${Filter} list=${list} label="Filter settings" />
@@ -96,7 +101,9 @@ export default function Settings({ topic, denied }) {
         onChange=${(event) => list.set({ overrides: event.currentTarget.checked })} />
     </div>
     <${Loaded} resource=${resource}>${({ settings }) => html`
-      <${Table} caption="Settings" columns=${columns} rowKey=${({ name }) => name} list=${list} page=${page(settings)}
-        empty=${html`<${Empty} icon="settings" title="This topic uses the cluster's defaults" />`} />`}
+      <${Table} caption="Settings" columns=${columns} rowKey=${({ name }) => name} list=${list}
+        page=${page(settings)}
+        empty=${html`<${Empty} icon="settings" title="This topic uses the cluster's defaults" />`}
+      />`}
     <//>`;
 }

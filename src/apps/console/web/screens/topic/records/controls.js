@@ -38,6 +38,7 @@ export const encodingOptions = [
 export function SearchBox({ value, onSearch }) {
   const [draft, setDraft] = useState(value);
   useLayoutEffect(() => setDraft(value), [value]);
+
   const input = (/** @type {FieldEvent} */ { currentTarget: { value: text } }) => {
     setDraft(text);
     if (!text && value) onSearch("");
@@ -46,11 +47,14 @@ export function SearchBox({ value, onSearch }) {
     event.preventDefault();
     onSearch(draft.trim());
   };
+
   return html`<form class="record-search" role="search" aria-label="Records" onSubmit=${submit}>
     <div class="filter">
       <${Icon} name="search" />
-      <input type="search" aria-label="Search records" placeholder="Text, or an expression: value.id == 17"
-        enterkeyhint="search" autocomplete="off" autocapitalize="off" spellcheck=${false} value=${draft} onInput=${input} />
+      <input type="search" aria-label="Search records"
+        placeholder="Text, or an expression: value.id == 17" enterkeyhint="search"
+        autocomplete="off" autocapitalize="off" spellcheck=${false} value=${draft}
+        onInput=${input} />
     </div>
     <${Button} type="submit">Search<//>
   </form>`;
@@ -83,6 +87,7 @@ function Bound({ name, label, url }) {
     if (validity.valid)
       changeSearch({ [name]: value ? convert(value) : null, since: name === "until" && url.since });
   };
+
   return html`
     <${TimeField} key=${Boolean(at)} label="${label} time" defaultMs=${at ? digits : undefined}
       onChange=${change((text) => `@${parseTime(text)}`)} />
@@ -95,18 +100,25 @@ function MoreOptions({ url }) {
   const encoding = (/** @type {string} */ name, /** @type {string} */ label) =>
     html`<${Select} label=${label} options=${encodingOptions} value=${url[name] ?? ""}
       onChange=${(event) => changeSearch({ [name]: event.currentTarget.value || null })} />`;
+  const bounds = html`
+    <${Bound} name="from" label="From" url=${url} />
+    <${Bound} name="until" label="Before" url=${url} />`;
+
   return html`<div class="card record-options">
-    ${!url.live && html`<${Bound} name="from" label="From" url=${url} /><${Bound} name="until" label="Before" url=${url} />`}
+    ${!url.live && bounds}
     ${encoding("key_encoding", "Key encoding")}${encoding("value_encoding", "Value encoding")}
-    <${Checkbox} label="Show records of aborted and open transactions" checked=${Boolean(url.uncommitted)}
+    <${Checkbox} label="Show records of aborted and open transactions"
+      checked=${Boolean(url.uncommitted)}
       onChange=${(event) => changeSearch({ uncommitted: event.currentTarget.checked })} />
   </div>`;
 }
 
-const Syntax = () =>
-  html`<dl class="card facts">
-    ${EXAMPLES.map(([example, meaning]) => html`<dt>${meaning}</dt><dd><code>${example}</code></dd>`)}
-  </dl>`;
+function Syntax() {
+  const rows = EXAMPLES.map(
+    ([example, meaning]) => html`<dt>${meaning}</dt><dd><code>${example}</code></dd>`,
+  );
+  return html`<dl class="card facts">${rows}</dl>`;
+}
 
 /** @param {{url: Record<string, string>, partitions: Api.PartitionRow[]}} props */
 export function Options({ url, partitions }) {
@@ -115,41 +127,45 @@ export function Options({ url, partitions }) {
     "aria-expanded": open === id,
     onClick: () => setOpen(open === id ? "" : id),
   });
+
   const ages = [
     { value: "", label: "Any time" },
     ...Object.entries(AGES).map(([value, label]) => ({ value, label })),
   ];
+  const orderAndRange = html`
+    <${Segmented} label="Order" options=${ORDERS} value=${url.order ?? "newest"}
+      onChange=${(order) => changeSearch({ order: order === "oldest" && order })} />
+    <${Choice} label="Time range" options=${ages} other="Custom range"
+      value=${url.from || url.until ? "custom" : (url.since ?? "")}
+      onChange=${(since) => changeSearch({ since: since || null, from: null, until: null })} />`;
+
   const indexes = partitions.map(({ partition }) => ({
     value: String(partition),
     label: `Partition ${partition}`,
   }));
-  const hidden = ["key_encoding", "value_encoding", "uncommitted"].filter(
-    (name) => url[name],
-  ).length;
+  const moreOptions = ["key_encoding", "value_encoding", "uncommitted"];
+  const activeCount = moreOptions.filter((name) => url[name]).length;
+
   const columns = readColumns(url.columns);
   const remove = (/** @type {import("./query.js").Path} */ path) =>
     setQuery({ columns: columnsText(columns.filter((other) => other !== path)) });
+  const removeButtons = columns.map(
+    (path) =>
+      html`<${Button} kind="quiet" icon="close" label="Remove the column ${pathText(path)}"
+        onClick=${() => remove(path)}><code>${pathText(path)}</code><//>`,
+  );
+
   return html`
     <div class="row record-choices">
-      ${
-        !url.live &&
-        html`<${Segmented} label="Order" options=${ORDERS} value=${url.order ?? "newest"}
-          onChange=${(order) => changeSearch({ order: order === "oldest" && order })} />
-        <${Choice} label="Time range" options=${ages} other="Custom range"
-          value=${url.from || url.until ? "custom" : (url.since ?? "")}
-          onChange=${(since) => changeSearch({ since: since || null, from: null, until: null })} />`
-      }
+      ${!url.live && orderAndRange}
       <${Choice} label="Partitions" options=${[{ value: "", label: "All partitions" }, ...indexes]}
         other="Partitions ${url.partitions}" value=${url.partitions ?? ""}
         onChange=${(value) => changeSearch({ partitions: value || null })} />
-      <${Button} kind="quiet" icon="settings" ...${toggle("options")}>Options${hidden > 0 && ` (${hidden})`}<//>
+      <${Button} kind="quiet" icon="settings" ...${toggle("options")}>
+        Options${activeCount > 0 && ` (${activeCount})`}
+      <//>
       <${Button} kind="quiet" icon="info" ...${toggle("syntax")}>Syntax<//>
-      ${columns.map(
-        (
-          path,
-        ) => html`<${Button} kind="quiet" icon="close" label="Remove the column ${pathText(path)}"
-          onClick=${() => remove(path)}><code>${pathText(path)}</code><//>`,
-      )}
+      ${removeButtons}
     </div>
     ${open === "options" && html`<${MoreOptions} url=${url} />`}
     ${open === "syntax" && html`<${Syntax} />`}`;

@@ -22,7 +22,8 @@ import { hex, Outcome, partText } from "./table.js";
 
 /** @typedef {import("../../../ui/json-tree.js").JsonField} JsonField */
 /**
- * @typedef {Pick<import("../../topic.js").TabProps, "topic" | "denied"> & {onApplied: () => void}} Props
+ * @typedef {Pick<import("../../topic.js").TabProps, "topic" | "denied">
+ *   & {onApplied: () => void}} Props
  */
 /** @typedef {{topic: string, record: Api.RecordView, url: Fields}} BodyProps */
 
@@ -50,6 +51,7 @@ function literal(/** @type {Api.Part | null} */ part) {
 
 const filterBy = (/** @type {string} */ condition, changes = {}) =>
   changeSearch({ ...revealList(), q: condition, ...changes });
+
 /**
  * @param {Fields} url
  * @param {import("./query.js").Path} path
@@ -67,9 +69,11 @@ function fieldActions(root, url) {
     !field.entries && field.text.length <= LITERAL_LENGTH_MAX;
   const condition = (/** @type {JsonField} */ { path, text }) =>
     `${pathText([root, ...path])} == ${text}`;
+
   // Only an expression can be combined with another one.
   const isExpression = /^(key|value|headers)\b.*(==|!=|[<>]| in )/.test(url.q ?? "");
   const current = url.q?.includes("||") ? `(${url.q})` : url.q;
+
   return [
     { label: "Filter", icon: "filter", when, run: (field) => filterBy(condition(field)) },
     {
@@ -86,15 +90,19 @@ function fieldActions(root, url) {
 function Content({ part, name, url }) {
   if (part.form !== "base64")
     return html`<${JsonTree} text=${part.text} label=${name} actions=${fieldActions(name, url)} />`;
-  const [start, rest] = [
-    part.text.slice(0, DUMP_LENGTH_MAX),
-    part.text.length > DUMP_LENGTH_MAX ? " …" : "",
-  ];
+
+  const start = part.text.slice(0, DUMP_LENGTH_MAX);
+  const rest = part.text.length > DUMP_LENGTH_MAX ? " …" : "";
   // Text in another character set, or with control characters as separators, remains readable in
   // this form.
   const ascii = atob(start).replace(/[^ -~]/g, "·");
-  return html`<div class="json">${hex(start)}${rest}</div>
-    ${/\w{4}/.test(ascii) && html`<div class="json" role="group" aria-label="${name} as ASCII">${ascii}${rest}</div>`}`;
+  const asciiDump = html`<div class="json" role="group" aria-label="${name} as ASCII">
+    ${ascii}${rest}
+  </div>`;
+
+  return html`
+    <div class="json">${hex(start)}${rest}</div>
+    ${/\w{4}/.test(ascii) && asciiDump}`;
 }
 
 /** @param {BodyProps & {name: "key" | "value", title: string}} props */
@@ -105,32 +113,41 @@ function PartSection({ name, title, topic, record, url }) {
     return html`<section class="row"><h3>${title}</h3>
       <span class="unknown">${name === "key" ? "null" : "null (tombstone)"}</span></section>`;
   }
+
   const { schema, alternative, problem, encoding } = part;
   const choose = (/** @type {string} */ value) => setQuery({ [`${name}_encoding`]: value || null });
   const format = schema
     ? `${KINDS[schema.kind]} ${schema.message ?? ""} · schema ${schema.id}`
     : ENCODINGS[encoding];
+
   const key = name === "key" && literal(part);
+  const findKey =
+    key &&
+    html`<${Button} kind="quiet" icon="filter" label="Find the records with this key"
+      onClick=${() => filterBy(`key == ${key}`, { all: encoding !== "text" })} />`;
+  const copyLabel = part.form === "base64" ? `Copy the ${name} as base64` : `Copy the ${name}`;
+  const alternativeNotice =
+    alternative &&
+    html`<${Notice}
+      action=${html`<${Button} kind="quiet" onClick=${() => choose(alternative)}>Use it<//>`}>
+      The data also fits another encoding: ${ENCODINGS[alternative]}.
+    <//>`;
+  const truncationNotice = html`<${Notice}>
+    Only the beginning is shown. ${canDownload && "The download has all bytes."}
+  <//>`;
+
   return html`<section class="stack">
     <div class="row">
       <h3>${title}</h3><small>${format} · ${bytes(part.size_bytes)}</small>
-      <${Choice} label="${title} encoding" options=${encodingOptions} value=${url[`${name}_encoding`] ?? ""}
-        onChange=${choose} />
-      ${
-        key &&
-        html`<${Button} kind="quiet" icon="filter" label="Find the records with this key"
-          onClick=${() => filterBy(`key == ${key}`, { all: encoding !== "text" })} />`
-      }
-      ${!part.is_truncated && html`<${CopyButton} text=${part.text} label="Copy the ${name}${part.form === "base64" ? " as base64" : ""}" />`}
+      <${Choice} label="${title} encoding" options=${encodingOptions}
+        value=${url[`${name}_encoding`] ?? ""} onChange=${choose} />
+      ${findKey}
+      ${!part.is_truncated && html`<${CopyButton} text=${part.text} label=${copyLabel} />`}
       ${canDownload && html`<${Download} topic=${topic} record=${record} name=${name} />`}
     </div>
     ${problem && html`<${Notice} tone="warn" title="Shown as bytes.">${problem}<//>`}
-    ${
-      alternative &&
-      html`<${Notice} action=${html`<${Button} kind="quiet" onClick=${() => choose(alternative)}>Use it<//>`}>
-        The data also fits another encoding: ${ENCODINGS[alternative]}.<//>`
-    }
-    ${part.is_truncated && html`<${Notice}>Only the beginning is shown. ${canDownload && "The download has all bytes."}<//>`}
+    ${alternativeNotice}
+    ${part.is_truncated && truncationNotice}
     <${Content} part=${part} name=${name} url=${url} />
   </section>`;
 }
@@ -140,17 +157,27 @@ function Headers({ record: { headers, header_count }, url }) {
   const row = (/** @type {Api.Header} */ { name, value }) => {
     const path = ["headers", name];
     const text = literal(value);
+    const filter =
+      text &&
+      html`<${Button} kind="quiet" icon="filter" label="Filter by ${name}"
+        onClick=${() => filterBy(`${pathText(path)} == ${text}`)} />`;
+
     return html`<dt><code>${name}</code></dt>
       <dd>
         ${value ? html`<code>${partText(value)}</code>` : html`<span class="unknown">null</span>`}
-        ${text && html`<${Button} kind="quiet" icon="filter" label="Filter by ${name}" onClick=${() => filterBy(`${pathText(path)} == ${text}`)} />`}
-        <${Button} kind="quiet" icon="column" label="Add the column ${name}" onClick=${() => addColumn(url, path)} />
+        ${filter}
+        <${Button} kind="quiet" icon="column" label="Add the column ${name}"
+          onClick=${() => addColumn(url, path)} />
       </dd>`;
   };
+  const truncationNote = html`<small>
+    The first ${headers.length} of ${integer(header_count)}
+  </small>`;
+
   return html`<section class="stack">
     <div class="row"><h3>Headers</h3>
       ${header_count === 0 && html`<span class="unknown">none</span>`}
-      ${headers.length < header_count && html`<small>The first ${headers.length} of ${integer(header_count)}</small>`}
+      ${headers.length < header_count && truncationNote}
     </div>
     ${headers.length > 0 && html`<dl class="facts record-headers">${headers.map(row)}</dl>`}
   </section>`;
@@ -160,23 +187,40 @@ function Headers({ record: { headers, header_count }, url }) {
 function DeadLetter({ origin: { topic, partition, offset, reason } }) {
   const isKnown = partition !== null && offset !== null;
   const link = href(["topics", topic, "records"], isKnown ? { partition, offset } : {});
+  const position = isKnown && `, partition ${partition}, offset ${integer(offset)}`;
   return html`<${Notice} tone="warn" title="Dead letter">
-    of <a href=${link}>${topic}${isKnown && `, partition ${partition}, offset ${integer(offset)}`}</a>. ${reason}<//>`;
+    of <a href=${link}>${topic}${position}</a>. ${reason}
+  <//>`;
+}
+
+/** @param {{record: Api.RecordView}} props */
+function Batch({ record }) {
+  const { producer_id, producer_epoch, compression, transaction } = record.batch;
+  const producer =
+    producer_id === null ? "Not idempotent" : `Id ${producer_id}, epoch ${producer_epoch}`;
+  const outcome = transaction === "committed" ? "Committed" : html`<${Outcome} record=${record} />`;
+
+  return html`<section class="stack">
+    <h3>Batch</h3>
+    <${Facts} items=${[
+      ["Producer", producer],
+      ["Compression", compression === "uncompressed" ? "None" : compression],
+      ["Transaction", transaction ? outcome : "None"],
+    ]} />
+  </section>`;
 }
 
 /** @param {BodyProps} props */
 function Body({ topic, record, url }) {
-  const { producer_id, producer_epoch, compression, transaction } = record.batch;
   const following = { partitions: record.partition, from: record.offset, order: "oldest" };
   const listFromHere = () =>
     changeSearch({ ...revealList(), ...following, q: null, since: null, until: null, live: null });
-  const outcome = transaction === "committed" ? "Committed" : html`<${Outcome} record=${record} />`;
+  const gapNotice = html`<${Notice} title="There is no record at offset ${url.offset}.">
+    It was deleted, or the offset belongs to a transaction marker. This is the next record.
+  <//>`;
+
   return html`
-    ${
-      record.offset !== url.offset &&
-      html`<${Notice} title="There is no record at offset ${url.offset}.">
-        It was deleted, or the offset belongs to a transaction marker. This is the next record.<//>`
-    }
+    ${record.offset !== url.offset && gapNotice}
     ${record.dead_letter && html`<${DeadLetter} origin=${record.dead_letter} />`}
     <div class="row spread record-time">
       <${Time} ms=${record.timestamp_ms} hasMillis /><${Outcome} record=${record} />
@@ -185,14 +229,7 @@ function Body({ topic, record, url }) {
     <${PartSection} name="key" title="Key" topic=${topic} record=${record} url=${url} />
     <${PartSection} name="value" title="Value" topic=${topic} record=${record} url=${url} />
     <${Headers} record=${record} url=${url} />
-    <section class="stack"><h3>Batch</h3><${Facts} items=${[
-      [
-        "Producer",
-        producer_id === null ? "Not idempotent" : `Id ${producer_id}, epoch ${producer_epoch}`,
-      ],
-      ["Compression", compression === "uncompressed" ? "None" : compression],
-      ["Transaction", transaction ? outcome : "None"],
-    ]} /></section>`;
+    <${Batch} record=${record} />`;
 }
 
 /** @param {Props & {record: Api.RecordView, hasBytes: boolean}} props */
@@ -207,18 +244,27 @@ function Actions({ topic, record, hasBytes, denied, onApplied }) {
   // The policy is unknown without the permission DescribeConfigs. The preview then says if the
   // topic is not compacted.
   const isDeletable = key && value && (topic.cleanup_policy?.includes("compact") ?? true);
+
+  const returnAction = html`<${Action} id="return-record" kind="primary" text="Return">
+    <${ReturnDeadLetters} ...${props} />
+  <//>`;
+  const deleteAction =
+    isDeletable &&
+    html`<${Action} id="delete-key" kind="quiet" icon="trash" text="Delete this key"
+      denied=${denied("write") || (hasBytes && key.base64 === null && "The key is too large.")}>
+      <${DeleteKey} topic=${topic} record=${record} onApplied=${onApplied} />
+    <//>`;
+
   return html`<div class="row record-actions">
-    ${dead_letter && html`<${Action} id="return-record" kind="primary" text="Return"><${ReturnDeadLetters} ...${props} /><//>`}
+    ${dead_letter && returnAction}
     <${Action} id="edit-record" kind="quiet" icon="edit" text="Edit and send"
       denied=${denied("write") || (hasBytes && isCut && "The record is too large to edit.")}>
-      ${hasBytes && html`<${Produce} topic=${topic} original=${record} onApplied=${onApplied} />`}<//>
-    <${Action} id="send-record" kind="quiet" icon="send" text="Send again"><${SendAgain} ...${props} /><//>
-    ${
-      isDeletable &&
-      html`<${Action} id="delete-key" kind="quiet" icon="trash" text="Delete this key"
-        denied=${denied("write") || (hasBytes && key.base64 === null && "The key is too large.")}>
-        <${DeleteKey} topic=${topic} record=${record} onApplied=${onApplied} /><//>`
-    }
+      ${hasBytes && html`<${Produce} topic=${topic} original=${record} onApplied=${onApplied} />`}
+    <//>
+    <${Action} id="send-record" kind="quiet" icon="send" text="Send again">
+      <${SendAgain} ...${props} />
+    <//>
+    ${deleteAction}
   </div>`;
 }
 
@@ -233,6 +279,7 @@ function useRecord(topic, row) {
   const query = { topic, partition, offset, key_encoding, value_encoding };
   const isSettled = useDebounced(JSON.stringify(query), LOAD_DELAY_MS) === JSON.stringify(query);
   const resource = useApi(isSettled ? "record" : null, query);
+
   const isLoading = !isSettled || resource.isLoading;
   /** @type {Resource<Api.RecordView>} */
   const current = isLoading ? { ...resource, isLoading, data: row, error: undefined } : resource;
@@ -248,25 +295,44 @@ export function Detail({ topic, denied, navigation: { row, step, canStep, close 
     setQuery(revealList());
     onApplied();
   };
+
+  const copyLink =
+    record &&
+    html`<${CopyButton} icon="link" label="Copy the link"
+      text=${shareLink(topic.name, record, url)} />`;
+  const actions =
+    record &&
+    html`<${Actions} topic=${topic} record=${record} hasBytes=${!resource.isLoading}
+      denied=${denied} onApplied=${finish} />`;
   const content = html`
     <div class="row panel-header">
-      <h2 aria-live="polite">Partition ${url.partition}, offset ${record ? integer(record.offset) : url.offset}</h2>
-      <${Button} kind="quiet" icon="up" label="Previous record" aria-disabled=${!canStep(-1) || undefined}
-        onClick=${() => canStep(-1) && step(-1)} />
-      <${Button} kind="quiet" icon="down" label="Next record" aria-disabled=${!canStep(1) || undefined}
-        onClick=${() => canStep(1) && step(1)} />
-      ${record && html`<${CopyButton} icon="link" label="Copy the link" text=${shareLink(topic.name, record, url)} />`}
+      <h2 aria-live="polite">
+        Partition ${url.partition}, offset ${record ? integer(record.offset) : url.offset}
+      </h2>
+      <${Button} kind="quiet" icon="up" label="Previous record"
+        aria-disabled=${!canStep(-1) || undefined} onClick=${() => canStep(-1) && step(-1)} />
+      <${Button} kind="quiet" icon="down" label="Next record"
+        aria-disabled=${!canStep(1) || undefined} onClick=${() => canStep(1) && step(1)} />
+      ${copyLink}
       <${Button} kind="quiet" icon="close" label="Close" onClick=${close} />
     </div>
-    ${record && html`<${Actions} topic=${topic} record=${record} hasBytes=${!resource.isLoading} denied=${denied} onApplied=${finish} />`}
-    <div class="stack panel-body record" tabindex="0" role="group" aria-label="Contents of the record">
-      <${Loaded} resource=${resource}>${(record) => html`<${Body} topic=${topic.name} record=${record} url=${url} />`}<//>
+    ${actions}
+    <div class="stack panel-body record" tabindex="0" role="group"
+      aria-label="Contents of the record">
+      <${Loaded} resource=${resource}>
+        ${(record) => html`<${Body} topic=${topic.name} record=${record} url=${url} />`}
+      <//>
     </div>`;
+
   if (!isWide.use())
     return html`<${Dialog} kind="panel" label="Record" onClose=${close}>${content}<//>`;
   return html`<section class="record-pane" aria-label="Record">
     ${content}
-    <p class="record-keys"><kbd>↑</kbd><kbd>↓</kbd><span>Move</span><kbd>→</kbd><span>Contents</span>
-      <kbd>x</kbd><span>Select</span><kbd>Esc</kbd><span>Close</span></p>
+    <p class="record-keys">
+      <kbd>↑</kbd><kbd>↓</kbd><span>Move</span>
+      <kbd>→</kbd><span>Contents</span>
+      <kbd>x</kbd><span>Select</span>
+      <kbd>Esc</kbd><span>Close</span>
+    </p>
   </section>`;
 }

@@ -19,7 +19,8 @@ const FORMATS = {
   json: ["JSON lines", "Has the exact bytes. ottla produce --json reads the file."],
   decoded_json: [
     "JSON lines, decoded",
-    "Has JSON in place of Avro and Protobuf. ottla produce --json --schema-registry reads the file.",
+    "Has JSON in place of Avro and Protobuf. " +
+      "ottla produce --json --schema-registry reads the file.",
   ],
   csv: [
     "CSV",
@@ -29,6 +30,9 @@ const FORMATS = {
 /** The byte order mark makes spreadsheets read the file as UTF-8. */
 const CSV_HEADER = "\ufeffpartition,offset,time,key,value,headers\n";
 const NOTHING = { count: 0, size: 0, progress: /** @type {Api.SearchProgress | null} */ (null) };
+const LIMIT_ADVICE = "Narrow the search, or use ottla consume, which has no limit.";
+/** @type {Lookup<string, string>} */
+const EXTENSIONS = { json: "json", text: "txt" };
 
 /**
  * @param {string} name
@@ -45,6 +49,7 @@ function download(name, parts) {
 /** Returns a search for the selected records, or for all results if none is selected. */
 function exportedSearch(/** @type {Props} */ { search, selected }) {
   if (!selected.length) return { ...search, limit: RECORDS_MAX };
+
   const partitions = [...new Set(selected.map(({ partition }) => partition))];
   const terms = partitions.map((index) => {
     const offsets = selected
@@ -52,6 +57,7 @@ function exportedSearch(/** @type {Props} */ { search, selected }) {
       .map(({ offset }) => offset);
     return `partition == ${index} && offset in [${offsets.join()}]`;
   });
+
   return {
     ...search,
     partitions,
@@ -61,6 +67,22 @@ function exportedSearch(/** @type {Props} */ { search, selected }) {
   };
 }
 
+/**
+ * Describes the progress of an export, or its scope before it has started.
+ * @param {typeof NOTHING} read
+ * @param {number} selectedCount
+ */
+function statusText({ count, size, progress }, selectedCount) {
+  if (progress) {
+    const fraction = percent(progress.fraction);
+    return `${plural(count, "record")} with ${bytes(size)}, from ${fraction} of the range.`;
+  }
+  if (selectedCount) return `Exports ${plural(selectedCount, "selected record")}.`;
+
+  const limits = `${integer(RECORDS_MAX)} records or ${bytes(BYTES_MAX)}`;
+  return `Exports all results of the search in its order, up to ${limits}.`;
+}
+
 /** @param {Props} props */
 function ExportDialog({ search, selected }) {
   const hasRegistry = useSession().features.schema_registry;
@@ -68,6 +90,7 @@ function ExportDialog({ search, selected }) {
   const [isStarted, setStarted] = useState(false);
   const [{ count, size, progress }, setRead] = useState(NOTHING);
   const parts = useRef(/** @type {BlobPart[]} */ ([]));
+
   const stream = useStream(isStarted ? "records/export" : null, {
     body: { search: exportedSearch({ search, selected }), format },
     onItems: (chunks) => {
@@ -81,15 +104,15 @@ function ExportDialog({ search, selected }) {
       }));
     },
   });
+
   const save = () => {
     const isCsv = format === "csv";
-    download(`${search.topic}.${isCsv ? "csv" : "jsonl"}`, [
-      isCsv ? CSV_HEADER : "",
-      ...parts.current,
-    ]);
+    const name = `${search.topic}.${isCsv ? "csv" : "jsonl"}`;
+    download(name, [isCsv ? CSV_HEADER : "", ...parts.current]);
     toast(`Exported ${plural(count, "record")}.`);
     closeAction();
   };
+
   const problem = progress?.partitions.find((partition) => partition.problem)?.problem;
   const isComplete = selected.length
     ? count === selected.length
@@ -99,6 +122,7 @@ function ExportDialog({ search, selected }) {
     if (stream.status === "ended" && isComplete) save();
     else if (stream.status === "open" && size > BYTES_MAX) stream.cancel();
   }, [stream.status, size, progress]);
+
   const isStopped =
     isStarted && stream.status !== "open" && stream.status !== "idle" && !isComplete;
   const submit = (/** @type {FormEvent} */ event) => {
@@ -106,29 +130,26 @@ function ExportDialog({ search, selected }) {
     if (isStopped) save();
     else setStarted(true);
   };
+
   const offered = Object.entries(FORMATS).filter(
     ([value]) => hasRegistry || value !== "decoded_json",
   );
+  const options = offered.map(([value, [label]]) => ({ value, label }));
+  const choose = (/** @type {FieldEvent} */ event) =>
+    setFormat(/** @type {typeof format} */ (event.currentTarget.value));
+  const incompleteNotice = html`<${Notice} tone=${stream.error ? "bad" : "warn"}
+    title="The export is incomplete.">
+    ${stream.error?.message ?? problem ?? LIMIT_ADVICE}
+  <//>`;
+
   return html`<${Dialog} label="Export records" onClose=${closeAction}>
     <form onSubmit=${submit}>
       <h2>Export records</h2>
       <div class="sheet-body">
-        <${Select} label="Format" options=${offered.map(([value, [label]]) => ({ value, label }))} value=${format}
-          hint=${FORMATS[format][1]} disabled=${isStarted} onInput=${(event) => setFormat(/** @type {typeof format} */ (event.currentTarget.value))} />
-        <p class="soft" role="status">
-          ${
-            progress
-              ? `${plural(count, "record")} with ${bytes(size)}, from ${percent(progress.fraction)} of the range.`
-              : selected.length
-                ? `Exports ${plural(selected.length, "selected record")}.`
-                : `Exports all results of the search in its order, up to ${integer(RECORDS_MAX)} records or ${bytes(BYTES_MAX)}.`
-          }
-        </p>
-        ${
-          isStopped &&
-          html`<${Notice} tone=${stream.error ? "bad" : "warn"} title="The export is incomplete.">
-            ${stream.error?.message ?? problem ?? "Narrow the search, or use ottla consume, which has no limit."}<//>`
-        }
+        <${Select} label="Format" options=${options} value=${format} hint=${FORMATS[format][1]}
+          disabled=${isStarted} onInput=${choose} />
+        <p class="soft" role="status">${statusText({ count, size, progress }, selected.length)}</p>
+        ${isStopped && incompleteNotice}
       </div>
       <div class="sheet-footer">
         <${Button} onClick=${closeAction}>Cancel<//>
@@ -143,9 +164,13 @@ function ExportDialog({ search, selected }) {
  * An export changes nothing, so it is not an `Action`, which a read-only console would deny.
  * @param {Props} props
  */
-export const Export = (props) => html`
-  <${Button} icon="download" aria-haspopup="dialog" onClick=${() => setQuery({ dialog: "export" })}>Export<//>
-  ${useRoute().query.dialog === "export" && html`<${ExportDialog} ...${props} />`}`;
+export function Export(props) {
+  const isOpen = useRoute().query.dialog === "export";
+  return html`
+    <${Button} icon="download" aria-haspopup="dialog"
+      onClick=${() => setQuery({ dialog: "export" })}>Export<//>
+    ${isOpen && html`<${ExportDialog} ...${props} />`}`;
+}
 
 /**
  * Saves the bytes of a key or value as the producer has written them. An incomplete download saves
@@ -158,19 +183,22 @@ export function Download({ topic, record, name }) {
     const { partition, offset } = record;
     const body = { topic, partition, offset, is_key: name === "key" };
     const parts = [];
+
     setBusy(true);
     try {
       for await (const chunks of readStream("records/download", { body })) {
         for (const chunk of chunks)
           parts.push(Uint8Array.from(atob(chunk), (char) => char.charCodeAt(0)));
       }
-      const encoding = record[name]?.encoding;
-      const extension = encoding === "json" ? "json" : encoding === "text" ? "txt" : "bin";
+
+      const extension = EXTENSIONS[record[name]?.encoding ?? "bytes"] ?? "bin";
       download(`${topic}-${partition}-${offset}-${name}.${extension}`, parts);
     } catch (error) {
       toast(/** @type {Error} */ (error).message, "bad");
     }
     setBusy(false);
   };
-  return html`<${Button} kind="quiet" icon="download" label="Download the ${name}" isBusy=${isBusy} onClick=${save} />`;
+
+  return html`<${Button} kind="quiet" icon="download" label="Download the ${name}"
+    isBusy=${isBusy} onClick=${save} />`;
 }

@@ -32,6 +32,7 @@ export function useSelection(/** @type {string} */ searchKey) {
   const [selected, setSelected] = useState(/** @type {Map<string, Api.RecordView>} */ (new Map()));
   const clear = () => setSelected(new Map());
   useLayoutEffect(clear, [searchKey]);
+
   const set = (/** @type {Api.RecordView[]} */ records, /** @type {boolean} */ isSelected) => {
     const changed = new Map(selected);
     for (const record of records) {
@@ -41,6 +42,7 @@ export function useSelection(/** @type {string} */ searchKey) {
     setSelected(changed);
   };
   const has = (/** @type {Api.RecordView} */ record) => selected.has(recordId(record));
+
   return { records: [...selected.values()], has, set, clear };
 }
 
@@ -63,17 +65,20 @@ export function useNavigation(/** @type {Selection} */ selection) {
       rowLink(record)?.focus({ preventScroll: true });
     rowLink(record)?.closest("tr")?.scrollIntoView({ block: "nearest" });
   };
+
   const step = (/** @type {1 | -1} */ direction) => {
     if (pending.current) return;
-    if (!row)
-      return open(
-        records.find((record) => rowLink(record)?.closest("tr:focus-within")) ?? records[0],
-      );
+    if (!row) {
+      const focused = records.find((record) => rowLink(record)?.closest("tr:focus-within"));
+      return open(focused ?? records[0]);
+    }
+
     const page = direction > 0 ? next : previous;
     if (records[index + direction] || !page) return open(records[index + direction]);
     pending.current = direction;
     setQuery(page, { push: true });
   };
+
   const close = () => {
     pending.current = 0;
     // The list cannot take the focus while a modal panel is open.
@@ -81,8 +86,12 @@ export function useNavigation(/** @type {Selection} */ selection) {
     setQuery(CLOSED);
     rowLink(row)?.focus({ preventScroll: true });
   };
+
   useLayoutEffect(() => {
-    if (!pending.current || (listing.isRunning && (pending.current < 0 || !records.length))) return;
+    if (!pending.current) return;
+    // The first record of a page is known once it arrives, and the last one once the search ends.
+    if (listing.isRunning && (pending.current < 0 || !records.length)) return;
+
     open(records.at(pending.current > 0 ? 0 : -1));
     pending.current = 0;
   }, [listing]);
@@ -95,6 +104,7 @@ export function useNavigation(/** @type {Selection} */ selection) {
       if (!target.isConnected || target.closest(OWN_KEYS)) return;
       // Outside of the list, the arrow keys scroll the page.
       if (!(isOpen || target.closest(".record-table") || ["j", "k"].includes(event.key))) return;
+
       /** @type {Lookup<string, () => unknown>} */
       const actions = {
         ArrowDown: () => step(1),
@@ -106,6 +116,7 @@ export function useNavigation(/** @type {Selection} */ selection) {
         ArrowLeft: () => rowLink(row)?.focus(),
         Escape: close,
       };
+
       if (actions[event.key]) event.preventDefault();
       actions[event.key]?.();
     };
@@ -113,7 +124,9 @@ export function useNavigation(/** @type {Selection} */ selection) {
     return () => removeEventListener("keydown", keydown);
   });
 
-  const canStep = (/** @type {1 | -1} */ direction) =>
-    Boolean(row && (records[index + direction] || (direction > 0 ? next : previous)));
+  const canStep = (/** @type {1 | -1} */ direction) => {
+    const page = direction > 0 ? next : previous;
+    return Boolean(row && (records[index + direction] || page));
+  };
   return { isOpen, row, onList, step, canStep, close };
 }

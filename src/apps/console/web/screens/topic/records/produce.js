@@ -39,11 +39,13 @@ function editable(/** @type {Api.Part | null | undefined} */ part) {
  */
 function input(text, encoding, original) {
   if (encoding === "null" || (encoding === "auto" && !text)) return null;
+
   const first = editable(original);
   const isUnedited = original && text === first.text && encoding === first.encoding;
   if (isUnedited && isExact(original)) return { text: original.text, encoding };
   // The panel denies the edit if a part lacks its bytes.
   if (isUnedited) return { text: /** @type {string} */ (original.base64), encoding: "base64" };
+
   if (encoding !== "schema" || !hasSchemaId(original)) return { text, encoding };
   return {
     text,
@@ -62,6 +64,7 @@ function parseHeaders(
   /** @type {Api.RecordView["headers"]} */ originals,
 ) {
   const unused = [...originals];
+
   /** @returns {Api.Change<"produce-record">["headers"][number]} */
   const parse = (/** @type {string} */ line) => {
     const index = unused.findIndex((header) => headerLine(header) === line);
@@ -71,10 +74,12 @@ function parseHeaders(
         ? { name, value: value.base64, is_base64: true }
         : { name, value: value?.text ?? null };
     }
+
     const [, name, value] = /^([^=]+)=(.*)$/.exec(line) ?? [];
     if (!name) throw new Error(`Write the header “${line.trim()}” as name=value.`);
     return { name, value };
   };
+
   return text
     .split(/\r?\n/)
     .filter((line) => line.trim())
@@ -97,11 +102,13 @@ export const partitionerOf = (/** @type {Fields} */ fields) =>
 /** @param {{topic: Api.TopicSummary, original?: Api.RecordView, onApplied: () => void}} props */
 export function Produce({ topic, original, onApplied }) {
   const hasRegistry = useSession().features.schema_registry;
-  const [key, value] = [editable(original?.key), editable(original?.value)];
+  const key = editable(original?.key);
+  const value = editable(original?.value);
   const [nulls, setNulls] = useState({
     key: key.encoding === "null",
     value: value.encoding === "null",
   });
+
   const change = (/** @type {Fields} */ fields) => {
     /** @type {Record<"key" | "value", Input | null> & Lookup<string, Input | null>} */
     const parts = {
@@ -109,12 +116,14 @@ export function Produce({ topic, original, onApplied }) {
       value: input(fields.value, /** @type {Encoding} */ (fields.value_encoding), original?.value),
     };
     if (!parts.value && fields.value_encoding !== "null") return null;
+
     // Newly encoded data begins with its schema id, which a header with an id would contradict.
     const isStale = (/** @type {{name: string}} */ { name }) =>
       parts[/^__(key|value)_schema_id$/.exec(name)?.[1] ?? ""]?.encoding === "schema";
     const headers = parseHeaders(fields.headers, original?.headers ?? []).filter(
       (header) => !isStale(header),
     );
+
     const isSameKey = fields.key === key.text && fields.key_encoding === key.encoding;
     const partitioner = partitionerOf(fields);
     // An edited record must replace its original, whichever partitioner has placed that.
@@ -127,6 +136,7 @@ export function Produce({ topic, original, onApplied }) {
       headers,
     };
   };
+
   /** @type {(name: string, label: string, first: string, nullLabel: string) => Children} */
   const encoding = (name, label, first, nullLabel) => {
     const options = [
@@ -137,16 +147,25 @@ export function Produce({ topic, original, onApplied }) {
       { value: "base64", label: "Base64" },
       { value: "null", label: nullLabel },
     ];
-    return html`<${Select} label=${label} name="${name}_encoding" options=${options} defaultValue=${first}
-      onInput=${(event) => setNulls({ ...nulls, [name]: event.currentTarget.value === "null" })} />`;
+    const onInput = (/** @type {FieldEvent} */ event) =>
+      setNulls({ ...nulls, [name]: event.currentTarget.value === "null" });
+    return html`<${Select} label=${label} name="${name}_encoding" options=${options}
+      defaultValue=${first} onInput=${onInput} />`;
   };
-  return html`<${ChangeDialog} name="produce-record" title=${original ? "Edit and send" : "Produce a record"}
-    submit="Produce" change=${change} done="Wrote a record to ${topic.name}." onApplied=${onApplied}>
-    <${TextArea} label="Value" name="value" isCode rows="5" defaultValue=${value.text} disabled=${nulls.value}
-      hint=${hasRegistry && !original && `JSON is encoded with the subject ${topic.name}-value, if the registry has it.`} />
+
+  const subject = `${topic.name}-value`;
+  const schemaHint = `JSON is encoded with the subject ${subject}, if the registry has it.`;
+
+  return html`<${ChangeDialog} name="produce-record"
+    title=${original ? "Edit and send" : "Produce a record"} submit="Produce" change=${change}
+    done="Wrote a record to ${topic.name}." onApplied=${onApplied}>
+    <${TextArea} label="Value" name="value" isCode rows="5" defaultValue=${value.text}
+      disabled=${nulls.value} hint=${hasRegistry && !original && schemaHint} />
     <div class="pair">
-      <${TextArea} label="Key" name="key" isCode rows="1" defaultValue=${key.text} disabled=${nulls.key} placeholder="None" />
-      <${Field} label="Partition" name="partition" type="number" min="0" max=${topic.partitions - 1} placeholder="Automatic" />
+      <${TextArea} label="Key" name="key" isCode rows="1" defaultValue=${key.text}
+        disabled=${nulls.key} placeholder="None" />
+      <${Field} label="Partition" name="partition" type="number" min="0"
+        max=${topic.partitions - 1} placeholder="Automatic" />
     </div>
     <details open=${Boolean(original)}>
       <summary>Headers and encodings</summary>
@@ -166,6 +185,7 @@ export function Produce({ topic, original, onApplied }) {
 /** @param {{topic: Api.TopicSummary, record: Api.RecordView, onApplied: () => void}} props */
 export function DeleteKey({ topic, record: { key, partition, headers }, onApplied }) {
   if (key?.base64 == null) return null;
+
   /** @type {Api.Change<"produce-record">} */
   const change = {
     topic: topic.name,
@@ -180,8 +200,9 @@ export function DeleteKey({ topic, record: { key, partition, headers }, onApplie
       .filter(({ name }) => name === "__key_schema_id")
       .map(({ name, value }) => ({ name, value: value?.base64 ?? null, is_base64: true })),
   };
-  return html`<${ChangeDialog} name="produce-record" title="Delete this key" submit="Delete the key" change=${() => change}
-    done="Wrote a tombstone to ${topic.name}." onApplied=${onApplied}>
+
+  return html`<${ChangeDialog} name="produce-record" title="Delete this key" submit="Delete the key"
+    change=${() => change} done="Wrote a tombstone to ${topic.name}." onApplied=${onApplied}>
     <div class="json" role="group" aria-label="Key">${partText(key).slice(0, 500)}</div>
   <//>`;
 }

@@ -23,8 +23,10 @@ export const ENCODINGS = {
 };
 
 /** `from` and `until` are an offset, or `@` and a time in milliseconds. */
-const point = (/** @type {string | undefined} */ text) =>
-  !text ? undefined : text.startsWith("@") ? { time_ms: text.slice(1) } : { offset: text };
+function point(/** @type {string | undefined} */ text) {
+  if (!text) return undefined;
+  return text.startsWith("@") ? { time_ms: text.slice(1) } : { offset: text };
+}
 
 /**
  * Returns the body of a search request, without its paging.
@@ -36,12 +38,13 @@ export function readSearch(topic, url) {
   // A number, a UUID or text outside of ASCII can be the decoded form of other bytes, which have
   // another partition.
   const isVerbatim = key && !url.key_encoding && !/^"(-?\d+|[\da-f-]{36})"$|[^ -~]/.test(key);
+  const readsOnlyKeyPartitions = isVerbatim && !url.all && !url.partitions && !url.live;
+
   return /** @satisfies {Api.Body<"records/search">} */ ({
     topic,
     filter: url.q ?? "",
     partitions: url.partitions?.split(",").map(Number) ?? [],
-    partitions_of_key:
-      isVerbatim && !url.all && !url.partitions && !url.live ? unquote(key) : undefined,
+    partitions_of_key: readsOnlyKeyPartitions ? unquote(key) : undefined,
     from: url.since ? { age_ms: url.since } : point(url.from),
     until: point(url.until),
     order: url.order === "oldest" ? "oldest_first" : "newest_first",
@@ -77,9 +80,8 @@ export const pathText = (/** @type {Path} */ [root, ...rest]) =>
 export function readColumns(text = "") {
   /** @type {Path[]} */
   const paths = [];
-  for (const [, root, name, index, quoted] of text.matchAll(
-    /(?:^|,)(\w+)|\.(\w+)|\[(\d+)]|\[("(?:[^"\\]|\\.)*")]/g,
-  )) {
+  const steps = text.matchAll(/(?:^|,)(\w+)|\.(\w+)|\[(\d+)]|\[("(?:[^"\\]|\\.)*")]/g);
+  for (const [, root, name, index, quoted] of steps) {
     if (root) paths.push([root]);
     else paths.at(-1)?.push(name ?? (quoted ? unquote(quoted) : Number(index)));
   }

@@ -12,6 +12,8 @@ import { SendActions } from "./send.js";
 import { RecordTable, SelectAll } from "./table.js";
 
 const PAGE_SIZE = 50;
+/** With more partitions, the progress bar has one segment for all of them. */
+const SEGMENTS_MAX = 64;
 const OPPOSITE = /** @type {const} */ ({
   newest_first: "oldest_first",
   oldest_first: "newest_first",
@@ -30,6 +32,7 @@ function usePage(search, { cursor, back }) {
     undecodable: 0n,
   });
   const [start, setStart] = useState({ cursor, count: 0, undecodable: 0n });
+
   const order = back ? OPPOSITE[search.order] : search.order;
   const stream = useStream("records/search", {
     body: { ...search, order, cursor: start.cursor, limit: PAGE_SIZE - start.count },
@@ -40,11 +43,13 @@ function usePage(search, { cursor, back }) {
       setFound(({ records }) => ({ records: [...records, ...added], progress, undecodable }));
     },
   });
+
   const { records, progress, undecodable } = found;
   const resume = () => {
     setStart({ cursor: progress?.cursor ?? cursor, count: records.length, undecodable });
     stream.restart();
   };
+
   const isRunning = stream.status === "open" || stream.status === "idle";
   const isFull = records.length >= PAGE_SIZE;
   return {
@@ -84,6 +89,7 @@ function searchedPart(
   /** @type {string} */ order,
 ) {
   if (omissions.length) return "the partitions that could be read";
+
   const percent = Math.min(99, Math.floor(fraction * 100));
   const size = percent ? `${percent}%` : plural(sum(partitions, "searched"), "offset");
   return `the ${order === "newest_first" ? "newest" : "oldest"} ${size}`;
@@ -94,11 +100,13 @@ function searchedPart(
  */
 function summary({ records, progress, isRunning }, search, url) {
   if (!progress) return isRunning ? "Searching…" : "Nothing has been searched";
+
   const skipped = records.length && (pageNumber(url) - 1) * PAGE_SIZE;
   const count = skipped + records.length;
   const first = skipped ? `${integer(skipped + 1)}–` : "";
   const shown =
     first + (search.filter ? plural(count, "match", "matches") : plural(count, "record"));
+
   // Transaction markers and compacted records also have offsets.
   const total = sum(progress.partitions, "total");
   if (progress.omissions.length) return `${shown} in ${searchedPart(progress, search.order)}`;
@@ -106,85 +114,122 @@ function summary({ records, progress, isRunning }, search, url) {
     return `${first}${integer(count)} of up to ${plural(total, "record")}`;
   }
   if (!search.filter || url.back) return shown;
+
   if (progress.is_complete && endsEarly(progress)) return `${shown} before the open transaction`;
   const part = progress.is_complete ? "the whole range" : searchedPart(progress, search.order);
   return `${shown} in ${part} of up to ${plural(total, "record")}`;
 }
 
-const share = (/** @type {{searched: Numeric, total: Numeric | null}} */ { searched, total }) =>
-  total === null ? null : searched === total ? 1 : ratio(searched, total);
+/** Returns the searched fraction of a partition, or null if its size is unknown. */
+function share(/** @type {{searched: Numeric, total: Numeric | null}} */ { searched, total }) {
+  if (total === null) return null;
+  return searched === total ? 1 : ratio(searched, total);
+}
+
+function coverageRow(/** @type {Api.PartitionProgress} */ partition) {
+  const { searched, total, problem } = partition;
+  const text = total === null ? "unknown" : `${integer(searched)} of ${integer(total)}`;
+  return html`
+    <dt>Partition ${partition.partition}</dt>
+    <dd><${Bar} ratio=${share(partition)}>${text}<//>${" "}${problem}</dd>`;
+}
 
 /** @param {{progress: Api.SearchProgress}} props */
-const Coverage = ({ progress: { partitions, fraction } }) =>
-  html`<details class="coverage">
+function Coverage({ progress: { partitions, fraction } }) {
+  const overall = { searched: fraction, total: 1, problem: null };
+  const parts = partitions.length <= SEGMENTS_MAX ? partitions : [overall];
+  const segments = parts.map(
+    (part) => html`<span class=${classes(part.problem && "warn")}>
+      <i style=${{ width: `${(share(part) ?? 0) * 100}%` }} />
+    </span>`,
+  );
+
+  return html`<details class="coverage">
     <summary>
       <span class="sr-only">Progress by partition</span>
-      <span class="coverage-track" aria-hidden="true">
-        ${(partitions.length <= 64
-          ? partitions
-          : [{ searched: fraction, total: 1, problem: null }]
-        ).map(
-          (partition) => html`<span class=${classes(partition.problem && "warn")}>
-            <i style=${{ width: `${(share(partition) ?? 0) * 100}%` }} /></span>`,
-        )}
-      </span>
+      <span class="coverage-track" aria-hidden="true">${segments}</span>
     </summary>
-    <dl class="facts">
-      ${partitions.map(
-        (partition) => html`<dt>Partition ${partition.partition}</dt>
-        <dd><${Bar} ratio=${share(partition)}>
-          ${partition.total === null ? "unknown" : `${integer(partition.searched)} of ${integer(partition.total)}`}<//>
-          ${" "}${partition.problem}</dd>`,
-      )}
-    </dl>
+    <dl class="facts">${partitions.map(coverageRow)}</dl>
   </details>`;
+}
 
 /** @param {{omissions?: Api.Omission[]}} props */
 export const MissingPartitions = ({ omissions = [] }) =>
   omissions.map(
     ({ partitions, message }) =>
-      html`<${Notice} tone="warn" title="${plural(partitions ?? 0, "partition")} cannot be read.">${message}<//>`,
+      html`<${Notice} tone="warn" title="${plural(partitions ?? 0, "partition")} cannot be read.">
+        ${message}
+      <//>`,
   );
 
-/** @param {{page: Page, search: import("./query.js").Search}} props */
-function Caveats({ page: { progress, undecodable, error, isRunning }, search }) {
-  if (!progress) return null;
-  const indexes = progress.partitions.map(({ partition }) => partition).join(" and ");
-  const all = html`<${Button} kind="quiet" onClick=${() => changeSearch({ all: true })}>Search all partitions<//>`;
-  const open = progress.partitions.filter((partition) => partition.ends_at_open_transaction).length;
-  const uncommitted = html`<${Button} kind="quiet" onClick=${() => changeSearch({ uncommitted: true })}>Include them<//>`;
+/** @param {{count: bigint, progress: Api.SearchProgress}} props */
+function UndecodableNotice({ count, progress }) {
   const unreadable = progress.omissions.length
     ? undefined
     : progress.partitions.find(({ problem }) => problem);
   const advice = unreadable
     ? `Partition ${unreadable.partition}: ${unreadable.problem}`
     : "You can choose the encoding under Options.";
+
+  return html`<${Notice} tone="warn" title="${plural(count, "record")} could not be decoded.">
+    The search may have missed matches among them. ${advice}
+  <//>`;
+}
+
+/** @param {{partitionCount: number}} props */
+function OpenTransactionNotice({ partitionCount }) {
+  const include = html`<${Button} kind="quiet" onClick=${() => changeSearch({ uncommitted: true })}>
+    Include them
+  <//>`;
+  return html`<${Notice} title="A transaction is open in ${plural(partitionCount, "partition")}."
+    action=${include}>
+    The records after its start are left out, including those of other producers.
+  <//>`;
+}
+
+/** @param {{endMs: string}} props */
+function EndTimeNotice({ endMs }) {
+  const opening =
+    "Each partition is read up to its first record at or after the end time. " +
+    "Records that arrived later";
+  return html`<${Notice}>
+    ${opening}${" "}
+    with an earlier timestamp are left out. To find them, use an expression such as${" "}
+    <code>${`timestamp < ${endMs}`}</code> instead.
+  <//>`;
+}
+
+/** @param {{partitions: Api.PartitionProgress[]}} props */
+function KeyPartitionsNotice({ partitions }) {
+  const indexes = partitions.map(({ partition }) => partition).join(" and ");
+  const searchAll = html`<${Button} kind="quiet" onClick=${() => changeSearch({ all: true })}>
+    Search all partitions
+  <//>`;
+  return html`<${Notice} action=${searchAll}>
+    The search covers only partition${partitions.length > 1 ? "s" : ""}${" "}
+    ${indexes}, to which producers write this key by${" "}default.
+  <//>`;
+}
+
+/**
+ * The reasons why a search may have missed records.
+ * @param {{page: Page, search: import("./query.js").Search}} props
+ */
+function Caveats({ page: { progress, undecodable, error, isRunning }, search }) {
+  if (!progress) return null;
+
+  const { partitions, omissions } = progress;
+  const openCount = partitions.filter((partition) => partition.ends_at_open_transaction).length;
+  const endMs = search.until?.time_ms;
+  const isByKey = search.partitions_of_key !== undefined;
+
   return html`
     ${error && html`<${Notice} tone="bad" title="The search has stopped.">${error.message}<//>`}
-    <${MissingPartitions} omissions=${progress.omissions} />
-    ${
-      undecodable > 0n &&
-      html`<${Notice} tone="warn" title="${plural(undecodable, "record")} could not be decoded.">
-        The search may have missed matches among them. ${advice}<//>`
-    }
-    ${
-      open > 0 &&
-      html`<${Notice} title="A transaction is open in ${plural(open, "partition")}." action=${uncommitted}>
-        The records after its start are left out, including those of other producers.<//>`
-    }
-    ${
-      search.until?.time_ms &&
-      html`<${Notice}>Each partition is read up to its first record at or after the end time. Records that arrived later
-        ${" "}with an earlier timestamp are left out. To find them, use an expression such as${" "}
-        <code>${`timestamp < ${search.until.time_ms}`}</code> instead.<//>`
-    }
-    ${
-      search.partitions_of_key !== undefined &&
-      !isRunning &&
-      html`<${Notice} action=${all}>The search covers only partition${progress.partitions.length > 1 ? "s" : ""}${" "}
-        ${indexes}, to which producers write this key by
-        ${" "}default.<//>`
-    }`;
+    <${MissingPartitions} omissions=${omissions} />
+    ${undecodable > 0n && html`<${UndecodableNotice} count=${undecodable} progress=${progress} />`}
+    ${openCount > 0 && html`<${OpenTransactionNotice} partitionCount=${openCount} />`}
+    ${endMs && html`<${EndTimeNotice} endMs=${endMs} />`}
+    ${isByKey && !isRunning && html`<${KeyPartitionsNotice} partitions=${partitions} />`}`;
 }
 
 /** @param {{page: Page, search: import("./query.js").Search, isFirst: boolean}} props */
@@ -196,21 +241,31 @@ function NoRecords({ page: { progress, isRunning, undecodable }, search, isFirst
       : "Not searched yet";
     return html`<${Empty} icon="pause" title=${title}><p>Continue to search the rest.</p><//>`;
   }
+
   if (endsEarly(progress) && isFirst) {
-    return html`<${Empty} icon="clock" title="${search.filter ? "Not found" : "No records"} before the open transaction">
-      <p>The records after its start have not been searched.</p><//>`;
+    const outcome = search.filter ? "Not found" : "No records";
+    return html`<${Empty} icon="clock" title="${outcome} before the open transaction">
+      <p>The records after its start have not been searched.</p>
+    <//>`;
   }
+
   if (!isFirst) return html`<${Empty} icon="check" title="No further records" />`;
   if (search.filter) {
     const title = undecodable > 0n ? "Not found in the decoded records" : "Nothing found";
     return html`<${Empty} icon="search" title=${title}>
-      <p>No record in the selected range and partitions matches <code>${search.filter}</code>.</p><//>`;
+      <p>No record in the selected range and partitions matches <code>${search.filter}</code>.</p>
+    <//>`;
   }
   if (search.from || search.until || search.partitions.length) {
-    return html`<${Empty} icon="search" title="No records in this range"><p>Choose another time or partition.</p><//>`;
+    return html`<${Empty} icon="search" title="No records in this range">
+      <p>Choose another time or partition.</p>
+    <//>`;
   }
-  return html`<${Empty} icon="topic" title="No records yet">
-    <p>The topic has no committed records. Choose Live to watch for new ones, or Produce to write one.</p><//>`;
+
+  const advice =
+    "The topic has no committed records. " +
+    "Choose Live to watch for new ones, or Produce to write one.";
+  return html`<${Empty} icon="topic" title="No records yet"><p>${advice}</p><//>`;
 }
 
 /**
@@ -219,13 +274,12 @@ function NoRecords({ page: { progress, isRunning, undecodable }, search, isFirst
  */
 function neighbours(/** @type {Page} */ page, /** @type {number} */ number) {
   const first = { page: null, cursor: null, back: null };
-  const hasPrevious = number > 1 && !((page.isRunning || page.isStopped) && page.hasNext);
+  const earlier = number > 2 ? { page: number - 1, cursor: page.startCursor, back: true } : first;
+  const isUnfinished = page.isRunning || page.isStopped;
+  const hasPrevious = number > 1 && !(isUnfinished && page.hasNext);
+
   return {
-    previous: !hasPrevious
-      ? null
-      : number > 2
-        ? { page: number - 1, cursor: page.startCursor, back: true }
-        : first,
+    previous: hasPrevious ? earlier : null,
     next: page.hasNext ? { page: number + 1, cursor: page.endCursor, back: null } : null,
   };
 }
@@ -266,28 +320,27 @@ export function Results({ search, selection, onList, onRefresh }) {
     () => onList({ records, isRunning, ...neighbours(page, number) }),
     [progress, isRunning],
   );
+
   if (error && !progress) {
     return error.code === "invalid_request"
       ? html`<${Notice} tone="bad" title="Invalid search.">${error.message}<//>`
       : html`<${ErrorState} error=${error} onRetry=${page.resume} />`;
   }
+
   const isWhole = number === 1 && Boolean(progress?.is_complete);
+  const cancelOrContinue = html`<${Button} icon=${isRunning ? "pause" : "play"}
+    onClick=${isRunning ? page.cancel : page.resume}>${isRunning ? "Cancel" : "Continue"}<//>`;
+  const sendActions = html`<${SendActions} search=${search} records=${records}
+    selection=${selection} isWhole=${isWhole} onApplied=${onRefresh} />`;
+
   return html`
     <div class=${classes("row record-status", selection.records.length > 0 && "has-selection")}>
       <${SelectAll} records=${records} selection=${selection} />
       ${isRunning && html`<span class="spinner" />`}
       <span role="status" aria-busy=${isRunning}>${summary(page, search, url)}</span>
       <span class="row">
-      ${
-        (isRunning || isStopped) &&
-        html`<${Button} icon=${isRunning ? "pause" : "play"} onClick=${isRunning ? page.cancel : page.resume}>
-          ${isRunning ? "Cancel" : "Continue"}<//>`
-      }
-        ${
-          !isRunning &&
-          html`<${SendActions} search=${search} records=${records} selection=${selection}
-          isWhole=${isWhole} onApplied=${onRefresh} />`
-        }
+        ${(isRunning || isStopped) && cancelOrContinue}
+        ${!isRunning && sendActions}
         <${Button} kind="quiet" icon="reload" label="Search again" onClick=${onRefresh} />
       </span>
     </div>

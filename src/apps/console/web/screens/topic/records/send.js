@@ -34,6 +34,7 @@ function useScope({ search, records, isWhole }) {
     records: /** @type {Props["records"]} */ ([]),
     isComplete: false,
   });
+
   const stream = useStream(isAll ? "records/search" : null, {
     body: { ...search, limit: RECORDS_MAX },
     onStart: () => setFound({ records: [], isComplete: false }),
@@ -45,6 +46,7 @@ function useScope({ search, records, isWhole }) {
       }));
     },
   });
+
   const isDone = stream.status === "ended";
   const options = [
     {
@@ -53,19 +55,20 @@ function useScope({ search, records, isWhole }) {
     },
     { value: "all", label: `All results, at most ${integer(RECORDS_MAX)}` },
   ];
+  const count = plural(found.records.length, "record");
+  const scopeField = html`<${Select} label="Records" options=${options}
+    onInput=${(event) => setAll(Boolean(event.currentTarget.value))}
+    hint=${stream.status === "open" && `Searching… ${count} so far.`} />`;
+  const limitNotice = html`<${Notice} tone="warn">
+    The search has stopped after ${count}. There can be more.
+  <//>`;
   const fields = html`
-    ${
-      !isWhole &&
-      html`<${Select} label="Records" options=${options} onInput=${(event) => setAll(Boolean(event.currentTarget.value))}
-        hint=${stream.status === "open" && `Searching… ${plural(found.records.length, "record")} so far.`} />`
-    }
+    ${!isWhole && scopeField}
     ${stream.error && html`<${Notice} tone="bad">${stream.error.message}<//>`}
-    ${
-      isDone &&
-      !found.isComplete &&
-      html`<${Notice} tone="warn">The search has stopped after ${plural(found.records.length, "record")}. There can be more.<//>`
-    }`;
-  return { selected: !isAll ? records : isDone ? found.records : [], fields };
+    ${isDone && !found.isComplete && limitNotice}`;
+
+  if (!isAll) return { selected: records, fields };
+  return { selected: isDone ? found.records : [], fields };
 }
 
 /** @param {Props} props */
@@ -73,15 +76,19 @@ export function SendAgain(props) {
   const { topic } = props.search;
   const { selected, fields } = useScope(props);
   const [to, setTo] = useState("");
+
   const change = (/** @type {Fields} */ form) =>
     selected.length && to.trim()
       ? { topic, to: to.trim(), records: addresses(selected), partitioner: partitionerOf(form) }
       : null;
+
   return html`<${ChangeDialog} name="send-again" title="Send again" submit="Send" change=${change}
-    done=${({ records, to }) => `Sent ${plural(records.length, "record")} to ${to}.`} onApplied=${props.onApplied}>
+    done=${({ records, to }) => `Sent ${plural(records.length, "record")} to ${to}.`}
+    onApplied=${props.onApplied}>
     ${fields}
     <div class="record-target">
-      <${Field} label="To topic" maxlength="249" value=${to} onInput=${(event) => setTo(event.currentTarget.value)} />
+      <${Field} label="To topic" maxlength="249" value=${to}
+        onInput=${(event) => setTo(event.currentTarget.value)} />
       <${Button} onClick=${() => setTo(topic)}>This topic<//>
     </div>
     ${to.trim() !== topic && html`<${PartitionerField} />`}
@@ -93,6 +100,7 @@ export function SendAgain(props) {
 export function ReturnDeadLetters(props) {
   const { selected, fields } = useScope(props);
   const [chosen, choose] = useState("");
+
   const letters = selected.filter(({ dead_letter }) => dead_letter && !dead_letter.lacks_value);
   const topics = [
     ...new Set(letters.flatMap(({ dead_letter }) => dead_letter?.topic ?? [])),
@@ -100,20 +108,24 @@ export function ReturnDeadLetters(props) {
   const to = topics.includes(chosen) ? chosen : topics[0];
   const records = addresses(letters.filter(({ dead_letter }) => dead_letter?.topic === to));
   const incomplete = selected.filter(({ dead_letter }) => dead_letter?.lacks_value).length;
-  return html`<${ChangeDialog} name="return-dead-letters" title="Return dead letters" submit="Return"
+
+  const topicField = html`<${Select} label="Original topic"
+    options=${topics.map((value) => ({ value, label: value }))} value=${to}
+    hint="Each record goes to its original partition."
+    onInput=${(event) => choose(event.currentTarget.value)} />`;
+  const incompleteNotice = html`<${Notice} tone="warn"
+    title="${plural(incomplete, "dead letter")} without a value cannot be returned.">
+    Open each one, follow the link to its original, and send that again.
+  <//>`;
+
+  return html`<${ChangeDialog} name="return-dead-letters" title="Return dead letters"
+    submit="Return"
     change=${() => (to ? { topic: props.search.topic, to, records, partitioner: null } : null)}
-    done=${({ records, to }) => `Returned ${plural(records.length, "record")} to ${to}.`} onApplied=${props.onApplied}>
+    done=${({ records, to }) => `Returned ${plural(records.length, "record")} to ${to}.`}
+    onApplied=${props.onApplied}>
     ${fields}
-    ${
-      to &&
-      html`<${Select} label="Original topic" options=${topics.map((value) => ({ value, label: value }))} value=${to}
-        hint="Each record goes to its original partition." onInput=${(event) => choose(event.currentTarget.value)} />`
-    }
-    ${
-      incomplete > 0 &&
-      html`<${Notice} tone="warn" title="${plural(incomplete, "dead letter")} without a value cannot be returned.">
-        Open each one, follow the link to its original, and send that again.<//>`
-    }
+    ${to && topicField}
+    ${incomplete > 0 && incompleteNotice}
   <//>`;
 }
 
@@ -124,15 +136,17 @@ export function ReturnDeadLetters(props) {
 export function SendActions({ selection, ...listed }) {
   const count = selection.records.length;
   const props = count ? { ...listed, records: selection.records } : listed;
-  return html`
-    ${
-      count > 0 &&
-      html`<${Button} kind="quiet" icon="close" title="Clear the selection" onClick=${selection.clear}>
-        ${integer(count)} selected<//>
-      <${Action} id="send" icon="send" text="Send ${integer(count)} again"><${SendAgain} ...${props} /><//>`
-    }
-    ${
-      props.records.some((record) => record.dead_letter) &&
-      html`<${Action} id="return" text="Return dead letters"><${ReturnDeadLetters} ...${props} /><//>`
-    }`;
+  const hasDeadLetters = props.records.some((record) => record.dead_letter);
+
+  const selectionActions = html`
+    <${Button} kind="quiet" icon="close" title="Clear the selection" onClick=${selection.clear}>
+      ${integer(count)} selected
+    <//>
+    <${Action} id="send" icon="send" text="Send ${integer(count)} again">
+      <${SendAgain} ...${props} />
+    <//>`;
+  const returnAction = html`<${Action} id="return" text="Return dead letters">
+    <${ReturnDeadLetters} ...${props} />
+  <//>`;
+  return html`${count > 0 && selectionActions}${hasDeadLetters && returnAction}`;
 }

@@ -25,12 +25,10 @@ export const hex = (/** @type {string} */ base64) =>
   Array.from(atob(base64), (char) => char.charCodeAt(0).toString(16).padStart(2, "0")).join(" ");
 
 /** Returns the text of a part, or the first of its bytes. */
-export const partText = (/** @type {Api.Part} */ part) =>
-  part.form === "base64"
-    ? hex(part.text.slice(0, 136))
-    : part.form === "json"
-      ? withCharacters(part.text)
-      : withSymbols(part.text);
+export function partText(/** @type {Api.Part} */ part) {
+  if (part.form === "base64") return hex(part.text.slice(0, 136));
+  return part.form === "json" ? withCharacters(part.text) : withSymbols(part.text);
+}
 
 /**
  * Marks a record of a transaction that is not committed.
@@ -48,7 +46,9 @@ export function Outcome({ record }) {
 function Excerpt({ text, pattern }) {
   const found = pattern?.exec(text);
   if (!found) return text.slice(0, CELL_LENGTH_MAX);
-  const [start, end] = [found.index, found.index + found[0].length];
+
+  const start = found.index;
+  const end = start + found[0].length;
   const before =
     start > 2 * CONTEXT_LENGTH
       ? `…${text.slice(start - CONTEXT_LENGTH, start)}`
@@ -70,8 +70,10 @@ const JsonExcerpt = ({ text }) =>
 function PartCell({ part, absent, pattern }) {
   const text = useMemo(() => (part ? partText(part) : ""), [part]);
   if (!part?.text) return html`<span class="unknown">${part ? "empty" : absent}</span>`;
+
   const Text = part.form === "json" && !pattern?.test(text) ? JsonExcerpt : Excerpt;
-  return html`${part.problem && html`<${Badge} tone="warn" title=${part.problem}>not decoded<//>`}
+  const badge = part.problem && html`<${Badge} tone="warn" title=${part.problem}>not decoded<//>`;
+  return html`${badge}
     <code><${Text} text=${text} pattern=${pattern} /></code>`;
 }
 
@@ -87,6 +89,7 @@ function FieldCell({ record, path: [root, ...path] }) {
     root === "headers"
       ? record.headers.findLast(({ name }) => name === path[0])?.value
       : record[/** @type {"key" | "value"} */ (root)];
+
   let text;
   if (root === "headers") text = part && partText(part);
   else if (part?.is_truncated) return html`<span class="unknown">too large</span>`;
@@ -98,8 +101,11 @@ function FieldCell({ record, path: [root, ...path] }) {
     );
     text = node?.kind === "string" ? unquote(node.text) : node?.text;
   }
+
   if (text == null) return html`<span class="unknown">missing</span>`;
-  return html`<span class="record-text short"><code>${text.slice(0, CELL_LENGTH_MAX)}</code></span>`;
+  return html`<span class="record-text short">
+    <code>${text.slice(0, CELL_LENGTH_MAX)}</code>
+  </span>`;
 }
 
 /** A click anywhere in a row follows its link, unless the user has selected text. */
@@ -113,8 +119,9 @@ function openRow(/** @type {ClickEvent} */ event) {
 /** @param {Rows} props */
 export const SelectAll = ({ records, selection }) =>
   records.length > 0 &&
-  html`<${Checkbox} label="" aria-label="Select all records on this page" title="Select all records on this page"
-    checked=${records.every(selection.has)} onChange=${(event) => selection.set(records, event.currentTarget.checked)} />`;
+  html`<${Checkbox} label="" aria-label="Select all records on this page"
+    title="Select all records on this page" checked=${records.every(selection.has)}
+    onChange=${(event) => selection.set(records, event.currentTarget.checked)} />`;
 
 /** @param {Rows & {search: import("./query.js").Search, empty: Children}} props */
 export function RecordTable({ search, records, selection, empty }) {
@@ -123,6 +130,7 @@ export function RecordTable({ search, records, selection, empty }) {
   const pattern = literal ? new RegExp(literal, "i") : null;
   const link = (/** @type {Api.RecordView} */ { partition, offset }) =>
     href(segments, { ...url, partition, offset });
+
   const lastClicked = useRef(/** @type {Api.RecordView | null} */ (null));
   const select = (/** @type {Api.RecordView} */ record, /** @type {boolean} */ isRange) => {
     const ends = [
@@ -134,19 +142,28 @@ export function RecordTable({ search, records, selection, empty }) {
     selection.set(range, !selection.has(record));
     lastClicked.current = record;
   };
+
   const time = (/** @type {Api.RecordView} */ record) => html`
     <${Checkbox} label="" aria-label="Select partition ${record.partition}, offset ${record.offset}"
       checked=${selection.has(record)} onClick=${(event) => select(record, event.shiftKey)} />
-    <a href=${link(record)} data-record=${recordId(record)} aria-current=${recordId(record) === recordId(url)}>
-      <${Time} ms=${record.timestamp_ms} hasMillis /></a>`;
-  const key = (/** @type {Api.RecordView} */ record) =>
-    html`<span class="record-text short"><${PartCell} part=${record.key} absent="null" pattern=${pattern} /></span>`;
-  const value = (/** @type {Api.RecordView} */ record) => html`<span class="record-text fill">
-    <${Outcome} record=${record} /><${PartCell} part=${record.value} absent="tombstone" pattern=${pattern} /></span>`;
-  const failure = (
-    /** @type {Api.RecordView} */ { dead_letter },
-  ) => html`<span class="record-text short" title=${dead_letter?.reason}>
-    <span class="record-failure">${dead_letter?.reason?.slice(0, CELL_LENGTH_MAX)}</span></span>`;
+    <a href=${link(record)} data-record=${recordId(record)}
+      aria-current=${recordId(record) === recordId(url)}>
+      <${Time} ms=${record.timestamp_ms} hasMillis />
+    </a>`;
+  const key = (/** @type {Api.RecordView} */ record) => html`
+    <span class="record-text short">
+      <${PartCell} part=${record.key} absent="null" pattern=${pattern} />
+    </span>`;
+  const value = (/** @type {Api.RecordView} */ record) => html`
+    <span class="record-text fill">
+      <${Outcome} record=${record} />
+      <${PartCell} part=${record.value} absent="tombstone" pattern=${pattern} />
+    </span>`;
+  const failure = (/** @type {Api.RecordView} */ { dead_letter }) => html`
+    <span class="record-text short" title=${dead_letter?.reason}>
+      <span class="record-failure">${dead_letter?.reason?.slice(0, CELL_LENGTH_MAX)}</span>
+    </span>`;
+
   const hasFailures = records.some(({ dead_letter }) => dead_letter?.reason);
   /** @type {Column<Api.RecordView>[]} */
   const columns = [
@@ -169,10 +186,13 @@ export function RecordTable({ search, records, selection, empty }) {
       label: "Link",
       isAction: true,
       cell: (record) =>
-        html`<${CopyButton} icon="link" label="Copy the link" text=${shareLink(search.topic, record, url)} />`,
+        html`<${CopyButton} icon="link" label="Copy the link"
+          text=${shareLink(search.topic, record, url)} />`,
     },
   ];
+
   return html`<div class="record-table" onClick=${openRow}>
-    <${Table} caption="Records" columns=${columns} rows=${records} empty=${empty} rowKey=${recordId} />
+    <${Table} caption="Records" columns=${columns} rows=${records} empty=${empty}
+      rowKey=${recordId} />
   </div>`;
 }

@@ -16,6 +16,17 @@ const LAG_MIN = 1000n;
 /** Rendering for each record would keep the browser busy. */
 const RENDER_DELAY_MS = 250;
 
+/**
+ * Returns the tone and the text of the tail's state.
+ * @param {boolean} isOpen
+ * @param {Api.TailStatus | null} status
+ * @returns {[Tone | undefined, string]}
+ */
+function stateOf(isOpen, status) {
+  if (!isOpen) return [undefined, "Paused"];
+  return status?.is_ready ? ["good", "Live"] : ["warn", "Connecting"];
+}
+
 /** @param {import("./results.js").ListProps} props */
 export function Tail({ search, selection, onList, onRefresh }) {
   const received = useRef({
@@ -26,6 +37,7 @@ export function Tail({ search, selection, onList, onRefresh }) {
   });
   const [{ records, count, starts, status }, show] = useState(received.current);
   useLayoutEffect(() => onList({ records }), [records]);
+
   const timer = useRef(0);
   const update = (/** @type {Partial<typeof received.current>} */ changes) => {
     received.current = { ...received.current, ...changes };
@@ -34,6 +46,7 @@ export function Tail({ search, selection, onList, onRefresh }) {
       show(received.current);
     }, RENDER_DELAY_MS);
   };
+
   const stream = useStream("records/tail", {
     body: search,
     isLive: true,
@@ -48,13 +61,9 @@ export function Tail({ search, selection, onList, onRefresh }) {
       });
     },
   });
+
   const isOpen = stream.status === "open";
-  /** @type {[Tone | undefined, string]} */
-  const [tone, state] = !isOpen
-    ? [undefined, "Paused"]
-    : status?.is_ready
-      ? ["good", "Live"]
-      : ["warn", "Connecting"];
+  const [tone, state] = stateOf(isOpen, status);
   const notes = [
     `${plural(count, "new record")}${count > ROWS_MAX ? `, showing the last ${ROWS_MAX}` : ""}`,
     status &&
@@ -64,19 +73,26 @@ export function Tail({ search, selection, onList, onRefresh }) {
     status && BigInt(status.lag) >= LAG_MIN && `${plural(status.lag, "offset")} behind`,
     starts > 1 && "without those that arrived during pauses",
   ];
-  const empty = html`<${Empty} icon="clock" title=${isOpen ? "Waiting for new records" : "The tail is paused"}>
-    <p>${search.filter ? "Matching records" : "Records"} appear here as producers write them.</p><//>`;
+  const empty = html`<${Empty} icon="clock"
+    title=${isOpen ? "Waiting for new records" : "The tail is paused"}>
+    <p>${search.filter ? "Matching records" : "Records"} appear here as producers write them.</p>
+  <//>`;
+  const failure =
+    stream.error &&
+    html`<${Notice} tone="bad" title="The tail has stopped.">${stream.error.message}<//>`;
+
   return html`
     <div class="row record-status">
       <span role="status"><${Status} tone=${tone}>${state}<//></span>
-      <${Button} icon=${isOpen ? "pause" : "play"} onClick=${isOpen ? stream.cancel : stream.restart}>
-        ${isOpen ? "Pause" : "Resume"}<//>
+      <${Button} icon=${isOpen ? "pause" : "play"}
+        onClick=${isOpen ? stream.cancel : stream.restart}>${isOpen ? "Pause" : "Resume"}<//>
       <span>${notes.filter(Boolean).join(" · ")}</span>
       <span class="row">
-        <${SendActions} search=${search} records=${[]} selection=${selection} isWhole onApplied=${onRefresh} />
+        <${SendActions} search=${search} records=${[]} selection=${selection} isWhole
+          onApplied=${onRefresh} />
       </span>
     </div>
-    ${stream.error && html`<${Notice} tone="bad" title="The tail has stopped.">${stream.error.message}<//>`}
+    ${failure}
     <${MissingPartitions} omissions=${status?.omissions} />
     <${RecordTable} search=${search} records=${records} selection=${selection} empty=${empty} />`;
 }
