@@ -108,6 +108,9 @@ pub struct BrokerConfig {
     pub bootstrap_controllers: Vec<(String, u16)>,
 
     pub(super) java: JavaOptions,
+    /// Whether these are the settings of a client, converted to the keys of a node. Errors then
+    /// name no listener, because the user has configured none.
+    pub(super) is_client: bool,
     /// The configuration without the dynamic values that apply at the start, if there are any.
     pub(super) without_dynamic: Option<Arc<Self>>,
     notices: StartupWarnings,
@@ -377,6 +380,7 @@ impl BrokerConfig {
             voters,
             bootstrap_controllers,
             java,
+            is_client: false,
             without_dynamic: None,
             notices: startup_warnings::of(&originals),
             originals,

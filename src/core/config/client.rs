@@ -159,10 +159,11 @@ impl ClientConfig {
         }
 
         let listener = unbound_listener(LISTENER.to_owned(), protocol);
-        let node = BrokerConfig::assemble(originals, self.java.clone())?;
+        let mut node = BrokerConfig::assemble(originals, self.java.clone())?;
+        node.is_client = true;
 
         node.client_link(listener, NODE_MECHANISM).map_err(|error| {
-            let error = SettingError::new(client_key(&error.key), client_problem(&error.problem));
+            let error = SettingError::new(client_key(&error.key), &error.problem);
             StartError::new(self.locate(error))
         })
     }
@@ -307,22 +308,6 @@ fn client_key(node_key: &str) -> &str {
         .unwrap_or(key)
 }
 
-/// Rewords a problem with the settings of a node for a client, which has no listener.
-fn client_problem(problem: &str) -> String {
-    problem
-        .replace(&format!(" (listener {LISTENER})"), "")
-        .replace(
-            &format!("listener {LISTENER} enables GSSAPI"),
-            "sasl.mechanism is GSSAPI, the default",
-        )
-        .replace(&format!("listener {LISTENER}"), "brokers")
-        .replace("other nodes", "brokers")
-        .replace(
-            "a user name and a password",
-            "this setting, or sasl.username and sasl.password",
-        )
-}
-
 #[cfg(test)]
 mod tests {
     use super::super::Credentials;
@@ -408,16 +393,20 @@ mod tests {
                     ("security.protocol", "SASL_PLAINTEXT"),
                     ("sasl.mechanism", "PLAIN"),
                 ],
-                "sasl.jaas.config: ",
+                "sasl.jaas.config: connections to brokers with PLAIN require this setting, or \
+                 sasl.username and sasl.password",
             ),
             (
                 &[
                     ("security.protocol", "SASL_PLAINTEXT"),
                     ("sasl.mechanism", "DIGEST-MD5"),
                 ],
-                "sasl.mechanism: unsupported mechanism DIGEST-MD5",
+                "sasl.mechanism: unsupported mechanism DIGEST-MD5 for connections to brokers;",
             ),
-            (&[("security.protocol", "SASL_SSL")], "GSSAPI"),
+            (
+                &[("security.protocol", "SASL_SSL")],
+                "sasl.mechanism is GSSAPI, the default: specify",
+            ),
             (
                 &[
                     ("security.protocol", "SASL_SSL"),

@@ -169,9 +169,8 @@ impl BrokerConfig {
         let Some(mechanism) = SaslMechanism::from_name(&name) else {
             let supported = SaslMechanism::ALL.map(SaslMechanism::name).join(", ");
             let why = format!(
-                "unsupported mechanism {name} for connections to other nodes (listener {}); Ottla \
-                 supports {supported}",
-                listener.name
+                "unsupported mechanism {name} for connections to {}; Ottla supports {supported}",
+                self.describe_peers_through(listener)
             );
             return Err(SettingError::new(mechanism_key, why));
         };
@@ -199,10 +198,13 @@ impl BrokerConfig {
         let key = jaas_key(listener, mechanism);
         let name = mechanism.name();
         let Some(options) = self.login_module(listener, mechanism)? else {
-            let why = format!(
-                "connections to listener {} with {name} require a user name and a password",
-                listener.name
-            );
+            let target = self.describe_listener(listener);
+            let required = if self.is_client {
+                "this setting, or sasl.username and sasl.password"
+            } else {
+                "a user name and a password"
+            };
+            let why = format!("connections to {target} with {name} require {required}");
             return Err(SettingError::new(key, why));
         };
 
@@ -213,8 +215,10 @@ impl BrokerConfig {
                 .get("tokenauth")
                 .is_some_and(|value| value.eq_ignore_ascii_case("true"));
         let Some((user, password)) = options.client_credentials() else {
-            let why =
-                "connections to other nodes require username=\"...\" and password=\"...\" here";
+            let why = format!(
+                "connections to {} require username=\"...\" and password=\"...\" here",
+                self.describe_peers()
+            );
             return Err(SettingError::new(key, why));
         };
 
@@ -225,6 +229,34 @@ impl BrokerConfig {
             })
         } else {
             Ok(Credentials::Password { user, password })
+        }
+    }
+
+    /// Names the other end of outgoing connections in an error message.
+    pub(super) fn describe_peers(&self) -> &'static str {
+        if self.is_client {
+            "brokers"
+        } else {
+            "other nodes"
+        }
+    }
+
+    /// Like [`Self::describe_peers`], but a node also names the listener.
+    pub(super) fn describe_peers_through(&self, listener: &Listener) -> String {
+        let peers = self.describe_peers();
+        if self.is_client {
+            peers.to_owned()
+        } else {
+            format!("{peers} (listener {})", listener.name)
+        }
+    }
+
+    /// Names a listener in an error message. A client names the brokers instead.
+    pub(super) fn describe_listener(&self, listener: &Listener) -> String {
+        if self.is_client {
+            self.describe_peers().to_owned()
+        } else {
+            format!("listener {}", listener.name)
         }
     }
 }

@@ -76,9 +76,9 @@ pub(crate) fn client_settings(
         .collect();
     if kdcs.is_empty() {
         let why = format!(
-            "GSSAPI connections to other nodes (listener {}) require a krb5.conf with a kdc of \
-             {realm}, in /etc or named by -Djava.security.krb5.conf in KAFKA_OPTS",
-            listener.name
+            "GSSAPI connections to {} require a krb5.conf with a kdc of {realm}, in /etc or named \
+             by -Djava.security.krb5.conf in KAFKA_OPTS",
+            config.describe_peers_through(listener)
         );
         return Err(SettingError::new(key, why));
     }
@@ -114,9 +114,9 @@ impl Reader<'_> {
         let key = self.key(GSSAPI, keys::SASL_JAAS_CONFIG);
         let Some(options) = options else {
             let why = format!(
-                "listener {} enables GSSAPI: specify a keytab here, or in a JAAS file named by \
+                "{}: specify a keytab here, or in a JAAS file named by \
                  -Djava.security.auth.login.config in KAFKA_OPTS",
-                self.listener.name
+                self.reason_for_gssapi()
             );
             return Err(SettingError::new(key, why));
         };
@@ -163,12 +163,20 @@ impl Reader<'_> {
             (Some(name), _) => return Ok(name.to_owned()),
             (None, Some(configured)) => return Ok(configured),
             (None, None) => format!(
-                "listener {} enables GSSAPI: specify the service name, such as kafka for the \
-                 principal kafka/host@REALM",
-                self.listener.name
+                "{}: specify the service name, such as kafka for the principal kafka/host@REALM",
+                self.reason_for_gssapi()
             ),
         };
         Err(SettingError::new(SERVICE_NAME, why))
+    }
+
+    /// Explains in an error message why Kerberos settings are required.
+    fn reason_for_gssapi(&self) -> String {
+        if self.config.is_client {
+            "sasl.mechanism is GSSAPI, the default".to_owned()
+        } else {
+            format!("listener {} enables GSSAPI", self.listener.name)
+        }
     }
 }
 

@@ -72,8 +72,8 @@ impl Reader<'_> {
             .login_module(self.listener, SaslMechanism::OAuthBearer)?;
         let Some(options) = options else {
             let why = format!(
-                "connections to listener {} with a token require a login module here",
-                self.listener.name
+                "connections to {} with a token require a login module here",
+                self.config.describe_listener(self.listener)
             );
             return Err(SettingError::new(key, why));
         };
@@ -153,7 +153,8 @@ impl Reader<'_> {
                 .or_else(|| options.get(option).map(str::to_owned))
         };
         let required = |key: Key<Option<String>>, option: &str| {
-            let why = "required to obtain a token for connections to other nodes";
+            let peers = self.config.describe_peers();
+            let why = format!("required to obtain a token for connections to {peers}");
             optional(key, option).ok_or_else(|| SettingError::new(key, why))
         };
 

@@ -322,10 +322,8 @@ impl Reader<'_> {
     ) -> Result<KeyLocation, SettingError> {
         let fail = |why: &str| SettingError::new(self.source_key(OAUTH, key), why);
         let Some(url) = self.text(key) else {
-            let why = format!(
-                "required for OAUTHBEARER on listener {}",
-                self.listener.name
-            );
+            let listener = self.config.describe_listener(self.listener);
+            let why = format!("required for OAUTHBEARER on {listener}");
             return Err(fail(&why));
         };
 
