@@ -144,7 +144,7 @@ fn connections_max(open_files_max: usize, is_combined: bool) -> (usize, usize) {
 fn listener_admission(connections_max: i32, creation_rate_max: i32) -> ListenerAdmission {
     ListenerAdmission {
         connections_max: usize::try_from(connections_max).unwrap_or(usize::MAX),
-        new_a_second_max: f64::from(creation_rate_max),
+        creation_rate_max: f64::from(creation_rate_max),
     }
 }
 

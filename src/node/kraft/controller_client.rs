@@ -127,7 +127,7 @@ impl Controllers {
     /// majority of the controllers is then probably down.
     pub async fn no_leader_reachable(&self) {
         let controller = self.another_connection();
-        while controller.is_there(ELECTION_WAIT_MAX).await {
+        while controller.is_reachable(ELECTION_WAIT_MAX).await {
             sleep(CHECK_INTERVAL).await;
         }
     }

@@ -52,14 +52,14 @@ pub struct ListenerAdmission {
     /// `max.connections`
     pub connections_max: usize,
     /// `max.connection.creation.rate`
-    pub new_a_second_max: f64,
+    pub creation_rate_max: f64,
 }
 
 impl Default for ListenerAdmission {
     fn default() -> Self {
         Self {
             connections_max: usize::MAX,
-            new_a_second_max: f64::INFINITY,
+            creation_rate_max: f64::INFINITY,
         }
     }
 }
@@ -411,7 +411,7 @@ impl ConnectionCount {
         let windows = admission.windows;
         let record = |rate: &mut WindowedRate, limits: ListenerAdmission| {
             rate.record(windows, 1.0, now_ms);
-            rate.wait_ms(windows, limits.new_a_second_max, now_ms)
+            rate.wait_ms(windows, limits.creation_rate_max, now_ms)
         };
 
         let mut counters = self.counters.lock();
@@ -657,7 +657,7 @@ mod tests {
     async fn connection_rates_are_limited_per_listener_and_address() {
         let count = count(Admission {
             all: ListenerAdmission {
-                new_a_second_max: 2.0,
+                creation_rate_max: 2.0,
                 ..ListenerAdmission::default()
             },
             windows: Windows::new(2, 1),

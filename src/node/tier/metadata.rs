@@ -21,7 +21,7 @@ use ottla_kraft::ControllerLink;
 use ottla_metadata::Image;
 use ottla_metadata::controller::{CreateTopic, unlimited};
 use ottla_peers::brokers::BrokerPeers;
-use ottla_peers::fetch::{Fetch, From};
+use ottla_peers::fetch::{Fetch, PartitionToFetch};
 use ottla_peers::list_offsets::OffsetSpec;
 use ottla_peers::{Peer, PeerSettings};
 use ottla_replica::{Acks, NO_EPOCH, Partition, ReadRequest, ReplicaManager};
@@ -344,7 +344,7 @@ impl RemoteMetadata {
     ) -> Result<Fetched> {
         let metadata_version = self.replicas.image().features.metadata_version();
 
-        let from = From {
+        let from = PartitionToFetch {
             partition: id,
             current_leader_epoch: NO_EPOCH,
             offset,

@@ -142,7 +142,7 @@ impl ActiveController {
     }
 
     /// Returns whether a connection to the leader exists or can be established within `limit`.
-    pub async fn is_there(&self, limit: Duration) -> bool {
+    pub async fn is_reachable(&self, limit: Duration) -> bool {
         let mut leader = self.leader.clone();
         let reached = async {
             while let Ok((_, peer)) = self.leader_peer(&mut leader).await {

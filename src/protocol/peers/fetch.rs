@@ -33,12 +33,12 @@ pub struct Fetch {
     pub max_wait_ms: i32,
     pub min_bytes: i32,
     pub max_bytes: i32,
-    pub partitions: Vec<From>,
+    pub partitions: Vec<PartitionToFetch>,
 }
 
 /// Fetch position of a replica in a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct From {
+pub struct PartitionToFetch {
     pub partition: TopicIdPartition,
     pub current_leader_epoch: i32,
     pub offset: i64,
@@ -162,7 +162,11 @@ impl PeerRequest for Fetch {
 
 /// Builds a Fetch request for `partitions`. In an incremental fetch, these are only the partitions
 /// that have changed.
-pub(super) fn fetch_request(fetch: &Fetch, partitions: &[From], version: i16) -> FetchRequest {
+pub(super) fn fetch_request(
+    fetch: &Fetch,
+    partitions: &[PartitionToFetch],
+    version: i16,
+) -> FetchRequest {
     let replica_id = BrokerId(fetch.replica_id);
     let request = FetchRequest::default()
         .with_cluster_id(fetch.cluster_id.clone().map(StrBytes::from_string))
@@ -182,7 +186,7 @@ pub(super) fn fetch_request(fetch: &Fetch, partitions: &[From], version: i16) ->
 }
 
 /// Groups consecutive partitions of the same topic.
-fn fetch_topics(partitions: &[From]) -> Vec<FetchTopic> {
+fn fetch_topics(partitions: &[PartitionToFetch]) -> Vec<FetchTopic> {
     partitions
         .chunk_by(|a, b| a.partition.topic_id == b.partition.topic_id)
         .filter_map(|same_topic| {
@@ -194,7 +198,7 @@ fn fetch_topics(partitions: &[From]) -> Vec<FetchTopic> {
         .collect()
 }
 
-fn fetch_partition(from: &From) -> FetchPartition {
+fn fetch_partition(from: &PartitionToFetch) -> FetchPartition {
     let partition = FetchPartition::default()
         .with_partition(from.partition.partition)
         .with_current_leader_epoch(from.current_leader_epoch)

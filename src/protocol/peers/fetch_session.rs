@@ -15,7 +15,7 @@ use kafka_protocol::messages::{FetchRequest, FetchResponse};
 use ottla_base::{ErrorCode, TopicIdPartition};
 use parking_lot::Mutex;
 
-use super::fetch::{Fetch, Fetched, FetchedPartition, From, fetch_request};
+use super::fetch::{Fetch, Fetched, FetchedPartition, PartitionToFetch, fetch_request};
 use super::{Peer, PeerError};
 
 const NO_SESSION: i32 = 0;
@@ -111,7 +111,7 @@ struct Session {
 }
 
 struct SessionPartition {
-    position: From,
+    position: PartitionToFetch,
     /// Value of `updates` at the last change of the position. The response size is limited and the
     /// leader fills it in request order, so in a full request the partitions that have waited
     /// longest for records come first.
@@ -137,7 +137,7 @@ impl Session {
     }
 
     /// Stores the fetch positions, and returns those that are new or have changed.
-    fn update_positions(&mut self, positions: &[From]) -> Vec<From> {
+    fn update_positions(&mut self, positions: &[PartitionToFetch]) -> Vec<PartitionToFetch> {
         let mut changed = Vec::new();
         for position in positions {
             let previous = self.partitions.get(&position.partition);
@@ -177,7 +177,7 @@ impl Session {
 
         let mut partitions: Vec<_> = self.partitions.values().collect();
         partitions.sort_unstable_by_key(|partition| partition.last_update);
-        let positions: Vec<From> = partitions
+        let positions: Vec<PartitionToFetch> = partitions
             .iter()
             .map(|partition| partition.position)
             .collect();
@@ -267,7 +267,7 @@ mod tests {
 
     /// Builds a fetch request for these partitions and offsets.
     fn fetch(from: &[(i32, i64)]) -> Fetch {
-        let partitions = from.iter().map(|(partition, offset)| From {
+        let partitions = from.iter().map(|(partition, offset)| PartitionToFetch {
             partition: id(*partition),
             current_leader_epoch: 1,
             offset: *offset,

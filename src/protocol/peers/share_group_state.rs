@@ -13,7 +13,7 @@ use super::{Peer, PeerError};
 
 /// Sends a request about the partitions of one share group. Partitions that are missing from the
 /// response are also missing from the result.
-pub async fn ask<C: StateCall>(
+pub async fn send_request<C: StateCall>(
     peer: &Peer,
     group_id: String,
     partitions: Vec<(Uuid, C::RequestPartition)>,

@@ -45,7 +45,8 @@ async fn call<C: OperationCall>(
         Some((id.topic_id, C::request_partition(id.partition, operation)?))
     });
 
-    let results = share_group_state::ask::<C>(peer, group_id, partitions.collect(), limit).await?;
+    let results =
+        share_group_state::send_request::<C>(peer, group_id, partitions.collect(), limit).await?;
 
     let responses = results.into_iter().map(|(id, result)| match result {
         Ok(result) => (id, C::response(result)),

@@ -11,7 +11,7 @@ use ottla_base::ids::METADATA_TOPIC_ID;
 use ottla_base::retry::is_transient;
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
 use ottla_config::{BrokerConfig, Settings as _, keys};
-use ottla_peers::fetch::{Fetch, From};
+use ottla_peers::fetch::{Fetch, PartitionToFetch};
 use ottla_peers::fetch_snapshot::{FetchSnapshot, SnapshotPiece};
 use ottla_peers::{Peer, PeerError};
 use thiserror::Error;
@@ -52,7 +52,7 @@ pub(crate) enum SnapshotFetchError {
     UnexpectedPosition,
 }
 
-impl std::convert::From<io::Error> for SnapshotFetchError {
+impl From<io::Error> for SnapshotFetchError {
     fn from(error: io::Error) -> Self {
         if is_transient(&error) {
             Self::Transient(error)
@@ -83,7 +83,7 @@ impl MetadataFetcher {
             None => (self.config.node_id, WAIT_MS),
         };
 
-        let partition = From {
+        let partition = PartitionToFetch {
             partition: TopicIdPartition {
                 topic_id: METADATA_TOPIC_ID,
                 partition: 0,

@@ -29,7 +29,7 @@ use ottla_base::retry::Backoff;
 use ottla_base::{ErrorCode, Uuid};
 use ottla_metadata::image;
 use ottla_peers::PeerError;
-use ottla_peers::fetch::{Fetch, From};
+use ottla_peers::fetch::{Fetch, PartitionToFetch};
 use ottla_peers::list_offsets::OffsetSpec;
 use ottla_storage::{ProducerSummary, ReadError};
 use ottla_tasks::{critical, spawn_blocking};
@@ -671,7 +671,7 @@ async fn fetch(
         max_wait_ms: 0,
         min_bytes: 0,
         max_bytes: FETCH_BYTES,
-        partitions: vec![From {
+        partitions: vec![PartitionToFetch {
             partition: partition.id(),
             current_leader_epoch: leader_epoch,
             offset,

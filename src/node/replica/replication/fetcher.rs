@@ -17,7 +17,7 @@ use ottla_config::Address;
 use ottla_metadata::image::Endpoint;
 use ottla_peers::PeerError;
 use ottla_peers::failure_log::FailureLog;
-use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, From};
+use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, PartitionToFetch};
 use ottla_peers::list_offsets::OffsetSpec;
 use ottla_storage::dirs::LogDirs;
 use ottla_tasks::critical;
@@ -391,16 +391,19 @@ impl Fetcher {
     pub(super) fn request(&self, changes: &SessionChanges) -> Fetch {
         let max_wait_ms = self.max_wait_ms(changes.until);
         let moment = self.cluster.now();
-        let partitions = changes.updated.iter().map(|(id, position)| From {
-            partition: *id,
-            current_leader_epoch: position.leader_epoch,
-            offset: position.offset,
-            last_fetched_epoch: position.last_fetched_epoch,
-            log_start_offset: position.log_start_offset,
-            max_bytes: self.settings.partition_max_bytes,
-            directory_id: Uuid::nil(),
-            high_watermark: None,
-        });
+        let partitions = changes
+            .updated
+            .iter()
+            .map(|(id, position)| PartitionToFetch {
+                partition: *id,
+                current_leader_epoch: position.leader_epoch,
+                offset: position.offset,
+                last_fetched_epoch: position.last_fetched_epoch,
+                log_start_offset: position.log_start_offset,
+                max_bytes: self.settings.partition_max_bytes,
+                directory_id: Uuid::nil(),
+                high_watermark: None,
+            });
 
         Fetch {
             version_max: moment.image.features.metadata_version().fetch_version(),

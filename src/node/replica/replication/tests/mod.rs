@@ -21,7 +21,7 @@ use ottla_metadata::controller::{AlterPartition, AlterPartitionResult};
 use ottla_metadata::image::{self, Endpoint};
 use ottla_metadata::records::RegisterBrokerRecord;
 use ottla_peers::PeerError;
-use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, From};
+use ottla_peers::fetch::{Fetch, Fetched, FetchedPartition, PartitionToFetch};
 use ottla_peers::list_offsets::OffsetSpec;
 use ottla_storage::disk::Disk;
 use ottla_storage::{AppendOrigin, ReadBound, ReadOptions};
@@ -62,7 +62,7 @@ pub(super) struct LeaderConnection {
     /// If set, the leader reports that its own batches diverge from offset 1 on, and adds the time
     /// of each report.
     divergences: Mutex<Option<Vec<Instant>>>,
-    session: Mutex<BTreeMap<TopicIdPartition, From>>,
+    session: Mutex<BTreeMap<TopicIdPartition, PartitionToFetch>>,
 }
 
 impl Leader for LeaderConnection {
@@ -131,7 +131,7 @@ impl Leader for LeaderConnection {
 }
 
 impl LeaderConnection {
-    fn respond(&self, fetch: &Fetch, from: &From) -> FetchedPartition {
+    fn respond(&self, fetch: &Fetch, from: &PartitionToFetch) -> FetchedPartition {
         let mut response = FetchedPartition {
             partition: from.partition,
             error: ErrorCode::None,
@@ -160,7 +160,7 @@ impl LeaderConnection {
         &self,
         partition: &Arc<Partition>,
         fetch: &Fetch,
-        from: &From,
+        from: &PartitionToFetch,
         response: &mut FetchedPartition,
     ) -> Result<(), ReplicaError> {
         let found = partition.read(&ReadRequest {
