@@ -34,15 +34,15 @@ def pytest_addoption(parser):
 def pytest_configure(config):
     if config.getoption("record") and not config.getoption("peer"):
         raise pytest.UsageError("--record needs --peer")
+
     # Treat SIGTERM like Ctrl-C, so that the fixtures stop their processes.
     signal.signal(signal.SIGTERM, signal.default_int_handler)
 
 
 def pytest_collection_modifyitems(config, items):
     if config.getoption("peer"):
-        config.hook.pytest_deselected(
-            items=[item for item in items if item.get_closest_marker("ottla")]
-        )
+        only_ottla = [item for item in items if item.get_closest_marker("ottla")]
+        config.hook.pytest_deselected(items=only_ottla)
         items[:] = [item for item in items if not item.get_closest_marker("ottla")]
 
 
@@ -58,9 +58,9 @@ def suite(request):
 
     # Runs after the last teardown, which can fail too.
     config.add_cleanup(remove_unless_needed)
-    with closing(
-        Suite("kafka" if config.getoption("peer") else "ottla", run_dir, config.getoption("record"))
-    ) as suite:
+
+    kind = "kafka" if config.getoption("peer") else "ottla"
+    with closing(Suite(kind, run_dir, config.getoption("record"))) as suite:
         yield suite
 
 

@@ -45,8 +45,10 @@ SETTINGS = {
     "log.retention.check.interval.ms": 1000,
 }
 LIVE_CONFIG = {"retention.bytes": 1 << 29, "segment.bytes": 1 << 27, "file.delete.delay.ms": 0}
-UNTHROTTLED, IDLE = "no throttle", "fixed rate without clients"
-FIXED_MB_PER_S, SMOKE_FIXED_MB_PER_S = (12, 25, 50, 100, 200), (25,)
+UNTHROTTLED = "no throttle"
+IDLE = "fixed rate without clients"
+FIXED_MB_PER_S = (12, 25, 50, 100, 200)
+SMOKE_FIXED_MB_PER_S = (25,)
 
 TIMES_LIMIT = {
     "key": "times_limit",
@@ -100,21 +102,25 @@ def old_files(node):
 
 
 def write_old_records(cluster, megabytes):
+    """Fills topics on nodes 1 and 2, and drops their files from the page cache."""
     for number in range(OLD_TOPICS):
-        node, topic = cluster.brokers[number % 2], f"old-{number}"
+        node = cluster.brokers[number % 2]
+        topic = f"old-{number}"
         create_topic(cluster, topic, [node.id], {"min.insync.replicas": 1})
         drive("produce", node, topic=topic, bytes=megabytes * 1_000_000 // OLD_TOPICS)
-    for path in (path for node in cluster.brokers for path in old_files(node)):
-        with path.open("rb") as file:
-            os.fsync(file.fileno())
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+    for node in cluster.brokers:
+        for path in old_files(node):
+            with path.open("rb") as file:
+                os.fsync(file.fileno())
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
 
 def fill_command(cluster, rate):
     """Applies the rate in bytes per second. Returns the command that fills node 3."""
     settings = {"exclude.topics": LIVE, "rate": rate}
     configs = ",".join(f"ottla.balancer.{key}={value}" for key, value in settings.items())
-    if "Completed" not in cluster.tool(
+    output = cluster.tool(
         "kafka-configs",
         "--alter",
         "--entity-type",
@@ -122,18 +128,12 @@ def fill_command(cluster, rate):
         "--entity-default",
         "--add-config",
         configs,
-    ):
+    )
+    if "Completed" not in output:
         raise SystemExit(f"cannot set {configs}")
-    return [
-        os.environ["OTTLA_BIN"],
-        "balance",
-        "run",
-        "--to",
-        "3",
-        "--yes",
-        "-b",
-        cluster.bootstrap,
-    ]
+
+    arguments = ["balance", "run", "--to", "3", "--yes", "-b", cluster.bootstrap]
+    return [os.environ["OTTLA_BIN"], *arguments]
 
 
 def copied_bytes(cluster):
@@ -167,12 +167,15 @@ def measure_with_clients(cluster, rate, records_per_s, seconds):
     command = shlex.join(fill_command(cluster, rate))
     baseline_ms = produce_during(f"sleep {seconds}")["p99_ms"]
     phase = produce_during(command)
+
     if not copied_bytes(cluster):
         raise SystemExit(f"{command} has moved nothing")
+
+    limit_ms = max(1.5 * baseline_ms, baseline_ms + 2)
     return {
         "baseline_ms": baseline_ms,
         "p99_ms": phase["p99_ms"],
-        "times_limit": phase["p99_ms"] / max(1.5 * baseline_ms, baseline_ms + 2),
+        "times_limit": phase["p99_ms"] / limit_ms,
         "mb_per_s": copied_bytes(cluster) / 1e6 / phase["seconds"],
     }
 
@@ -186,9 +189,12 @@ def measure_without_clients(cluster, megabytes):
         try:
             wait_until(lambda: copied_bytes(cluster))
             time.sleep(5)
-            start, before_bytes = time.monotonic(), copied_bytes(cluster)
+
+            start = time.monotonic()
+            before_bytes = copied_bytes(cluster)
             time.sleep(5)
             bytes_per_s = (copied_bytes(cluster) - before_bytes) / (time.monotonic() - start)
+
             _, errors = command.communicate(timeout=300)
             if command.returncode:
                 raise SystemExit(f"{shlex.join(command.args)} failed\n{errors}")
@@ -200,18 +206,16 @@ def measure_without_clients(cluster, megabytes):
 def measure(figures, fixed, options, run_dir):
     with new_cluster(run_dir) as cluster:
         records_per_s = LOAD_SHARE * records_per_s_max(cluster, options.megabytes)
+
     rates = {UNTHROTTLED: 1 << 40, **fixed}
     for _, name in in_turn(options.rounds, (*rates, IDLE)):
         with new_cluster(run_dir) as cluster:
             write_old_records(cluster, options.megabytes)
             if name == IDLE:
-                figures.add(name, "ottla", **measure_without_clients(cluster, options.megabytes))
+                result = measure_without_clients(cluster, options.megabytes)
             else:
-                figures.add(
-                    name,
-                    "ottla",
-                    **measure_with_clients(cluster, rates[name], records_per_s, options.seconds),
-                )
+                result = measure_with_clients(cluster, rates[name], records_per_s, options.seconds)
+            figures.add(name, "ottla", **result)
 
 
 def parse():
@@ -226,6 +230,7 @@ def parse():
     parser.add_argument("--seconds", type=float, help="duration of the measurement of the baseline")
     parser.add_argument("--write", metavar="FILE", help="write the table to this Markdown file too")
     options = parser.parse_args()
+
     options.rounds = options.rounds or (1 if options.smoke else 5)
     options.megabytes = options.megabytes or (300 if options.smoke else 15_000)
     options.seconds = options.seconds or (2 if options.smoke else 20)
@@ -234,24 +239,29 @@ def parse():
 
 def main():
     options = parse()
+
     run_with_librdkafka()
     build("ottla-bench-driver", with_kafka=False)
     fixed = {
         f"fixed rate of {rate} MB/s": rate * 1_000_000
         for rate in (SMOKE_FIXED_MB_PER_S if options.smoke else FIXED_MB_PER_S)
     }
+
     table = {**FIGURES, **dict.fromkeys(fixed, (*MEASURED, rows.Figure(**TIMES_LIMIT)))}
     measured = [
         rows.Row("balancing", name, name, figures, guarantees=rows.REPLICATED)
         for name, figures in table.items()
     ]
-    figures, run_dir = Figures(), Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
+
+    figures = Figures()
+    run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     try:
         measure(figures, fixed, options, run_dir)
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)
+
     text = report.markdown(figures, measured)
     if figures.median(UNTHROTTLED, "ottla", "times_limit") <= 1:
         text += (
@@ -260,6 +270,7 @@ def main():
     print(text)
     if options.write:
         Path(options.write).write_text(text + "\n")
+
     bad = list(report.regressions(figures, measured)) if options.smoke else []
     for line in bad:
         print(f"regression: {line}")

@@ -65,24 +65,11 @@ class Console(ConsoleBroker):
         """Writes orders of about 300 bytes to six partitions. Only the first one contains NEEDLE."""
         self.ottla("topic", "create", topic, "--partitions", 6)
         self.ottla("produce", topic, json.dumps({"order": NEEDLE, "customer": {"id": -1}}))
+
         rng = random.Random(1)
-        orders = (
-            {
-                "order": f"ORD-{rng.randrange(10**9)}",
-                "customer": {"id": rng.randrange(10**6), "country": rng.choice(["DE", "FR", "US"])},
-                "items": [
-                    {
-                        "sku": rng.randbytes(8).hex(),
-                        "quantity": rng.randrange(9),
-                        "price": rng.randrange(9999) / 100,
-                    }
-                    for _ in range(3)
-                ],
-                "status": "PAID",
-            }
-            for _ in range(10_000)
-        )
+        orders = (random_order(rng) for _ in range(10_000))
         lines = "".join(json.dumps(order) + "\n" for order in orders).encode()
+
         with subprocess.Popen(
             self.command("produce", topic, "-z", "none"),
             stdin=subprocess.PIPE,
@@ -92,6 +79,22 @@ class Console(ConsoleBroker):
                 producer.stdin.write(lines)
         if producer.returncode != 0:
             raise SystemExit(f"cannot fill {topic}")
+
+
+def random_order(rng):
+    return {
+        "order": f"ORD-{rng.randrange(10**9)}",
+        "customer": {"id": rng.randrange(10**6), "country": rng.choice(["DE", "FR", "US"])},
+        "items": [
+            {
+                "sku": rng.randbytes(8).hex(),
+                "quantity": rng.randrange(9),
+                "price": rng.randrange(9999) / 100,
+            }
+            for _ in range(3)
+        ],
+        "status": "PAID",
+    }
 
 
 def lists(console, options):
@@ -105,22 +108,15 @@ def lists(console, options):
             partitions=1,
             fill=True,
         )
+
+    def create_group(number):
+        topic = f"t-{number % 10}9-{number // 10}"
+        console.ottla("group", "seek", f"g-{number}", "--to", 0, "--topic", topic, "--yes")
+
     with ThreadPoolExecutor(4) as pool:
-        list(
-            pool.map(
-                lambda n: console.ottla(
-                    "group",
-                    "seek",
-                    f"g-{n}",
-                    "--to",
-                    0,
-                    "--topic",
-                    f"t-{n % 10}9-{n // 10}",
-                    "--yes",
-                ),
-                range(groups),
-            )
-        )
+        list(pool.map(create_group, range(groups)))
+
+    totals = {"topics": topics, "groups": groups}
     for path in LISTS:
         times_ms = []
         for _ in range(10):
@@ -128,6 +124,7 @@ def lists(console, options):
             with console.request(path) as response:
                 page = json.load(response)
             times_ms.append((time.monotonic() - begun) * 1000)
+
             # One principal has written to all topics, which exceeds its share of the table of
             # clients.
             omissions = [
@@ -135,15 +132,12 @@ def lists(console, options):
                 for omission in page["omissions"]
                 if omission["subject"] != "complete client data"
             ]
-            if (
-                not page["items"]
-                or omissions
-                or page.get("total")
-                != {"topics": topics, "groups": groups}.get(path, page.get("total"))
-            ):
+            has_wrong_total = path in totals and page.get("total") != totals[path]
+            if not page["items"] or omissions or has_wrong_total:
                 raise SystemExit(
                     f"{path} is incomplete: {page.get('total')} rows, omissions {page['omissions']}"
                 )
+
         yield (
             f"`{path}` with {topics:,} topics and {groups:,} groups",
             f"{statistics.median(times_ms):.0f} ms (first request: {times_ms[0]:.0f} ms)",
@@ -154,6 +148,7 @@ def search(console, options):
     console.fill("orders", options.megabytes)
     segments = list(console.broker.data_dir.glob("orders-*/*.log"))
     megabytes = sum(segment.stat().st_size for segment in segments) / 1e6
+
     begun_s = time.process_time()
     for segment in segments:
         with open(segment, "rb", buffering=0) as file:
@@ -163,6 +158,7 @@ def search(console, options):
         "physical limit: `read` and `memchr`",
         f"{megabytes / (time.process_time() - begun_s):.0f} MB per CPU-second",
     )
+
     for query in (NEEDLE, "value.customer.id == -1"):
         begun_s = sum(console.broker.cpu())
         items = list(console.items("records/search", {"topic": "orders", "filter": query}))
@@ -181,7 +177,8 @@ def search(console, options):
 @contextmanager
 def streams(console, count):
     """Keeps `count` searches and `count` tails running."""
-    stop, started = threading.Event(), threading.Semaphore(0)
+    stop = threading.Event()
+    started = threading.Semaphore(0)
 
     def read(path, body):
         os.sched_setscheduler(0, os.SCHED_IDLE, os.sched_param(0))
@@ -229,12 +226,15 @@ def interference(console, options):
         )
         return json.loads(summary)["latency_ms"]["p99"]
 
-    idle, busy = [], []
+    idle_runs = []
+    busy_runs = []
     for _ in range(rounds):
-        idle.append(p99_ms())
+        idle_runs.append(p99_ms())
         with streams(console, count):
-            busy.append(p99_ms())
-    idle, busy = statistics.median(idle), statistics.median(busy)
+            busy_runs.append(p99_ms())
+
+    idle = statistics.median(idle_runs)
+    busy = statistics.median(busy_runs)
     yield (
         f"p99 of Produce with {count} searches and {count} tails",
         f"{busy:.2f} ms, {busy / idle:.1f} times that without them ({idle:.2f} ms)",
@@ -251,9 +251,11 @@ def main():
     )
     parser.add_argument("--smoke", action="store_true")
     parser.add_argument("--only", action="append", choices=parts)
+
     options = parser.parse_args()
     options.megabytes = 20 if options.smoke else 1000
     build("ottla-bench-driver", with_kafka=False)
+
     print("| measurement | result |\n|-|-|")
     for name in options.only or parts:
         run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))

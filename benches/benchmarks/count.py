@@ -91,7 +91,9 @@ def count(work_dir, keep, only):
     """
     broker = CountedBroker("ottla", work_dir, None, overrides=QUIET)
     broker.env = {"TOKIO_WORKER_THREADS": "1"}
-    counted, parts = {}, 0
+    counted = {}
+    parts = 0
+
     broker.start()
     try:
         chosen = [work for work in WORKS if only in work.name]
@@ -101,17 +103,18 @@ def count(work_dir, keep, only):
                 if work.topic in topics and work.command == "produce":
                     work.drive(broker, work.requests)
                 continue
+
             # The first requests create the topic, open files and grow buffers.
             work.drive(broker, work.requests // 10)
             broker.instructions(parts + 1)
             operations = work.drive(broker, work.requests)
             instructions, path = broker.instructions(parts + 2)
             parts += 2
+
             counted[work.name] = round(instructions / operations)
             if keep:
-                shutil.copy(
-                    path, keep / f"{work.name.replace(' ', '-').replace(',', '')}.callgrind"
-                )
+                file_name = work.name.replace(" ", "-").replace(",", "")
+                shutil.copy(path, keep / f"{file_name}.callgrind")
     finally:
         broker.stop()
     return counted
@@ -132,9 +135,8 @@ def count_until_good(work_dir, keep, stored, only):
 
 def made_with():
     def first_line(*command):
-        return subprocess.run(
-            command, capture_output=True, text=True, check=True, cwd=ROOT
-        ).stdout.splitlines()[0]
+        done = subprocess.run(command, capture_output=True, text=True, check=True, cwd=ROOT)
+        return done.stdout.splitlines()[0]
 
     return {
         "rustc": first_line("rustc", "--version"),
@@ -151,6 +153,7 @@ def compare(stored, counted):
         if before is None:
             yield f"{name}: {now:,} instructions, and none are stored"
             continue
+
         change = now / before - 1
         print(f"{name:45} {before:>12,} {now:>12,}  {change:+.1%}")
         if change > TOLERANCE:
@@ -164,6 +167,7 @@ def report(stored, counted):
     bad = list(compare(stored, counted))
     for line in bad:
         print(f"regression: {line}")
+
     if bad:
         print(
             "benches/run count --keep DIR shows where; if it is meant, benches/run count --renew"
@@ -199,20 +203,20 @@ def main():
     # Incremental builds inline other functions.
     os.environ["CARGO_INCREMENTAL"] = "0"
     build("ottla-bench-driver", with_kafka=False)
+
     if options.keep:
         options.keep.mkdir(parents=True, exist_ok=True)
     work_dir = Path(tempfile.mkdtemp(prefix="count-", dir=TARGET))
     stored = json.loads(STORED.read_text())
     try:
-        counted = count_until_good(
-            work_dir, options.keep, {} if options.renew else stored["instructions"], options.only
-        )
+        limits = {} if options.renew else stored["instructions"]
+        counted = count_until_good(work_dir, options.keep, limits, options.only)
     finally:
         shutil.rmtree(work_dir, ignore_errors=True)
+
     if options.renew:
-        STORED.write_text(
-            json.dumps({"made_with": made_with(), "instructions": counted}, indent=2) + "\n"
-        )
+        renewed = {"made_with": made_with(), "instructions": counted}
+        STORED.write_text(json.dumps(renewed, indent=2) + "\n")
         print(STORED.read_text(), end="")
         return 0
     return report(stored, counted)

@@ -60,9 +60,8 @@ def terminate(cluster, _partition, node, signal_number):
 @contextmanager
 def move_leader(cluster, partition, node, keeps_replica):
     replicas = cluster.assignment(partition)
-    cluster.reassign(
-        TOPIC, partition, replicas[1:] + replicas[:1] if keeps_replica else replicas[1:]
-    )
+    moved = replicas[1:] + replicas[:1] if keeps_replica else replicas[1:]
+    cluster.reassign(TOPIC, partition, moved)
     if keeps_replica:
         cluster.elect_preferred_leaders()
     wait_until(lambda: cluster.partitions(TOPIC)[partition].leader != node.id)
@@ -83,15 +82,13 @@ class Scenario:
     def choose_partition(self, leaders, controller_id):
         if self.topic != TOPIC:
             return 0
+
+        for partition, leader in leaders.items():
+            if (leader == controller_id) == self.affects_controller:
+                return partition
+
         # With a single partition there is no choice.
-        return next(
-            (
-                partition
-                for partition, leader in leaders.items()
-                if (leader == controller_id) == self.affects_controller
-            ),
-            0,
-        )
+        return 0
 
     def affected_partitions(self, leaders, chosen):
         if self.event.func is move_leader:
@@ -120,8 +117,9 @@ def measure(cluster, scenario, options, rounds):
     """Returns the interruptions of each client in milliseconds, one per round. All clients observe
     the same events.
     """
+    events_per_client = [1] * rounds if options.new_clients else [rounds]
     results = []
-    for events in [1] * rounds if options.new_clients else [rounds]:
+    for events in events_per_client:
         # A new client must not connect to a leader that `settle` replaces.
         cluster.settle(TOPIC)
         with ExitStack() as cleanup:
@@ -141,14 +139,17 @@ def measure(cluster, scenario, options, rounds):
 
 
 def interruptions_ms(cluster, clients, scenario):
+    """Causes the event of the scenario once, and returns the longest gap of each client."""
     observe(clients)
     cluster.settle(TOPIC)
     leaders = cluster.settle(scenario.topic)
     partition = scenario.choose_partition(leaders, cluster.controller())
+
     # The elections of `settle` interrupt the clients too.
     observe(clients)
     since = time.time()
     observe(clients)
+
     with scenario.event(cluster, partition, cluster[leaders[partition]]):
         observe(clients)
         affected = scenario.affected_partitions(leaders, partition)
@@ -172,10 +173,10 @@ def run_scenarios(kind, options, work_dir, tools):
         cluster.create_topic(TOPIC, options.partitions)
         if options.idle_partitions:
             cluster.create_topic("idle", options.idle_partitions)
+
         for name in options.scenario or SCENARIOS:
-            for client, gaps in zip(
-                options.client, measure(cluster, SCENARIOS[name], options, rounds), strict=False
-            ):
+            gaps_by_client = measure(cluster, SCENARIOS[name], options, rounds)
+            for client, gaps in zip(options.client, gaps_by_client, strict=False):
                 print(
                     f"{kind:8}{name:14}{client:12}{statistics.median(gaps):7.0f}"
                     f" ms{max(gaps):7.0f} ms",
@@ -236,10 +237,12 @@ def main():
     parser.add_argument(
         "--limit-ms", type=float, default=float("inf"), help="fail if an interruption is longer"
     )
+
     options = parser.parse_args()
     options.client = options.client or list(CLIENTS)
     run_with_librdkafka()
     build()
+
     work_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
@@ -252,6 +255,7 @@ def main():
     finally:
         tools.close()
         shutil.rmtree(work_dir, ignore_errors=True)
+
     if longest_ms > options.limit_ms:
         sys.exit(
             f"an interruption of {longest_ms:.0f} ms exceeds the limit of {options.limit_ms:.0f} ms"

@@ -79,6 +79,7 @@ def measure_node(run, partitions):
         broker = BenchBroker(run.kind, run.work_dir, run.tools, dict(run.options.override))
         cleanup.callback(broker.kill9)
         broker.start()
+
         prepare_machine(run)
         phases = [
             drive(
@@ -91,6 +92,7 @@ def measure_node(run, partitions):
             )["create"]
             for first in range(0, topics, TOPICS_PER_REQUEST)
         ]
+
         os.sync()
         time.sleep(run.options.seconds / 10)
         before_s = sum(broker.cpu())
@@ -101,22 +103,17 @@ def measure_node(run, partitions):
             idle_percent=100 * (sum(broker.cpu()) - before_s) / run.options.seconds,
             rss_mb=broker.rss_mb(),
         )
+
         broker.kill9()
         prepare_machine(run)
         # The first scan loads the page cache, for the second one and for the broker.
         scans = [drive("floor-scan", dir=broker.data_dir)["floor-scan"] for _ in range(2)]
         run.add(run.kind, recovery_s=broker.first_ack("t0-0")["seconds"])
+
     if run.kind == "ottla":
         prepare_machine(run)
-        run.add(
-            "floor",
-            recovery_s=scans[-1]["seconds"],
-            create_cpu_s=cpu(
-                drive("floor-create", dir=run.work_dir, topics=topics, partitions=PER_TOPIC)[
-                    "floor-create"
-                ]
-            ),
-        )
+        phases = drive("floor-create", dir=run.work_dir, topics=topics, partitions=PER_TOPIC)
+        run.add("floor", recovery_s=scans[-1]["seconds"], create_cpu_s=cpu(phases["floor-create"]))
 
 
 @contextmanager
@@ -207,18 +204,17 @@ def measure_sessions(run, session_ms, heartbeat_ms):
 
         def produce(partition):
             """Returns the acknowledged bytes per second."""
-            producer, value, errors = (
-                Producer(
-                    {
-                        "bootstrap.servers": cluster.bootstrap,
-                        "acks": "all",
-                        "linger.ms": 0,
-                        "log_level": 0,
-                    }
-                ),
-                bytes(100_000),
-                [],
+            producer = Producer(
+                {
+                    "bootstrap.servers": cluster.bootstrap,
+                    "acks": "all",
+                    "linger.ms": 0,
+                    "log_level": 0,
+                }
             )
+            value = bytes(100_000)
+            errors = []  # one for each delivery report; None if the record was acknowledged
+
             end = time.monotonic() + run.options.seconds
             while time.monotonic() < end:
                 if len(producer) < 50:
@@ -234,6 +230,7 @@ def measure_sessions(run, session_ms, heartbeat_ms):
 
         cluster.create_topic("load", 3)
         cluster.settle("load")
+
         used_bytes = shutil.disk_usage(run.work_dir).used
         with counting_incidents(run, cluster), ThreadPoolExecutor(4) as pool:
             sync_s = pool.submit(longest_sync_s, metadata_dir, run.options.seconds)
@@ -243,6 +240,7 @@ def measure_sessions(run, session_ms, heartbeat_ms):
                 sync_s=sync_s.result(),
                 disk_gb=(shutil.disk_usage(run.work_dir).used - used_bytes) / 1e9,
             )
+
     # The logs of three sizes can fill the disk. The other parts keep theirs, because ext4 is slow
     # to reuse many inodes that were just freed.
     shutil.rmtree(run.work_dir)
@@ -250,7 +248,8 @@ def measure_sessions(run, session_ms, heartbeat_ms):
 
 def longest_sync_s(directory, seconds):
     """Appends to a file and syncs it repeatedly, as a controller does."""
-    longest_s, end = 0, time.monotonic() + seconds
+    longest_s = 0
+    end = time.monotonic() + seconds
     with Path(directory, "synced").open("wb", buffering=0) as file:
         while (start := time.monotonic()) < end:
             file.write(bytes(100))
@@ -282,6 +281,7 @@ def measure_controller(run, brokers, partitions):
         phases |= drive(
             "controller", dir=run.work_dir, brokers=brokers, partitions=partitions, **options
         )
+
     snapshot = max(run.work_dir.glob("*/*.checkpoint"))
     run.add(
         run.kind,
@@ -376,13 +376,14 @@ def measure(options, figures, run_dir, tools):
         for index in map(SIZES.index, options.size or SIZES):
             title = part.title.format(*part.sizes[index])
             for kind in options.broker or KINDS:
-                if kind == "ottla" or index < part.kafka_sizes:
-                    work_dir = run_dir / f"{name}-{index}-{kind}"
-                    with optional_for_kafka(kind, title):
-                        part.measure(
-                            Run(kind, work_dir, tools, options, partial(figures.add, title)),
-                            *part.sizes[index],
-                        )
+                if kind != "ottla" and index >= part.kafka_sizes:
+                    continue
+
+                work_dir = run_dir / f"{name}-{index}-{kind}"
+                run = Run(kind, work_dir, tools, options, partial(figures.add, title))
+                with optional_for_kafka(kind, title):
+                    part.measure(run, *part.sizes[index])
+
             if title in figures.rows:
                 yield Row(name, title, title, part.figures)
 
@@ -428,15 +429,20 @@ def main():
         default=[],
         help="setting of the nodes",
     )
+
     options = parser.parse_args()
     if options.smoke:
-        options.size, options.broker, options.seconds = ["small"], ["ottla"], 6
+        options.size = ["small"]
+        options.broker = ["ottla"]
+        options.seconds = 6
+
     run_with_librdkafka()
     build("ottla-bench-driver")
     try:
         resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, OPEN_FILES))
     except ValueError:
         sys.exit(f"the hard limit on open files must be at least {OPEN_FILES} (ulimit -Hn)")
+
     # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     figures = Figures()
@@ -448,5 +454,6 @@ def main():
         print(report.brief(figures, measured), flush=True)
         if options.plot:
             options.plot.write_text(plot.svg(figures, measured))
+
     if options.smoke and (regressions := list(report.regressions(figures, measured))):
         sys.exit("\n".join(f"regression: {line}" for line in regressions))

@@ -18,7 +18,6 @@ not reliable on a busy machine.
 """
 
 import argparse
-import functools
 import re
 import shutil
 import signal
@@ -39,7 +38,8 @@ from benches.lib.side_by_side import Figures, build, drive, in_turn
 from compat.lib.paths import TARGET
 from compat.lib.ports import free_ports
 
-LARGE, LIVE = "large", "live"
+LARGE = "large"
+LIVE = "live"
 BATCHES = {"acks": -1, "record_bytes": 1024, "batch_records": 15, "in_flight": 5}
 RECORDS_PER_S = 1000
 SINGLE = {
@@ -83,16 +83,15 @@ SCRUBBED = (
 
 
 def metric(leader, name):
-    with urllib.request.urlopen(
-        f"http://{leader.overrides['ottla.metrics.listeners']}/metrics", timeout=30
-    ) as response:
-        return float(re.search(rf"^{name} (\S+)$", response.read().decode(), re.MULTILINE)[1])
+    url = f"http://{leader.overrides['ottla.metrics.listeners']}/metrics"
+    with urllib.request.urlopen(url, timeout=30) as response:
+        page = response.read().decode()
+    return float(re.search(rf"^{name} (\S+)$", page, re.MULTILINE)[1])
 
 
 def written_bytes(node):
-    return int(
-        re.search(r"^write_bytes: (\d+)", Path(f"/proc/{node.pid}/io").read_text(), re.MULTILINE)[1]
-    )
+    counters = Path(f"/proc/{node.pid}/io").read_text()
+    return int(re.search(r"^write_bytes: (\d+)", counters, re.MULTILINE)[1])
 
 
 def restart(cluster, settings, while_stopped=lambda: None):
@@ -112,7 +111,10 @@ def restart(cluster, settings, while_stopped=lambda: None):
 def flip_bit(segment):
     """Damages the batch of the middle entry of the offset index. Returns its last offset."""
     index = segment.with_suffix(".index").read_bytes()
-    delta, position = struct.unpack_from(">ii", index, len(index) // 16 * 8)
+    # An entry of the index has 8 bytes: the relative offset and the position of a batch.
+    middle_entry = len(index) // 16
+    delta, position = struct.unpack_from(">ii", index, middle_entry * 8)
+
     with segment.open("r+b") as file:
         file.seek(position + 100)
         byte = file.read(1)[0]
@@ -122,12 +124,16 @@ def flip_bit(segment):
 
 
 def measure_repair(figures, name, cluster):
-    leader, offsets = cluster.brokers[0], []
+    leader = cluster.brokers[0]
     closed = sorted(leader.partition_dir(LARGE).glob("*.log"))[:-1]
     segment = closed[len(closed) // 2]
     original = checksum(segment)
+
+    offsets = []
     restart(cluster, SCRUBBERS[OFF], lambda: offsets.append(flip_bit(segment)))
-    start, before_bytes = time.monotonic(), written_bytes(leader)
+
+    start = time.monotonic()
+    before_bytes = written_bytes(leader)
     consume = [
         environ["OTTLA_BIN"],
         "consume",
@@ -143,13 +149,14 @@ def measure_repair(figures, name, cluster):
     ]
     subprocess.run(consume, check=True, stdout=subprocess.DEVNULL, timeout=300)
     wait_until(lambda: metric(leader, "ottla_log_repaired_segments_total"))
-    seconds, written = time.monotonic() - start, written_bytes(leader) - before_bytes
-    fetched, size_bytes = (
-        metric(leader, "ottla_log_repair_fetched_bytes_total"),
-        segment.stat().st_size,
-    )
+
+    seconds = time.monotonic() - start
+    written = written_bytes(leader) - before_bytes
+    fetched = metric(leader, "ottla_log_repair_fetched_bytes_total")
+    size_bytes = segment.stat().st_size
     if checksum(segment) != original:
         raise SystemExit(f"{segment} differs from the original after the repair")
+
     figures.add(
         name,
         "ottla",
@@ -161,28 +168,30 @@ def measure_repair(figures, name, cluster):
 
 
 def checksum(path):
+    crc = 0
     with path.open("rb") as file:
-        return functools.reduce(
-            lambda crc, chunk: zlib.crc32(chunk, crc), iter(lambda: file.read(1 << 20), b""), 0
-        )
+        while chunk := file.read(1 << 20):
+            crc = zlib.crc32(chunk, crc)
+    return crc
 
 
 def measure_scrubber(cluster, settings, seconds):
     leader = cluster.brokers[0]
     restart(cluster, settings)
-    start, before_bytes = time.monotonic(), metric(leader, "ottla_scrub_read_bytes_total")
+
+    start = time.monotonic()
+    before_bytes = metric(leader, "ottla_scrub_read_bytes_total")
     before_s = sum(leader.cpu())
     time.sleep(seconds)
     cpu_percent = 100 * (sum(leader.cpu()) - before_s) / (time.monotonic() - start)
+
     size_bytes = int(RECORDS_PER_S * seconds * SINGLE["record_bytes"])
-    p99_ms = drive("produce", **cluster.first_leader(), topic=LIVE, bytes=size_bytes, **SINGLE)[
-        "produce"
-    ]["p99_ms"]
-    mb_per_s = (
-        (metric(leader, "ottla_scrub_read_bytes_total") - before_bytes)
-        / 1e6
-        / (time.monotonic() - start)
-    )
+    phases = drive("produce", **cluster.first_leader(), topic=LIVE, bytes=size_bytes, **SINGLE)
+    p99_ms = phases["produce"]["p99_ms"]
+
+    scrubbed_bytes = metric(leader, "ottla_scrub_read_bytes_total") - before_bytes
+    mb_per_s = scrubbed_bytes / 1e6 / (time.monotonic() - start)
+
     if bool(mb_per_s) != (settings["ottla.scrub.enable"] == "true"):
         raise SystemExit(f"the scrubber has read {mb_per_s} MB/s with {settings}")
     return {"cpu_percent": cpu_percent, "p99_ms": p99_ms, "mb_per_s": mb_per_s}
@@ -206,23 +215,22 @@ def measure(figures, repair_row, options, work_dir):
             bytes=options.megabytes * 1_000_000,
             **BATCHES,
         )
+
         # A pass is spread over half of the interval.
         fastest_ms = 2000 * options.megabytes * 1_000_000 // BYTES_PER_S_MAX
         runs = {}
         for number, name in in_turn(options.rounds, tuple(SCRUBBERS)):
             scrubber = {key: value or fastest_ms for key, value in SCRUBBERS[name].items()}
             runs[number, name] = measure_scrubber(cluster, scrubber, options.seconds)
+
         for (number, name), run in runs.items():
             off = runs[number, OFF]
-            figures.add(
-                name,
-                "ottla",
-                **{
-                    **run,
-                    "cpu_percent": max(run["cpu_percent"] - off["cpu_percent"], 0),
-                    "times_p99": run["p99_ms"] / off["p99_ms"],
-                },
-            )
+            compared = {
+                "cpu_percent": max(run["cpu_percent"] - off["cpu_percent"], 0),
+                "times_p99": run["p99_ms"] / off["p99_ms"],
+            }
+            figures.add(name, "ottla", **(run | compared))
+
         for _ in range(options.rounds):
             measure_repair(figures, repair_row, cluster)
 
@@ -239,6 +247,7 @@ def parse():
     parser.add_argument("--seconds", type=float, help="duration of a measurement of CPU or latency")
     parser.add_argument("--write", metavar="FILE", help="write the table to this Markdown file too")
     options = parser.parse_args()
+
     options.rounds = options.rounds or (1 if options.smoke else 3)
     options.megabytes = options.megabytes or (100 if options.smoke else 10_000)
     options.seconds = options.seconds or (2 if options.smoke else 20)
@@ -249,6 +258,7 @@ def main():
     options = parse()
     run_with_librdkafka()
     build("ottla-bench-driver", with_kafka=False)
+
     repair_row = f"one damaged batch in {rows.size(options.megabytes)}"
     measured = [
         rows.Row("repair", name, name, figures, guarantees=rows.REPLICATED, also=also)
@@ -257,17 +267,21 @@ def main():
             *((name, SCRUBBED, ("mb_per_s", "p99_ms")) for name in SCRUBBERS if name != OFF),
         )
     ]
-    figures, run_dir = Figures(), Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
+
+    figures = Figures()
+    run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     try:
         measure(figures, repair_row, options, run_dir)
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)
+
     text = report.markdown(figures, measured)
     print(text)
     if options.write:
         Path(options.write).write_text(text + "\n")
+
     bad = list(report.regressions(figures, measured)) if options.smoke else []
     for line in bad:
         print(f"regression: {line}")

@@ -179,14 +179,8 @@ def measure_floor(figures, measured, options, work_dir):
         if one.key == "rest":
             continue
         if one.work:
-            add(
-                figures,
-                one,
-                "floor",
-                drive("floor-replicated", dir=work_dir, **options_of(one.work, options))[
-                    "floor-replicated"
-                ],
-            )
+            phases = drive("floor-replicated", dir=work_dir, **options_of(one.work, options))
+            add(figures, one, "floor", phases["floor-replicated"])
         else:
             phase = drive(
                 "floor-follower-catch-up",
@@ -202,16 +196,15 @@ def measure_cluster(figures, kind, measured, options, work_dir, tools):
         for number in range(WARM_UPS[kind]):
             warm_up(cluster, number, options)
         idle = cluster.cpu_at_rest(options.seconds)
+
         for one in measured:
             if one.work:
                 work = options_of(one.work, options)
                 touch_memory(work_dir, REPLICAS * work["bytes"])
                 phase = produce(cluster, one.key, **work)
                 if one.work.records_per_s:
-                    phase["times_single"] = (
-                        phase["p99_ms"]
-                        / produce(cluster, f"{one.key}-single", replicas=1, **work)["p99_ms"]
-                    )
+                    single = produce(cluster, f"{one.key}-single", replicas=1, **work)
+                    phase["times_single"] = phase["p99_ms"] / single["p99_ms"]
                 add(figures, one, kind, phase, idle)
             elif one.key == "rest":
                 figures.add(
@@ -221,26 +214,16 @@ def measure_cluster(figures, kind, measured, options, work_dir, tools):
                     rss_mb=sum(node.rss_mb() for node in cluster.brokers),
                 )
             else:
-                add(
-                    figures,
-                    one,
-                    kind,
-                    catch_up(cluster, options.missing_megabytes * 1_000_000),
-                    idle,
-                )
+                phase = catch_up(cluster, options.missing_megabytes * 1_000_000)
+                add(figures, one, kind, phase, idle)
 
 
 def warm_up(cluster, number, options):
-    produce(
-        cluster,
-        f"warm-large-{number}",
-        **{**produced(1024, 15, 1).options, "bytes": options.megabytes * 500_000},
-    )
-    produce(
-        cluster,
-        f"warm-small-{number}",
-        **{**LIVE, "bytes": int(LIVE["rate"] * LIVE["record_bytes"] * options.seconds)},
-    )
+    large_bytes = options.megabytes * 500_000
+    produce(cluster, f"warm-large-{number}", **produced(1024, 15, 1).options, bytes=large_bytes)
+
+    small_bytes = int(LIVE["rate"] * LIVE["record_bytes"] * options.seconds)
+    produce(cluster, f"warm-small-{number}", **LIVE, bytes=small_bytes)
 
 
 def produce(cluster, topic, replicas=REPLICAS, **options):
@@ -254,12 +237,12 @@ def create(cluster, topic, replicas=REPLICAS):
 
 
 def catch_up(cluster, size_bytes):
+    """Returns the phase in which a restarted follower fetches the bytes that it has missed."""
     produce(cluster, "missed", **produced(1024, 15, 1).options, bytes=1_000_000)
     create(cluster, "live")
-    leader, follower = (
-        cluster.brokers[0],
-        next(node for node in cluster.brokers[1:] if node.id != cluster.controller()),
-    )
+
+    leader = cluster.brokers[0]
+    follower = next(node for node in cluster.brokers[1:] if node.id != cluster.controller())
     follower.stop()
     drive(
         "produce",
@@ -268,6 +251,7 @@ def catch_up(cluster, size_bytes):
         **produced(1024, 15, 1).options,
         bytes=size_bytes,
     )
+
     touch_memory(cluster.brokers[0].work_dir, size_bytes)
     log_bytes = sum(path.stat().st_size for path in leader.partition_dir("missed").glob("*.log"))
     follower.launch()
@@ -283,13 +267,12 @@ def catch_up(cluster, size_bytes):
 
 
 def add(figures, one, kind, phase, idle=0.0):
-    """`idle`: CPU seconds per second at rest."""
+    """Adds the figures of a phase, without the `idle` CPU seconds per second at rest."""
     used = max(1 - idle * phase["seconds"] / cpu(phase), 0)
-    user, system, gigabytes = (
-        used * phase["cpu_user_s"],
-        used * phase["cpu_system_s"],
-        phase["bytes"] / 1e9,
-    )
+    user = used * phase["cpu_user_s"]
+    system = used * phase["cpu_system_s"]
+    gigabytes = phase["bytes"] / 1e9
+
     figures.add(
         one.name,
         kind,
@@ -336,6 +319,7 @@ def parse():
         help="write the comparison with Apache Kafka to this SVG file",
     )
     options = parser.parse_args()
+
     options.rounds = options.rounds or (1 if options.smoke else 3)
     options.broker = options.broker or (["ottla"] if options.smoke else KINDS)
     options.megabytes = options.megabytes or (30 if options.smoke else 400)
@@ -346,6 +330,7 @@ def parse():
 def main():
     options = parse()
     run_with_librdkafka()
+
     measured = [
         one for one in all_rows(options.missing_megabytes) if one.in_smoke or not options.smoke
     ]
@@ -356,11 +341,13 @@ def main():
     ]
     if not measured:
         sys.exit(f"no row matches --only {options.only}")
+
     build("ottla-bench-driver", with_kafka="kafka" in options.broker)
     run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     # On SIGTERM, stop the nodes.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
-    figures, tools = Figures(), ToolJvm(run_dir)
+    figures = Figures()
+    tools = ToolJvm(run_dir)
     try:
         for number, kind in in_turn(options.rounds, ("floor", *options.broker)):
             for part, of_part in itertools.groupby(measured, key=lambda one: one.part):
@@ -370,12 +357,14 @@ def main():
     finally:
         tools.close()
         shutil.rmtree(run_dir, ignore_errors=True)
+
     text = report.markdown(figures, measured)
     print(text)
     if options.write:
         Path(options.write).write_text(text + "\n")
     if options.plot:
         options.plot.write_text(plot.svg(figures, measured))
+
     bad = list(report.regressions(figures, measured)) if options.smoke else []
     for line in bad:
         print(f"regression: {line}")

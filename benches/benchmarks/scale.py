@@ -69,11 +69,18 @@ ALSO = (
 )
 
 
+def group_size(options):
+    if options.smoke:
+        return GROUPS_SMOKE
+    return GROUPS_FULL if options.full else GROUPS_DAILY
+
+
 def run(options, run_dir):
-    figures, tools = Figures(), ToolJvm(run_dir)
+    figures = Figures()
+    tools = ToolJvm(run_dir)
     try:
         if "groups" in options.only:
-            size = GROUPS_SMOKE if options.smoke else GROUPS_FULL if options.full else GROUPS_DAILY
+            size = group_size(options)
             groups.run(figures, size, options.protocol, options.rounds, run_dir, tools)
         if "load" in options.only:
             load.run(figures, options.megabytes, options.rounds, run_dir, tools)
@@ -110,21 +117,25 @@ def main():
         help="write the comparison with Apache Kafka to this SVG file",
     )
     options = parser.parse_args()
+
     BenchBroker.is_smoke_test = options.smoke
     options.only = options.only or (("groups", "cleaner") if options.smoke else PARTS)
     options.protocol = options.protocol or (
         ["classic"] if options.smoke else ["classic", "consumer"]
     )
     options.rounds = options.rounds or (3 if options.full else 1)
-    options.megabytes = options.megabytes or (
-        1000 if options.full else 20 if options.smoke else 200
-    )
+    if options.full:
+        options.megabytes = options.megabytes or 1000
+    else:
+        options.megabytes = options.megabytes or (20 if options.smoke else 200)
+
     build("ottla-bench-driver")
     run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     try:
         figures = run(options, run_dir)
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)
+
     measured = [
         rows.Row(
             "scale",
@@ -136,12 +147,14 @@ def main():
         )
         for name, kinds in figures.rows.items()
     ]
+
     text = report.markdown(figures, measured)
     print(text)
     if options.write:
         Path(options.write).write_text(text + "\n")
     if options.plot:
         options.plot.write_text(plot.svg(figures, measured))
+
     bad = list(report.regressions(figures, measured)) if options.smoke else []
     for line in bad:
         print(f"regression: {line}")

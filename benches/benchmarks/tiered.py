@@ -45,7 +45,11 @@ from compat.lib import minio_server
 from compat.lib.paths import ROOT, TARGET
 from compat.lib.ports import free_ports
 
-TOPIC, RECORD_BYTES, RANGE_BYTES, LATENCY_S, READERS = "tiered", 1024, 4 << 20, 0.05, 100
+TOPIC = "tiered"
+RECORD_BYTES = 1024
+RANGE_BYTES = 4 << 20
+LATENCY_S = 0.05
+READERS = 100
 STORES = ("MinIO", "emulator")
 SHARE = rows.Figure(
     "share", "x curl", rows.Target(0.8, at_least=True), name="throughput", smoke=rows.NOISY
@@ -77,17 +81,19 @@ ROWS = {
 
 
 class Bench:
+    """A store and a broker that uses it. `stack` kills both."""
+
     def __init__(self, stack, work_dir, megabytes, store):
-        self.store, (port, self.metrics_port), self.size_bytes = (
-            work_dir / "store",
-            free_ports(2),
-            megabytes * 1_000_000,
-        )
+        self.store = work_dir / "store"
+        port, self.metrics_port = free_ports(2)
+        self.size_bytes = megabytes * 1_000_000
         self.store.mkdir(parents=True)
         self.set_latency(0)
+
         if store == "MinIO":
             minio = minio_server.Minio(self.store)
-            self.server, self.address = minio.process, minio.address
+            self.server = minio.process
+            self.address = minio.address
         else:
             self.server = subprocess.Popen(
                 [sys.executable, ROOT / "benches/lib/object_store.py", self.store, str(port)]
@@ -95,6 +101,7 @@ class Bench:
             self.address = f"127.0.0.1:{port}"
         stack.callback(self.server.kill)
         self.url = f"http://{self.address}"
+
         self.broker = BenchBroker(
             "ottla",
             work_dir / "broker",
@@ -125,26 +132,23 @@ class Bench:
         ).stdout
 
     def wait_until_remote(self):
-        wait_until(
-            lambda: any(
-                topic["local_bytes"] == 0 < topic["remote_bytes"]
-                for topic in json.loads(self.ottla("tier", "status", "-o", "json"))["topics"]
+        def is_only_remote():
+            status = json.loads(self.ottla("tier", "status", "-o", "json"))
+            return any(
+                topic["local_bytes"] == 0 and topic["remote_bytes"] > 0
+                for topic in status["topics"]
             )
-        )
+
+        wait_until(is_only_remote)
 
     def restart(self):
         self.broker.restart()
         self.wait_until_remote()
 
     def anonymous_bytes(self):
-        return (
-            int(
-                re.search(r"RssAnon:\s*(\d+)", Path(f"/proc/{self.broker.pid}/status").read_text())[
-                    1
-                ]
-            )
-            << 10
-        )
+        status = Path(f"/proc/{self.broker.pid}/status").read_text()
+        anonymous_kib = int(re.search(r"RssAnon:\s*(\d+)", status)[1])
+        return anonymous_kib << 10
 
     def fill(self, topic):
         drive(
@@ -160,13 +164,16 @@ class Bench:
         subprocess.run(["sync"], check=True)
 
     def upload(self):
-        files, before_s = sorted(self.broker.partition_dir(TOPIC).glob("*.log")), children_cpu_s()
+        files = sorted(self.broker.partition_dir(TOPIC).glob("*.log"))
+        before_s = children_cpu_s()
         subprocess.run(
             ["openssl", "dgst", "-sha256", *files], check=True, stdout=subprocess.DEVNULL
         )
         for command in self.curl_uploads(TOPIC):
             subprocess.run(command, check=True)
-        plain_s, before_s = children_cpu_s() - before_s, sum(self.broker.cpu())
+        plain_s = children_cpu_s() - before_s
+
+        before_s = sum(self.broker.cpu())
         self.ottla(
             "config",
             "set",
@@ -194,7 +201,9 @@ class Bench:
             for key, size in self.objects().items()
             if size >= RANGE_BYTES
         ]
-        size_bytes, seconds = (sum(phase[key] for phase in phases) for key in ("bytes", "seconds"))
+
+        size_bytes = sum(phase["bytes"] for phase in phases)
+        seconds = sum(phase["seconds"] for phase in phases)
         return {
             "share": self.curl_s() / seconds,
             "mb_per_s": size_bytes / 1e6 / seconds,
@@ -245,16 +254,8 @@ class Bench:
         }
 
     def read_at(self, share, count):
-        self.ottla(
-            "consume",
-            TOPIC,
-            "-p",
-            0,
-            "--from",
-            int(share * self.size_bytes / RECORD_BYTES),
-            "-c",
-            count,
-        )
+        offset = int(share * self.size_bytes / RECORD_BYTES)
+        self.ottla("consume", TOPIC, "-p", 0, "--from", offset, "-c", count)
 
     def first_record(self):
         times = []
@@ -281,15 +282,12 @@ class Bench:
     def short_readers(self):
         options = self.readers(10, 5_000_000)
         read_bytes = drive("consume", self.broker, **options)["consume"]["bytes"]
+
         # The read-ahead continues after the consumers have stopped.
         time.sleep(1)
         metrics = urlopen(f"http://127.0.0.1:{self.metrics_port}/metrics").read().decode()
-        return {
-            "share": float(
-                re.search(r"^\w+remotefetchbytes_total\S* (\S+)$", metrics, re.MULTILINE)[1]
-            )
-            / read_bytes
-        }
+        fetched = re.search(r"^\w+remotefetchbytes_total\S* (\S+)$", metrics, re.MULTILINE)
+        return {"share": float(fetched[1]) / read_bytes}
 
     def lower_priority_of_store(self):
         subprocess.run(
@@ -331,6 +329,7 @@ class Bench:
             "config", "set", "topic/__remote_log_metadata", "flush.messages=1000000000", "--yes"
         )
         producer = Producer({"bootstrap.servers": self.broker.bootstrap, "log_level": 0})
+
         for number in range(segments):
             ids = struct.pack(">B1s8xqib8xqb", 2, b"t", 1, number % 1000, 0, number, 0)
             start = number // 1000 * 100
@@ -346,8 +345,13 @@ class Bench:
             if number % 20_000 == 0:
                 producer.flush()
         producer.flush()
+
         self.broker.stop()
-        seconds = timed(lambda: (self.broker.start(), self.wait_until_remote()))
+        start_s = time.monotonic()
+        self.broker.start()
+        self.wait_until_remote()
+        seconds = time.monotonic() - start_s
+
         if "invalid record" in self.broker.log_text():
             raise SystemExit("the broker has ignored the records of the benchmark")
         return {"seconds": seconds, "mb": self.anonymous_bytes() / 1e6}
@@ -359,22 +363,20 @@ def measure(bench, store, segments):
     yield "upload", "ottla", bench.upload()
     yield "cold read", "floor", bench.download_floor()
     yield "cold read", "ottla", bench.cold_read(0)
+
     if store == "emulator":
         yield "cold read, 50 ms per request", "ottla", bench.cold_read(LATENCY_S)
         yield "first record", "ottla", bench.first_record()
     yield "short readers", "ottla", bench.short_readers()
+
     bench.lower_priority_of_store()
     yield "many readers", "ottla", bench.many_readers()
     yield "many readers", "floor", beside(bench.broker, bench.curl_download(passes=3))
+
     bench.set_latency(0)
     bench.fill("second")
-    yield (
-        "beside an upload",
-        "floor",
-        beside(
-            bench.broker, ["sh", "-ec", "; ".join(map(shlex.join, bench.curl_uploads("second")))]
-        ),
-    )
+    uploads = "; ".join(map(shlex.join, bench.curl_uploads("second")))
+    yield "beside an upload", "floor", beside(bench.broker, ["sh", "-ec", uploads])
     yield "beside an upload", "ottla", bench.beside_upload()
     if store == "emulator":
         yield "metadata", "ottla", bench.metadata(segments)
@@ -405,10 +407,12 @@ def main():
         metavar="FILE",
         help="write the comparison with the targets to this SVG file",
     )
+
     options = parser.parse_args()
     rounds, megabytes, segments = (1, 100, 10_000) if options.smoke else (3, 1000, 1_000_000)
     run_with_librdkafka()
     build("ottla-bench-driver", with_kafka=False)
+
     # On SIGTERM, stop the broker and the store.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
     figures = Figures()
@@ -416,10 +420,10 @@ def main():
         with ExitStack() as stack:
             work_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
             stack.callback(shutil.rmtree, work_dir, ignore_errors=True)
-            for name, kind, result in measure(
-                Bench(stack, work_dir, megabytes, store), store, segments
-            ):
+            bench = Bench(stack, work_dir, megabytes, store)
+            for name, kind, result in measure(bench, store, segments):
                 figures.add(f"{store}: {name}", kind, **result)
+
     measured = [
         rows.Row("tiered", name, name, ROWS[name.split(": ")[1]], also=("mb_per_s", "p99_ms"))
         for name in figures.rows
@@ -427,6 +431,7 @@ def main():
     print(report.markdown(figures, measured))
     if options.plot:
         options.plot.write_text(plot.svg(figures, measured))
+
     bad = list(report.regressions(figures, measured)) if options.smoke else []
     for line in bad:
         print(f"regression: {line}")

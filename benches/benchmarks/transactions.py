@@ -84,9 +84,11 @@ def run_broker(figures, kind, works, share, read_bytes, work_dir, tools):
     try:
         # Excludes the warm-up of the JVM.
         run_work(broker, "warm", Work("", 16, max(int(400 * share), 10)))
+
         for number, work in enumerate(works):
             phases = run_work(broker, f"written-{number}", work, share)
-            done, ends = phases["transactions"], phases["ends"]
+            done = phases["transactions"]
+            ends = phases["ends"]
             figures.add(
                 work.name,
                 kind,
@@ -96,6 +98,7 @@ def run_broker(figures, kind, works, share, read_bytes, work_dir, tools):
                 p99_ms=ends["p99_ms"],
                 rss_mb=done["rss_mb"],
             )
+
         read(figures, kind, broker, share, read_bytes)
     finally:
         broker.stop()
@@ -127,8 +130,10 @@ def read(figures, kind, broker, share, read_bytes):
         records=100,
         aborted_percent=10,
     )
+
     for options in READS.values():
         drive("consume", broker, topic=READ_TOPIC, bytes=read_bytes // 4, **options)
+
     # Both orders, so that neither isolation level benefits from the warm-up.
     for name, options in (*READS.items(), *reversed(READS.items())):
         done = drive("consume", broker, topic=READ_TOPIC, bytes=read_bytes, **options)["consume"]
@@ -166,30 +171,36 @@ def main():
     parser.add_argument("--share", type=float, help="of the transactions of a run")
     parser.add_argument("--write", metavar="FILE", help="write the table to this Markdown file too")
     options = parser.parse_args()
+
     BenchBroker.is_smoke_test = options.smoke
     rounds = options.rounds or (1 if options.smoke else 3)
     share = options.share or (0.2 if options.smoke else 1.0)
     read_bytes = 200_000_000 if options.smoke else 2_000_000_000
+
     works = [work for work in WORKS if work.in_smoke or not options.smoke]
     works = [
         work
         for work in works
         if not options.only or any(text in work.name for text in options.only)
     ]
+
     build("ottla-bench-driver")
     run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
-    figures, tools = Figures(), ToolJvm(run_dir)
+    figures = Figures()
+    tools = ToolJvm(run_dir)
     try:
         for number, kind in in_turn(rounds):
             run_broker(figures, kind, works, share, read_bytes, run_dir / f"{kind}-{number}", tools)
     finally:
         tools.close()
         shutil.rmtree(run_dir, ignore_errors=True)
+
     measured = rows_of(figures)
     text = report.markdown(figures, measured)
     print(text)
     if options.write:
         Path(options.write).write_text(text + "\n")
+
     bad = list(report.regressions(figures, measured)) if options.smoke else []
     for line in bad:
         print(f"regression: {line}")

@@ -17,13 +17,16 @@ from benches.lib.side_by_side import create_topic, drive, driver_command
 KINDS = SMOKE_KINDS = ("kafka", "ottla")
 IDLE = ("chrt", "--idle", "0")
 LIVE = {"topic": "live", "record_bytes": 100, "batch_records": 1, "in_flight": 1000, "rate": 1000}
-CONSUMERS, PRODUCERS, RECORD_BYTES = 8, 4, 1024
+CONSUMERS = 8
+PRODUCERS = 4
+RECORD_BYTES = 1024
 
 
 def beside(broker, *commands, quiet_s=3):
     """Measures the latency while the commands run concurrently, and before that."""
     subprocess.run(["sync"], check=True)
     quiet = drive("produce-during", broker, exec=f"sleep {quiet_s - 0.5}", **LIVE)["produce-during"]
+
     starts = "".join(f'{shlex.join([*IDLE, *command])} & all="$all $!"; ' for command in commands)
     phase = drive(
         "produce-during",
@@ -51,6 +54,7 @@ def measure(bench, kind):
 
 
 def evicted_segments(broker):
+    """Drops the segments of the topic `old` from the page cache, and returns their paths."""
     paths = list(broker.partition_dir("old").glob("*.log"))
     for path in paths:
         with path.open() as file:
@@ -64,18 +68,17 @@ def replay(broker, sizes):
     create_topic(broker, "old", 1, segment_bytes=min(size_bytes // CONSUMERS, 1 << 30))
     drive("produce", broker, topic="old", bytes=size_bytes)
     evicted_segments(broker)
+
     share = size_bytes // CONSUMERS
-    return size_bytes / 1e6, beside(
+    command = driver_command(
+        "consume",
         broker,
-        driver_command(
-            "consume",
-            broker,
-            topic="old",
-            consumers=CONSUMERS,
-            bytes=share,
-            spacing=share // RECORD_BYTES,
-        ),
+        topic="old",
+        consumers=CONSUMERS,
+        bytes=share,
+        spacing=share // RECORD_BYTES,
     )
+    return size_bytes / 1e6, beside(broker, command)
 
 
 def gzip(broker, sizes):
@@ -100,18 +103,20 @@ def dirty_topic(broker, topic, sizes):
         min_cleanable_dirty_ratio=1,
         segment_bytes=max(sizes.cold_megabytes * 10_000, 1 << 20),
     )
+
     drive("fill-keys", broker, topic=topic, megabytes=sizes.cold_megabytes, codec="zstd")
     return {"topic": topic, "checkpoint": broker.data_dir / "cleaner-offset-checkpoint"}
 
 
 def compaction(broker, sizes):
-    return sizes.cold_megabytes, beside(
-        broker, driver_command("clean", broker, **dirty_topic(broker, "compacted", sizes))
-    )
+    command = driver_command("clean", broker, **dirty_topic(broker, "compacted", sizes))
+    return sizes.cold_megabytes, beside(broker, command)
 
 
 def progress(broker, sizes):
-    options, is_over = dirty_topic(broker, "busy", sizes), threading.Event()
+    """Measures the duration of a compaction while producers saturate the cores."""
+    options = dirty_topic(broker, "busy", sizes)
+    is_over = threading.Event()
 
     def saturate(number):
         while not is_over.is_set():

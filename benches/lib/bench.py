@@ -10,7 +10,7 @@ import signal
 import sys
 import tempfile
 from contextlib import contextmanager
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from pathlib import Path
 
 from benches.lib import plot, report
@@ -46,7 +46,9 @@ class Bench:
 
     def __init__(self, rows, sizes, figures, run_dir, is_smoke):
         self.rows = {(row.part, row.key): row for row in rows}
-        self.sizes, self.figures, self.is_smoke = sizes, figures, is_smoke
+        self.sizes = sizes
+        self.figures = figures
+        self.is_smoke = is_smoke
         self.tools = ToolJvm(run_dir)
         self.part_dir = run_dir / "part"
         self._prepared = {}
@@ -98,10 +100,9 @@ class Bench:
         part = importlib.import_module(f"benches.lib.{name}")
         self.part_dir.mkdir()
         try:
-            kinds = part.SMOKE_KINDS if self.is_smoke else part.KINDS
-            for _, kind in in_turn(
-                self.sizes.rounds, [kind for kind in self.figures.kinds if kind in kinds]
-            ):
+            supported = part.SMOKE_KINDS if self.is_smoke else part.KINDS
+            kinds = [kind for kind in self.figures.kinds if kind in supported]
+            for _, kind in in_turn(self.sizes.rounds, kinds):
                 part.measure(self, kind)
         finally:
             self._prepared.clear()
@@ -115,11 +116,13 @@ def main(doc):
     rows = [row for row in table_rows.rows(sizes) if chosen(row, options)]
     if not rows:
         raise SystemExit(f"no row has {' or '.join(options.only)} in its name")
+
     kinds = tuple(kind for kind in KINDS if kind != "kafka" or not options.no_kafka)
     build(
         "ottla-bench-driver",
         with_kafka="kafka" in kinds or any(row.clients == table_rows.PERF_TOOLS for row in rows),
     )
+
     run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     # On SIGTERM, stop the brokers and print the results so far.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit("stopped"))
@@ -131,6 +134,7 @@ def main(doc):
         shutil.rmtree(run_dir, ignore_errors=True)
         bad = list(report.regressions(figures, rows)) if options.smoke else []
         write(options, NAME, figures, table_rows.rows(sizes))
+
     for line in bad:
         print(f"regression: {line}")
     return 1 if bad else 0
@@ -146,10 +150,12 @@ def write(options, name, figures, rows):
     if options.add and kept.exists():
         figures.add_all(json.loads(kept.read_text()))
     kept.write_text(json.dumps(figures.rows, indent=1))
+
     rows = [row for row in rows if row.name in figures.rows]
     text = report.markdown(figures, rows)
-    for path in (out / f"{name}.md", *([Path(options.write)] if options.write else [])):
-        path.write_text(text + "\n")
+    (out / f"{name}.md").write_text(text + "\n")
+    if options.write:
+        Path(options.write).write_text(text + "\n")
     (out / f"{name}-brief.md").write_text(report.brief(figures, rows) + "\n")
     (out / f"{name}.svg").write_text(plot.svg(figures, rows))
     print(text)
@@ -186,13 +192,16 @@ def parse(doc):
 
 
 def sizes_of(options):
-    preset = SMOKE if options.smoke else FULL if options.full else DAILY
-    return Sizes(
-        **{
-            name: value if getattr(options, name) is None else getattr(options, name)
-            for name, value in vars(preset).items()
-        }
-    )
+    """Returns the sizes of the selected preset, with those of the command line instead."""
+    if options.smoke:
+        preset = SMOKE
+    elif options.full:
+        preset = FULL
+    else:
+        preset = DAILY
+
+    given = {name: getattr(options, name) for name in vars(preset)}
+    return replace(preset, **{name: value for name, value in given.items() if value is not None})
 
 
 def chosen(row, options):

@@ -37,9 +37,8 @@ def run(figures, megabytes, rounds, run_dir, tools, codecs=CODECS):
             drive("fill-keys", source, topic=TOPIC, megabytes=megabytes, codec=codec)
         finally:
             source.stop()
-        closed_bytes = sum(
-            sorted(f.stat().st_size for f in source.partition_dir(TOPIC).glob("*.log"))
-        ) - active_bytes(source)
+
+        closed_bytes = closed_segment_bytes(source)
         for number, kind in in_turn(rounds):
             clean(
                 figures,
@@ -52,8 +51,10 @@ def run(figures, megabytes, rounds, run_dir, tools, codecs=CODECS):
             )
 
 
-def active_bytes(broker):
-    return max(broker.partition_dir(TOPIC).glob("*.log")).stat().st_size
+def closed_segment_bytes(broker):
+    """Returns the size of all segments but the active one."""
+    segments = list(broker.partition_dir(TOPIC).glob("*.log"))
+    return sum(segment.stat().st_size for segment in segments) - max(segments).stat().st_size
 
 
 def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
@@ -61,12 +62,10 @@ def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
     broker.start()
     try:
         time.sleep(REST_S)
-        phase = drive(
-            "clean", broker, topic=TOPIC, checkpoint=broker.data_dir / "cleaner-offset-checkpoint"
-        )["clean"]
-        left = sum(
-            f.stat().st_size for f in broker.partition_dir(TOPIC).glob("*.log")
-        ) - active_bytes(broker)
+        checkpoint = broker.data_dir / "cleaner-offset-checkpoint"
+        phase = drive("clean", broker, topic=TOPIC, checkpoint=checkpoint)["clean"]
+
+        left = closed_segment_bytes(broker)
         figures.add(
             row,
             kind,
@@ -76,6 +75,7 @@ def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
             mb_per_s=closed_bytes / 1e6 / phase["seconds"],
             left_percent=100 * left / closed_bytes,
         )
+
         if kind == "ottla" and codec != "none":
             phase = drive(
                 "floor-clean", before=source.partition_dir(TOPIC), after=broker.partition_dir(TOPIC)

@@ -84,7 +84,8 @@ class BenchCluster(Cluster):
         second one by the second, and so on.
         """
         ids = [node.id for node in self.brokers]
-        return ids[partition % len(ids) :] + ids[: partition % len(ids)]
+        first = partition % len(ids)
+        return ids[first:] + ids[:first]
 
     def create_topic(self, name, partitions, replication_factor=3):
         from confluent_kafka.admin import NewTopic
@@ -92,20 +93,14 @@ class BenchCluster(Cluster):
         replicas = [
             self.assignment(partition)[:replication_factor] for partition in range(partitions)
         ]
-        self.admin.create_topics([NewTopic(name, partitions, replica_assignment=replicas)])[
-            name
-        ].result()
+        topic = NewTopic(name, partitions, replica_assignment=replicas)
+        self.admin.create_topics([topic])[name].result()
 
     def reassign(self, topic, partition, replicas):
         plan = self.directory / "reassignment.json"
-        plan.write_text(
-            json.dumps(
-                {
-                    "version": 1,
-                    "partitions": [{"topic": topic, "partition": partition, "replicas": replicas}],
-                }
-            )
-        )
+        move = {"topic": topic, "partition": partition, "replicas": replicas}
+        plan.write_text(json.dumps({"version": 1, "partitions": [move]}))
+
         self.tool(
             "kafka-reassign-partitions",
             "--execute",
@@ -144,11 +139,9 @@ class BenchCluster(Cluster):
             and partition.leader == partition.replicas[0]
             for partition in partitions.values()
         )
-        return (
-            {number: partition.leader for number, partition in partitions.items()}
-            if is_settled
-            else None
-        )
+        if not is_settled:
+            return None
+        return {number: partition.leader for number, partition in partitions.items()}
 
     def settle(self, topic):
         """Waits until all nodes are back and lead their partitions."""
@@ -172,7 +165,8 @@ class BenchCluster(Cluster):
 
     def cpu_at_rest(self, seconds):
         """Waits, and returns the CPU time of all nodes in seconds per second."""
-        start, before_s = time.monotonic(), self.cpu_s()
+        start = time.monotonic()
+        before_s = self.cpu_s()
         time.sleep(seconds)
         return (self.cpu_s() - before_s) / (time.monotonic() - start)
 

@@ -24,14 +24,13 @@ def measure(bench, kind):
         broker.start()
         traffic(broker, f"warm-{kind}", WARM_UP_SECONDS)
         quiet = traffic(broker, f"quiet-{kind}", bench.sizes.seconds)["produce"]
-        cold = {
-            "cold_topic": "old",
-            "cold_dir": broker.partition_dir("old"),
-            **({"floor": True} if kind == "floor" else {}),
-        }
-        phase = traffic(broker, f"beside-{kind}", bench.sizes.seconds, "catch-up", **cold)[
-            "catch-up"
-        ]
+
+        cold = {"cold_topic": "old", "cold_dir": broker.partition_dir("old")}
+        if kind == "floor":
+            cold["floor"] = True
+        phases = traffic(broker, f"beside-{kind}", bench.sizes.seconds, "catch-up", **cold)
+        phase = phases["catch-up"]
+
         bench.add(
             "cold",
             "cold",

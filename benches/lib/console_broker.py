@@ -24,6 +24,7 @@ class ConsoleBroker:
         }
         self.broker = BenchBroker("ottla", work_dir, None, settings).start()
         wait_until(self.is_listening)
+
         self.connecting = threading.Semaphore(CONNECTING_MAX)
         self.headers = {
             "Content-Type": "application/json",
@@ -49,6 +50,7 @@ class ConsoleBroker:
                     self.headers,
                 )
                 response = connection.getresponse()
+
             if response.status != 200:
                 raise SystemExit(f"{path}: {response.status} {response.read().decode()}")
             yield response

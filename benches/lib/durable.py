@@ -13,36 +13,24 @@ WARM_UP = 0.5
 
 
 def measure(bench, kind):
-    rows, seconds = bench.wanted("durable"), bench.sizes.seconds
+    rows = bench.wanted("durable")
+    seconds = bench.sizes.seconds
+
     if kind == "floor":
         for row in rows:
-            add(
-                bench,
-                row,
-                kind,
-                drive(row.work.floor, dir=bench.part_dir, seconds=seconds, **row.work.options)[
-                    row.work.floor
-                ],
-            )
+            phases = drive(row.work.floor, dir=bench.part_dir, seconds=seconds, **row.work.options)
+            add(bench, row, kind, phases[row.work.floor])
         return
+
     with bench.broker(kind) as broker:
         broker.start()
         for row in rows:
-            drive(
-                row.work.command,
-                broker,
-                topic="warm",
-                seconds=seconds * WARM_UP,
-                **{**row.work.options, "partitions": 1},
-            )
-            add(
-                bench,
-                row,
-                kind,
-                drive(row.work.command, broker, topic=row.key, seconds=seconds, **row.work.options)[
-                    row.work.command
-                ],
-            )
+            work = row.work
+            warm_up_options = {**work.options, "partitions": 1}
+            drive(work.command, broker, topic="warm", seconds=seconds * WARM_UP, **warm_up_options)
+
+            phases = drive(work.command, broker, topic=row.key, seconds=seconds, **work.options)
+            add(bench, row, kind, phases[work.command])
 
 
 def add(bench, row, kind, phase):

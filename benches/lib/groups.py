@@ -45,6 +45,7 @@ def run(figures, size, protocols, rounds, run_dir, tools):
                 measure(figures, size, protocol, kind, broker)
         finally:
             broker.stop()
+
         if kind == "ottla":
             measure_floor(figures, size, protocols)
 
@@ -62,6 +63,7 @@ def measure_floor(figures, size, protocols):
     request_us = {
         members: each(connections=members, requests=FLOOR_REQUESTS) for members in size.leaves
     }
+
     for protocol in protocols:
         figures.add(commits(size, protocol), "floor", cpu_us=commit_us)
         for members, each_us in request_us.items():
@@ -103,6 +105,7 @@ def measure(figures, size, protocol, kind, broker):
         commit_rate=size.commit_rate // 2,
         commit_seconds=size.warm_up_seconds,
     )
+
     many = groups(
         3,
         prefix=f"many-{protocol}",
@@ -111,7 +114,10 @@ def measure(figures, size, protocol, kind, broker):
         commit_seconds=size.commit_seconds,
         commit_rate=size.commit_rate,
     )
-    form, rest, commit = many["form"], many["rest"], many["commit"]
+    form = many["form"]
+    rest = many["rest"]
+    commit = many["commit"]
+
     title = f"{protocol}: {size.groups:,} groups of 3"
     figures.add(
         f"{title}, forming, per member",
@@ -135,6 +141,7 @@ def measure(figures, size, protocol, kind, broker):
         p99_ms=commit["p99_ms"],
         rss_mb=commit["rss_mb"],
     )
+
     for members, leaves in size.leaves.items():
         phases = groups(
             members,

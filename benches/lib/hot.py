@@ -27,8 +27,10 @@ def measure(bench, kind):
         for row in rows:
             floor = row.work.floor
             place = {} if floor == "floor-decode" else {"dir": bench.part_dir}
-            add(bench, row, kind, drive(floor, **place, **options_of(row.work, bench.sizes))[floor])
+            phases = drive(floor, **place, **options_of(row.work, bench.sizes))
+            add(bench, row, kind, phases[floor])
         return
+
     with bench.broker(kind) as broker:
         broker.start()
         warm_up(broker, bench.sizes.megabytes * 1_000_000)
@@ -38,9 +40,11 @@ def measure(bench, kind):
 
 
 def run(bench, row, kind, broker):
-    options, command = options_of(row.work, bench.sizes), row.work.command
+    options = options_of(row.work, bench.sizes)
+    command = row.work.command
     if command == "produce":
         touch_memory(bench.part_dir, options["bytes"])
+
     topic = READ_TOPIC if command == "consume" else row.key
     add(bench, row, kind, drive(command, broker, topic=topic, **options)[command])
 
@@ -56,7 +60,7 @@ def options_of(work, sizes):
 
 
 def warm_up(broker, size_bytes):
-    """Warms up the JVM. Returns the topic for consumers."""
+    """Warms up the JVM, and fills the topic for consumers."""
     touch_memory(broker.work_dir, size_bytes)
     drive("produce", broker, topic=READ_TOPIC, bytes=size_bytes)
     drive("produce-small", broker, topic="warm", requests=size_bytes // 10_000)
@@ -64,7 +68,9 @@ def warm_up(broker, size_bytes):
 
 
 def touch_memory(directory, size_bytes):
-    chunk, path = b"." * (1 << 20), directory / "touched"
+    """Writes and removes a file, so that the next run uses memory that was used before."""
+    chunk = b"." * (1 << 20)
+    path = directory / "touched"
     with path.open("wb") as file:
         for _ in range(size_bytes // len(chunk) + 1):
             file.write(chunk)
@@ -72,9 +78,13 @@ def touch_memory(directory, size_bytes):
 
 
 def add(bench, row, kind, phase):
-    operations, size_bytes = phase["operations"], phase["bytes"]
-    user, system = phase["cpu_user_s"], phase["cpu_system_s"]
-    records, gigabytes = operations * row.work.options.get("batch_records", 1), size_bytes / 1e9
+    operations = phase["operations"]
+    records = operations * row.work.options.get("batch_records", 1)
+    size_bytes = phase["bytes"]
+    gigabytes = size_bytes / 1e9
+    user = phase["cpu_user_s"]
+    system = phase["cpu_system_s"]
+
     bench.add(
         "hot",
         row.key,

@@ -19,8 +19,10 @@ def measure(bench, kind):
     with bench.broker(kind, source=source) as broker:
         broker.start()
         broker.stop()
+
         phase = broker.first_ack("large")
         bench.add("large", "open", kind, seconds=phase["seconds"], cpu_s=cpu(phase))
+
         drive("seek", broker, topic="large", count=bench.sizes.seeks)
         phases = drive("seek", broker, topic="large", count=bench.sizes.seeks)
         add_seek(bench, kind, phases["seek"])

@@ -31,8 +31,9 @@ def run(figures, megabytes, rounds, run_dir, tools):
             drive("fill-offsets", source, megabytes=megabytes if source is filled else 0)
         finally:
             source.stop()
+
     for number, kind in in_turn(rounds):
-        idle = start(empty, kind, run_dir / f"load-empty-{kind}-{number}")[0]
+        idle, _ = start(empty, kind, run_dir / f"load-empty-{kind}-{number}")
         loaded, own_ms = start(filled, kind, run_dir / f"load-{kind}-{number}", is_filled=True)
         figures.add(
             f"load of {megabytes:,} MB of offsets, per GB",
@@ -45,13 +46,17 @@ def run(figures, megabytes, rounds, run_dir, tools):
 
 
 def start(source, kind, work_dir, **options):
+    """Starts a copy of `source`. Returns the phase of the load, and its logged duration or None."""
     broker = source.copy(kind, work_dir)
     broker.write_properties()
     broker.launch()
+
     try:
         phase = drive("load", broker, since=broker.launched_s, **options)["load"]
-        own = OWN_WORDS[kind].search(re.sub(r"\x1b\[[0-9;]*m", "", broker.log_text()))
-        return phase, float(own.group(1)) if own else None
+        log_without_colors = re.sub(r"\x1b\[[0-9;]*m", "", broker.log_text())
+        logged = OWN_WORDS[kind].search(log_without_colors)
+        own_ms = float(logged.group(1)) if logged else None
+        return phase, own_ms
     finally:
         broker.stop()
         shutil.rmtree(work_dir)

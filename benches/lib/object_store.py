@@ -15,7 +15,8 @@ from urllib.parse import parse_qs, urlsplit
 
 
 class Handler(BaseHTTPRequestHandler):
-    protocol_version, disable_nagle_algorithm = "HTTP/1.1", True
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
 
     def handle(self):
         # A broker that stops closes its connections.
@@ -25,42 +26,47 @@ class Handler(BaseHTTPRequestHandler):
     def parse_request(self):
         if not super().parse_request():
             return False
+
         time.sleep(float((ROOT / "latency_s").read_text()))
         url = urlsplit(self.path)
-        self.file, self.query = (
-            ROOT / url.path.lstrip("/"),
-            parse_qs(url.query, keep_blank_values=True),
-        )
+        self.file = ROOT / url.path.lstrip("/")
+        self.query = parse_qs(url.query, keep_blank_values=True)
         self.body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
         return True
 
     def respond(self, status, length=0, **headers):
-        self.send_response_only(status)
-        for name, value in {
+        all_headers = {
             "Content-Length": length,
             "ETag": "1",
             "Last-Modified": "Thu, 01 Jan 2026 00:00:00 GMT",
             **headers,
-        }.items():
+        }
+
+        self.send_response_only(status)
+        for name, value in all_headers.items():
             self.send_header(name, value)
         self.end_headers()
 
     def do_HEAD(self):
-        self.respond(*((200, self.file.stat().st_size) if self.file.exists() else (404,)))
+        if self.file.exists():
+            self.respond(200, self.file.stat().st_size)
+        else:
+            self.respond(404)
 
     def do_GET(self):
-        size, wanted = (
-            self.file.stat().st_size,
-            re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", "")),
-        )
-        first, last = (int(wanted[1]), min(int(wanted[2]), size - 1)) if wanted else (0, size - 1)
-        self.respond(
-            206 if wanted else 200,
-            last + 1 - first,
-            **{"Content-Range": f"bytes {first}-{last}/{size}"},
-        )
+        size = self.file.stat().st_size
+        first = 0
+        last = size - 1
+        byte_range = re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", ""))
+        if byte_range:
+            first = int(byte_range[1])
+            last = min(int(byte_range[2]), last)
+
+        status = 206 if byte_range else 200
+        length = last + 1 - first
+        self.respond(status, length, **{"Content-Range": f"bytes {first}-{last}/{size}"})
         with self.file.open("rb") as file:
-            self.connection.sendfile(file, first, last + 1 - first)
+            self.connection.sendfile(file, first, length)
 
     def do_PUT(self):
         self.file.parent.mkdir(parents=True, exist_ok=True)
@@ -69,10 +75,12 @@ class Handler(BaseHTTPRequestHandler):
         self.respond(200)
 
     def do_POST(self):
+        """Starts a multipart upload, or completes it by joining its parts."""
         for part in sorted(self.file.parent.glob(f"{self.file.name}.part*")):
             with self.file.open("ab") as file:
                 file.write(part.read_bytes())
             part.unlink()
+
         result = b"<Result><UploadId>1</UploadId><ETag>1</ETag></Result>"
         self.respond(200, len(result))
         self.wfile.write(result)

@@ -19,15 +19,10 @@ def measure(bench, kind):
     topics = bench.sizes.partitions // PER_TOPIC
     if kind == "floor":
         if bench.wants("partitions", "create"):
-            add_phase(
-                bench,
-                kind,
-                "create",
-                drive("floor-create", dir=bench.part_dir, topics=topics, partitions=PER_TOPIC)[
-                    "floor-create"
-                ],
-            )
+            phases = drive("floor-create", dir=bench.part_dir, topics=topics, partitions=PER_TOPIC)
+            add_phase(bench, kind, "create", phases["floor-create"])
         return
+
     last = f"many-{topics - 1}"
     with bench.broker(kind) as broker:
         broker.start()
@@ -35,12 +30,15 @@ def measure(bench, kind):
             "create", broker, prefix="many", topics=topics, partitions=PER_TOPIC, fill=True
         )["create"]
         add_phase(bench, kind, "create", phase)
+
         time.sleep(bench.sizes.rest_seconds)
         bench.add("partitions", "rss", kind, rss_mb=broker.rss_mb())
         if not bench.wants("partitions", "restart-clean", "restart-kill", "stop"):
             return
+
         bench.add("partitions", "stop", kind, seconds=broker.timed_stop())
         add_phase(bench, kind, "restart-clean", broker.first_ack(last))
+
         if bench.wants("partitions", "restart-kill"):
             time.sleep(bench.sizes.rest_seconds)
             broker.kill9()

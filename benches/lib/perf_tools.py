@@ -74,11 +74,9 @@ def measure(bench, kind):
     with bench.broker(kind) as broker:
         broker.start()
         producer(1024, **{"compression.type": "snappy"})(broker, "warm", WARM_UP_BYTES)
-        producer(1024)(
-            broker,
-            "read",
-            size_bytes if bench.wants("perf_tools", "consume-1024") else WARM_UP_BYTES,
-        )
+        read_bytes = size_bytes if bench.wants("perf_tools", "consume-1024") else WARM_UP_BYTES
+        producer(1024)(broker, "read", read_bytes)
+
         for row in bench.wanted("perf_tools"):
             share, run = WORKS[row.key]
             add(bench, row, kind, broker, run, int(size_bytes * share))
@@ -86,14 +84,15 @@ def measure(bench, kind):
 
 def add(bench, row, kind, broker, run, size_bytes):
     touch_memory(bench.part_dir, size_bytes)
+
     user_before, system_before = broker.cpu()
     begun = time.monotonic()
     done_bytes = run(broker, row.key, size_bytes)
     elapsed_s = time.monotonic() - begun
-    user, system = (
-        after - before
-        for after, before in zip(broker.cpu(), (user_before, system_before), strict=False)
-    )
+    user_after, system_after = broker.cpu()
+
+    user = user_after - user_before
+    system = system_after - system_before
     gigabytes = done_bytes / 1e9
     bench.add(
         "perf_tools",

@@ -7,30 +7,38 @@ from html import escape
 
 from benches.lib import report
 
-ROW_PX, TOP_PX, BOTTOM_PX = 20, 56, 24
-NAMES_PX, PANEL_PX, GAP_PX = 540, 340, 40
-BETTER, MET, MISSED, GRID = "#2b6cb0", "#2f855a", "#c53030", "#d8dee6"
+ROW_PX = 20
+TOP_PX = 56
+BOTTOM_PX = 24
+NAMES_PX = 540
+PANEL_PX = 340
+GAP_PX = 40
+
+# Colors.
+BETTER = "#2b6cb0"
+MET = "#2f855a"
+MISSED = "#c53030"
+GRID = "#d8dee6"
 
 
 class Axis:
     """Logarithmic scale from `least` to `most`, starting `left` px from the left."""
 
     def __init__(self, left, least, most):
-        self.left, self.least, self.most = left, least, most
+        self.left = left
+        self.least = least
+        self.most = most
 
     def x(self, value):
         clamped = min(max(value, self.least), self.most)
-        return self.left + PANEL_PX * math.log(clamped / self.least) / math.log(
-            self.most / self.least
-        )
+        span = math.log(self.most / self.least)
+        return self.left + PANEL_PX * math.log(clamped / self.least) / span
 
     def marks(self):
-        return [
-            10.0**power
-            for power in range(
-                math.ceil(math.log10(self.least)), math.floor(math.log10(self.most)) + 1
-            )
-        ]
+        """Returns the powers of ten on the axis."""
+        first = math.ceil(math.log10(self.least))
+        last = math.floor(math.log10(self.most))
+        return [10.0**power for power in range(first, last + 1)]
 
 
 def svg(figures, rows):
@@ -41,26 +49,25 @@ def svg(figures, rows):
         if figure.target or report.advantage(figures, row, figure)
     ]
     bottom = TOP_PX + ROW_PX * len(lines)
-    better, used = Axis(NAMES_PX, 0.1, 1000), Axis(NAMES_PX + PANEL_PX + GAP_PX, 0.01, 100)
+
+    better = Axis(NAMES_PX, 0.1, 1000)
+    used = Axis(NAMES_PX + PANEL_PX + GAP_PX, 0.01, 100)
     shapes = [
         *frame(better, bottom, "times better than Apache Kafka"),
         *frame(used, bottom, "share of what the target allows (left of 1: met)"),
     ]
+
     for number, (row, figure) in enumerate(lines):
         y = TOP_PX + ROW_PX * (number + 0.5)
-        shapes.append(
-            text(
-                NAMES_PX - 8,
-                y + 4,
-                report.title(row, figure) + (f" [{figure.unit}]" if figure.unit else ""),
-                "end",
-            )
-        )
+        unit = f" [{figure.unit}]" if figure.unit else ""
+        shapes.append(text(NAMES_PX - 8, y + 4, report.title(row, figure) + unit, "end"))
         shapes += [
             *advantage(better, y, report.advantage(figures, row, figure)),
             *share(used, y, report.miss_of(figures, row, figure)),
         ]
-    width, height = NAMES_PX + 2 * PANEL_PX + 2 * GAP_PX, bottom + BOTTOM_PX
+
+    width = NAMES_PX + 2 * PANEL_PX + 2 * GAP_PX
+    height = bottom + BOTTOM_PX
     head = (
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}"'
         ' font-family="sans-serif" font-size="11">'

@@ -20,10 +20,16 @@ INTERVAL_S = 0.005
 
 
 class Client(threading.Thread):
+    """A thread that runs a workload. `times` has the times of the acknowledgements by partition."""
+
     def __init__(self, workload, bootstrap, partitions, request_timeout_ms, librdkafka_settings):
         super().__init__(daemon=True)
-        self.workload, self.bootstrap, self.partitions = workload, bootstrap, partitions
-        self.request_timeout_ms, self.librdkafka_settings = request_timeout_ms, librdkafka_settings
+        self.workload = workload
+        self.bootstrap = bootstrap
+        self.partitions = partitions
+        self.request_timeout_ms = request_timeout_ms
+        self.librdkafka_settings = librdkafka_settings
+
         self.times = defaultdict(list)
         self.has_ended = threading.Event()
 
@@ -83,12 +89,14 @@ class Librdkafka(Client):
             }
         )
         consumer.subscribe([TOPIC])
+
         # librdkafka leaves the retry to the application after these errors.
         retriable = (
             KafkaError.NOT_COORDINATOR,
             KafkaError.COORDINATOR_NOT_AVAILABLE,
             KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
         )
+
         while not self.has_ended.is_set():
             consumer.poll(INTERVAL_S)
             try:

@@ -12,7 +12,8 @@ from benches.lib import rows
 from benches.lib.cluster import SETTLE_S, BenchCluster, wait_until
 from benches.lib.side_by_side import Unfinished, cpu, drive, optional_for_kafka
 
-TOPICS, PER_TOPIC = [f"many-{number}" for number in range(40)], 100
+TOPICS = [f"many-{number}" for number in range(40)]
+PER_TOPIC = 100
 RATE = 500
 
 
@@ -57,6 +58,7 @@ def measure(figures, kind, options, work_dir, tools):
         )
         write_to_all(producer)
         wait_until(lambda: is_in_sync(cluster))
+
         # The first run warms up the JVMs.
         for _ in range(2):
             phase = drive(
@@ -77,6 +79,7 @@ def measure(figures, kind, options, work_dir, tools):
             p50_ms=phase["p50_ms"],
             p99_ms=phase["p99_ms"],
         )
+
         figures.add(
             REST.name,
             kind,
@@ -106,6 +109,7 @@ def write_to_all(producer):
                 partition=partition,
                 on_delivery=lambda error, _: errors.append(error),
             )
+
     if unacknowledged := producer.flush(SETTLE_S):
         raise Unfinished(f"{unacknowledged} records were not acknowledged within {SETTLE_S} s")
     if any(errors):

@@ -44,18 +44,10 @@ ROWS = SINGLE, PRODUCE, CONSUME = tuple(
 def measure_floor(figures, options, work_dir):
     work_dir.mkdir()
     for row in ROWS:
-        add(
-            figures,
-            row,
-            "floor",
-            drive(
-                row.key,
-                dir=work_dir,
-                tls=True,
-                bytes=options.megabytes * 1_000_000,
-                **({} if row is CONSUME else BATCHES),
-            ),
-        )
+        batches = {} if row is CONSUME else BATCHES
+        size_bytes = options.megabytes * 1_000_000
+        phases = drive(row.key, dir=work_dir, tls=True, bytes=size_bytes, **batches)
+        add(figures, row, "floor", phases)
 
 
 @contextmanager
@@ -83,6 +75,7 @@ def measure(figures, kind, options, work_dir, tools):
             cluster.create_topic(topic, 1, replicas)
             wait_until(lambda topic=topic: cluster.leaders(topic))
             touch_memory(work_dir, replicas * size_bytes)
+
             target = {
                 "bootstrap": bootstrap,
                 "topic": topic,
@@ -99,7 +92,8 @@ def tls_settings(directory):
     """Writes `keystore.pem` with a self-signed certificate for all nodes. Returns the settings of
     nodes that use it.
     """
-    key, certificate = directory / "key.pem", directory / "certificate.pem"
+    key = directory / "key.pem"
+    certificate = directory / "certificate.pem"
     subprocess.run(
         [
             "openssl",
@@ -122,6 +116,7 @@ def tls_settings(directory):
         check=True,
         capture_output=True,
     )
+
     (directory / "keystore.pem").write_text(key.read_text() + certificate.read_text())
     return {
         "ssl.truststore.type": "PEM",

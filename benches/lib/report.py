@@ -55,22 +55,20 @@ def brief(figures, table_rows):
 
 
 def brief_cells(figures, row, figure):
-    kafka, ottla, floor = (
-        value if value is None else number(value)
-        for value in (
-            figures.median(row.name, kind, figure.key) for kind in ("kafka", "ottla", "floor")
-        )
-    )
+    def median_of(kind):
+        value = figures.median(row.name, kind, figure.key)
+        return "-" if value is None else number(value)
+
     better = advantage(figures, row, figure)
     times = f"{number(median(better))} x" if better else "-"
     target, met = verdict(figures, row, figure)
     return (
         title(row, figure),
         figure.unit,
-        kafka or "-",
-        ottla or "-",
+        median_of("kafka"),
+        median_of("ottla"),
         times,
-        floor or "-",
+        median_of("floor"),
         target,
         met,
     )
@@ -81,12 +79,12 @@ def regressions(figures, table_rows):
     Apache Kafka. Neither is acceptable on any machine.
     """
     for row in table_rows:
+        if row.name not in figures.rows:
+            continue
+
         for figure in row.figures:
-            if row.name not in figures.rows:
-                continue
-            kafka, ottla = (
-                figures.median(row.name, kind, figure.key) for kind in ("kafka", "ottla")
-            )
+            kafka = figures.median(row.name, "kafka", figure.key)
+            ottla = figures.median(row.name, "ottla", figure.key)
             miss = miss_of(figures, row, figure)
             if miss is not None and miss > figure.smoke:
                 yield (
@@ -114,13 +112,10 @@ def advantage(figures, row, figure):
 
 def cells(figures, row, figure, is_first):
     values = [spread(figures.values(row.name, kind, figure.key), number) for kind in NAMES]
-    ratios = [
-        spread(ratios, lambda ratio: f"{number(ratio)} x")
-        for ratios in (
-            advantage(figures, row, figure),
-            figures.ratios(row.name, figure.key, "ottla", "floor"),
-        )
-    ]
+    over_kafka = advantage(figures, row, figure)
+    over_floor = figures.ratios(row.name, figure.key, "ottla", "floor")
+    ratios = [spread(runs, lambda ratio: f"{number(ratio)} x") for runs in (over_kafka, over_floor)]
+
     return (
         title(row, figure),
         figure.unit,
@@ -135,18 +130,14 @@ def verdict(figures, row, figure):
     """The target, and whether it is met."""
     miss = miss_of(figures, row, figure)
     target = figure.target.words(figure.unit) if figure.target else "-"
-    return (
-        target,
-        (
-            "-"
-            if miss is None
-            else "yes"
-            if miss <= 1
-            else "no"
-            if figure.target.bound == 0
-            else f"no, {miss:.2f} x"
-        ),
-    )
+
+    if miss is None:
+        return target, "-"
+    if miss <= 1:
+        return target, "yes"
+    if figure.target.bound == 0:
+        return target, "no"
+    return target, f"no, {miss:.2f} x"
 
 
 def title(row, figure):
@@ -157,35 +148,34 @@ def spread(values, shape):
     """Median, with minimum and maximum if there are several values."""
     if not values:
         return "-"
+
     ordered = sorted(values)
     middle = (ordered[(len(ordered) - 1) // 2] + ordered[len(ordered) // 2]) / 2
-    return (
-        shape(middle)
-        if len(ordered) == 1
-        else f"{shape(middle)} ({shape(ordered[0])}..{shape(ordered[-1])})"
-    )
+    if len(ordered) == 1:
+        return shape(middle)
+    return f"{shape(middle)} ({shape(ordered[0])}..{shape(ordered[-1])})"
 
 
 def number(value):
     """Formats a number with three significant digits."""
     if value == 0 or abs(value) >= 100:
         return f"{value:,.0f}"
-    return (
-        f"{value:.1f}"
-        if abs(value) >= 10
-        else f"{value:.2f}"
-        if abs(value) >= 0.1
-        else f"{value:.3f}"
-    )
+    if abs(value) >= 10:
+        return f"{value:.1f}"
+    if abs(value) >= 0.1:
+        return f"{value:.2f}"
+    return f"{value:.3f}"
 
 
 def also(figures, row):
-    told = []
+    """Returns the cell with the additional values of a row."""
+    parts = []
     for kind, name in NAMES.items():
         values = [(key, figures.median(row.name, kind, key)) for key in row.also]
         words = [ALSO[key].format(value) for key, value in values if value is not None]
-        told += [f"{name}: {', '.join(words)}"] if words else []
-    return "; ".join(told)
+        if words:
+            parts.append(f"{name}: {', '.join(words)}")
+    return "; ".join(parts)
 
 
 def notes(table_rows):
@@ -201,9 +191,11 @@ def notes(table_rows):
 
 
 def grouped(what, pairs, default):
+    """Yields a note that lists each value with the names of its rows, and the default without."""
     names = {}
     for value, name in pairs:
         names.setdefault(value, []).append(name)
+
     others = [f"{value} ({'; '.join(of)})" for value, of in names.items() if value != default]
     if default in names:
         others.insert(0, default)

@@ -12,7 +12,9 @@ REPLICATED = "acks=all, three replicas, page cache"
 # In a smoke run, a value may exceed its target by this factor. STEADY: values that are reliable on
 # a busy machine, which also must not be better with Apache Kafka. TIMED: times. NOISY: values that
 # are meaningless in a short run on a busy machine.
-STEADY, TIMED, NOISY = 4, 10, math.inf
+STEADY = 4
+TIMED = 10
+NOISY = math.inf
 
 
 @dataclass(frozen=True)
@@ -34,17 +36,20 @@ class Target:
             return None
         if self.bound == 0:
             return math.inf if ottla else 0
+
         share = ottla / (self.bound * base)
-        return (1 / share if share else float("inf")) if self.at_least else share
+        if not self.at_least:
+            return share
+        return 1 / share if share else math.inf
 
     def words(self, unit):
         sign = "≥" if self.at_least else "≤"
         if self.of == "kafka":
-            return (
-                f"{sign} {f'{self.bound:g} x' if self.bound >= 1 else f'1/{1 / self.bound:g} of'}"
-                " Kafka's"
-            )
-        return f"{sign} {self.bound:g} {f'x {self.of}' if self.of else unit}"
+            factor = f"{self.bound:g} x" if self.bound >= 1 else f"1/{1 / self.bound:g} of"
+            return f"{sign} {factor} Kafka's"
+        if self.of:
+            return f"{sign} {self.bound:g} x {self.of}"
+        return f"{sign} {self.bound:g} {unit}"
 
 
 @dataclass(frozen=True)
@@ -104,12 +109,10 @@ def rows(sizes):
     ]
 
 
-CPU, USER, US_PER_RECORD, US_PER_REQUEST = (
-    "CPU-s/GB",
-    "user CPU-s/GB",
-    "µs of CPU per record",
-    "µs of CPU per request",
-)
+CPU = "CPU-s/GB"
+USER = "user CPU-s/GB"
+US_PER_RECORD = "µs of CPU per record"
+US_PER_REQUEST = "µs of CPU per request"
 RECV_WRITE = "recv, crc32c, pwritev"
 THROUGHPUT = ("user", "system", "us_per_request", "mb_per_s")
 
@@ -128,10 +131,8 @@ def produced(batch_records, share=1, codec="none", **options):
 
 
 def produce_rows():
-    cpu, user = (
-        Figure("cpu", CPU, at_most(1.3, "floor"), smoke=STEADY),
-        Figure("user", USER, at_most(0.15), name="user"),
-    )
+    cpu = Figure("cpu", CPU, at_most(1.3, "floor"), smoke=STEADY)
+    user = Figure("user", USER, at_most(0.15), name="user")
     return [
         Row(
             "hot",
@@ -330,7 +331,8 @@ def partition_rows(sizes):
 
 
 def log_rows(sizes):
-    cold, large = size(sizes.cold_megabytes), size(sizes.log_megabytes)
+    cold = size(sizes.cold_megabytes)
+    large = size(sizes.log_megabytes)
     return [
         Row(
             "cold",
@@ -396,7 +398,8 @@ def background_rows():
 
 
 def second_opinions():
-    figures, also = (Figure("cpu", CPU, smoke=STEADY),), ("user", "system", "mb_per_s", "rss_mb")
+    figures = (Figure("cpu", CPU, smoke=STEADY),)
+    also = ("user", "system", "mb_per_s", "rss_mb")
     works = [
         ("produce-1024", "produce 1 KiB, acks=1", PAGE_CACHE),
         ("produce-acks-all", "produce 1 KiB, acks=all, idempotent", "acks=all, page cache"),

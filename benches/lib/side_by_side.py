@@ -80,7 +80,9 @@ class BenchBroker(Broker):
         resolution of clock ticks.
         """
         fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
-        user, system = int(fields[11]), int(fields[12])
+        user = int(fields[11])
+        system = int(fields[12])
+
         total = process_cpu_s(self.pid)
         user_s = total * user / max(user + system, 1)
         return user_s, total - user_s
@@ -88,6 +90,7 @@ class BenchBroker(Broker):
     def _command(self):
         if self.kind == "ottla" or self.is_smoke_test:
             return super()._command()
+
         log4j = KAFKA_HOME / "config" / "log4j2.properties"
         return [
             "java",
@@ -119,14 +122,13 @@ def build(*packages, with_kafka=True):
     """
     if with_kafka:
         subprocess.run([LIB / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
+
     if "OTTLA_BIN" not in os.environ:
         packages = [option for package in ("ottla", *packages) for option in ("-p", package)]
         subprocess.run(["cargo", "build", "--release", "--bins", *packages], check=True, cwd=ROOT)
-        os.environ["OTTLA_BIN"] = str(
-            Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-            / "release"
-            / "ottla"
-        )
+        target_dir = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
+        os.environ["OTTLA_BIN"] = str(target_dir / "release" / "ottla")
+
     TARGET.mkdir(exist_ok=True)
 
 
@@ -135,7 +137,9 @@ def in_turn(rounds, kinds=KINDS):
     warm machine.
     """
     for number in range(rounds):
-        yield from ((number, kind) for kind in (kinds if number % 2 == 0 else reversed(kinds)))
+        order = kinds if number % 2 == 0 else reversed(kinds)
+        for kind in order:
+            yield number, kind
 
 
 def driver_command(command, broker=None, **options):
@@ -145,8 +149,11 @@ def driver_command(command, broker=None, **options):
     words = [str(Path(os.environ["OTTLA_BIN"]).parent / "bench-driver"), command]
     if broker is not None:
         options = {"pid": broker.pid, "bootstrap": broker.bootstrap, **options}
+
     for name, value in options.items():
-        words += [f"--{name.replace('_', '-')}", *([] if value is True else [str(value)])]
+        words.append(f"--{name.replace('_', '-')}")
+        if value is not True:
+            words.append(str(value))
     return words
 
 
@@ -158,6 +165,7 @@ def drive(command, broker=None, **options):
     )
     if done.returncode != 0:
         raise Unfinished(f"{' '.join(words)} failed\n{done.stdout}{done.stderr}")
+
     phases = [json.loads(line) for line in done.stdout.splitlines()]
     return {phase["phase"]: phase for phase in phases}
 
@@ -167,21 +175,11 @@ def cpu(phase):
 
 
 def create_topic(broker, topic, partitions, **configs):
-    options = [
-        word
-        for key, value in configs.items()
-        for word in ("--config", f"{key.replace('_', '.')}={value}")
-    ]
-    arguments = [
-        "--bootstrap-server",
-        broker.bootstrap,
-        "--create",
-        "--topic",
-        topic,
-        "--partitions",
-        partitions,
-        *options,
-    ]
+    arguments = ["--bootstrap-server", broker.bootstrap, "--create", "--topic", topic]
+    arguments += ["--partitions", partitions]
+    for key, value in configs.items():
+        arguments += ["--config", f"{key.replace('_', '.')}={value}"]
+
     result = broker.tools.call("kafka-topics", arguments, b"", 120)
     if result.rc != 0:
         raise SystemExit(f"cannot create {topic}\n{result}")
@@ -196,10 +194,11 @@ class Figures:
 
     def add(self, row, kind, **figures):
         self.rows.setdefault(row, {}).setdefault(kind, []).append(figures)
-        told = ", ".join(
+
+        summary = ", ".join(
             f"{name} {value:.4g}" for name, value in figures.items() if value is not None
         )
-        print(f"{row}: {kind}: {told}", file=sys.stderr, flush=True)
+        print(f"{row}: {kind}: {summary}", file=sys.stderr, flush=True)
 
     def add_all(self, earlier):
         """Adds the rows of an earlier run as additional rounds."""
@@ -222,5 +221,6 @@ class Figures:
 
     def ratio(self, row, name, over="kafka", under="ottla"):
         """Factor between the medians. None if a value is missing or too small to be measured."""
-        over, under = (self.median(row, kind, name) for kind in (over, under))
-        return over / under if under and over is not None else None
+        dividend = self.median(row, over, name)
+        divisor = self.median(row, under, name)
+        return dividend / divisor if divisor and dividend is not None else None

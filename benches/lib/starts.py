@@ -14,13 +14,16 @@ def measure(bench, kind):
     with bench.broker(kind) as broker:
         phase = broker.first_ack("first", create=True)
         bench.add("starts", "start", kind, ms=phase["seconds"] * 1e3, cpu_s=cpu(phase))
+
         time.sleep(bench.sizes.rest_seconds)
         idle = broker.rss_mb()
         bench.add("starts", "rss-idle", kind, rss_mb=idle)
+
         if bench.wants("starts", "connections"):
             count = bench.sizes.connections
             phase = drive(
                 "connections", broker, count=count, rest_seconds=bench.sizes.rest_seconds
             )["connections"]
             bench.add("starts", "connections", kind, kib=(phase["rss_mb"] - idle) * 1024 / count)
+
         bench.add("starts", "stop", kind, ms=broker.timed_stop() * 1e3)

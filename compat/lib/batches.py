@@ -2,24 +2,31 @@
 
 import struct
 
-TRANSACTIONAL, CONTROL = 0x10, 0x20
+# Bits of the attributes of a batch.
+TRANSACTIONAL = 0x10
+CONTROL = 0x20
+
+# Base offset, length, leader epoch, magic, CRC, attributes, last offset delta, first timestamp,
+# maximum timestamp, producer id, producer epoch, base sequence, record count.
 HEADER = struct.Struct(">qiibIhiqqqhii")
+# The size of the base offset and the length, which the length of a batch does not include.
+LOG_OVERHEAD = 12
 
 
-def _table():
+def _crc32c_table():
     for byte in range(256):
         for _ in range(8):
             byte = byte >> 1 ^ (0x82F63B78 if byte & 1 else 0)
         yield byte
 
 
-_CRC32C = list(_table())
+_CRC32C = list(_crc32c_table())
 
 
 def crc32c(data):
     crc = 0xFFFFFFFF
     for byte in data:
-        crc = _CRC32C[(crc ^ byte) & 0xFF] ^ crc >> 8
+        crc = _CRC32C[(crc ^ byte) & 0xFF] ^ (crc >> 8)
     return crc ^ 0xFFFFFFFF
 
 
@@ -35,14 +42,14 @@ def batch(values, producer_id=-1, epoch=-1, sequence=-1, transactional=False, ti
 def keyed_batch(key, value, timestamp):
     """One uncompressed batch with one record that has a key."""
     body = (
-        b"\0"
-        + varint(0)
-        + varint(0)
+        b"\0"  # attributes
+        + varint(0)  # timestamp delta
+        + varint(0)  # offset delta
         + varint(len(key))
         + key
         + varint(len(value))
         + value
-        + varint(0)
+        + varint(0)  # header count
     )
     return with_header(varint(len(body)) + body, 1, 0, timestamp, timestamp)
 
@@ -60,21 +67,22 @@ def with_header(
     """A batch of `count` encoded records, which are already compressed if `attributes` names a
     codec.
     """
-    body = (
-        struct.pack(
-            ">hiqqqhii",
-            attributes,
-            count - 1,
-            first_timestamp,
-            last_timestamp,
-            producer_id,
-            epoch,
-            sequence,
-            count,
-        )
-        + records
+    checked_header = struct.pack(
+        ">hiqqqhii",
+        attributes,
+        count - 1,
+        first_timestamp,
+        last_timestamp,
+        producer_id,
+        epoch,
+        sequence,
+        count,
     )
-    return struct.pack(">qiibI", 0, len(body) + 9, -1, 2, crc32c(body)) + body
+    body = checked_header + records
+
+    # The length also covers the leader epoch, the magic and the CRC, which take 9 bytes.
+    length = len(body) + 9
+    return struct.pack(">qiibI", 0, length, -1, 2, crc32c(body)) + body
 
 
 def record(offset_delta, value, timestamp_delta=0):
@@ -92,20 +100,24 @@ def whole_batches(data):
     """Returns the complete batches of a response as (first offset, last offset, attributes,
     producer id, epoch, sequence, records).
     """
-    found = []
+    batches = []
     while len(data) >= HEADER.size:
         base, length, _, _, _, attributes, delta, _, _, producer_id, epoch, sequence, count = (
             HEADER.unpack_from(data)
         )
-        if len(data) < length + 12:
+        size = LOG_OVERHEAD + length
+        if len(data) < size:
             break
-        found.append((base, base + delta, attributes, producer_id, epoch, sequence, count))
-        data = data[length + 12 :]
-    return found
+
+        batches.append((base, base + delta, attributes, producer_id, epoch, sequence, count))
+        data = data[size:]
+    return batches
 
 
 def varint(number):
-    number = (number << 1 ^ number >> 63) & (1 << 64) - 1
+    """Encodes a signed 64-bit number as a zigzag varint."""
+    number = ((number << 1) ^ (number >> 63)) & ((1 << 64) - 1)
+
     out = b""
     while number > 0x7F:
         out += bytes([number & 0x7F | 0x80])

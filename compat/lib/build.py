@@ -19,6 +19,7 @@ CARGO_CACHE = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") /
 
 
 def need(*programs):
+    """Fails unless all programs are installed. An argument such as "cmake or make" accepts both."""
     missing = [p for p in programs if not any(shutil.which(name) for name in p.split(" or "))]
     assert not missing, f"not on this machine: {', '.join(missing)}"
 
@@ -39,6 +40,7 @@ def once(name, inputs, build):
     with locked(name):
         if stamp.exists() and stamp.read_text() == digest:
             return
+
         stamp.unlink(missing_ok=True)
         print(f"Preparing {name}", file=sys.stderr, flush=True)
         build()
@@ -80,7 +82,8 @@ def rust_program(name, package, package_dir, env=None, not_resumable=()):
     interrupted build.
     """
     need("cargo")
-    program, target = TARGET / name, CARGO_CACHE / name
+    program = TARGET / name
+    target = CARGO_CACHE / name
     env = {"CARGO_TARGET_DIR": str(target), **(env or {})}
 
     def build():
@@ -90,22 +93,21 @@ def rust_program(name, package, package_dir, env=None, not_resumable=()):
             # Always clean the package: Cargo compares modification times, so it could reuse the
             # program of another clone.
             outdated = [package, *(not_resumable if incomplete.exists() else ())]
+
             incomplete.touch()
             run(
                 ["cargo", "clean", "--locked", *(f"--package={crate}" for crate in outdated)],
                 cwd=package_dir,
                 env=env,
             )
+
             # Child processes that outlive this one keep the lock.
             run(["cargo", "build", "--locked"], cwd=package_dir, env=env, pass_fds=[lock.fileno()])
             incomplete.unlink()
             shutil.copy(target / "debug" / name, program)
 
-    once(
-        name,
-        [package_dir / "Cargo.toml", package_dir / "Cargo.lock", *sorted(package_dir.glob("*.rs"))],
-        build,
-    )
+    sources = sorted(package_dir.glob("*.rs"))
+    once(name, [package_dir / "Cargo.toml", package_dir / "Cargo.lock", *sources], build)
     return str(program)
 
 
@@ -141,6 +143,7 @@ def copy_dependencies(pom, directory, *options):
 
 
 def run(command, cwd=None, env=None, pass_fds=()):
+    """Runs a command, and fails with its output unless it succeeds."""
     done = subprocess.run(
         [str(part) for part in command],
         cwd=cwd,

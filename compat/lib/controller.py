@@ -11,26 +11,41 @@ from compat.lib.batches import batch
 from compat.lib.kafka_codec import Layout, Schemas, uvarint
 from compat.lib.paths import KAFKA_HOME
 
-NODE_ID, EPOCH = 101, 3
-NOT_LEADER, NOT_CONTROLLER, FENCED_LEADER_EPOCH = 6, 41, 74
+NODE_ID = 101
+EPOCH = 3
+
+NOT_LEADER = 6
+NOT_CONTROLLER = 41
+FENCED_LEADER_EPOCH = 74
+
 # Size of the chunks of a snapshot. It is not aligned to batches.
 PIECE_BYTES = 700
 
 
 class Controller:
-    """`snapshot` contains the bytes of a snapshot before the log, its end offset and its epoch."""
+    """A controller that handles each API in the method of the same name, such as `_Fetch`.
+
+    `snapshot` contains the bytes of a snapshot before the log, its end offset and its epoch.
+    """
 
     def __init__(self, snapshot=None):
         libs = KAFKA_HOME / "libs"
-        self.requests, self.records = (
-            Schemas(libs),
-            Schemas(libs, "kafka-metadata", r"common/metadata/\w+\.json"),
-        )
-        self.snapshot, self.end, _ = snapshot or (None, 0, 0)
-        self.snapshot_epoch = snapshot[2] if snapshot else 0
-        self.node_id, self.epoch, self.leader = NODE_ID, EPOCH, self
+        self.requests = Schemas(libs)
+        self.records = Schemas(libs, "kafka-metadata", r"common/metadata/\w+\.json")
+
+        self.node_id = NODE_ID
+        self.epoch = EPOCH
+        self.leader = self
+
+        self.snapshot, self.end, self.snapshot_epoch = snapshot or (None, 0, 0)
+        self.batches = []  # the base offset and the bytes of each batch of the log
         self.changed = threading.Condition()
-        self.batches, self.asked, self.epochs, self.dirs, self.connections = [], [], {}, {}, []
+
+        self.epochs = {}  # by broker id: its epoch, and whether it is fenced
+        self.dirs = {}  # by broker id: its first log directory
+        self.asked = []  # the API and the fields of each request
+        self.connections = []
+
         self.server = socket.create_server(("127.0.0.1", 0))
         self.port = self.server.getsockname()[1]
         threading.Thread(target=self._accept, daemon=True).start()
@@ -48,13 +63,13 @@ class Controller:
         as the leader.
         """
         other = Controller()
-        other.node_id, other.epoch = self.node_id + 1, self.epoch + 1
-        other.batches, other.end, other.epochs, other.dirs = (
-            list(self.batches),
-            self.end,
-            self.epochs,
-            self.dirs,
-        )
+        other.node_id = self.node_id + 1
+        other.epoch = self.epoch + 1
+        other.batches = list(self.batches)
+        other.end = self.end
+        other.epochs = self.epochs
+        other.dirs = self.dirs
+
         self.leader = other
         return other
 
@@ -70,18 +85,12 @@ class Controller:
             for name, version, fields in records
         ]
         data = batch(values)
+
         with self.changed:
             first = self.end
             # The checksum does not cover the base offset and the leader epoch.
-            self.batches.append(
-                (
-                    first,
-                    struct.pack(">q", first)
-                    + data[8:12]
-                    + struct.pack(">i", self.epoch)
-                    + data[16:],
-                )
-            )
+            prefix = struct.pack(">q", first) + data[8:12] + struct.pack(">i", self.epoch)
+            self.batches.append((first, prefix + data[16:]))
             self.end += len(values)
             self.changed.notify_all()
         return first
@@ -92,24 +101,20 @@ class Controller:
         records = [("TopicRecord", 0, {"Name": name, "TopicId": topic_id})]
         for index, replicas in enumerate(partitions):
             directories = [self.dirs.get(broker, bytes(15) + b"\1") for broker in replicas]
-            records.append(
-                (
-                    "PartitionRecord",
-                    2,
-                    {
-                        "PartitionId": index,
-                        "TopicId": topic_id,
-                        "Replicas": replicas,
-                        "Isr": replicas,
-                        "RemovingReplicas": [],
-                        "AddingReplicas": [],
-                        "Leader": replicas[0],
-                        "LeaderEpoch": 0,
-                        "PartitionEpoch": 0,
-                        "Directories": directories,
-                    },
-                )
-            )
+            partition = {
+                "PartitionId": index,
+                "TopicId": topic_id,
+                "Replicas": replicas,
+                "Isr": replicas,
+                "RemovingReplicas": [],
+                "AddingReplicas": [],
+                "Leader": replicas[0],
+                "LeaderEpoch": 0,
+                "PartitionEpoch": 0,
+                "Directories": directories,
+            }
+            records.append(("PartitionRecord", 2, partition))
+
         self.append(*records)
         return topic_id
 
@@ -135,23 +140,24 @@ class Controller:
             pass  # closed by either side
 
     def _answer(self, frame):
-        key, version, correlation_id, length = struct.unpack(">hhih", frame[:10])
+        """Returns the response to a request. Both are without their size."""
+        key, version, correlation_id, client_id_bytes = struct.unpack(">hhih", frame[:10])
         api = self.requests.api(key)
         flexible = Layout(self.requests[api + "Request"], version).flexible
-        body = frame[10 + max(length, 0) + flexible :]
-        request = self.requests.decode(api + "Request", version, body)
+
+        # A flexible header ends with one byte for its empty list of tagged fields.
+        header_bytes = 10 + max(client_id_bytes, 0) + (1 if flexible else 0)
+        request = self.requests.decode(api + "Request", version, frame[header_bytes:])
         self.asked.append((api, request))
-        is_led = self.leader is self or api in ("ApiVersions", "Fetch")
-        answer = self.requests.encode(
-            api + "Response",
-            version,
-            getattr(self, "_" + api)(request) if is_led else {"ErrorCode": NOT_CONTROLLER},
-        )
-        return (
-            struct.pack(">i", correlation_id)
-            + (b"\0" if flexible and api != "ApiVersions" else b"")
-            + answer
-        )
+
+        if self.leader is self or api in ("ApiVersions", "Fetch"):
+            response = getattr(self, "_" + api)(request)
+        else:
+            response = {"ErrorCode": NOT_CONTROLLER}
+
+        body = self.requests.encode(api + "Response", version, response)
+        tags = b"\0" if flexible and api != "ApiVersions" else b""
+        return struct.pack(">i", correlation_id) + tags + body
 
     def _ApiVersions(self, _request):
         served = [name[1:] for name in dir(self) if name[1:2].isupper()]
@@ -185,6 +191,7 @@ class Controller:
             return {"ErrorCode": NOT_LEADER}
         if requested["CurrentLeaderEpoch"] < self.epoch:
             return {"ErrorCode": FENCED_LEADER_EPOCH}
+
         # Apache Kafka's controllers reject all other values.
         assert 0 <= requested["LastFetchedEpoch"] <= requested["CurrentLeaderEpoch"], requested
         if self.snapshot and requested["FetchOffset"] == 0:
@@ -193,6 +200,7 @@ class Controller:
                 "SnapshotId": {"EndOffset": first, "Epoch": self.snapshot_epoch},
                 "HighWatermark": self.end,
             }
+
         with self.changed:
             if requested["FetchOffset"] >= self.end and requested["HighWatermark"] >= self.end:
                 self.changed.wait(wait_ms / 1000)
@@ -215,23 +223,20 @@ class Controller:
     def _BrokerRegistration(self, request):
         broker = request["BrokerId"]
         self.dirs[broker] = request["LogDirs"][0]
+
         epoch = self.end
-        self.append(
-            (
-                "RegisterBrokerRecord",
-                4,
-                {
-                    "BrokerId": broker,
-                    "IncarnationId": request["IncarnationId"],
-                    "BrokerEpoch": epoch,
-                    "EndPoints": request["Listeners"],
-                    "Features": request["Features"],
-                    "Rack": request["Rack"],
-                    "Fenced": True,
-                    "LogDirs": request["LogDirs"],
-                },
-            )
-        )
+        registration = {
+            "BrokerId": broker,
+            "IncarnationId": request["IncarnationId"],
+            "BrokerEpoch": epoch,
+            "EndPoints": request["Listeners"],
+            "Features": request["Features"],
+            "Rack": request["Rack"],
+            "Fenced": True,
+            "LogDirs": request["LogDirs"],
+        }
+        self.append(("RegisterBrokerRecord", 4, registration))
+
         self.epochs[broker] = epoch, True
         return {"BrokerEpoch": epoch}
 
@@ -240,15 +245,11 @@ class Controller:
         epoch, is_fenced = self.epochs[broker]
         is_caught_up = request["CurrentMetadataOffset"] >= epoch
         if is_fenced and is_caught_up and not request["WantFence"] and not request["WantShutDown"]:
-            self.append(
-                (
-                    "BrokerRegistrationChangeRecord",
-                    3,
-                    {"BrokerId": broker, "BrokerEpoch": epoch, "Fenced": -1},
-                )
-            )
+            unfence = {"BrokerId": broker, "BrokerEpoch": epoch, "Fenced": -1}
+            self.append(("BrokerRegistrationChangeRecord", 3, unfence))
             is_fenced = False
             self.epochs[broker] = epoch, is_fenced
+
         return {
             "IsCaughtUp": is_caught_up,
             "IsFenced": is_fenced,
@@ -258,14 +259,16 @@ class Controller:
     def _CreateTopics(self, request):
         created = []
         for topic in request["Topics"]:
-            topic_id = self.topic(
-                topic["Name"], *[[next(iter(self.epochs))]] * max(topic["NumPartitions"], 1)
-            )
+            first_broker = next(iter(self.epochs))
+            partition_count = max(topic["NumPartitions"], 1)
+            assignments = [[first_broker]] * partition_count
+            topic_id = self.topic(topic["Name"], *assignments)
+
             created.append(
                 {
                     "Name": topic["Name"],
                     "TopicId": topic_id,
-                    "NumPartitions": max(topic["NumPartitions"], 1),
+                    "NumPartitions": partition_count,
                     "ReplicationFactor": 1,
                 }
             )
@@ -277,17 +280,13 @@ class Controller:
             partitions = []
             for requested in topic["Partitions"]:
                 isr = [member["BrokerId"] for member in requested["NewIsrWithEpochs"]]
-                self.append(
-                    (
-                        "PartitionChangeRecord",
-                        2,
-                        {
-                            "PartitionId": requested["PartitionIndex"],
-                            "TopicId": topic["TopicId"],
-                            "Isr": isr,
-                        },
-                    )
-                )
+                change = {
+                    "PartitionId": requested["PartitionIndex"],
+                    "TopicId": topic["TopicId"],
+                    "Isr": isr,
+                }
+                self.append(("PartitionChangeRecord", 2, change))
+
                 partitions.append(
                     {
                         "PartitionIndex": requested["PartitionIndex"],

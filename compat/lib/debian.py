@@ -16,8 +16,10 @@ def debian_archive(ctx):
     def bootstrap():
         need("debootstrap")
         expect(os.geteuid() == 0, "debootstrap requires root")
+
         root = ctx.work_dir / "debian"
         run(["debootstrap", "--variant=minbase", "bookworm", root])
+
         unused = (
             "var/cache/apt/*",
             "var/lib/apt/lists/*",

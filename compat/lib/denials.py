@@ -17,7 +17,8 @@ class Denials:
     """The log of the current start of a broker."""
 
     def __init__(self, broker):
-        self.broker, self.position = broker, 0
+        self.broker = broker
+        self.position = 0
 
     def new(self):
         """Returns principal, host, operation, resource type, resource name and API of the denials
@@ -26,6 +27,8 @@ class Denials:
         with open(self.broker.log_path, "rb") as log:
             log.seek(self.position)
             data = log.read()
+
+        # An incomplete last line is left for the next call.
         data = data[: data.rfind(b"\n") + 1]
         self.position += len(data)
 

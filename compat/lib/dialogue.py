@@ -7,16 +7,24 @@ comments. `compat/run --peer --record` runs the commands against Apache Kafka an
 output. Every other run compares it.
 
 A command is one of Kafka's tools, or one of these:
-    produce TOPIC KEY...         writes one record for each key, in this order; the key determines the partition
-    consume GROUP TOPIC COUNT    reads COUNT records as a member of the group, commits, leaves, and prints nothing
-    join GROUP TOPIC... [NAME=VALUE...]  starts a member that stays in the group, and waits until the group is stable
-    leave                        stops the members that `join` started, and waits until their groups are empty (except for static members)
-    mark NAME                    stores the current time, which is between the records before it and those after it
-    write FILE LINE...           writes a file
-    records DIRECTORY            prints the records of a partition of __consumer_offsets, with tombstones, as kafka-dump-log decodes them
-    begin ID TOPIC               starts a transaction that stays open
-    hang PRODUCER TOPIC          starts a transaction that no coordinator knows
-    sort COMMAND...              runs a tool whose output has no fixed order, and sorts it
+    produce TOPIC KEY...       writes one record for each key, in this order; the key determines
+                               the partition
+    consume GROUP TOPIC COUNT  reads COUNT records as a member of the group, commits, leaves, and
+                               prints nothing
+    join GROUP TOPIC... [NAME=VALUE...]
+                               starts a member that stays in the group, and waits until the group
+                               is stable
+    leave                      stops the members that `join` started, and waits until their groups
+                               are empty (except for static members)
+    mark NAME                  stores the current time, which is between the records before it and
+                               those after it
+    write FILE LINE...         writes a file
+    records DIRECTORY          prints the records of a partition of __consumer_offsets, with
+                               tombstones, as kafka-dump-log decodes them
+    begin ID TOPIC             starts a transaction that stays open
+    hang PRODUCER TOPIC        starts a transaction that no coordinator knows
+    sort COMMAND...            runs a tool whose output has no fixed order, and sorts it
+
 In arguments, `{dir}` is the directory of the files, `{data}` the log directory of the broker,
 `{config}` its properties file, `{controller}` the address of its controller, and `{NAME:FORMAT}` a
 time that `mark` has stored. `> FILE` after a tool writes its stdout to a file, and `< FILE` uses a
@@ -92,11 +100,15 @@ def run_dialogue(ctx, broker, path):
             got += [line, *dialogue.answer(line[2:])]
         elif not line.startswith(("  ", "! ", "? ")):
             got.append(line)
+
     if ctx.suite.record:
         path.write_text("".join(f"{line}\n" for line in got))
         return
+
     if own_tools():
-        expected, got = (list(filter(is_shared, lines)) for lines in (expected, got))
+        expected = [line for line in expected if is_shared(line)]
+        got = [line for line in got if is_shared(line)]
+
     diff = difflib.unified_diff(expected, got, "Apache Kafka", "here", lineterm="", n=4)
     text = "\n".join(line for line in diff if not line.startswith("@@"))
     expect(not text, f"the output differs from that of Apache Kafka in {path.name}:\n{clip(text)}")
@@ -104,7 +116,9 @@ def run_dialogue(ctx, broker, path):
 
 def is_shared(line):
     """Returns whether Ottla's tools have to print this line too. They print no stack traces."""
-    return SHARED.match(line) is not None if line.startswith("! ") else not THROWN.match(line)
+    if line.startswith("! "):
+        return SHARED.match(line) is not None
+    return not THROWN.match(line)
 
 
 def reset_order(line):
@@ -125,15 +139,19 @@ class Moment:
     def __format__(self, form):
         if form == "ms":
             return str(int(self.at.timestamp() * 1000))
+
         hours = int(form[:3]) if form[:1] in ("+", "-") else 0
-        return (self.at + timedelta(hours=hours)).strftime(
-            "%Y-%m-%dT%H:%M:%S."
-        ) + f"{self.at.microsecond // 1000:03}{form}"
+        local = self.at + timedelta(hours=hours)
+        milliseconds = self.at.microsecond // 1000
+        return local.strftime("%Y-%m-%dT%H:%M:%S.") + f"{milliseconds:03}{form}"
 
 
 class Dialogue:
+    """Runs the commands of one file. The method `do_NAME` implements the built-in command NAME."""
+
     def __init__(self, ctx, broker):
-        self.ctx, self.broker = ctx, broker
+        self.ctx = ctx
+        self.broker = broker
         self.names = {
             "dir": ctx.work_dir,
             "data": broker.data_dir,
@@ -143,32 +161,41 @@ class Dialogue:
         self.members = []
 
     def answer(self, command):
+        """Runs a command, and returns its output as lines of the file."""
         words = [word.format_map(self.names) for word in shlex.split(command)]
-        own = getattr(self, f"do_{words[0]}", None)
-        return own(*words[1:]) or [] if own else self.tool(words)
+        built_in = getattr(self, f"do_{words[0]}", None)
+        if built_in:
+            return built_in(*words[1:]) or []
+        return self.tool(words)
 
     def tool(self, words):
-        keep = given = None
+        output_file = None
         if len(words) > 2 and words[-2] == ">":
-            *words, _, keep = words
+            *words, _, output_file = words
+
+        stdin = None
         if len(words) > 2 and words[-2] == "<":
-            *words, _, name = words
-            given = (self.ctx.work_dir / name).read_bytes()
-        result = self.ctx.tool(*words, broker=self.broker, rc=None, input=given)
-        out, err = self.plain(result.out), self.plain(result.err)
+            *words, _, input_file = words
+            stdin = (self.ctx.work_dir / input_file).read_bytes()
+
+        result = self.ctx.tool(*words, broker=self.broker, rc=None, input=stdin)
+        out = self.plain(result.out)
+        err = self.plain(result.err)
         for pattern, replacement in VARIABLE.get(words[0], []):
-            out, err = (
-                [re.sub(pattern, replacement, line) for line in lines] for lines in (out, err)
-            )
+            out = [re.sub(pattern, replacement, line) for line in out]
+            err = [re.sub(pattern, replacement, line) for line in err]
+
         if words[0] == "kafka-acls":  # The first entry of a list has a different indentation.
             out = [line.strip() for line in out]
         if "--list" in words or words[0] == "kafka-acls":  # The order depends on a hash table.
             out.sort(key=lambda line: (not line.startswith("GROUP "), line))
         if "--reset-offsets" in words:  # So does the order of groups and partitions.
             out.sort(key=reset_order)
-        if keep is not None:
-            (self.ctx.work_dir / keep).write_text(result.out)
+
+        if output_file is not None:
+            (self.ctx.work_dir / output_file).write_text(result.out)
             out = []
+
         return [
             *(f"  {line}" for line in out),
             *(f"! {line}" for line in err),
@@ -188,14 +215,15 @@ class Dialogue:
         for value, name in texts.items():
             text = text.replace(str(value), name)
         text = UUID.sub("UUID", text)
+
         lines = []
         for line in text.splitlines():
             if USAGE.match(line):
                 return [*lines, "(usage)"]
             if line.strip() and not NOISE.search(line):
+                line = LOGGED.sub("", line.rstrip())
                 line = SET.sub(
-                    lambda found: found[1] + ", ".join(sorted(WORD.findall(found[2]))),
-                    LOGGED.sub("", line.rstrip()),
+                    lambda found: found[1] + ", ".join(sorted(WORD.findall(found[2]))), line
                 )
                 line = CONFIGS.sub(lambda found: ",".join(sorted(found[0].split(","))), line)
                 lines.append(re.sub(" {2,}", "  ", line))
@@ -232,21 +260,14 @@ class Dialogue:
         topics = [word for word in words if "=" not in word]
         # The console consumer reads either one topic or all topics that match a pattern.
         source = ["--topic", *topics] if len(topics) == 1 else ["--include", "|".join(topics)]
+
         before = self.ids(group)
-        self.members.append(
-            (
-                group,
-                self.ctx.tool_start(
-                    "kafka-console-consumer",
-                    *source,
-                    "--group",
-                    group,
-                    *settings,
-                    broker=self.broker,
-                ),
-            )
+        consumer = self.ctx.tool_start(
+            "kafka-console-consumer", *source, "--group", group, *settings, broker=self.broker
         )
+        self.members.append((group, consumer))
         count = str(sum(1 for name, _ in self.members if name == group))
+
         # A static member may rejoin without the group leaving the Stable state, so also wait for
         # the new member id.
         eventually(lambda: self.ids(group) - before, f"a new member is in {group}", timeout_s=40)
@@ -261,14 +282,16 @@ class Dialogue:
     def do_leave(self):
         for _, process in self.members:
             process.stop()
-        for group in {
+
+        dynamic_groups = {
             name for name, process in self.members if "group.instance.id" not in process.command
-        }:
+        }
+        for group in dynamic_groups:
             self.wait_for(group, "Empty", "0")
         self.members = []
 
     def wait_for(self, group, state, members):
-        def there():
+        def has_state():
             result = self.ctx.tool(
                 "kafka-consumer-groups",
                 "--describe",
@@ -282,7 +305,7 @@ class Dialogue:
                 rf"^{re.escape(group)} .* {state} +{members}$", result.out, re.MULTILINE
             )
 
-        eventually(there, f"{group} is {state} with {members} members", timeout_s=40)
+        eventually(has_state, f"{group} is {state} with {members} members", timeout_s=40)
 
     def do_begin(self, transactional_id, topic):
         connection = Connection(Schemas(KAFKA_HOME / "libs"), self.broker.bootstrap)
@@ -292,6 +315,7 @@ class Dialogue:
             {"TransactionalId": transactional_id, "TransactionTimeoutMs": 600_000},
         )
         expect(producer["ErrorCode"] == 0, f"no producer id: {producer}")
+
         added = connection.call(
             "AddPartitionsToTxn",
             3,
@@ -302,24 +326,17 @@ class Dialogue:
                 "V3AndBelowTopics": [{"Name": topic, "Partitions": [0]}],
             },
         )
-        expect(
-            added["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]["PartitionErrorCode"]
-            == 0,
-            f"not added: {added}",
-        )
+        partition = added["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]
+        expect(partition["PartitionErrorCode"] == 0, f"not added: {added}")
+
         self.produce_in_transaction(
             connection, transactional_id, topic, producer["ProducerId"], producer["ProducerEpoch"]
         )
 
     def do_hang(self, producer_id, topic):
         # Needs transaction.partition.verification.enable=false.
-        self.produce_in_transaction(
-            Connection(Schemas(KAFKA_HOME / "libs"), self.broker.bootstrap),
-            "x",
-            topic,
-            int(producer_id),
-            0,
-        )
+        connection = Connection(Schemas(KAFKA_HOME / "libs"), self.broker.bootstrap)
+        self.produce_in_transaction(connection, "x", topic, int(producer_id), epoch=0)
 
     def produce_in_transaction(self, connection, transactional_id, topic, producer_id, epoch):
         records = batch([b"open"], producer_id, epoch, 0, True, timestamp=int(time.time() * 1000))
@@ -333,10 +350,9 @@ class Dialogue:
                 "TopicData": [{"Name": topic, "PartitionData": [{"Index": 0, "Records": records}]}],
             },
         )
-        expect(
-            answer["Responses"][0]["PartitionResponses"][0]["ErrorCode"] == 0,
-            f"not written: {answer}",
-        )
+
+        partition = answer["Responses"][0]["PartitionResponses"][0]
+        expect(partition["ErrorCode"] == 0, f"not written: {answer}")
         connection.close()
 
     def do_mark(self, name):

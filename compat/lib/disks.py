@@ -17,9 +17,12 @@ MIB = 1 << 20
 PAGE = 4096
 SECTOR = 512
 
-_EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH = 0x8004587D, 2
+_EXT4_IOC_SHUTDOWN = 0x8004587D
+_NO_LOG_FLUSH = 2
 _EXT4_IOC_MOVE_EXT = 0xC028660F
-_FIFREEZE, _FITHAW = 0xC0045877, 0xC0045878
+_FIFREEZE = 0xC0045877
+_FITHAW = 0xC0045878
+
 # Without these options, ext4 commits its journal every 5 s and writes a file when it is renamed.
 # Both hide a missing fsync.
 _MOUNT_OPTIONS = "loop,noatime,commit=600,noauto_da_alloc"
@@ -48,12 +51,14 @@ class Disk:
             raise DiskError(
                 "disk faults require loop devices, but /dev/loop-control does not exist"
             )
+
         self.path = Path(path).resolve()
         self.can_fail = can_fail
         self._image_dir = self.path.with_name(f"{self.path.name}.image")
         self._image = self._image_dir / "ext4"
         self.path.mkdir(parents=True, exist_ok=True)
         self._image_dir.mkdir(exist_ok=True)
+
         self._cleanup = subprocess.Popen(
             ["sh", "-c", _CLEANUP, "sh", self.path, self._image_dir, self._image],
             stdin=subprocess.PIPE,
@@ -61,6 +66,7 @@ class Disk:
             stderr=subprocess.DEVNULL,
             start_new_session=True,
         )
+
         try:
             if can_fail:
                 _run(
@@ -82,6 +88,7 @@ class Disk:
                 "nodiscard,lazy_journal_init=1",
                 self._image,
             )
+
             self._mount()
             # A broker refuses to start with an unknown directory in its log directory.
             (self.path / "lost+found").rmdir()
@@ -127,15 +134,18 @@ class Disk:
         # A lazy unmount succeeds even if a child process of another thread has inherited a
         # descriptor and not closed it yet.
         _run("umount", "--lazy", self.path)
+
         # Mount namespaces that any process has created in the meantime have a copy of the mount.
         # Removing the directory unmounts them.
         self.path.rmdir()
         self.path.mkdir()
+
         deadline = time.monotonic() + 30
         while self._has_loop_device():
             if time.monotonic() > deadline:
                 raise DiskError(f"{self.path} is still in use 30 s after it was unmounted")
             time.sleep(0.005)
+
         self._mount()
 
     def freeze(self):
@@ -183,6 +193,8 @@ class Disk:
         _run("sync", path)
         self.fill()
         filler = self.path / "filler"
+
+        # Find the last logical and physical block of the extent that is last on the device.
         extents = re.findall(
             r"\d+: +\d+\.\. *(\d+): +\d+\.\. *(\d+):", _run("filefrag", "-v", filler)
         )
@@ -190,24 +202,20 @@ class Disk:
             ((int(logical), int(physical)) for logical, physical in extents),
             key=lambda ends: ends[1],
         )
+
         # The move needs free blocks.
         _run("fallocate", "--punch-hole", "--length", logical * PAGE, filler)
         with open(path, "r+b") as file, open(filler, "r+b") as donor:
-            fcntl.ioctl(
-                file,
-                _EXT4_IOC_MOVE_EXT,
-                struct.pack("IIQQQQ", 0, donor.fileno(), position // PAGE, logical, 1, 0),
-            )
+            move_extent = struct.pack("IIQQQQ", 0, donor.fileno(), position // PAGE, logical, 1, 0)
+            fcntl.ioctl(file, _EXT4_IOC_MOVE_EXT, move_extent)
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
         self.unfill()
         _run("sync", "--file-system", self.path)
         os.truncate(self._image, physical * PAGE)
-        _run(
-            "losetup",
-            "--set-capacity",
-            _run("findmnt", "--noheadings", "--output", "SOURCE", self.path).strip(),
-        )
+        device = _run("findmnt", "--noheadings", "--output", "SOURCE", self.path).strip()
+        _run("losetup", "--set-capacity", device)
 
     def _mount(self):
         _run("mount", "-t", "ext4", "-o", _MOUNT_OPTIONS, self._image, self.path)
@@ -224,6 +232,7 @@ class Disk:
         if not os.path.ismount(self.path):
             # The request would affect the file system of the machine.
             raise DiskError(f"{self.path} is not mounted")
+
         descriptor = os.open(self.path, os.O_RDONLY)
         try:
             fcntl.ioctl(descriptor, request, struct.pack("I", argument))
@@ -243,12 +252,14 @@ def _run(*command):
         )
     except FileNotFoundError:
         raise DiskError(f"disk faults require the program {command[0]}") from None
+
     if done.returncode != 0:
         raise DiskError(f"{' '.join(command)} failed: {done.stderr.strip()}")
     return done.stdout
 
 
 def _fill(path):
+    """Grows the file until its file system has no free page."""
     with open(path, "ab") as filler:
         step = 64 * MIB
         while step >= PAGE:
@@ -266,7 +277,8 @@ def _fill(path):
 
 def flip_bit(data, chance):
     at = chance.randrange(len(data))
-    return _overwrite(data, at, bytes([data[at] ^ 1 << chance.randrange(8)]))
+    mask = 1 << chance.randrange(8)
+    return _overwrite(data, at, bytes([data[at] ^ mask]))
 
 
 def zero_page(data, chance):
@@ -278,7 +290,8 @@ def stale_chunk(data, chance):
     write does.
     """
     size = min(chance.choice([SECTOR, PAGE]), max(1, len(data) // 4))
-    source, target = chance.randrange(0, len(data), size), chance.randrange(0, len(data), size)
+    source = chance.randrange(0, len(data), size)
+    target = chance.randrange(0, len(data), size)
     return _overwrite(data, target, data[source : source + size])
 
 
@@ -308,15 +321,20 @@ def damage(path, mutator, chance):
         after = next((attempt for attempt in attempts if attempt != before), None)
         if after is None:
             return None
+
         file.seek(0)
         file.write(after)
         file.truncate()
+
     if len(after) < len(before):
         return range(len(after), len(before))
-    difference = (int.from_bytes(before, "big") ^ int.from_bytes(after, "big")).to_bytes(
-        len(before), "big"
-    )
-    return range(len(difference) - len(difference.lstrip(b"\0")), len(difference.rstrip(b"\0")))
+
+    # The XOR of both contents is zero in every unchanged byte.
+    changed_bits = int.from_bytes(before, "big") ^ int.from_bytes(after, "big")
+    difference = changed_bits.to_bytes(len(before), "big")
+    start = len(difference) - len(difference.lstrip(b"\0"))
+    end = len(difference.rstrip(b"\0"))
+    return range(start, end)
 
 
 def _overwrite(data, at, chunk):

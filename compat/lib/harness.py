@@ -62,7 +62,8 @@ class Suite:
     def verify_shared_broker(self):
         """Fails if the shared broker has died. The next check then gets a new one."""
         if self._shared is not None and not self._shared.running():
-            dead, self._shared = self._shared, None
+            dead = self._shared
+            self._shared = None
             raise BrokerError(f"the shared broker died; see {dead.log_path}")
 
     def close(self):
@@ -95,24 +96,18 @@ class Ctx:
     def new_broker(self, overrides=None, log_dirs=1, start=True, kind=None, name=None):
         """Returns a new broker for this check. It is stopped, or killed, when the check ends."""
         kind = kind or self.suite.kind
-        broker = self.register_broker(
-            Broker(
-                kind,
-                self.work_dir / (name or f"{kind}-{len(self._brokers)}"),
-                self.tools,
-                overrides,
-                log_dirs,
-            )
-        )
+        directory = self.work_dir / (name or f"{kind}-{len(self._brokers)}")
+        broker = Broker(kind, directory, self.tools, overrides, log_dirs)
+        self.register_broker(broker)
         return broker.start() if start else broker
 
     def twin(self, broker, kind=None):
         """Returns a broker with a copy of a stopped broker's directories. It is not started; see
         Broker.copy().
         """
-        return self.register_broker(
-            broker.copy(kind or self.suite.kind, self.work_dir / f"twin-{len(self._brokers)}")
-        )
+        directory = self.work_dir / f"twin-{len(self._brokers)}"
+        twin = broker.copy(kind or self.suite.kind, directory)
+        return self.register_broker(twin)
 
     def register_broker(self, broker):
         """Adds a broker to those that are stopped when the check ends, and returns it."""
@@ -128,11 +123,10 @@ class Ctx:
         example retention_ms=1000.
         """
         name = self.unique(prefix)
-        args = [
-            arg
-            for key, value in configs.items()
-            for arg in ("--config", f"{key.replace('_', '.')}={value}")
-        ]
+        args = []
+        for key, value in configs.items():
+            args += ["--config", f"{key.replace('_', '.')}={value}"]
+
         result = self.tool(
             "kafka-topics",
             "--create",
@@ -158,6 +152,7 @@ class Ctx:
             result = self._tool_process(name, args).wait(timeout)
         else:
             result = self.tools.call(name, args, as_bytes(input), timeout, original)
+
         if rc is not None and result.rc != rc:
             raise CheckFailed(f"exit code {result.rc}, expected {rc}\n{result}")
         return result
@@ -167,11 +162,10 @@ class Ctx:
         that mostly wait.
         """
         lists = [self._with_server(name, [*map(str, args)], broker) for args in runs]
-        args = [
-            self.tools.classes[name],
-            *lists[0],
-            *(arg for more in lists[1:] for arg in ("--", *more)),
-        ]
+        args = [self.tools.classes[name], *lists[0]]
+        for more in lists[1:]:
+            args += ["--", *more]
+
         result = self.tools.call("together", args, b"", timeout)
         expect(result.rc == 0, f"exit code {result.rc}", result)
         return result
@@ -189,14 +183,8 @@ class Ctx:
         """Starts a tool in a separate process, in parallel with the check. This requires a JVM
         start.
         """
-        return self._tool_process(
-            name,
-            self._with_server(name, [*map(str, args)], broker),
-            stdin,
-            heap,
-            log_level,
-            class_path,
-        )
+        args = self._with_server(name, [*map(str, args)], broker)
+        return self._tool_process(name, args, stdin, heap, log_level, class_path)
 
     def sh(self, *command, input=None, timeout=60, rc=0, env=None, cwd=None):
         """Runs another program, with the same rules as tool()."""
@@ -212,10 +200,12 @@ class Ctx:
                 check=False,
             )
         except subprocess.TimeoutExpired as late:
+            out = clip((late.stdout or b"").decode(errors="replace"))
+            err = clip((late.stderr or b"").decode(errors="replace"))
             raise ToolTimeout(
-                f"no end after {PATIENCE * timeout} s:"
-                f" {' '.join(command)}\n{clip((late.stdout or b'').decode(errors='replace'))}\n{clip((late.stderr or b'').decode(errors='replace'))}"
+                f"no end after {PATIENCE * timeout} s: {' '.join(command)}\n{out}\n{err}"
             ) from None
+
         result = Result(
             " ".join(command),
             done.stdout.decode(errors="replace"),
@@ -265,6 +255,7 @@ class Ctx:
             broker=broker,
             timeout=timeout,
         )
+
         lines = result.out.splitlines()
         if len(lines) != count:
             raise CheckFailed(f"{len(lines)} lines instead of {count}\n{result}")
@@ -296,12 +287,14 @@ class Ctx:
         return process
 
     def _with_server(self, name, args, broker):
-        named = any(
+        """Returns the arguments with --bootstrap-server, if the tool needs that option."""
+        needs_no_server = any(
             arg.startswith(("--bootstrap-server", "--bootstrap-controller", "--help", "--version"))
             for arg in args
         )
-        if name in _NO_BOOTSTRAP or named:
+        if name in _NO_BOOTSTRAP or needs_no_server:
             return args
+
         server = ["--bootstrap-server", (broker or self.broker).bootstrap]
         # kafka-cluster expects its subcommand before the options, kafka-features and
         # kafka-metadata-quorum after them.
@@ -318,53 +311,39 @@ def expect(condition, message, result=None):
 
 
 def expect_eq(actual, expected, what="value", result=None):
+    """Fails unless the values are equal. Long lists are shown as a diff."""
     if actual == expected:
         return
-    if (
-        isinstance(actual, list)
-        and isinstance(expected, list)
-        and max(len(actual), len(expected)) > 6
-    ):
+
+    are_lists = isinstance(actual, list) and isinstance(expected, list)
+    if are_lists and max(len(actual), len(expected)) > 6:
         diff = difflib.unified_diff(
             [*map(str, expected)], [*map(str, actual)], "expected", "got", lineterm="", n=0
         )
-        expect(
-            False,
-            f"{what}:\n" + clip("\n".join(line for line in diff if not line.startswith("@@"))),
-            result,
-        )
-    expect(
-        False,
-        f"{what}:\n  expected {clip(repr(expected))}\n  got      {clip(repr(actual))}",
-        result,
-    )
+        details = clip("\n".join(line for line in diff if not line.startswith("@@")))
+    else:
+        details = f"  expected {clip(repr(expected))}\n  got      {clip(repr(actual))}"
+    expect(False, f"{what}:\n{details}", result)
 
 
 def expect_in(part, text, result=None):
-    expect(
-        part in text,
-        f"{part!r} is not in the output",
-        result if result is not None else Result("", str(text), "", 0),
-    )
+    expect(part in text, f"{part!r} is not in the output", _shown(text, result))
 
 
 def expect_not_in(part, text, result=None):
-    expect(
-        part not in text,
-        f"{part!r} must not be in the output",
-        result if result is not None else Result("", str(text), "", 0),
-    )
+    expect(part not in text, f"{part!r} must not be in the output", _shown(text, result))
 
 
 def expect_match(pattern, text, result=None):
     """Searches the pattern in multi-line mode, and returns the match."""
     match = re.search(pattern, text, re.MULTILINE)
-    expect(
-        match is not None,
-        f"nothing matches /{pattern}/",
-        result if result is not None else Result("", str(text), "", 0),
-    )
+    expect(match is not None, f"nothing matches /{pattern}/", _shown(text, result))
     return match
+
+
+def _shown(text, result):
+    """Returns the output for the message of a failure: the result, or else the searched text."""
+    return result if result is not None else Result("", str(text), "", 0)
 
 
 def eventually(condition, what, timeout_s=15, interval_s=0.2, patience=PATIENCE):
@@ -375,9 +354,12 @@ def eventually(condition, what, timeout_s=15, interval_s=0.2, patience=PATIENCE)
     deadline = time.monotonic() + timeout_s
     while True:
         try:
-            value, reason = condition(), "condition is false"
+            value = condition()
+            reason = "condition is false"
         except CheckFailed as failed:
-            value, reason = None, str(failed)
+            value = None
+            reason = str(failed)
+
         if value:
             return value
         if time.monotonic() > deadline:
@@ -399,6 +381,7 @@ def expect_golden(ctx, path, lines):
         path.parent.mkdir(exist_ok=True)
         path.write_text("".join(f"{line}\n" for line in lines))
         return
+
     expected = path.read_text().splitlines()
     diff = [
         line

@@ -1,4 +1,4 @@
-"""Runs the clients and the checker of `tests/checker` while failures are injected into the brokers."""
+"""Runs the clients and the checker of `tests/checker` while the brokers suffer injected faults."""
 
 import os
 import random
@@ -28,14 +28,11 @@ def run(broker, directory, seconds, seed, life_s, patience_s=60):
     """Runs them on a single broker that is killed repeatedly. `life_s` contains the minimum and
     maximum time between two kills.
     """
-    return judged(
-        [broker],
-        directory,
-        seconds,
-        seed,
-        lambda *chance: kill_at_random(broker, *chance, life_s),
-        patience_s,
-    )
+
+    def trouble(clients, chance, until):
+        return kill_at_random(broker, clients, chance, until, life_s)
+
+    return judged([broker], directory, seconds, seed, trouble, patience_s)
 
 
 def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1, options=()):
@@ -62,6 +59,7 @@ def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1
         directory / "history",
         *options,
     ]
+
     with open(output, "wb") as out:
         clients = subprocess.Popen(
             [str(word) for word in command],
@@ -77,6 +75,7 @@ def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1
         finally:
             clients.kill()
             clients.wait()
+
     text = output.read_text()
     counts = {name: int(count) for name, count in re.findall(r"^(.+): (\d+)$", text, re.MULTILINE)}
     by_rule = re.search(r"^\d+ findings \{(.*)\}$", text, re.MULTILINE)
@@ -93,6 +92,7 @@ def kill_at_random(broker, clients, chance, until, life_s):
         time.sleep(chance.uniform(*life_s))
         if time.monotonic() >= until or clients.poll() is not None:
             return kills
+
         if chance.randrange(CLEAN_ONE_IN) == 0:
             broker.stop()
         else:
@@ -108,6 +108,7 @@ def checker():
     beside = Path(os.environ.get("OTTLA_BIN", "")).parent / "ottla-checker"
     if "OTTLA_BIN" in os.environ and beside.exists():
         return beside
+
     build.need("cargo")
     build.run(["cargo", "build", "-p", "ottla-checker"], cwd=ROOT)
     return target_dir() / "debug" / "ottla-checker"

@@ -64,21 +64,19 @@ class ToolTimeout(AssertionError):
 
 
 def clip(text, limit=6000):
-    return (
-        text
-        if len(text) <= limit
-        else (
-            f"{text[: limit // 2]}\n[... {len(text) - limit} characters ...]\n{text[-limit // 2 :]}"
-        )
-    )
+    """Shortens a long text by omitting its middle."""
+    if len(text) <= limit:
+        return text
+
+    head = text[: limit // 2]
+    tail = text[-limit // 2 :]
+    return f"{head}\n[... {len(text) - limit} characters ...]\n{tail}"
 
 
 def tool_classes():
-    rows = (
-        line.split()
-        for line in (LIB / "kafka-tools.txt").read_text().splitlines()
-        if not line.startswith("#")
-    )
+    """Returns the main class of each tool, by its name."""
+    lines = (LIB / "kafka-tools.txt").read_text().splitlines()
+    rows = (line.split() for line in lines if not line.startswith("#"))
     return {
         "together": "Together",
         "topic-data": "TopicData",
@@ -93,6 +91,7 @@ def own_tools():
     program = os.environ.get("OTTLA_TOOLS")
     if not program:
         return frozenset()
+
     listed = subprocess.run(
         [program, "install-tools", "--list"], capture_output=True, text=True, check=True
     )
@@ -144,14 +143,17 @@ class ToolJvm:
         command = shlex.join([name, *args])
         if name in own_tools() and not original:
             return self._call_own(name, args, input_bytes, timeout_s)
+
         request = {
             "class": self.classes[name],
             "args": args,
             "input": base64.b64encode(input_bytes).decode(),
         }
+
         with self.lock:
             if self.process is None or self.process.poll() is not None:
                 self.process = self._start()
+
             watchdog = threading.Timer(PATIENCE * timeout_s, self.process.kill)
             watchdog.start()
             try:
@@ -169,7 +171,9 @@ class ToolJvm:
                 raise
             finally:
                 watchdog.cancel()
-        out, err = base64.b64decode(answer["out"]), base64.b64decode(answer["err"])
+
+        out = base64.b64decode(answer["out"])
+        err = base64.b64decode(answer["err"])
         return Result(
             command, out.decode(errors="replace"), err.decode(errors="replace"), answer["rc"], out
         )
@@ -187,6 +191,7 @@ class ToolJvm:
             )
         except subprocess.TimeoutExpired:
             raise ToolTimeout(f"no end after {PATIENCE * timeout_s} s: {command}") from None
+
         result = Result(
             command,
             done.stdout.decode(errors="replace"),
@@ -194,6 +199,7 @@ class ToolJvm:
             done.returncode,
             done.stdout,
         )
+
         # Most checks ignore the error messages of these tools.
         if "panicked at" in result.err or (result.rc and not result.all.strip()):
             raise AssertionError(f"a tool panicked, or failed without a message\n{result}")
@@ -203,10 +209,11 @@ class ToolJvm:
         """Stops the JVM if threads of Kafka clients remain. Some tools do not close their clients,
         which then reconnect continuously. The next call starts a new JVM.
         """
+        if self.process is None:
+            return
+
         # For example, kafka-admin-client-thread and kafka-producer-network-thread.
-        if self.process is not None and any(
-            name.startswith("kafka-") for name in _thread_names(self.process.pid)
-        ):
+        if any(name.startswith("kafka-") for name in _thread_names(self.process.pid)):
             self.close()
 
     def close(self):
@@ -233,12 +240,15 @@ class ToolJvm:
         )
 
     def _exchange(self, request):
+        """Sends a request to the JVM and returns its response. Each is preceded by its size."""
         try:
             self.process.stdin.write(len(request).to_bytes(4, "big") + request)
             self.process.stdin.flush()
         except BrokenPipeError:
             raise EOFError from None
-        return self._read(int.from_bytes(self._read(4), "big"))
+
+        size = int.from_bytes(self._read(4), "big")
+        return self._read(size)
 
     def _read(self, size):
         data = self.process.stdout.read(size)
@@ -263,7 +273,9 @@ class ToolProcess(Beside):
         self, name, args, work_dir, stdin=False, heap="-Xmx128m", log_level="WARN", class_path=None
     ):
         self.command = shlex.join([name, *map(str, args)])
-        self.out_path, self.err_path = work_dir / f"{name}.out", work_dir / f"{name}.err"
+        self.out_path = work_dir / f"{name}.out"
+        self.err_path = work_dir / f"{name}.err"
+
         if name in own_tools():
             command = own_command(name, args)
         else:
@@ -275,6 +287,7 @@ class ToolProcess(Beside):
                 tool_classes()[name],
                 *map(str, args),
             )
+
         self.process = subprocess.Popen(
             command,
             stdin=subprocess.PIPE if stdin else subprocess.DEVNULL,
@@ -311,7 +324,8 @@ def table(text, first_column):
     """Parses the table whose heading starts with `first_column`, with one dict per row. Cells must
     not contain spaces.
     """
-    rows, heading = [], None
+    rows = []
+    heading = None
     for cells in map(str.split, text.splitlines()):
         if cells and cells[0] == first_column:
             heading = cells

@@ -37,11 +37,8 @@ class Schemas:
 
     def api(self, key):
         """Returns the name of the API with this key."""
-        return (
-            next(name for name, schema in self._by_name.items() if schema.get("apiKey") == key)
-            .removesuffix("Request")
-            .removesuffix("Response")
-        )
+        name = next(name for name, schema in self._by_name.items() if schema.get("apiKey") == key)
+        return name.removesuffix("Request").removesuffix("Response")
 
     def versions(self, api):
         """Returns the first and last version of a request."""
@@ -52,7 +49,8 @@ class Schemas:
         return _encode_fields(schema["fields"], message, Layout(schema, version))
 
     def decode(self, name, version, data):
-        schema, reader = self[name], Reader(data)
+        schema = self[name]
+        reader = Reader(data)
         message = _decode_fields(schema["fields"], reader, Layout(schema, version))
         assert reader.at == len(data), f"{len(data) - reader.at} bytes follow {name} {version}"
         return message
@@ -62,11 +60,13 @@ class Connection:
     """A connection to a broker that sends one request at a time."""
 
     def __init__(self, schemas, address, client_id="compat", source=None):
-        self.schemas, self.client_id, self.correlation_id = schemas, client_id.encode(), 0
+        self.schemas = schemas
+        self.client_id = client_id.encode()
+        self.correlation_id = 0
+
         host, port = address.rsplit(":", 1)
-        self.socket = socket.create_connection(
-            (host, int(port)), PATIENCE_S, source and (source, 0)
-        )
+        source_address = (source, 0) if source else None
+        self.socket = socket.create_connection((host, int(port)), PATIENCE_S, source_address)
 
     def call(self, api, version, message):
         """Sends a request and returns the response as a dict, or None if the broker closed the
@@ -81,6 +81,7 @@ class Connection:
         answer = self.receive_frame()
         if answer is None:
             return None
+
         assert answer[:4] == struct.pack(">i", self.correlation_id), "an answer to another request"
         has_tags = flexible and api != "ApiVersions"
         assert not has_tags or answer[4:5] == b"\0", "tagged fields in a header that has none"
@@ -89,20 +90,22 @@ class Connection:
     def receive_frame(self):
         """Returns the bytes of the next response, or None if the broker closed the connection."""
         size = self._receive(4)
-        return size and self._receive(struct.unpack(">i", size)[0])
+        if size is None:
+            return None
+        return self._receive(struct.unpack(">i", size)[0])
 
     def frame(self, api, version, message):
         """Returns the bytes of a new request."""
         request = self.schemas[api + "Request"]
         self.correlation_id += 1
-        header = (
-            struct.pack(
-                ">hhih", request["apiKey"], version, self.correlation_id, len(self.client_id)
-            )
-            + self.client_id
+
+        header = struct.pack(
+            ">hhih", request["apiKey"], version, self.correlation_id, len(self.client_id)
         )
         tags = b"\0" if Layout(request, version).flexible else b""
-        frame = header + tags + self.schemas.encode(api + "Request", version, message)
+        body = self.schemas.encode(api + "Request", version, message)
+
+        frame = header + self.client_id + tags + body
         return struct.pack(">i", len(frame)) + frame
 
     def close(self):
@@ -141,8 +144,11 @@ class Layout:
 
 
 class Reader:
+    """A cursor in encoded data. `at` is the position of the next byte."""
+
     def __init__(self, data):
-        self.data, self.at = data, 0
+        self.data = data
+        self.at = 0
 
     def take(self, size):
         assert self.at + size <= len(self.data), "the answer ends too early"
@@ -180,10 +186,14 @@ def parse_schema(text):
 
 
 def _range(versions):
+    """Returns the first and last version of a range such as "3", "3-5", "3+" or "none"."""
     if versions in (None, "none"):
         return 1, 0
+
     first, _, last = versions.rstrip("+").partition("-")
-    return int(first), 1 << 15 if versions.endswith("+") else int(last or first)
+    if versions.endswith("+"):
+        return int(first), 1 << 15
+    return int(first), int(last or first)
 
 
 @cache
@@ -193,10 +203,12 @@ def _has(versions, version):
 
 
 def _default(field, layout):
-    type_name, default = field["type"], field.get("default")
+    type_name = field["type"]
+    default = field.get("default")
     nullable = _has(field.get("nullableVersions"), layout.version)
     if default == "null" or (default is None and nullable):
         return None
+
     if type_name in NUMBERS:
         return int(default, 0) if isinstance(default, str) else default or 0
     if type_name == "bool":
@@ -237,7 +249,9 @@ def _length(size, code, layout):
 def _encode_fields(fields, message, layout):
     unknown = set(message) - {field["name"] for field in fields}
     assert not unknown, f"no such fields: {unknown}"
-    out, tagged = b"", []
+
+    out = b""
+    tagged = []
     for field in fields:
         if not _has(field["versions"], layout.version):
             continue
@@ -246,6 +260,7 @@ def _encode_fields(fields, message, layout):
             out += _encode(field, field["type"], value, layout)
         elif value != _default(field, layout):
             tagged.append((field["tag"], _encode(field, field["type"], value, layout)))
+
     if layout.flexible:
         out += uvarint(len(tagged))
         for tag, data in sorted(tagged):
@@ -266,9 +281,11 @@ def _encode(field, type_name, value, layout):
         return _length(size, "h" if type_name == "string" else "i", layout) + (data or b"")
     if type_name.startswith("[]"):
         size = None if value is None else len(value)
-        return _length(size, "i", layout) + b"".join(
-            _encode(field, type_name[2:], item, layout) for item in value or []
-        )
+        count = _length(size, "i", layout)
+        items = (_encode(field, type_name[2:], item, layout) for item in value or [])
+        return count + b"".join(items)
+
+    # The type is a struct. A nullable one begins with -1 for null, and with 1 otherwise.
     if _may_be_null(field, type_name, layout):
         if value is None:
             return b"\xff"
@@ -279,14 +296,18 @@ def _encode(field, type_name, value, layout):
 def _decode_fields(fields, reader, layout):
     message = {}
     for field in fields:
-        if _has(field["versions"], layout.version):
-            tagged = _is_tagged(field, layout)
-            message[field["name"]] = (
-                _default(field, layout) if tagged else _decode(field, field["type"], reader, layout)
-            )
+        if not _has(field["versions"], layout.version):
+            continue
+        if _is_tagged(field, layout):
+            message[field["name"]] = _default(field, layout)
+        else:
+            message[field["name"]] = _decode(field, field["type"], reader, layout)
+
     if layout.flexible:
         for _ in range(reader.uvarint()):
-            tag, part = reader.uvarint(), Reader(reader.take(reader.uvarint()))
+            tag = reader.uvarint()
+            size = reader.uvarint()
+            part = Reader(reader.take(size))
             for field in fields:
                 if _is_tagged(field, layout) and field["tag"] == tag:
                     message[field["name"]] = _decode(field, field["type"], part, layout)
@@ -300,18 +321,20 @@ def _decode(field, type_name, reader, layout):
         return reader.take(1) != b"\0"
     if type_name == "uuid":
         return reader.take(16)
+
     if type_name in ("string", "bytes", "records") or type_name.startswith("[]"):
-        size = (
-            reader.uvarint() - 1
-            if layout.flexible
-            else reader.number("h" if type_name == "string" else "i")
-        )
+        if layout.flexible:
+            size = reader.uvarint() - 1
+        else:
+            size = reader.number("h" if type_name == "string" else "i")
         if size < 0:
             return None
+
         if type_name.startswith("[]"):
             return [_decode(field, type_name[2:], reader, layout) for _ in range(size)]
         data = reader.take(size)
         return data.decode() if type_name == "string" else data
+
     if _may_be_null(field, type_name, layout) and reader.number("b") < 0:
         return None
     return _decode_fields(layout.fields_of(field, type_name), reader, layout)

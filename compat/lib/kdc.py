@@ -35,10 +35,13 @@ class Kdc(Beside):
 
     def __init__(self, ctx):
         install()
-        self.ctx, self.dir = ctx, ctx.work_dir / ctx.unique("kdc")
+        self.ctx = ctx
+        self.dir = ctx.work_dir / ctx.unique("kdc")
         self.dir.mkdir()
         (self.port,) = free_ports(1)
-        self.config, profile = self.dir / "krb5.conf", self.dir / "kdc.conf"
+
+        self.config = self.dir / "krb5.conf"
+        profile = self.dir / "kdc.conf"
         self.config.write_text(f"""[libdefaults]
 default_realm = {REALM}
 dns_lookup_kdc = false
@@ -62,6 +65,7 @@ kdc = FILE:{self.dir}/kdc.log
   supported_enctypes = aes256-cts-hmac-sha1-96:normal aes128-cts-hmac-sha1-96:normal
 }}
 """)
+
         self.env = {"KRB5_CONFIG": str(self.config), "KRB5_KDC_PROFILE": str(profile)}
         ctx.sh("kdb5_util", "create", "-s", "-r", REALM, "-P", "master", env=self.env)
         log = open(self.dir / "out.log", "wb")  # noqa: SIM115
@@ -69,6 +73,7 @@ kdc = FILE:{self.dir}/kdc.log
             ["krb5kdc", "-n"], env={**os.environ, **self.env}, stdout=log, stderr=subprocess.STDOUT
         )
         ctx.processes.append(self)
+
         log_file = self.dir / "kdc.log"
         eventually(
             lambda: log_file.exists() and "commencing operation" in log_file.read_text(),

@@ -11,7 +11,9 @@ from compat.lib import build
 from compat.lib.paths import TARGET
 from compat.lib.ports import free_ports
 
-BUCKET, USER, PASSWORD = "bucket", "ottla", "secret-of-the-checks"
+BUCKET = "bucket"
+USER = "ottla"
+PASSWORD = "secret-of-the-checks"
 POLICY = {
     "Version": "2012-10-17",
     "Statement": [
@@ -28,14 +30,11 @@ POLICY = {
 class Minio:
     def __init__(self, directory):
         build.need("micromamba", "curl")
-        prefix, (port,) = TARGET / "minio", free_ports(1)
-        build.once(
-            prefix.name,
-            [Path(__file__)],
-            lambda: build.run(
-                ["micromamba", "create", "-y", "-p", prefix, "-c", "conda-forge", "minio-server"]
-            ),
-        )
+        prefix = TARGET / "minio"
+        (port,) = free_ports(1)
+        install = ["micromamba", "create", "-y", "-p", prefix, "-c", "conda-forge", "minio-server"]
+        build.once(prefix.name, [Path(__file__)], lambda: build.run(install))
+
         self.address = f"127.0.0.1:{port}"
         env = {
             **os.environ,
@@ -55,6 +54,7 @@ class Minio:
             directory,
         ]
         self.process = subprocess.Popen(command, env=env, stdout=subprocess.DEVNULL)
+
         try:
             self._put(BUCKET, "")
             self._put(f"{BUCKET}?policy=", json.dumps(POLICY))

@@ -31,18 +31,8 @@ def source():
     def extract():
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir()
-        build.run(
-            [
-                "bash",
-                "-o",
-                "pipefail",
-                "-c",
-                'git archive "$0" | tar -x -C "$1"',
-                revision,
-                directory,
-            ],
-            cwd=ROOT,
-        )
+        script = 'git archive "$0" | tar -x -C "$1"'
+        build.run(["bash", "-o", "pipefail", "-c", script, revision, directory], cwd=ROOT)
 
     build.once(directory.name, [], extract)
     return directory
@@ -53,6 +43,7 @@ def binary():
     """Returns $OTTLA_PREVIOUS_BIN, or else a debug build."""
     if "OTTLA_PREVIOUS_BIN" in os.environ:
         return os.path.abspath(os.environ["OTTLA_PREVIOUS_BIN"])
+
     target = source() / "target"
     with build.locked("previous"):
         build.run(

@@ -19,9 +19,12 @@ class Provider:
     """
 
     def __init__(self, ctx):
-        self.ctx, self.dir = ctx, ctx.work_dir / ctx.unique("provider")
+        self.ctx = ctx
+        self.dir = ctx.work_dir / ctx.unique("provider")
         self.dir.mkdir()
-        self.certificate, key = self.dir / "certificate.pem", self.dir / "certificate.key"
+
+        self.certificate = self.dir / "certificate.pem"
+        key = self.dir / "certificate.key"
         ctx.sh(
             "openssl",
             "req",
@@ -40,9 +43,12 @@ class Provider:
             "-out",
             self.certificate,
         )
-        self.tokens, self.lifetime_s = {}, 600
+
+        self.tokens = {}
+        self.lifetime_s = 600
         self.credentials = None  # b"ID:SECRET" if the keys need a login
         self.use_key("first")
+
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.load_cert_chain(self.certificate, key)
         self.server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler())
@@ -86,6 +92,7 @@ class Provider:
             "exp": now + (lifetime_s or self.lifetime_s),
             "scope": "all",
         } | claims
+
         signed = f"{encoded(header)}.{encoded(claims)}"
         signature = self.ctx.sh(
             "openssl", "dgst", "-sha256", "-sign", self._key(key or self.key_name), input=signed
@@ -99,11 +106,8 @@ class Provider:
         return path
 
     def _public(self, name):
-        modulus = (
-            self.ctx.sh("openssl", "rsa", "-in", self._key(name), "-noout", "-modulus")
-            .out.strip()
-            .removeprefix("Modulus=")
-        )
+        result = self.ctx.sh("openssl", "rsa", "-in", self._key(name), "-noout", "-modulus")
+        modulus = result.out.strip().removeprefix("Modulus=")
         return {
             "kty": "RSA",
             "kid": name,
@@ -115,26 +119,28 @@ class Provider:
     def _handler(provider):
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self):
-                is_authorized = (
-                    provider.credentials is None
-                    or self.headers["Authorization"]
-                    == f"Basic {base64.b64encode(provider.credentials).decode()}"
-                )
-                self.answer(provider.keys if self.path == "/keys" and is_authorized else None)
+                is_allowed = self.is_authorized() and self.path == "/keys"
+                self.answer(provider.keys if is_allowed else None)
 
             def do_POST(self):
                 self.rfile.read(int(self.headers["Content-Length"]))
-                make = provider.tokens.get(self.path.removeprefix("/token/"))
-                self.answer(
-                    make
-                    and json.dumps(
-                        {
-                            "access_token": make(),
-                            "token_type": "Bearer",
-                            "expires_in": provider.lifetime_s,
-                        }
-                    )
-                )
+                make_token = provider.tokens.get(self.path.removeprefix("/token/"))
+                if not make_token:
+                    self.answer(None)
+                    return
+
+                response = {
+                    "access_token": make_token(),
+                    "token_type": "Bearer",
+                    "expires_in": provider.lifetime_s,
+                }
+                self.answer(json.dumps(response))
+
+            def is_authorized(self):
+                if provider.credentials is None:
+                    return True
+                login = base64.b64encode(provider.credentials).decode()
+                return self.headers["Authorization"] == f"Basic {login}"
 
             def answer(self, body):
                 self.send_response(200 if body else 404)

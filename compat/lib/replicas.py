@@ -6,7 +6,7 @@ import os
 import random
 import re
 
-from compat.lib.batches import HEADER
+from compat.lib.batches import HEADER, LOG_OVERHEAD
 from compat.lib.harness import eventually, expect, expect_in
 
 BROKERS = (1, 2, 3)
@@ -47,13 +47,12 @@ def states(ctx, topic, broker):
 
 def wait_in_sync(ctx, topic, broker, members=BROKERS):
     wanted = sorted(members)
-    eventually(
-        lambda: (
-            len(found := states(ctx, topic, broker)) == 3 and all(isr == wanted for _, isr in found)
-        ),
-        f"the ISR {wanted}",
-        timeout_s=60,
-    )
+
+    def is_in_sync():
+        partitions = states(ctx, topic, broker)
+        return len(partitions) == 3 and all(isr == wanted for _, isr in partitions)
+
+    eventually(is_in_sync, f"the ISR {wanted}", timeout_s=60)
 
 
 def batches(broker, topic, partition):
@@ -94,39 +93,39 @@ def power_cut(node):
     a power failure may do.
     """
     node.kill9()
+
     for log_dir in node.log_dirs:
-        recovered = _offsets(log_dir / "recovery-point-offset-checkpoint")
-        for partition in filter(
-            lambda path: (
-                re.fullmatch(r".+-\d+", path.name)
-                and not path.name.startswith("__cluster_metadata")
-            ),
-            log_dir.iterdir(),
-        ):
+        recovery_points = _offsets(log_dir / "recovery-point-offset-checkpoint")
+        for partition in filter(_is_data_partition, log_dir.iterdir()):
             # There may be no segment if the cleaner was interrupted before renaming its result.
-            if last := max(partition.glob("*.log"), default=None):
-                os.truncate(
-                    last, random.choice(_batch_ends(last, recovered.get(partition.name, 0)))
-                )
+            last_segment = max(partition.glob("*.log"), default=None)
+            if last_segment:
+                ends = _batch_ends(last_segment, recovery_points.get(partition.name, 0))
+                os.truncate(last_segment, random.choice(ends))
+
+
+def _is_data_partition(path):
+    return re.fullmatch(r".+-\d+", path.name) and not path.name.startswith("__cluster_metadata")
 
 
 def _offsets(checkpoint):
     """Returns the offsets of a checkpoint by partition."""
-    rows = (
-        (line.rsplit(" ", 2) for line in checkpoint.read_text().splitlines()[2:])
-        if checkpoint.exists()
-        else ()
-    )
+    if not checkpoint.exists():
+        return {}
+
+    # The first two lines are the version and the number of entries.
+    rows = (line.rsplit(" ", 2) for line in checkpoint.read_text().splitlines()[2:])
     return {f"{topic}-{partition}": int(offset) for topic, partition, offset in rows}
 
 
 def _batch_ends(path, first_offset):
     """Returns the possible log ends that include everything before this offset."""
-    data, at = path.read_bytes(), 0
+    data = path.read_bytes()
+    at = 0
     ends = []
     while at + HEADER.size <= len(data):
         base, length = HEADER.unpack_from(data, at)[:2]
         if base >= first_offset:
             ends.append(at)
-        at += length + 12
+        at += LOG_OVERHEAD + length
     return [*ends, len(data)]

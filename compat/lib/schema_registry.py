@@ -18,10 +18,15 @@ class Registry:
     """
 
     def __init__(self, ctx, texts=None):
-        self.texts, self.schemas, self.subjects, self.lock = texts, [], {}, threading.Lock()
+        self.texts = texts
+        self.schemas = []
+        self.subjects = {}
+        self.lock = threading.Lock()
         self.authorization = None
         self.port = self.serve(None)
-        self.certificate, key = ctx.work_dir / "registry.pem", ctx.work_dir / "registry.key"
+
+        self.certificate = ctx.work_dir / "registry.pem"
+        key = ctx.work_dir / "registry.key"
         ctx.sh(
             "openssl",
             "req",
@@ -52,23 +57,18 @@ class Registry:
         return server.server_port
 
     def answer(self, method, path, body):
+        """Returns the body of the response, or None if the resource does not exist."""
         match [unquote(part) for part in path.strip("/").split("/")]:
             case ["schemas", "ids" | "guids", wanted]:
-                return next(
-                    (
-                        schema
-                        for schema in self.schemas
-                        if wanted in (str(schema["id"]), schema["guid"])
-                    ),
-                    None,
-                )
+                for schema in self.schemas:
+                    if wanted in (str(schema["id"]), schema["guid"]):
+                        return schema
             case ["subjects", subject, "versions"] if method == "POST":
                 return self.register(subject, body)
             case ["subjects", subject] if method == "POST":
-                return next(
-                    (schema for schema in self.subjects.get(subject, []) if schema["sent"] == body),
-                    None,
-                )
+                for schema in self.subjects.get(subject, []):
+                    if schema["sent"] == body:
+                        return schema
             case ["subjects"]:
                 return list(self.subjects)
             case ["config"]:
@@ -78,14 +78,10 @@ class Registry:
             case ["subjects", subject, "versions", "latest"] if subject in self.subjects:
                 return self.subjects[subject][-1]
             case ["subjects", subject, "versions", version]:
-                return next(
-                    (
-                        schema
-                        for schema in self.subjects.get(subject, [])
-                        if schema["version"] == int(version)
-                    ),
-                    None,
-                )
+                for schema in self.subjects.get(subject, []):
+                    if schema["version"] == int(version):
+                        return schema
+        return None
 
     def register(self, subject, body):
         versions = self.subjects.setdefault(subject, [])
@@ -93,7 +89,9 @@ class Registry:
         if self.texts and body.get("schemaType") == "PROTOBUF":
             # The descriptor begins with the name of the file.
             descriptor = base64.b64decode(text)
-            text = (self.texts / descriptor[2 : 2 + descriptor[1]].decode()).read_text()
+            file_name = descriptor[2 : 2 + descriptor[1]].decode()
+            text = (self.texts / file_name).read_text()
+
         schema = body | {
             "schema": text,
             "sent": body,
@@ -109,22 +107,25 @@ class Registry:
     def _handler(registry):
         class Handler(BaseHTTPRequestHandler):
             def respond(self):
-                body = json.loads(
-                    self.rfile.read(int(self.headers.get("Content-Length") or 0)) or "null"
-                )
-                status, found = 401, None
+                length = int(self.headers.get("Content-Length") or 0)
+                body = json.loads(self.rfile.read(length) or "null")
+
+                status = 401
+                found = None
                 if registry.authorization in (None, self.headers.get("Authorization")):
                     with registry.lock:
                         found = registry.answer(self.command, urlsplit(self.path).path, body)
                     status = 404 if found is None else 200
-                found = json.dumps(
-                    {"error_code": 40403, "message": "not found"} if found is None else found
-                ).encode()
+
+                if found is None:
+                    found = {"error_code": 40403, "message": "not found"}
+                payload = json.dumps(found).encode()
+
                 self.send_response(status)
                 self.send_header("Content-Type", "application/vnd.schemaregistry.v1+json")
-                self.send_header("Content-Length", str(len(found)))
+                self.send_header("Content-Length", str(len(payload)))
                 self.end_headers()
-                self.wfile.write(found)
+                self.wfile.write(payload)
 
             do_GET = do_POST = respond
 

@@ -3,12 +3,22 @@
 import time
 from collections import namedtuple
 
-from compat.lib.batches import CONTROL, HEADER, TRANSACTIONAL, crc32c, varint, with_header
+from compat.lib.batches import (
+    CONTROL,
+    HEADER,
+    LOG_OVERHEAD,
+    TRANSACTIONAL,
+    crc32c,
+    varint,
+    with_header,
+)
 from compat.lib.kafka_codec import Reader
 
 Record = namedtuple("Record", "offset key value")
 Batch = namedtuple("Batch", "position size first last attributes producer_id is_intact records")
+# The position in a batch of the first byte that the CRC covers.
 CRC_START = 21
+# The key of the control record that aborts a transaction.
 ABORT = b"\0\0\0\0"
 
 
@@ -20,20 +30,15 @@ def encode(records, producer=(-1, -1), sequence=-1, is_transactional=False, time
     def sized(text):
         return varint(-1) if text is None else varint(len(text)) + text.encode()
 
-    body, now_ms = b"", timestamp or int(time.time() * 1000)
+    now_ms = timestamp or int(time.time() * 1000)
+    body = b""
     for delta, record in enumerate(records):
         key, value = record if isinstance(record, tuple) else (None, record)
         fields = b"\0\0" + varint(delta) + sized(key) + sized(value) + b"\0"
         body += varint(len(fields)) + fields
-    return with_header(
-        body,
-        len(records),
-        TRANSACTIONAL if is_transactional else 0,
-        now_ms,
-        now_ms,
-        *producer,
-        sequence,
-    )
+
+    attributes = TRANSACTIONAL if is_transactional else 0
+    return with_header(body, len(records), attributes, now_ms, now_ms, *producer, sequence)
 
 
 def decode(data):
@@ -45,9 +50,10 @@ def decode(data):
         first, length, _, _, crc, attributes, delta, _, _, producer_id, _, _, count = (
             HEADER.unpack_from(data, position)
         )
-        end = position + 12 + length
+        end = position + LOG_OVERHEAD + length
         if length <= 0 or end > len(data):
             return
+
         is_intact = crc == crc32c(data[position + CRC_START : end])
         reader = Reader(data[position + HEADER.size : end])
         records = [_record(reader, first) for _ in range(count if is_intact else 0)]
@@ -73,7 +79,9 @@ def visible(batches, aborted_transactions):
     aborted = set()
     for batch in batches:
         while upcoming and upcoming[0][0] <= batch.last:
-            aborted.add(upcoming.pop(0)[1])
+            _, producer_id = upcoming.pop(0)
+            aborted.add(producer_id)
+
         if batch.attributes & CONTROL:
             if batch.records and batch.records[0].key == ABORT:
                 aborted.discard(batch.producer_id)
@@ -90,9 +98,14 @@ def _record(reader, first_offset):
         size = signed()
         return None if size < 0 else reader.take(size)
 
-    end = signed() + reader.at
-    reader.take(1)
-    signed()
-    record = Record(first_offset + signed(), sized(), sized())
-    reader.at = end
-    return record
+    length = signed()
+    end = reader.at + length
+
+    reader.take(1)  # attributes
+    signed()  # timestamp delta
+    offset = first_offset + signed()
+    key = sized()
+    value = sized()
+
+    reader.at = end  # skips the headers
+    return Record(offset, key, value)

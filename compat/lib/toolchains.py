@@ -91,9 +91,8 @@ def java_oldest(release=None):
     """
     here = CLIENTS / "java-oldest"
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
-    class_path = java_classes(
-        "java-oldest-client", here, maven_jars("kafka-2.1", here / "pom.xml"), shared
-    )
+    jars = maven_jars("kafka-2.1", here / "pom.xml")
+    class_path = java_classes("java-oldest-client", here, jars, shared)
     if release:
         class_path = f"{older_kafka(release)}/*:{TARGET / 'java-oldest-client'}"
     return java_command("-Xmx128m", "-cp", class_path, "Oldest")
@@ -127,18 +126,14 @@ def java_transactions(version=None):
     KIP-890.
     """
     shared = [CLIENTS / "java" / f"{name}.java" for name in ("Check", "Steps")]
-    name, jars = ("java-transactions-client", KAFKA_HOME / "libs")
+    name = "java-transactions-client"
+    jars = KAFKA_HOME / "libs"
     if version == "3.5":
-        name, jars = (
-            f"{name}-3.5",
-            maven_jars("kafka-3.5", COMPARISONS / "streams" / "kafka-3.5.pom.xml"),
-        )
-    return java_command(
-        "-Xmx128m",
-        "-cp",
-        java_classes(name, CLIENTS / "java-transactions", jars, shared),
-        "Transactions",
-    )
+        name = f"{name}-3.5"
+        jars = maven_jars("kafka-3.5", COMPARISONS / "streams" / "kafka-3.5.pom.xml")
+
+    class_path = java_classes(name, CLIENTS / "java-transactions", jars, shared)
+    return java_command("-Xmx128m", "-cp", class_path, "Transactions")
 
 
 def python(program):
@@ -160,18 +155,8 @@ def python_interpreter():
     def install():
         shutil.rmtree(venv, ignore_errors=True)
         run([sys.executable, "-m", "venv", venv])
-        run(
-            [
-                venv / "bin" / "pip",
-                "install",
-                "--quiet",
-                "--no-compile",
-                "--only-binary",
-                ":all:",
-                "-r",
-                requirements,
-            ]
-        )
+        options = ["--quiet", "--no-compile", "--only-binary", ":all:"]
+        run([venv / "bin" / "pip", "install", *options, "-r", requirements])
 
     once(venv.name, [requirements], install)
     return str(venv / "bin" / "python")
@@ -182,7 +167,8 @@ def karapace():
     """Installs Karapace, which is only in its own repository. $KARAPACE_SRC can name a copy of its
     release; otherwise pip downloads it.
     """
-    venv, here = TARGET / "karapace", CLIENTS / "karapace"
+    venv = TARGET / "karapace"
+    here = CLIENTS / "karapace"
     source = os.environ.get(
         "KARAPACE_SRC",
         f"https://github.com/Aiven-Open/karapace/archive/refs/tags/{KARAPACE}.tar.gz",
@@ -206,7 +192,8 @@ def apicurio(*properties):
     """Returns the command for Apicurio Registry with in-memory storage, and with these system
     properties.
     """
-    home, pom = TARGET / "apicurio", COMPAT / "system" / "console" / "apicurio.pom.xml"
+    home = TARGET / "apicurio"
+    pom = COMPAT / "system" / "console" / "apicurio.pom.xml"
 
     def install():
         shutil.rmtree(home, ignore_errors=True)
@@ -251,25 +238,13 @@ def playwright():
     """Returns the module playwright.sync_api. It is not in ../requirements.txt, because it is large
     and only the browser scenarios use it.
     """
-    home, requirements = TARGET / "playwright", COMPAT / "system" / "console" / "requirements.txt"
+    home = TARGET / "playwright"
+    requirements = COMPAT / "system" / "console" / "requirements.txt"
 
     def install():
         shutil.rmtree(home, ignore_errors=True)
-        run(
-            [
-                sys.executable,
-                "-m",
-                "pip",
-                "install",
-                "--quiet",
-                "--only-binary",
-                ":all:",
-                "--target",
-                home,
-                "-r",
-                requirements,
-            ]
-        )
+        options = ["--quiet", "--only-binary", ":all:", "--target", home]
+        run([sys.executable, "-m", "pip", "install", *options, "-r", requirements])
 
     once(home.name, [requirements], install)
     sys.path.append(str(home))
@@ -310,6 +285,7 @@ def _server_program(package, path):
     """
     if installed := shutil.which(Path(path).name):
         return [installed]
+
     home = TARGET / package
 
     def install():
@@ -340,6 +316,7 @@ def libfaketime():
 
 
 def install_if_missing(package, find):
+    """Installs a system package unless `find()` is true. Does nothing without root or apt-get."""
     if find() or os.geteuid() != 0 or not shutil.which("apt-get"):
         return
     with locked("apt"):

@@ -4,7 +4,7 @@ broker.py         one process: its files, and how it is formatted, started, stop
 base.py           Node and Cluster: roles, listeners, the quorum, and the start of all nodes
 inter_node.py     TLS, SASL and ACLs between the nodes
 mixed.py          a cluster that grows node by node, each of either kind
-production.py     a cluster whose nodes have their own host names, optionally with proxies between them
+production.py     a cluster whose nodes have their own host names, optionally behind proxies
 proxy.py          those proxies
 requests.py       the requests with which scenarios operate that cluster
 node_requests.py  the requests to one of its nodes, and the files of its replicas

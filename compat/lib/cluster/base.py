@@ -66,7 +66,7 @@ class Node(Broker):
         return {"PLAINTEXT": self.bootstrap}
 
     def listeners(self, host):
-        """Returns a value for `listeners`, in which the listeners for other nodes are on this host."""
+        """Returns a value for `listeners` with the listeners for other nodes on this host."""
         addresses = {}
         if self.is_broker:
             addresses |= self.client_listeners()
@@ -168,16 +168,11 @@ class Cluster:
 
     def quorum_settings(self):
         if self.is_dynamic:
-            return {
-                "controller.quorum.bootstrap.servers": ",".join(
-                    node.controller for node in self.voters
-                )
-            }
-        return {
-            "controller.quorum.voters": ",".join(
-                f"{node.id}@{node.controller}" for node in self.voters
-            )
-        }
+            addresses = ",".join(node.controller for node in self.voters)
+            return {"controller.quorum.bootstrap.servers": addresses}
+
+        voters = ",".join(f"{node.id}@{node.controller}" for node in self.voters)
+        return {"controller.quorum.voters": voters}
 
     def start(self, *format_options):
         """Formats all nodes, and starts them."""

@@ -64,14 +64,17 @@ class Broker:
         self.work_dir.mkdir(parents=True, exist_ok=True)
         self.tools = tools
         self.heap = heap
+
         self.port, self.controller_port = free_ports(2)
         self.log_dirs = [self.work_dir / f"data-{i}" for i in range(log_dirs)]
         self.overrides = {}
         self.configure(overrides)
         self.cluster_id = new_id()
+
         self.env = {}  # additional environment variables of the process
         self.jars = KAFKA_HOME / "libs"  # another directory is that of an older Apache Kafka
         self.format_options = ["--standalone"]
+
         self.process = None
         self.starts = 0
         self.is_paused = False
@@ -170,11 +173,9 @@ class Broker:
             if done.returncode != 0:
                 raise BrokerError(f"ottla format failed\n{done.stdout}{done.stderr}")
         elif self.jars != KAFKA_HOME / "libs":
-            build.run(
-                java_command(
-                    self.heap, "-cp", f"{self.jars}/*", "kafka.tools.StorageTool", *arguments
-                )
-            )
+            # The JVM of the tools has the current release, so an older one needs its own process.
+            storage_tool = ["-cp", f"{self.jars}/*", "kafka.tools.StorageTool"]
+            build.run(java_command(self.heap, *storage_tool, *arguments))
         else:
             result = self.tools.call("kafka-storage", arguments, b"", 60)
             if result.rc != 0:
@@ -185,6 +186,7 @@ class Broker:
         """Starts the process with the files that start() has written, without waiting."""
         self.starts += 1
         self.is_paused = False
+
         with open(self.log_path, "wb") as log:
             self.process = subprocess.Popen(
                 self._command(),
@@ -207,6 +209,7 @@ class Broker:
             if self.is_serving():
                 return
             time.sleep(0.05)
+
         self.kill9()
         raise BrokerError(
             f"{self.kind} does not serve after {START_TIMEOUT_S} s; the end of"
@@ -249,13 +252,12 @@ class Broker:
         settings. Does not start it.
         """
         twin = type(self)(kind, work_dir, self.tools, self.overrides, len(self.log_dirs), self.heap)
-        twin.port, twin.controller_port, twin.cluster_id = (
-            self.port,
-            self.controller_port,
-            self.cluster_id,
-        )
-        for mine, its in zip(self.log_dirs, twin.log_dirs, strict=False):
-            shutil.copytree(mine, its)
+        twin.port = self.port
+        twin.controller_port = self.controller_port
+        twin.cluster_id = self.cluster_id
+
+        for source, target in zip(self.log_dirs, twin.log_dirs, strict=False):
+            shutil.copytree(source, target)
         return twin
 
     def hand_over(self, kind):
@@ -282,8 +284,9 @@ class Broker:
         deadline = time.monotonic() + (5 * PATIENCE if self.running() else 0)
         while True:
             for log_dir in self.log_dirs:
-                if (log_dir / f"{topic}-{partition}").is_dir():
-                    return log_dir / f"{topic}-{partition}"
+                directory = log_dir / f"{topic}-{partition}"
+                if directory.is_dir():
+                    return directory
             if time.monotonic() >= deadline:
                 break
             time.sleep(0.05)
@@ -303,8 +306,10 @@ class Broker:
         return [str(self.program or os.environ["OTTLA_BIN"]), "serve", str(self.properties_path)]
 
     def _signal(self, number):
+        """Sends the signal, waits for the end of the process, and returns its exit code."""
         if not self.running():
             return self.process.returncode if self.process else None
+
         self.process.send_signal(number)
         try:
             return self.process.wait(STOP_TIMEOUT_S)
@@ -321,13 +326,17 @@ def serves(port, brokers=1):
     """Returns whether a Metadata response contains at least this number of brokers, which are then
     registered and unfenced.
     """
+    # Metadata (key 3) in version 1, with correlation id 7, a client id and no topics.
     request = struct.pack(">hhih6si", 3, 1, 7, 6, b"compat", 0)
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=1) as sock:
             sock.settimeout(2)
             sock.sendall(struct.pack(">i", len(request)) + request)
+
+            # The response begins with its size, the correlation id and the number of brokers.
             head = _receive(sock, 12)
-            return struct.unpack(">i", head[8:12])[0] >= brokers
+            (broker_count,) = struct.unpack(">i", head[8:12])
+            return broker_count >= brokers
     except (OSError, EOFError):
         return False
 

@@ -5,7 +5,8 @@ user.
 from compat.lib import build
 
 DOMAIN = "cluster.test"
-USER, PASSWORD = "node", "node-secret"
+USER = "node"
+PASSWORD = "node-secret"
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 # Options for formatting a controller.
@@ -28,7 +29,7 @@ class Authority:
     """
 
     def __init__(self, directory, name, prefix=()):
-        new = [
+        new_certificate = [
             *prefix,
             "openssl",
             "req",
@@ -41,15 +42,19 @@ class Authority:
             "-days",
             "10",
         ]
-        self.trust_store, self.key_store, authority_key, key, certificate = (
-            directory / f"{name}{end}" for end in ("-ca.pem", ".pem", "-ca.key", ".key", ".crt")
-        )
-        build.run(
-            [*new, "-subj", f"/CN={name}", "-keyout", authority_key, "-out", self.trust_store]
-        )
+
+        self.trust_store = directory / f"{name}-ca.pem"
+        self.key_store = directory / f"{name}.pem"
+        authority_key = directory / f"{name}-ca.key"
+        key = directory / f"{name}.key"
+        certificate = directory / f"{name}.crt"
+
+        authority_files = ["-keyout", authority_key, "-out", self.trust_store]
+        build.run([*new_certificate, "-subj", f"/CN={name}", *authority_files])
+
         build.run(
             [
-                *new,
+                *new_certificate,
                 "-subj",
                 "/CN=node",
                 "-addext",
@@ -66,6 +71,7 @@ class Authority:
                 certificate,
             ]
         )
+
         self.key_store.write_text(key.read_text() + certificate.read_text())
 
 

@@ -53,12 +53,8 @@ class MixedCluster(CheckCluster):
     def controller_options(self, node):
         """Returns the options with which a tool connects to this controller."""
         path = self.ctx.work_dir / "controller-client.properties"
-        path.write_text(
-            "".join(
-                f"{key}={value}\n"
-                for key, value in inter_node.controller_client(self.authority).items()
-            )
-        )
+        settings = inter_node.controller_client(self.authority)
+        path.write_text("".join(f"{key}={value}\n" for key, value in settings.items()))
         return "--bootstrap-controller", node.controller, "--command-config", path
 
     def prepare(self, node):

@@ -2,6 +2,7 @@
 
 import ssl
 from contextlib import closing
+from itertools import takewhile
 
 from compat.lib import text_batches
 from compat.lib.cluster import inter_node
@@ -69,10 +70,9 @@ class NodeRequests:
     """
 
     def connect(self, user=None):
-        """Connects to the listener PLAINTEXT, or to APPS as this user, whose password is its name."""
-        connection = Connection(
-            Schemas(KAFKA_HOME / "libs"), f"127.0.0.1:{self.apps_port if user else self.port}"
-        )
+        """Connects to the listener PLAINTEXT, or to APPS as a user whose password is its name."""
+        port = self.apps_port if user else self.port
+        connection = Connection(Schemas(KAFKA_HOME / "libs"), f"127.0.0.1:{port}")
         return _log_in(connection, user, user) if user else connection
 
     def call(self, api, user=None, wait_s=30, version=None, **fields):
@@ -98,21 +98,18 @@ class NodeRequests:
     def produce(self, topic, batch, partition=0, acks=-1, timeout_s=20, **fields):
         """Returns the response for the partition."""
         data = [{"Name": topic, "PartitionData": [{"Index": partition, "Records": batch}]}]
-        return self.call(
+        response = self.call(
             "Produce", Acks=acks, TimeoutMs=timeout_s * 1000, TopicData=data, **fields
-        )["Responses"][0]["PartitionResponses"][0]
+        )
+        return response["Responses"][0]["PartitionResponses"][0]
 
     def fetch(self, topic, offset, partition=0, **fields):
         """Returns the response for the partition."""
-        topics = [
-            {
-                "Topic": topic,
-                "Partitions": [
-                    {"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": 1 << 20}
-                ],
-            }
-        ]
-        return self.call("Fetch", Topics=topics, **fields)["Responses"][0]["Partitions"][0]
+        requested = {"Partition": partition, "FetchOffset": offset, "PartitionMaxBytes": 1 << 20}
+        response = self.call(
+            "Fetch", Topics=[{"Topic": topic, "Partitions": [requested]}], **fields
+        )
+        return response["Responses"][0]["Partitions"][0]
 
     def read(self, topic, partition=0, offset=0):
         """Reads like a consumer of committed records. Returns the values, and the error code that
@@ -128,29 +125,26 @@ class NodeRequests:
             ]
             if response["ErrorCode"] or not batches:
                 return values, response["ErrorCode"]
-            damage = next(
-                (index for index, batch in enumerate(batches) if not batch.is_intact), None
-            )
-            records = text_batches.visible(batches[:damage], response["AbortedTransactions"] or [])
+
+            intact = list(takewhile(lambda batch: batch.is_intact, batches))
+            records = text_batches.visible(intact, response["AbortedTransactions"] or [])
             values += [
                 record.value and record.value.decode()
                 for record in records
                 if record.offset >= offset
             ]
-            if damage is not None:
+            if len(intact) < len(batches):
                 return values, CORRUPT_MESSAGE
+
             offset = batches[-1].last + 1
 
     def replica_dir(self, topic, partition=0):
         """Returns the directory of the replica, or None."""
-        return next(
-            (
-                path
-                for log_dir in self.log_dirs
-                if (path := log_dir / f"{topic}-{partition}").is_dir()
-            ),
-            None,
-        )
+        for log_dir in self.log_dirs:
+            path = log_dir / f"{topic}-{partition}"
+            if path.is_dir():
+                return path
+        return None
 
     def segments(self, topic, partition=0):
         directory = self.replica_dir(topic, partition)
@@ -185,11 +179,12 @@ class NodeRequests:
         try:
             with closing(connect()) as connection:
                 connection.socket.settimeout(wait_s)
-                response = connection.call(
-                    api, VERSIONS[api] if version is None else version, fields
-                )
+                if version is None:
+                    version = VERSIONS[api]
+                response = connection.call(api, version, fields)
         except OSError as error:
             raise CheckFailed(f"{api} request to node {self.id} failed: {error}") from None
+
         expect(response, f"node {self.id} closed the connection after a {api} request")
         return response
 

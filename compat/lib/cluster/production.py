@@ -108,11 +108,10 @@ class ProductionNode(Node, NodeRequests):
             assert self.running(), (
                 f"node {self.id} exited with {self.process.returncode}:\n{self.log_text()[-2000:]}"
             )
-            return (
-                self.id in self.live_brokers()
-                if self.is_broker
-                else self.call_controller("DescribeQuorum", Topics=[])
-            )
+
+            if self.is_broker:
+                return self.id in self.live_brokers()
+            return self.call_controller("DescribeQuorum", Topics=[])
 
         eventually(serves, f"node {self.id} serves requests; see {self.log_path}", timeout_s=40)
 
@@ -201,6 +200,7 @@ class ProductionCluster(CheckCluster, ClusterRequests):
             lines += [
                 f"{self._address(source, target)} {target.name}" for target in self.nodes.values()
             ]
+
             # The file is a mount point and is read at any time, so it is neither replaced nor
             # truncated.
             source.hosts_path.touch()
@@ -216,14 +216,15 @@ class ProductionCluster(CheckCluster, ClusterRequests):
         ]
 
     def _address(self, source, target):
+        """Returns the address at which `source` reaches `target`, and starts missing proxies."""
         if not self.is_proxied:
             return target.address
+
         address = f"127.1.{source.id}.{target.id}"
         for role, port in ((BROKER, target.internal_port), (CONTROLLER, target.controller_port)):
-            if role in target.role and (source.id, target.id, port) not in self._links:
-                self._links[source.id, target.id, port] = Link(
-                    (address, port), (target.address, port)
-                )
+            key = (source.id, target.id, port)
+            if role in target.role and key not in self._links:
+                self._links[key] = Link((address, port), (target.address, port))
         return address
 
 

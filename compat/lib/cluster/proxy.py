@@ -10,7 +10,8 @@ class Link:
     """A proxy for the connections from one node to one port of another node."""
 
     def __init__(self, address, target):
-        self.address, self.target = address, target
+        self.address = address
+        self.target = target
         self.is_dropping = False
         self.delay_s = 0
         self.accepted = 0
@@ -52,19 +53,24 @@ class Link:
     def _accept(self, listener):
         with suppress(OSError):
             while True:
-                _in_background(self._serve, listener.accept()[0])
+                client, _ = listener.accept()
+                _in_background(self._serve, client)
 
     def _serve(self, client):
         connection = _Connection(client)
         self._connections.add(connection)
         connection.is_silent |= self.is_dropping
         self.accepted += 1
+
         try:
             connection.server.connect(self.target)
         except OSError:
-            return None if connection.is_silent else self._end(connection)
+            if not connection.is_silent:
+                self._end(connection)
+            return
+
         _in_background(self._copy, connection, connection.server, client)
-        return self._copy(connection, client, connection.server)
+        self._copy(connection, client, connection.server)
 
     def _copy(self, connection, source, sink):
         with suppress(OSError):
@@ -73,6 +79,7 @@ class Link:
                 time.sleep(self.delay_s)
                 if not connection.is_silent:
                     sink.sendall(data)
+
         if not connection.is_silent:
             self._end(connection)
 
@@ -85,23 +92,21 @@ class Link:
 
 class _Connection:
     def __init__(self, client):
-        self.client, self.server, self.is_silent = client, socket.socket(), False
+        self.client = client
+        self.server = socket.socket()
+        self.is_silent = False
 
 
 def unresponsive(address):
     """Returns sockets that make connection attempts to this address time out: the kernel drops them
     when the backlog is full.
     """
-    sockets = [
-        socket.create_server(address, backlog=0),
-        socket.socket(),
-        socket.socket(),
-        socket.socket(),
-    ]
-    for client in sockets[1:]:
+    server = socket.create_server(address, backlog=0)
+    clients = [socket.socket() for _ in range(3)]
+    for client in clients:
         client.setblocking(False)
         client.connect_ex(address)
-    return sockets
+    return [server, *clients]
 
 
 def _in_background(function, *arguments):

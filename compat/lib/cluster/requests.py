@@ -8,12 +8,25 @@ from collections import namedtuple
 from compat.lib import text_batches
 from compat.lib.harness import eventually, expect, expect_eq
 
-TOPIC_RESOURCE, BROKER_RESOURCE = 2, 4
-UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS = 3, 6, 19
+TOPIC_RESOURCE = 2
+BROKER_RESOURCE = 4
+
+UNKNOWN_TOPIC_OR_PARTITION = 3
+NOT_LEADER_OR_FOLLOWER = 6
+NOT_ENOUGH_REPLICAS = 19
+# The errors with which a broker rejects a batch before it appends it.
+NOT_APPENDED = (UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS)
 # REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
 # CONCURRENT_TRANSACTIONS, UNSTABLE_OFFSET_COMMIT.
 RETRIED_AT_COORDINATOR = (7, 14, 15, 16, 51, 88)
-GROUP, TRANSACTION = 0, 1
+
+# The key types of FindCoordinator.
+GROUP = 0
+TRANSACTION = 1
+
+# The special timestamps of ListOffsets.
+EARLIEST_TIMESTAMP = -2
+LATEST_TIMESTAMP = -1
 
 State = namedtuple("State", "leader epoch replicas isr elr offline")
 
@@ -28,35 +41,41 @@ class ClusterRequests:
 
     def roll(self, nodes, settings=None):
         """Restarts the nodes one by one, and waits for full ISRs after each."""
+
+        def all_in_sync():
+            topics = self.any.call("Metadata", Topics=None)["Topics"]
+            return all(
+                len(partition["IsrNodes"]) == len(partition["ReplicaNodes"])
+                for topic in topics
+                for partition in topic["Partitions"]
+            )
+
         for node in nodes:
             node.restart(settings)
             eventually(
-                lambda: all(
-                    len(p["IsrNodes"]) == len(p["ReplicaNodes"])
-                    for t in self.any.call("Metadata", Topics=None)["Topics"]
-                    for p in t["Partitions"]
-                ),
-                f"all replicas are in sync after the restart of node {node.id}",
-                30,
+                all_in_sync, f"all replicas are in sync after the restart of node {node.id}", 30
             )
+
+    def _is_live(self, node):
+        """Returns whether the broker responds to requests and is in the metadata for clients."""
+        return node.running() and not node.is_paused and node.id in self.any.live_brokers()
 
     # Metadata
 
     def wait_for_brokers(self, ids, via=None):
-        eventually(
-            lambda: (
-                expect_eq((via or self.any).live_brokers(), sorted(ids), "live brokers") or True
-            ),
-            "the brokers are registered",
-            30,
-        )
+        def are_registered():
+            expect_eq((via or self.any).live_brokers(), sorted(ids), "live brokers")
+            return True
+
+        eventually(are_registered, "the brokers are registered", 30)
 
     def state(self, topic, partition=0, via=None):
-        partitions = (via or self.any).call("DescribeTopicPartitions", Topics=[{"Name": topic}])[
-            "Topics"
-        ][0]["Partitions"]
+        """Returns the State of a partition in the metadata of the broker `via`, or of any."""
+        response = (via or self.any).call("DescribeTopicPartitions", Topics=[{"Name": topic}])
+        partitions = response["Topics"][0]["Partitions"]
         found = next((state for state in partitions if state["PartitionIndex"] == partition), None)
         expect(found, f"{topic}-{partition} does not exist")
+
         return State(
             found["LeaderId"],
             found["LeaderEpoch"],
@@ -89,11 +108,11 @@ class ClusterRequests:
                 "DescribeQuorum",
                 Topics=[{"TopicName": "__cluster_metadata", "Partitions": [{"PartitionIndex": 0}]}],
             )
-            return (
-                not response["ErrorCode"]
-                and not (partition := response["Topics"][0]["Partitions"][0])["ErrorCode"]
-                and partition
-            )
+            if response["ErrorCode"]:
+                return None
+
+            partition = first_partition(response)
+            return None if partition["ErrorCode"] else partition
 
         return eventually(described, "the quorum has a leader", 30)
 
@@ -119,20 +138,17 @@ class ClusterRequests:
                 for name, value in configs.items()
             ],
         }
-        succeeded(self.any.call("CreateTopics", Topics=[request], timeoutMs=25000)["Topics"][0])
+        response = self.any.call("CreateTopics", Topics=[request], timeoutMs=25000)
+        succeeded(response["Topics"][0])
+
         for node in self.brokers:
-            if (
-                node.running()
-                and not node.is_paused
-                and node.id in assignments[-1]
-                and node.id in self.any.live_brokers()
-            ):
+            is_responsive = node.running() and not node.is_paused
+            if is_responsive and node.id in assignments[-1] and node.id in self.any.live_brokers():
                 self.wait_for(topic, len(assignments) - 1, node, replicas=assignments[-1])
 
     def delete(self, topic):
-        succeeded(
-            self.any.call("DeleteTopics", TopicNames=[topic], TimeoutMs=25000)["Responses"][0]
-        )
+        response = self.any.call("DeleteTopics", TopicNames=[topic], TimeoutMs=25000)
+        succeeded(response["Responses"][0])
 
     def alter(self, resource, **configs):
         """Changes settings of a topic (a name), a broker (an id) or all brokers (None). The value
@@ -151,23 +167,19 @@ class ClusterRequests:
             "ResourceName": str(resource or ""),
             "Configs": changes,
         }
-        succeeded(
-            self.nodes.get(resource, self.any).call("IncrementalAlterConfigs", Resources=[request])[
-                "Responses"
-            ][0]
-        )
+
+        node = self.nodes.get(resource, self.any)
+        response = node.call("IncrementalAlterConfigs", Resources=[request])
+        succeeded(response["Responses"][0])
         self.wait_for_metadata()
 
     def wait_for_metadata(self):
         """Waits until all live brokers have applied the earlier changes of the metadata, which
         precede a new topic.
         """
-        live = [
-            node
-            for node in self.brokers
-            if node.running() and not node.is_paused and node.id in self.any.live_brokers()
-        ]
+        live = [node for node in self.brokers if self._is_live(node)]
         expect(live, "no broker is live")
+
         topic = self.ctx.unique("barrier")
         self.create(topic, [live[0].id])
         for node in live:
@@ -179,11 +191,8 @@ class ClusterRequests:
         topics = [
             {"Name": topic, "Partitions": [{"PartitionIndex": partition, "Replicas": replicas}]}
         ]
-        succeeded(
-            succeeded(self.any.call("AlterPartitionReassignments", Topics=topics))["Responses"][0][
-                "Partitions"
-            ][0]
-        )
+        response = succeeded(self.any.call("AlterPartitionReassignments", Topics=topics))
+        succeeded(response["Responses"][0]["Partitions"][0])
 
     def move(self, topic, replicas, partition=0):
         """Reassigns a partition, and makes the first replica its leader."""
@@ -197,6 +206,7 @@ class ClusterRequests:
             return self.state(topic, partition).leader == replicas[0]
 
         eventually(is_elected, f"broker {replicas[0]} leads {topic}-{partition}", 20)
+
         for via in (self[replicas[0]], None):
             self.wait_for(topic, partition, via, leader=replicas[0])
 
@@ -216,61 +226,44 @@ class ClusterRequests:
         records.
         """
         for records in batches:
-            self.append(
-                topic,
-                text_batches.encode(records if isinstance(records, list) else [records]),
-                partition,
-            )
+            batch = text_batches.encode(records if isinstance(records, list) else [records])
+            self.append(topic, batch, partition)
 
     def append(self, topic, batch, partition=0, **fields):
-        """Returns the offset of the batch. Only retries requests that the broker has not executed."""
+        """Returns the offset of the batch. Only retries requests that were not executed."""
 
         def executed():
             response = self.leader(topic, partition).produce(topic, batch, partition, **fields)
-            expect(
-                response["ErrorCode"]
-                not in (UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS),
-                str(response),
-            )
+            expect(response["ErrorCode"] not in NOT_APPENDED, str(response))
             return response
 
-        return succeeded(
-            eventually(executed, f"the leader of {topic}-{partition} accepts the batch", 20)
-        )["BaseOffset"]
+        response = eventually(executed, f"the leader of {topic}-{partition} accepts the batch", 20)
+        return succeeded(response)["BaseOffset"]
 
     def expect_values(self, topic, values, partition=0, offset=0):
         """Waits until a consumer of committed records reads exactly these values."""
-        eventually(
-            lambda: (
-                expect_eq(
-                    self.leader(topic, partition).read(topic, partition, offset),
-                    (values, 0),
-                    "values and error code",
-                )
-                or True
-            ),
-            f"{topic}-{partition} has the expected records",
-            15,
-        )
+
+        def has_values():
+            actual = self.leader(topic, partition).read(topic, partition, offset)
+            expect_eq(actual, (values, 0), "values and error code")
+            return True
+
+        eventually(has_values, f"{topic}-{partition} has the expected records", 15)
 
     def offsets(self, topic, partition=0):
         """Returns the log start offset and the high watermark."""
 
         def offset(timestamp):
-            topics = [
-                {
-                    "Name": topic,
-                    "Partitions": [{"PartitionIndex": partition, "Timestamp": timestamp}],
-                }
-            ]
-            return succeeded(
-                self.leader(topic, partition).call("ListOffsets", ReplicaId=-1, Topics=topics)[
-                    "Topics"
-                ][0]["Partitions"][0]
-            )["Offset"]
+            requested = {"PartitionIndex": partition, "Timestamp": timestamp}
+            topics = [{"Name": topic, "Partitions": [requested]}]
+            response = self.leader(topic, partition).call(
+                "ListOffsets", ReplicaId=-1, Topics=topics
+            )
+            return succeeded(first_partition(response))["Offset"]
 
         return eventually(
-            lambda: (offset(-2), offset(-1)), f"the leader of {topic}-{partition} lists its offsets"
+            lambda: (offset(EARLIEST_TIMESTAMP), offset(LATEST_TIMESTAMP)),
+            f"the leader of {topic}-{partition} lists its offsets",
         )
 
     # Coordinators
@@ -281,9 +274,9 @@ class ClusterRequests:
         """
 
         def executed():
-            coordinator = self[
-                succeeded(self.any.call("FindCoordinator", Key=key, KeyType=key_type))["NodeId"]
-            ]
+            lookup = succeeded(self.any.call("FindCoordinator", Key=key, KeyType=key_type))
+            coordinator = self[lookup["NodeId"]]
+
             response = coordinator.call(api, **fields)
             part = response if response.get("ErrorCode") else result(response)
             expect(part["ErrorCode"] not in RETRIED_AT_COORDINATOR, str(part))
@@ -293,25 +286,23 @@ class ClusterRequests:
 
     def commit(self, group, topic, offset):
         topics = [{"Name": topic, "Partitions": [{"CommittedOffset": offset}]}]
-        succeeded(
-            self.coordinate(
-                GROUP, group, "OffsetCommit", first_partition, GroupId=group, Topics=topics
-            )
+        partition = self.coordinate(
+            GROUP, group, "OffsetCommit", first_partition, GroupId=group, Topics=topics
         )
+        succeeded(partition)
 
     def committed(self, group, topic):
         topics = [{"Name": topic, "PartitionIndexes": [0]}]
-        return succeeded(
-            self.coordinate(
-                GROUP,
-                group,
-                "OffsetFetch",
-                first_partition,
-                GroupId=group,
-                Topics=topics,
-                RequireStable=True,
-            )
-        )["CommittedOffset"]
+        partition = self.coordinate(
+            GROUP,
+            group,
+            "OffsetFetch",
+            first_partition,
+            GroupId=group,
+            Topics=topics,
+            RequireStable=True,
+        )
+        return succeeded(partition)["CommittedOffset"]
 
 
 class TransactionalProducer:
@@ -320,17 +311,15 @@ class TransactionalProducer:
     """
 
     def __init__(self, cluster, transactional_id="txn", timeout_s=600):
-        self.cluster, self.id, self.sequences = cluster, transactional_id, {}
-        response = succeeded(
-            cluster.coordinate(
-                TRANSACTION,
-                self.id,
-                "InitProducerId",
-                TransactionalId=self.id,
-                TransactionTimeoutMs=timeout_s * 1000,
-            )
+        self.cluster = cluster
+        self.id = transactional_id
+        self.sequences = {}
+
+        response = self._call_coordinator(
+            "InitProducerId", TransactionalId=self.id, TransactionTimeoutMs=timeout_s * 1000
         )
         self.producer = response["ProducerId"], response["ProducerEpoch"]
+
         self.identity = {
             "TransactionalId": self.id,
             "ProducerId": self.producer[0],
@@ -338,24 +327,14 @@ class TransactionalProducer:
         }
 
     def add(self, topic):
-        fields = {
-            f"V3AndBelow{name}": value
-            for name, value in {
-                **self.identity,
-                "Topics": [{"Name": topic, "Partitions": [0]}],
-            }.items()
-        }
+        request = {**self.identity, "Topics": [{"Name": topic, "Partitions": [0]}]}
+        fields = {f"V3AndBelow{name}": value for name, value in request.items()}
 
         def result(response):
-            return {
-                "ErrorCode": response["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0][
-                    "PartitionErrorCode"
-                ]
-            }
+            partition = response["ResultsByTopicV3AndBelow"][0]["ResultsByPartition"][0]
+            return {"ErrorCode": partition["PartitionErrorCode"]}
 
-        succeeded(
-            self.cluster.coordinate(TRANSACTION, self.id, "AddPartitionsToTxn", result, **fields)
-        )
+        self._call_coordinator("AddPartitionsToTxn", result=result, **fields)
 
     def batch(self, topic, *records):
         sequence = self.sequences.get(topic, 0)
@@ -365,6 +344,8 @@ class TransactionalProducer:
     def write(self, topic, *records):
         self.add(topic)
         batch = self.batch(topic, *records)
+
+        # Add 1, because eventually() would take offset 0 for a false condition.
         eventually(
             lambda: self.cluster.append(topic, batch, TransactionalId=self.id) + 1,
             "the transactional batch is written",
@@ -372,30 +353,26 @@ class TransactionalProducer:
         )
 
     def send_offset(self, group, topic, offset):
-        succeeded(
-            self.cluster.coordinate(
-                TRANSACTION, self.id, "AddOffsetsToTxn", GroupId=group, **self.identity
-            )
-        )
+        self._call_coordinator("AddOffsetsToTxn", GroupId=group, **self.identity)
+
         topics = [{"Name": topic, "Partitions": [{"CommittedOffset": offset}]}]
-        succeeded(
-            self.cluster.coordinate(
-                GROUP,
-                group,
-                "TxnOffsetCommit",
-                first_partition,
-                GroupId=group,
-                Topics=topics,
-                **self.identity,
-            )
+        partition = self.cluster.coordinate(
+            GROUP,
+            group,
+            "TxnOffsetCommit",
+            first_partition,
+            GroupId=group,
+            Topics=topics,
+            **self.identity,
         )
+        succeeded(partition)
 
     def end(self, commit):
-        succeeded(
-            self.cluster.coordinate(
-                TRANSACTION, self.id, "EndTxn", Committed=commit, **self.identity
-            )
-        )
+        self._call_coordinator("EndTxn", Committed=commit, **self.identity)
+
+    def _call_coordinator(self, api, **arguments):
+        """Sends a request that must succeed to the transaction coordinator."""
+        return succeeded(self.cluster.coordinate(TRANSACTION, self.id, api, **arguments))
 
 
 def ottla(*arguments):
