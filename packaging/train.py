@@ -119,7 +119,9 @@ def applications(client):
 
 
 def tools(cluster):
-    """Runs the perf tools, which use the newest versions of the requests, as the Java clients do."""
+    """Runs the perf tools, which use the newest versions of the requests, as the Java clients
+    do.
+    """
     ottla(cluster, "topic create events -p 6 -r 3")
     cluster.settle("events")
     produce = "kafka-producer-perf-test --topic events --record-size 300"

@@ -1,7 +1,9 @@
 """The effect of the balancer's moves on producers, and the rate of the moves.
 
-    benches/run balancing           15 GB of old records, five rounds; needs 30 GB of disk space and over an hour
-    benches/run balancing --smoke   300 MB, one round; fails if a move does not end, or if its rate without clients is far too low
+    benches/run balancing           15 GB of old records, five rounds; needs 30 GB of disk space and
+                                    over an hour
+    benches/run balancing --smoke   300 MB, one round; fails if a move does not end, or if its rate
+                                    without clients is far too low
 
 Each run starts three combined nodes on loopback. Nodes 1 and 2 have twelve partitions whose files
 are not in the page cache, and `ottla balance run` moves a third of them to node 3. Meanwhile, a

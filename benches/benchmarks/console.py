@@ -2,16 +2,18 @@
 
 There is one broker, and the requests are those of the browser.
 
-    benches/run console                 10,000 topics and 1,000 groups; 1 GB to search; 50 searches and 50 tails
+    benches/run console                 10,000 topics and 1,000 groups; 1 GB to search; 50 searches
+                                        and 50 tails
     benches/run console --smoke         small sizes; fails only if a result is wrong
     benches/run console --only search   one of lists, search, interference; may be repeated
 
 lists         Time until the complete response, for the first request and as the median of ten.
-search        Megabytes of records per second of broker CPU (user + system), to find the oldest record of a topic. The physical limit
-              is a substring search over the same segment files in the page cache.
+search        Megabytes of records per second of broker CPU (user + system), to find the oldest
+              record of a topic. The physical limit is a substring search over the same segment
+              files in the page cache.
 interference  Produce latency at 1,000 records/s, alternately without and with 50 searches and 50
-tails. The tails follow the producer's
-              topic. The HTTP clients run on the same machine, with the lowest priority.
+              tails. The tails follow the producer's topic. The HTTP clients run on the same
+              machine, with the lowest priority.
 """
 
 import argparse
@@ -62,7 +64,9 @@ class Console(ConsoleBroker):
         ).stdout
 
     def fill(self, topic, megabytes):
-        """Writes orders of about 300 bytes to six partitions. Only the first one contains NEEDLE."""
+        """Writes orders of about 300 bytes to six partitions. Only the first one contains
+        NEEDLE.
+        """
         self.ottla("topic", "create", topic, "--partitions", 6)
         self.ottla("produce", topic, json.dumps({"order": NEEDLE, "customer": {"id": -1}}))
 

@@ -1,9 +1,12 @@
 """Instructions per produce and fetch request under callgrind, compared with benches/count.json.
 
-    benches/run count             takes about a minute; fails if a request needs more instructions than stored
+    benches/run count             takes about a minute; fails if a request needs more instructions
+                                  than stored
     benches/run count --renew     stores the new counts in benches/count.json, for intended changes
-    benches/run count --only TEXT counts only the workloads whose name contains TEXT, for example "fetch"; the others only create records
-    benches/run count --keep DIR  keeps the files of callgrind, one per workload; `callgrind_annotate FILE` lists the functions
+    benches/run count --only TEXT counts only the workloads whose name contains TEXT, for example
+                                  "fetch"; the others only create records
+    benches/run count --keep DIR  keeps the files of callgrind, one per workload;
+                                  `callgrind_annotate FILE` lists the functions
 
 Instruction counts reveal regressions of a few percent even on a busy machine. The broker is built
 with the profile `release` and runs with one worker thread, and one client sends one request at a

@@ -1,9 +1,11 @@
 """How long clients wait when a node fails or a leader moves, with Ottla and with Apache Kafka
 4.4.0.
 
-    benches/run failover                            every scenario, with both brokers and both clients; takes about 20 minutes
+    benches/run failover                            every scenario, with both brokers and both
+                                                    clients; takes about 20 minutes
     benches/run failover --rounds 3 --broker ottla --scenario leader
-    benches/run failover --rounds 20 --broker ottla --scenario stop --client librdkafka -X retry.backoff.ms=20 --new-clients --partitions 1 --limit-ms 200
+    benches/run failover --rounds 20 --broker ottla --scenario stop --client librdkafka \
+-X retry.backoff.ms=20 --new-clients --partitions 1 --limit-ms 200
 
 Three combined nodes with default timeouts, replication factor 3 and `min.insync.replicas=2`. A
 client writes to each of three partitions every 5 ms with `acks=all`, commits transactions, or
@@ -15,7 +17,8 @@ counts.
     controller    kill -9 of the leader of the partition, which is also the active controller
     transactions  kill -9 of the transaction coordinator, which also leads one of the partitions
     commits       kill -9 of the group coordinator
-    freeze        SIGSTOP to the leader of the partition; the clients have a request timeout of 1 s, because they would wait 30 or 60 s
+    freeze        SIGSTOP to the leader of the partition; the clients have a request timeout of 1 s,
+                  because they would wait 30 or 60 s
     freeze-active the same for a leader that is also the active controller
     stop          SIGTERM to the leader of the partition
     election      election of another preferred leader

@@ -4,11 +4,16 @@ Each part has three sizes. Apache Kafka runs wherever it fits on the machine.
 
     benches/run large_cluster                                   all parts
     benches/run large_cluster --part node --size large --broker ottla
-    benches/run large_cluster --smoke                           the small sizes with Ottla; fails if a target is missed several times over
+    benches/run large_cluster --smoke                           the small sizes with Ottla; fails if
+                                                                a target is missed several times
+                                                                over
 
-    node         one node: creation of partitions, cost at rest with one record in each, and the start after kill -9
-    cluster      three combined nodes and further brokers: creation of partitions with three replicas, cost at rest, and deletion
-    sessions     three combined nodes with short broker sessions, while producers with acks=all saturate the cores and the disk
+    node         one node: creation of partitions, cost at rest with one record in each, and the
+                 start after kill -9
+    cluster      three combined nodes and further brokers: creation of partitions with three
+                 replicas, cost at rest, and deletion
+    sessions     three combined nodes with short broker sessions, while producers with acks=all
+                 saturate the cores and the disk
     connections  idle connections to one node with a limit of 20,000 open files
     controller   Ottla's controller with simulated brokers
 

@@ -1,7 +1,8 @@
 """The repair of a damaged batch, and the cost of the scrubber. Apache Kafka has neither.
 
     benches/run repair              a partition of 10 GB, three rounds; needs 25 GB of disk space
-    benches/run repair --smoke      a partition of 100 MB, one round; fails if a target is missed several times over
+    benches/run repair --smoke      a partition of 100 MB, one round; fails if a target is missed
+                                    several times over
 
 Three combined nodes on loopback. The large partition has two replicas, and batches of 16 KB.
 

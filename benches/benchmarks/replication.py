@@ -4,7 +4,8 @@ All are measured in the same run: same machine, same settings, same clients, alt
 medians.
 
     benches/run replication                     every row, three rounds
-    benches/run replication --smoke             under a minute, without Apache Kafka; fails on large regressions of broker CPU
+    benches/run replication --smoke             under a minute, without Apache Kafka; fails on large
+                                                regressions of broker CPU
     benches/run replication --only latency      rows whose names contain the text; may be repeated
     benches/run replication --broker ottla      without Apache Kafka
 

@@ -4,8 +4,10 @@ Both are measured in the same run: same machine, same server.properties, same cl
 runs, medians.
 
     benches/run scale                   medium sizes
-    benches/run scale --full            1,000 groups, a group of 1,000 members, 20,000 commits/s, 1 GB of offsets, 1 GB to compact; three rounds
-    benches/run scale --smoke           under a minute, without the load; fails if Ottla uses more broker CPU than Apache Kafka
+    benches/run scale --full            1,000 groups, a group of 1,000 members, 20,000 commits/s, 1
+                                        GB of offsets, 1 GB to compact; three rounds
+    benches/run scale --smoke           under a minute, without the load; fails if Ottla uses more
+                                        broker CPU than Apache Kafka
     benches/run scale --only cleaner    one of groups, load, cleaner; may be repeated
 
 Broker CPU (user + system, from /proc/PID/stat) is reliable on a busy machine; times are not.

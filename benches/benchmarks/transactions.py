@@ -4,7 +4,8 @@ Both are measured in the same run: same machine, same server.properties, same cl
 runs, medians.
 
     benches/run transactions            three rounds
-    benches/run transactions --smoke    one small round; fails if Ottla uses more broker CPU than Apache Kafka
+    benches/run transactions --smoke    one small round; fails if Ottla uses more broker CPU than
+                                        Apache Kafka
     benches/run transactions --only TEXT    rows whose names contain TEXT; may be repeated
 
 The producers in benches/driver use the protocol of KIP-890 (transaction.version 2). They send a

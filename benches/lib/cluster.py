@@ -43,7 +43,9 @@ class BenchNode(Node, BenchBroker):
 
 
 class BenchCluster(Cluster):
-    """A running cluster. With a key store in `settings`, each node also has a listener named SSL."""
+    """A running cluster. With a key store in `settings`, each node also has a listener named
+    SSL.
+    """
 
     node_class = BenchNode
     heap = "-Xmx512m"

@@ -38,7 +38,9 @@ class Client(threading.Thread):
         self.join(10)
 
     def has_progressed(self, since):
-        """Returns whether every partition of the workload has an acknowledgement after this time."""
+        """Returns whether every partition of the workload has an acknowledgement after this
+        time.
+        """
         if not self.is_alive():
             raise SystemExit(f"the client with the workload {self.workload} failed")
         partitions = range(self.partitions if self.workload == "records" else 1)

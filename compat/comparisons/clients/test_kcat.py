@@ -146,7 +146,9 @@ def member_values(ctx, topic, group, *until):
 
 
 class Member(Beside):
-    """A kcat consumer in a group. It runs until it is stopped and prints every rebalance to stderr."""
+    """A kcat consumer in a group. It runs until it is stopped and prints every rebalance to
+    stderr.
+    """
 
     def __init__(self, ctx, topic, group, name):
         self.topic = topic

@@ -45,7 +45,8 @@ class Listener:
     def __init__(self, ctx, kind, provider, options):
         self.schemas, self.address = Schemas(KAFKA_HOME / "libs"), f"127.0.0.1:{free_ports(1)[0]}"
         self.broker = broker = ctx.register_broker(Broker(kind, ctx.work_dir / kind, ctx.tools))
-        broker.jars = f"{broker.jars}/*:{build.maven_jars('strimzi-oauth', Path(__file__).with_name('strimzi-oauth.pom.xml'))}"
+        pom = Path(__file__).with_name("strimzi-oauth.pom.xml")
+        broker.jars = f"{broker.jars}/*:{build.maven_jars('strimzi-oauth', pom)}"
         options = {
             "jwks.endpoint.uri": provider.url("keys"),
             "ssl.truststore.type": "PEM",

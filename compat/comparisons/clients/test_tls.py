@@ -169,7 +169,9 @@ class Safe:
                 "super.users": "User:ANONYMOUS;User:admin",
                 "sasl.enabled.mechanisms": "SCRAM-SHA-512",
                 "sasl.mechanism.inter.broker.protocol": "SCRAM-SHA-512",
-                "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": f"{SCRAM_MODULE} required;",
+                "listener.name.sasl_ssl.scram-sha-512.sasl.jaas.config": (
+                    f"{SCRAM_MODULE} required;"
+                ),
                 # Set the key store per listener: a key store password for all listeners would also
                 # apply to the PEM listener, which must not have one.
                 **{
@@ -460,7 +462,8 @@ def test_swap(ctx, base_stores):
     )
     topic = ctx.topic("swapped", broker=safe.broker)
     safe.allow("User:alice", topic)
-    location = f"listener.name.ssl.ssl.keystore.location={safe.stores.add('later.p12', 'CN=broker, O=Acme')}"
+    later_store = safe.stores.add("later.p12", "CN=broker, O=Acme")
+    location = f"listener.name.ssl.ssl.keystore.location={later_store}"
     safe.alter(location)
     eventually(
         lambda: safe.certificate() != safe.certificate("MUTUAL"), "the later store is in force"

@@ -274,7 +274,9 @@ def test_there_and_back(ctx):
     "release", ["3.3", "3.4", "3.5", "3.6", "3.7", "3.8", "3.9", "4.0", "4.1", "4.2", "4.3"]
 )
 def test_older_release(ctx, release):
-    """Three nodes of an older release are replaced by Ottla under load, and return to that release."""
+    """Three nodes of an older release are replaced by Ottla under load, and return to that
+    release.
+    """
     rolling = Rolling(ctx, release=release)
     check = ctx.sh(os.environ["OTTLA_BIN"], "check", rolling.brokers[0].properties_path).out
     assert f"Apache Kafka {release} or later can start" in check

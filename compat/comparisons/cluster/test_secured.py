@@ -1,4 +1,6 @@
-"""Secured clusters: a broker of each kind with a controller of either kind, all with TLS and SASL."""
+"""Secured clusters: a broker of each kind with a controller of either kind, all with TLS and
+SASL.
+"""
 
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023

@@ -33,7 +33,9 @@ def voters(ctx, broker):
 
 
 def change(ctx, what, node, broker, *options, rc=0):
-    """Adds or removes a controller. Repeats the request while the leader returns a retriable error."""
+    """Adds or removes a controller. Repeats the request while the leader returns a retriable
+    error.
+    """
     command = {
         "add": ("--command-config", node.properties_path, "add-controller"),
         "remove": (

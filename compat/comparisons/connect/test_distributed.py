@@ -370,7 +370,10 @@ def test_dead_letters(ctx, connect):
         "print.headers=true",
         broker=connect.broker,
     ).out
-    origin = rf"__connect\.errors\.topic:{topic},__connect\.errors\.partition:0,__connect\.errors\.offset:(\d+),__connect\.errors\.connector\.name:{flow.sink},"
+    origin = (
+        rf"__connect\.errors\.topic:{topic},__connect\.errors\.partition:0,"
+        rf"__connect\.errors\.offset:(\d+),__connect\.errors\.connector\.name:{flow.sink},"
+    )
     assert re.findall(origin, headers) == [str(n) for n in range(10)], (
         "where the letters say that they come from"
     )

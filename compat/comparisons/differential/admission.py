@@ -48,7 +48,9 @@ BASE = {
 
 
 class Node(Broker):
-    """A combined node with the generated settings. The listener PLAINTEXT is for the administrator."""
+    """A combined node with the generated settings. The listener PLAINTEXT is for the
+    administrator.
+    """
 
     def __init__(self, kind, directory, settings):
         super().__init__(kind, directory / kind, None)

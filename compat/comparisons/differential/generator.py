@@ -28,7 +28,10 @@ THEMES = [
     {
         "Produce|Fetch": 10,
         "ListOffsets": 5,
-        "DeleteRecords|InitProducerId|OffsetForLeaderEpoch|DescribeProducers|.*LogDirs|WriteTxnMarkers": 1,
+        (
+            "DeleteRecords|InitProducerId|OffsetForLeaderEpoch|DescribeProducers"
+            "|.*LogDirs|WriteTxnMarkers"
+        ): 1,
     },
     {".*Topics|.*Partitions|Metadata|.*Reassignments|ElectLeaders|Produce": 3},
     {".*Configs": 8, "ListConfigResources|CreateTopics|Produce": 2},

@@ -299,9 +299,8 @@ class Session:
 
     def _abstract_text(self, value):
         if (member := GENERATED_MEMBER.fullmatch(value)) and value not in self.texts:
-            self.texts[value] = (
-                f"{member[1]}-<{1 + sum(symbol.startswith(member[1] + '-<') for symbol in self.texts.values())}>"
-            )
+            earlier = sum(symbol.startswith(member[1] + "-<") for symbol in self.texts.values())
+            self.texts[value] = f"{member[1]}-<{1 + earlier}>"
         for text, symbol in self.texts.items():
             value = value.replace(text, symbol)
         return value

@@ -1,4 +1,6 @@
-"""`ottla zookeeper`: the procedure of docs/operating/zookeeper.md, with real brokers and ZooKeeper."""
+"""`ottla zookeeper`: the procedure of docs/operating/zookeeper.md, with real brokers and
+ZooKeeper.
+"""
 
 import json
 import os

@@ -214,7 +214,9 @@ def test_short_connections(ctx):
 
 
 def test_exhausted_file_descriptors(ctx):
-    """A broker without free file descriptors waits, and accepts connections as soon as it has some."""
+    """A broker without free file descriptors waits, and accepts connections as soon as it has
+    some.
+    """
     seconds, part_of_core = 3, 0.2
     broker = ctx.new_broker()
     soft, hard = resource.prlimit(broker.pid, resource.RLIMIT_NOFILE)

@@ -428,7 +428,9 @@ def test_rates(ctx):
 
 
 def _takeover(ctx, brokers):
-    """Exchanges the two brokers. Both must still have the quota, and write a new one for the other."""
+    """Exchanges the two brokers. Both must still have the quota, and write a new one for the
+    other.
+    """
     kinds = [broker.kind for broker in brokers]
     for turn, order in enumerate((kinds[::-1], kinds)):
         for broker, kind in zip(brokers, order, strict=False):

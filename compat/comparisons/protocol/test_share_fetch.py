@@ -29,7 +29,9 @@ GROUP_RESOURCE = 32
 
 
 class Hearing(Pair):
-    """Keeps the last response, and decodes its batches. Markers contain timestamps, which differ."""
+    """Keeps the last response, and decodes its batches. Markers contain timestamps, which
+    differ.
+    """
 
     def settled(self, *asked):
         self.heard = super().settled(*asked)
@@ -47,7 +49,9 @@ class Hearing(Pair):
 
 
 class Members:
-    """Members of a share group that reads partition 0 of `t`. Both brokers get the same requests."""
+    """Members of a share group that reads partition 0 of `t`. Both brokers get the same
+    requests.
+    """
 
     def __init__(self, pair):
         self.pair, self.epochs = pair, {}

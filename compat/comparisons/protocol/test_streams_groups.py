@@ -315,7 +315,9 @@ def static_members(members):
 
 
 def role_changes(members):
-    """Task 1 moves from a to b. Each member then has the standby of the other task, until a leaves."""
+    """Task 1 moves from a to b. Each member then has the standby of the other task, until a
+    leaves.
+    """
     group = {"group": "roles"}
     members.join("a", told=STATEFUL, **group)
     members.join("b", told=STATEFUL, **group)
@@ -603,7 +605,9 @@ def said(result, broker):
 
 
 def records(ctx, broker):
-    """The records of __consumer_offsets in order, without times. Records of one batch are sorted."""
+    """The records of __consumer_offsets in order, without times. Records of one batch are
+    sorted.
+    """
     log = broker.partition_dir("__consumer_offsets") / f"{0:020}.log"
     text = ctx.tool("kafka-dump-log", "--offsets-decoder", "--files", log).out
     found, batch = [], []

@@ -454,7 +454,9 @@ def plain(value, c):
 
 
 def test_answers(ctx):
-    """Responses and records of the transaction coordinator equal Apache Kafka's, in every version."""
+    """Responses and records of the transaction coordinator equal Apache Kafka's, in every
+    version.
+    """
     kafka, tested = started(ctx, "kafka"), started(ctx)
     for (step, theirs), (_, ours) in zip(script(kafka), script(tested), strict=False):
         assert ours == theirs, step
@@ -492,7 +494,9 @@ def test_there_and_back(ctx):
 
 
 def test_back_and_there(ctx):
-    """takeover: Apache Kafka completes open transactions of Ottla, and vice versa, after kill -9."""
+    """takeover: Apache Kafka completes open transactions of Ottla, and vice versa, after kill
+    -9.
+    """
     swapped(ctx, [ctx.suite.kind, "kafka", ctx.suite.kind], kill=True)
 
 

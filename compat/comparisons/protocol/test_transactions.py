@@ -527,7 +527,9 @@ def swapped(ctx, kinds, kill):
 
 @pytest.mark.timeout(900)
 def test_there_and_back(ctx):
-    """takeover: open and aborted transactions in Apache Kafka's files, and back, after clean stops."""
+    """takeover: open and aborted transactions in Apache Kafka's files, and back, after clean
+    stops.
+    """
     swapped(ctx, ["kafka", ctx.suite.kind, "kafka"], kill=False)
 
 

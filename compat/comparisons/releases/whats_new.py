@@ -17,8 +17,10 @@ from compat.lib.kafka_codec import parse_schema
 from compat.lib.paths import LIB, ROOT, TARGET
 
 TESTDATA = ROOT / "src/core/config/testdata"
-POM = """<project><modelVersion>4.0.0</modelVersion><groupId>ottla.compat</groupId><artifactId>release</artifactId><version>1</version>
-<dependencies><dependency><groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId><version>{}</version></dependency></dependencies>
+POM = """<project><modelVersion>4.0.0</modelVersion><groupId>ottla.compat</groupId>\
+<artifactId>release</artifactId><version>1</version>
+<dependencies><dependency><groupId>org.apache.kafka</groupId>\
+<artifactId>kafka_2.13</artifactId><version>{}</version></dependency></dependencies>
 </project>
 """
 SECTIONS = (
@@ -139,7 +141,9 @@ class Release:
 
 
 def _attributes(definition):
-    """Returns the attributes of a schema or field, without its documentation and its inner fields."""
+    """Returns the attributes of a schema or field, without its documentation and its inner
+    fields.
+    """
     omitted = ("name", "about", "fields", "commonStructs", "entityType")
     return {
         key: (

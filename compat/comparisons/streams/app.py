@@ -148,7 +148,8 @@ class Topics:
         the key determines it.
         """
         text = "".join(
-            f"{self.topic(name)}\t{'' if spread is None else spread % PARTITIONS}\t{self.first_ms + step * STEP_MS}\t{key}\t{value}\n"
+            f"{self.topic(name)}\t{'' if spread is None else spread % PARTITIONS}\t"
+            f"{self.first_ms + step * STEP_MS}\t{key}\t{value}\n"
             for name, spread, step, key, value in rows
         )
         self.call("send", input=text.encode())
@@ -173,7 +174,9 @@ class Topics:
         return values
 
     def internal(self):
-        """Partitions, cleanup policy and other configs of each internal topic of the application."""
+        """Partitions, cleanup policy and other configs of each internal topic of the
+        application.
+        """
         seen = {}
         text = self.ctx.tool("kafka-topics", "--describe", broker=self.broker).out
         for name, count, configs in re.findall(

@@ -279,7 +279,9 @@ def test_upgraded(ctx):
 
 @pytest.mark.timeout(900)
 def test_swapped(ctx):
-    """Exactly once, the application continues while Apache Kafka's node is taken over and returned."""
+    """Exactly once, the application continues while Apache Kafka's node is taken over and
+    returned.
+    """
     swap(ctx)
 
 

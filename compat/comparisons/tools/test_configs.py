@@ -124,7 +124,8 @@ def test_alter_topic(ctx):
     # The order of the configs depends on a hash table.
     expect_match(
         r"Configs:"
-        r" (min.insync.replicas=1,cleanup.policy=compact,delete|cleanup.policy=compact,delete,min.insync.replicas=1)$",
+        r" (min.insync.replicas=1,cleanup.policy=compact,delete"
+        r"|cleanup.policy=compact,delete,min.insync.replicas=1)$",
         ctx.tool("kafka-topics", "--describe", "--topic", topic).out,
     )
 

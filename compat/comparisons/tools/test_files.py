@@ -259,9 +259,11 @@ def test_offsets_decoder(ctx, stopped):
     result = dump(ctx, log, "--offsets-decoder")
     expect_match(
         r"key:"
-        rf' \{{"type":"1","data":\{{"group":"{stopped.group}","topic":"{stopped.mixed}","partition":0\}}\}}'
+        rf' \{{"type":"1","data":\{{"group":"{stopped.group}",'
+        rf'"topic":"{stopped.mixed}","partition":0\}}\}}'
         r" payload: "
-        rf'\{{"version":"4","data":\{{"offset":100,"leaderEpoch":(-1|0),"metadata":"","commitTimestamp":\d+,"topicId":"{stopped.topic_ids[stopped.mixed]}"\}}\}}',
+        rf'\{{"version":"4","data":\{{"offset":100,"leaderEpoch":(-1|0),"metadata":"",'
+        rf'"commitTimestamp":\d+,"topicId":"{stopped.topic_ids[stopped.mixed]}"\}}\}}',
         result.out,
         result,
     )

@@ -1,4 +1,6 @@
-"""`ottla consume` with a schema registry: records of Confluent's serializers are printed as JSON."""
+"""`ottla consume` with a schema registry: records of Confluent's serializers are printed as
+JSON.
+"""
 
 import base64
 import json

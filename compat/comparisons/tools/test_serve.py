@@ -37,7 +37,9 @@ def broker_config(ctx, broker, name):
 
 
 def test_properties_syntax(ctx):
-    """server.properties in all of Java's syntax, with values from the environment and from files."""
+    """server.properties in all of Java's syntax, with values from the environment and from
+    files.
+    """
     broker = ctx.new_broker(start=False)
     secrets = ctx.work_dir / "values.properties"
     secrets.write_text("rack = from a file\n")

@@ -1,4 +1,6 @@
-"""Runs Apache Kafka's integration tests against Ottla. See compat/comparisons/upstream/README.md."""
+"""Runs Apache Kafka's integration tests against Ottla. See
+compat/comparisons/upstream/README.md.
+"""
 
 import argparse
 import json

@@ -23,7 +23,9 @@ SILENCE_MAX_S = 660
 
 
 class Jvm:
-    """A JVM in its own network namespace, because some tests use fixed ports or bind all addresses."""
+    """A JVM in its own network namespace, because some tests use fixed ports or bind all
+    addresses.
+    """
 
     def __init__(self, release, peer, out):
         self.release = release

@@ -1,4 +1,6 @@
-"""A cluster that grows node by node, with brokers and controllers of both Apache Kafka and Ottla."""
+"""A cluster that grows node by node, with brokers and controllers of both Apache Kafka and
+Ottla.
+"""
 
 from compat.lib.cluster import inter_node
 from compat.lib.cluster.base import BROKER, COMBINED, CONTROLLER, FIRST_CONTROLLER, CheckCluster

@@ -1,4 +1,6 @@
-"""The Docker daemon, the images under test, and containers that are removed when their check ends."""
+"""The Docker daemon, the images under test, and containers that are removed when their check
+ends.
+"""
 
 import os
 import shutil
@@ -28,7 +30,9 @@ def responds():
 
 
 class Daemon:
-    """A dockerd that the checks have started. It has the interface of the entries of Ctx.processes."""
+    """A dockerd that the checks have started. It has the interface of the entries of
+    Ctx.processes.
+    """
 
     def __init__(self, log_path):
         # By default, dockerd changes the firewall to drop forwarded packets, including those

@@ -390,7 +390,9 @@ def test_bitnami(ctx):
 
 @pytest.mark.timeout(1800)
 def test_volumes(ctx):
-    """The node uses a volume at wurstmeister's log directory, and log.dir does not hide its data."""
+    """The node uses a volume at wurstmeister's log directory, and log.dir does not hide its
+    data.
+    """
     data = volume(ctx)
     stop(
         ctx,

@@ -132,7 +132,9 @@ def test_staggered_starts(ctx, zookeeper):
 
 
 def test_restarts_of_the_broker(ctx, zookeeper):
-    """A broker without an id starts again with a new volume, after a crash, and with a new address."""
+    """A broker without an id starts again with a new volume, after a crash, and with a new
+    address.
+    """
     broker = Container(ctx, zookeeper, -1, {"create.topics": "first:3:1:compact,large:1:2"})
     assert broker.serves()
     assert "ZooKeeper is unused" in broker.log()

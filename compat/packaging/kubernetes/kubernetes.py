@@ -102,7 +102,9 @@ class Release:
         )
 
     def upgrade(self, *options, rc=0, chart=CHART, **values):
-        """Installs or upgrades the release. Unless it fails, these values stay for later upgrades."""
+        """Installs or upgrades the release. Unless it fails, these values stay for later
+        upgrades.
+        """
         values = {**self.values, **values}
         result = self.helm(
             "upgrade",
@@ -191,7 +193,9 @@ class Release:
 
     @contextmanager
     def load(self, what, gap_s_max=None, topic="load", **settings):
-        """Runs an idempotent producer during the block. Each record must then be in the topic once."""
+        """Runs an idempotent producer during the block. Each record must then be in the topic
+        once.
+        """
         command = [
             *self.kubernetes.node,
             toolchains.python_interpreter(),

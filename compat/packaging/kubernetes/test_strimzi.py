@@ -21,7 +21,9 @@ TOOLS = "org.apache.kafka.tools"
 
 
 def admin(cluster, tool, address, *arguments):
-    """Runs a tool of Apache Kafka with the operator's certificate. Port 9090 selects a controller."""
+    """Runs a tool of Apache Kafka with the operator's certificate. Port 9090 selects a
+    controller.
+    """
     option = "--bootstrap-controller" if address.endswith("9090") else "--bootstrap-server"
     connection = (
         option,

@@ -1,4 +1,6 @@
-"""Upgrades and rollbacks of the Helm chart while the cluster is unhealthy, with Helm 3 and Helm 4."""
+"""Upgrades and rollbacks of the Helm chart while the cluster is unhealthy, with Helm 3 and Helm
+4.
+"""
 
 import json
 from concurrent.futures import ThreadPoolExecutor

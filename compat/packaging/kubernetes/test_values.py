@@ -21,7 +21,8 @@ SASL = {"enabled": True, "nodePasswordSecret": {"name": "nodes"}}
 OAUTH_PRODUCER = """
 import sys, time
 from confluent_kafka import Producer
-login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", "oauth_cb": lambda _: (sys.argv[2], time.time() + 600)}
+login = {"security.protocol": "SASL_PLAINTEXT", "sasl.mechanism": "OAUTHBEARER", \
+"oauth_cb": lambda _: (sys.argv[2], time.time() + 600)}
 producer = Producer({"bootstrap.servers": sys.argv[1], **login})
 producer.produce("orders", "from alice")
 sys.exit(producer.flush(50))

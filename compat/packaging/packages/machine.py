@@ -85,7 +85,9 @@ class Machine:
 
     @contextmanager
     def broker(self, command_line, user):
-        """Runs a broker on the default port during the block. It must then stop cleanly at SIGTERM."""
+        """Runs a broker on the default port during the block. It must then stop cleanly at
+        SIGTERM.
+        """
         log = self.ctx.work_dir / "broker.log"
         with log.open("a") as output:
             process = subprocess.Popen(

@@ -72,7 +72,9 @@ class Schedule:
         self.report.longest_recovery_s = max(self.report.longest_recovery_s, seconds)
 
     def _choose(self, replaces):
-        """Returns the victims by fault. Apart from network faults, each node has at most one fault."""
+        """Returns the victims by fault. Apart from network faults, each node has at most one
+        fault.
+        """
         if not self.queue:
             self.queue = self.chance.sample(self.faults, len(self.faults))
         chosen = {FAULTS["replace"]: [next(self.next_replaced)]} if replaces else {}

@@ -52,7 +52,9 @@ def visit(ctx, browser, deployment):
 
 @pytest.fixture(params=[DESKTOP, PHONE])
 def admin(request, visit):
-    """A user with all permissions, at the overview. The check fails if the page reports an error."""
+    """A user with all permissions, at the overview. The check fails if the page reports an
+    error.
+    """
     visitor = visit(request.param).log_in("admin")
     yield visitor
     assert visitor.take_errors() == []

@@ -1,6 +1,7 @@
 """The deployment that the checks of the console share.
 
-    Chromium -> nginx (TLS, path prefix) -> console of broker 2 -> Kafka Connect, Apicurio Registry, OpenID provider
+    Chromium -> nginx (TLS, path prefix) -> console of broker 2
+        -> Kafka Connect, Apicurio Registry, OpenID provider
     Chromium -> console of broker 1 (its own TLS, client certificates)
 
 Broker 1 is also the controller, and broker 4 is Apache Kafka. Topics have three replicas, so no
@@ -52,7 +53,8 @@ PAYMENTS_REPLICAS = "4:1:3"
 NGINX = """
 daemon off; master_process off; pid nginx.pid; error_log stderr; events {{}}
 http {{
-    access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; uwsgi_temp_path .; scgi_temp_path .;
+    access_log off; client_body_temp_path .; proxy_temp_path .; fastcgi_temp_path .; \
+uwsgi_temp_path .; scgi_temp_path .;
     server {{
         listen 127.0.0.1:{port} ssl; ssl_certificate {key_store}; ssl_certificate_key {key_store};
         location {prefix} {{

@@ -230,7 +230,9 @@ class Site:
         )
 
     def hang_transaction(self):
-        """Writes an old transactional batch that no coordinator knows. Only the leader accepts it."""
+        """Writes an old transactional batch that no coordinator knows. Only the leader accepts
+        it.
+        """
         records = batch([b"open"], 987654, 0, 0, True, timestamp=int(time.time() - 3600) * 1000)
         for node in self.cluster.brokers:
             with closing(Connection(Schemas(KAFKA_HOME / "libs"), node.bootstrap)) as connection:

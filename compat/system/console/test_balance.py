@@ -22,7 +22,9 @@ RATE = "follower.replication.throttled.rate"
 
 
 class Shop:
-    """The brokers 1 to 3 have all replicas, and broker 4 is new. Its two log directories are empty."""
+    """The brokers 1 to 3 have all replicas, and broker 4 is new. Its two log directories are
+    empty.
+    """
 
     def __init__(self, ctx, browser, width):
         self.ctx, (port,) = ctx, free_ports(1)

@@ -41,12 +41,8 @@ def test_group_and_client_id(admin):
     expect_text(admin, route("groups", payload("group")), "group", "client")
     expect_text(admin, route("topics", "hostile", "consumers"), "group")
     expect_text(admin, route("clients"), "client")
-    expect_text(
-        admin,
-        f"{route('clients')}?{urlencode({'principal': 'User:billing', 'client_id': payload('client')})}",
-        "client",
-        "group",
-    )
+    query = urlencode({"principal": "User:billing", "client_id": payload("client")})
+    expect_text(admin, f"{route('clients')}?{query}", "client", "group")
     expect_text(admin, f"{route('lineage')}?topic=hostile", "group")
     admin.find("data-injected")
     assert admin.faults() == []

@@ -21,7 +21,8 @@ RECORD_LABELS = """{
     globalThis.labels = {drawn: 0, cut: []};
     CanvasRenderingContext2D.prototype.fillText = function (text, x, y) {
         labels.drawn += text.includes(":");
-        if (x + this.measureText(text).actualBoundingBoxRight > this.canvas.width) labels.cut.push(text);
+        if (x + this.measureText(text).actualBoundingBoxRight > this.canvas.width) \
+labels.cut.push(text);
         original.call(this, text, x, y);
     };
 }"""

@@ -20,13 +20,16 @@ pytestmark = [pytest.mark.ottla, pytest.mark.slow, pytest.mark.alone, pytest.mar
 CREATE = "api/v1/changes/create-topic/apply"
 # The encoding text/plain joins name and value with "=", which lets a form send JSON.
 FORM = """([action, topic]) => {
-    const form = Object.assign(document.createElement("form"), {action, method: "POST", enctype: "text/plain"});
+    const form = Object.assign(document.createElement("form"), \
+{action, method: "POST", enctype: "text/plain"});
     const name = `{"change": {"topic": "${topic}"}, "confirm": "`;
     form.append(Object.assign(document.createElement("input"), {name, value: '"}'}));
     document.body.appendChild(form).submit();
 }"""
-FETCH = """([url, options]) => fetch(url, {credentials: "include", ...options}).then((response) => response.status, () => "blocked")"""
-FRAME = """(src) => new Promise((onload) => document.body.append(Object.assign(document.createElement("iframe"), {src, onload}))).then(() => {})"""
+FETCH = """([url, options]) => fetch(url, {credentials: "include", ...options})\
+.then((response) => response.status, () => "blocked")"""
+FRAME = """(src) => new Promise((onload) => document.body.append(\
+Object.assign(document.createElement("iframe"), {src, onload}))).then(() => {})"""
 
 
 class EmptyPage(BaseHTTPRequestHandler):

@@ -47,7 +47,9 @@ def test_stopped_broker(deployment, visit):
 
 
 def test_hanging_connect_worker(deployment, visit):
-    """The overview has its other findings and figures, and the page of Connect names the cluster."""
+    """The overview has its other findings and figures, and the page of Connect names the
+    cluster.
+    """
     visitor, worker = visit().log_in("admin"), deployment.connect.workers[0].process.process
     worker.send_signal(signal.SIGSTOP)
     try:

@@ -30,7 +30,8 @@ ORDERS = [
     }
     for number in range(120)
 ]
-POST = """([path, body]) => import("./lib/api.js").then(({post}) => post(path, body)).catch(({code, message}) => ({code, message}))"""
+POST = """([path, body]) => import("./lib/api.js").then(({post}) => post(path, body))\
+.catch(({code, message}) => ({code, message}))"""
 at_both_widths = pytest.mark.parametrize("visitor", [WIDE, PHONE], indirect=True)
 
 

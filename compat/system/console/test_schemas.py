@@ -59,9 +59,8 @@ def test_find_and_decode(topic, admin):
         admin.open(route("topics", topic))
         admin.search_records(search)
         expect(admin.main).to_contain_text("1 match in the whole range")
-        admin.open(
-            f"{route('topics', topic, 'records')}?{urlencode({'partition': partition, 'offset': 0})}"
-        )
+        query = urlencode({"partition": partition, "offset": 0})
+        admin.open(f"{route('topics', topic, 'records')}?{query}")
         value = admin.record.locator("section").filter(
             has=admin.page.get_by_role("heading", name="Value")
         )

@@ -43,7 +43,8 @@ RECORD_RESPONSES = """{
     globalThis.fetch = (...parameters) => {
         const response = original(...parameters);
         const isJson = ({headers}) => headers.get("content-type") === "application/json";
-        responses.push(response.then((head) => (isJson(head) ? head.clone().text() : "")).catch(() => ""));
+        responses.push(response.then((head) => (isJson(head) ? head.clone().text() : ""))\
+.catch(() => ""));
         return response;
     };
 }"""
@@ -100,7 +101,9 @@ def test_no_password_reaches_the_browser(visit):
 
 @pytest.mark.ci
 def test_hidden_names(visit):
-    """A user that may read one topic receives no name of another topic, group, client or connector."""
+    """A user that may read one topic receives no name of another topic, group, client or
+    connector.
+    """
     visitor = visit().log_in("alice")
     visitor.context.add_init_script(RECORD_RESPONSES)
     hidden, seen = re.compile("carts|payments|orders-avro|billing|invoicing|web-shop|archive"), ""
@@ -130,7 +133,8 @@ def test_size_of_the_first_page(visit):
     first_visit.open()
     expect(first_visit.main.locator("canvas").first).to_be_visible()
     sizes = first_visit.page.evaluate(
-        """performance.getEntries().filter((entry) => entry.encodedBodySize && !entry.name.includes("/api/"))
+        """performance.getEntries().filter((entry) => entry.encodedBodySize \
+&& !entry.name.includes("/api/"))
         .map((entry) => entry.encodedBodySize)"""
     )
     assert 30_000 < sum(sizes) <= 100_000

@@ -15,8 +15,10 @@ REPORT_VIOLATIONS = (
     "addEventListener('securitypolicyviolation', (event) => console.error(`CSP:"
     " ${event.violatedDirective} ${event.blockedURI}`))"
 )
-RUN_AXE = """async () => (await axe.run({preload: false, resultTypes: ["violations"]})).violations.flatMap(
-    ({id, nodes}) => nodes.slice(0, 3).map((node) => `${id}: ${node.html.slice(0, 200)} ${node.failureSummary}`))"""
+RUN_AXE = """async () => (await axe.run({preload: false, resultTypes: ["violations"]}))\
+.violations.flatMap(
+    ({id, nodes}) => nodes.slice(0, 3)\
+.map((node) => `${id}: ${node.html.slice(0, 200)} ${node.failureSummary}`))"""
 
 
 def expect(locator):

@@ -1,4 +1,6 @@
-"""A client that sends and receives record batches as bytes, so that checks can compare every byte."""
+"""A client that sends and receives record batches as bytes, so that checks can compare every
+byte.
+"""
 
 import functools
 import os

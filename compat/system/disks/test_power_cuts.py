@@ -64,7 +64,9 @@ class Lost(CheckFailed):
 
 
 def expect_batches(client, partition, acknowledged):
-    """`acknowledged` contains the bytes of batches by offset. Returns all batches of the partition."""
+    """`acknowledged` contains the bytes of batches by offset. Returns all batches of the
+    partition.
+    """
     batches = client.read(partition)
     stored = {found.offset: found.content for found in batches}
     lost = [

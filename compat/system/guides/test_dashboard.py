@@ -1,4 +1,6 @@
-"""The Grafana dashboard in docs/operating/prometheus, against a Prometheus that scrapes a cluster."""
+"""The Grafana dashboard in docs/operating/prometheus, against a Prometheus that scrapes a
+cluster.
+"""
 
 import json
 import math

@@ -3,8 +3,10 @@
 Each page has its own directory and namespaces, so that the commands can use their default ports and
 host names. Invisible comments in the Markdown source control the run:
 
-    <!-- test: file NAME -->         the next block is the content of this file; `append NAME` appends it
-    <!-- test: run COMMANDS -->      commands that the page leaves to the reader; `start` and `stop` control the broker
+    <!-- test: file NAME -->         the next block is the content of this file; `append NAME`
+                                     appends it
+    <!-- test: run COMMANDS -->      commands that the page leaves to the reader; `start` and `stop`
+                                     control the broker
     <!-- test: skip REASON -->       the next block is not run
 
 The function `clients` uses a broker or a cluster with librdkafka and the Java client. Each page
@@ -47,20 +49,25 @@ set -eu
 stop() { kill "$broker"; wait "$broker" || true; }
 start() {
   ottla "$@" 2>>broker.log & broker=$!
-  until ottla ready ${1:+--config "$1"} 2>/dev/null; do kill -0 "$broker" || { cat broker.log; exit 1; }; sleep 0.1; done
+  until ottla ready ${1:+--config "$1"} 2>/dev/null; \
+do kill -0 "$broker" || { cat broker.log; exit 1; }; sleep 0.1; done
 }
-# node HOST CLUSTER_ID [FORMAT OPTIONS] formats and starts HOST.properties on a machine with that name and its own /var/lib/kafka.
+# node HOST CLUSTER_ID [FORMAT OPTIONS] formats and starts HOST.properties on a machine \
+with that name and its own /var/lib/kafka.
 node() {
   mkdir -p "$1/kafka"
-  unshare --mount --uts sh -ec 'host=$1 id=$2; shift 2; mount --bind "$host" /var/lib; hostname "$host"
-    ottla format --config "$host.properties" --cluster-id="$id" "$@"; exec ottla "$host.properties"' sh "$@" >"$1.log" 2>&1 &
+  unshare --mount --uts sh -ec 'host=$1 id=$2; shift 2; \
+mount --bind "$host" /var/lib; hostname "$host"
+    ottla format --config "$host.properties" --cluster-id="$id" "$@"; \
+exec ottla "$host.properties"' sh "$@" >"$1.log" 2>&1 &
 }
 # clients BOOTSTRAP_SERVERS [CLIENT_PROPERTIES]
 clients() {
   "$CLIENT_PYTHON" "$GUIDES/librdkafka_clients.py" "$@"
   local java=(--bootstrap-server "$1" --topic java --command-config "${2:-/dev/null}")
   seq 1000 | command kafka-console-producer.sh "${java[@]}"
-  command kafka-console-consumer.sh "${java[@]}" --group java --from-beginning --max-messages 1000 --timeout-ms 60000 | cmp - <(seq 1000)
+  command kafka-console-consumer.sh "${java[@]}" --group java --from-beginning \
+--max-messages 1000 --timeout-ms 60000 | cmp - <(seq 1000)
 }
 mount --bind hosts /etc/hosts
 # Interactive tools: the producer reads one line, and the consumer ends after one record.
@@ -71,7 +78,9 @@ trap 'kill $(jobs -p) 2>/dev/null || true; wait' EXIT
 
 
 def steps(page):
-    """Yields the parts of the page's script. Every shell block is run, unless a directive skips it."""
+    """Yields the parts of the page's script. Every shell block is run, unless a directive skips
+    it.
+    """
     text = page.read_text()
     directive = None
     for comment, language, block in re.findall(

@@ -1,4 +1,6 @@
-"""Settings, certificates, names and signals as Kubernetes operators and other automation use them."""
+"""Settings, certificates, names and signals as Kubernetes operators and other automation use
+them.
+"""
 
 import shutil
 import signal
@@ -70,7 +72,9 @@ def openssl(*arguments):
 
 
 def issue(authority, subject, names):
-    """Replaces the key store of the authority. Returns the paths of the key and of the certificate."""
+    """Replaces the key store of the authority. Returns the paths of the key and of the
+    certificate.
+    """
     key, certificate = (
         authority.key_store.with_suffix(".key"),
         authority.key_store.with_suffix(".crt"),
@@ -104,7 +108,9 @@ def expect_replication(cluster, topic="new"):
 
 @pytest.mark.ci
 def test_controller_settings(ctx):
-    """Settings and log levels of a dedicated controller are changed through its listener (KIP-919)."""
+    """Settings and log levels of a dedicated controller are changed through its listener
+    (KIP-919).
+    """
     cluster = ProductionCluster(ctx, 1)
     call = cluster[101].call_controller
     succeeded(alter(call, LOGGER_RESOURCE, 101, {"root": "WARN"}))
@@ -166,7 +172,9 @@ def test_dynamic_provider(ctx):
 @pytest.mark.ci
 @pytest.mark.slow
 def test_generated_settings(ctx):
-    """Nodes use client certificates, mapping rules, config providers and listener names with ports."""
+    """Nodes use client certificates, mapping rules, config providers and listener names with
+    ports.
+    """
     cluster = ProductionCluster(ctx, 2, start=False)
     key, certificate = issue(cluster.authority, "/O=example, inc/CN=My-Cluster", f"DNS:*.{DOMAIN}")
     names = {"INTERNAL": "REPLICATION-9091", "CONTROLLER": "CONTROLPLANE-9090"}

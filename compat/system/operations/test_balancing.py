@@ -381,7 +381,9 @@ def test_new_topics(ctx, release, kafka):
 
 
 def test_reused_id(ctx):
-    """Two brokers that share partitions are drained. A new broker with one of their ids is filled."""
+    """Two brokers that share partitions are drained. A new broker with one of their ids is
+    filled.
+    """
     cluster = start(ctx, 4)
     create(cluster, "t", *[[3, 4], [4, 3], [1, 3], [2, 4]] * 3, kilobytes=10)
     before = configs(cluster)

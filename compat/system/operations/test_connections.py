@@ -260,7 +260,9 @@ def test_new_advertised_address(ctx):
 
 @pytest.mark.slow
 def test_isolated_leader(ctx):
-    """An isolated leader acknowledges nothing with acks=all, and truncates its log when it returns."""
+    """An isolated leader acknowledges nothing with acks=all, and truncates its log when it
+    returns.
+    """
     cluster = ProductionCluster(ctx, 3, is_proxied=True)
     cluster.create("t", [1, 2])
     cluster.write("t", "before")

@@ -1,4 +1,6 @@
-"""Features, eligible leader replicas, and the requests that brokers send to dedicated controllers."""
+"""Features, eligible leader replicas, and the requests that brokers send to dedicated
+controllers.
+"""
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
 
@@ -291,7 +293,9 @@ def test_forwarding_during_failover(ctx):
 
 @pytest.mark.slow
 def test_complete_snapshot(ctx):
-    """A restarted controller and a new broker get every kind of metadata from a snapshot (KIP-630)."""
+    """A restarted controller and a new broker get every kind of metadata from a snapshot
+    (KIP-630).
+    """
     cluster = ProductionCluster(
         ctx,
         2,

@@ -189,7 +189,9 @@ def test_least_privilege(ctx):
 
 @pytest.mark.slow
 def test_slow_catch_up(ctx):
-    """A new broker needs longer for the metadata log than initial.broker.registration.timeout.ms."""
+    """A new broker needs longer for the metadata log than
+    initial.broker.registration.timeout.ms.
+    """
     settings = {
         "metadata.max.idle.interval.ms": 0,
         "broker.heartbeat.interval.ms": 3000,

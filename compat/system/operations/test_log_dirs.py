@@ -111,7 +111,9 @@ def test_start_with_failed_disk(ctx):
 
 
 def test_removed_dir(ctx):
-    """The replicas of a directory that was removed from log.dirs are created on the remaining one."""
+    """The replicas of a directory that was removed from log.dirs are created on the remaining
+    one.
+    """
     cluster = with_records(ctx)
     cluster[1].stop()
     cluster[1].log_dirs.pop()

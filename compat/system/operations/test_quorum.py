@@ -42,7 +42,9 @@ def test_registrations(ctx):
 
 @pytest.mark.ci
 def test_first_node_without_disk(ctx):
-    """The first node of a grown cluster does not found another one when it starts without its disk."""
+    """The first node of a grown cluster does not found another one when it starts without its
+    disk.
+    """
     cluster = ProductionCluster(ctx, 3, 0, is_dynamic=True, start=False)
     first = cluster[1]
     cluster.voters = [first]

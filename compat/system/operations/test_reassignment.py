@@ -249,7 +249,9 @@ def test_lowered_limits(ctx):
 
 @pytest.mark.ci
 def test_delete_records_without_follower(ctx):
-    """DeleteRecords succeeds while a follower is down, and the follower applies it when it returns."""
+    """DeleteRecords succeeds while a follower is down, and the follower applies it when it
+    returns.
+    """
     cluster = ProductionCluster(ctx, 3)
     cluster.create("t", [1, 2])
     cluster.write("t", *numbered(3))

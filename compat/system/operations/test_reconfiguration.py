@@ -326,7 +326,9 @@ def test_acls_at_start(ctx):
 
 
 def test_nearest_replica(ctx):
-    """A consumer is directed to the follower in its rack, but only while that is in sync (KIP-392)."""
+    """A consumer is directed to the follower in its rack, but only while that is in sync
+    (KIP-392).
+    """
     cluster = ProductionCluster(
         ctx,
         3,

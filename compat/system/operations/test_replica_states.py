@@ -202,7 +202,9 @@ def test_roll_during_a_decommission(ctx):
 
 
 def test_balancer_at_the_replica_limit(ctx):
-    """The balancer fills a broker up to its limit, and refuses a decommission that would exceed it."""
+    """The balancer fills a broker up to its limit, and refuses a decommission that would exceed
+    it.
+    """
     cluster = ProductionCluster(ctx, 2, start=False)
     cluster[2].overrides["ottla.broker.max.replicas"] = 2
     cluster.start()

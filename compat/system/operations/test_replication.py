@@ -188,7 +188,9 @@ def waiting_fetch(broker, offset, **fields):
 
 
 def test_settings_during_move(ctx):
-    """A retention limit that is removed during a move between disks does not apply on the new disk."""
+    """A retention limit that is removed during a move between disks does not apply on the new
+    disk.
+    """
     cluster = ProductionCluster(ctx, 1, 0, log_dirs=2)
     cluster.create("t", [1], segment_bytes=MIB, retention_bytes=6 * MIB)
     fill(cluster, 6)
@@ -387,7 +389,9 @@ def test_same_leader_in_next_epoch(ctx):
 
 @pytest.mark.slow
 def test_truncated_transactions(ctx):
-    """A truncated replica forgets the markers, aborted transactions and sequences that it has lost."""
+    """A truncated replica forgets the markers, aborted transactions and sequences that it has
+    lost.
+    """
     cluster = ProductionCluster(ctx, 2, settings=UNVERIFIED)
     cluster.create("t", [1, 2], segment_ms=100)
     write_in_transaction(cluster, 1, "open")

@@ -170,7 +170,9 @@ def test_slow_link(ctx):
 
 
 def test_lookups_by_time_overlap(ctx):
-    """The store responds only when it has the requests for all partitions of a ListOffsets request."""
+    """The store responds only when it has the requests for all partitions of a ListOffsets
+    request.
+    """
     (cluster, proxy), partitions = behind_proxy(ctx), range(6)
     cluster.create("t", *[[1] for _ in partitions], **TIERED)
     for partition in partitions:

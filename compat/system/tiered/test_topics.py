@@ -50,7 +50,9 @@ def restart_replicas(cluster, between=lambda node: None, is_crash=False):
 
 
 def wait_for_starts(cluster, starts):
-    """Waits until the first remote segment starts at one of these offsets, and has all its objects."""
+    """Waits until the first remote segment starts at one of these offsets, and has all its
+    objects.
+    """
     eventually(
         lambda: int(objects(cluster)[0].name[:20]) in starts and len(objects(cluster)) % 3 == 0,
         f"the first remote segment starts at {starts}",
@@ -289,7 +291,10 @@ def test_share_group(ctx):
         "errors.deadletterqueue.group.enable=true",
         broker=cluster[1],
     )
-    configs = "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.t,errors.deadletterqueue.copy.record.enable=true"
+    configs = (
+        "share.auto.offset.reset=earliest,errors.deadletterqueue.topic.name=dlq.t,"
+        "errors.deadletterqueue.copy.record.enable=true"
+    )
     ctx.tool("kafka-configs", "--alter", "--group", "g", "--add-config", configs, broker=cluster[1])
     # The consumer keeps running, because a group without members postpones the writes to a slow
     # queue.
@@ -485,7 +490,9 @@ def test_shutdown_after_topic_deletion(ctx):
 
 @pytest.mark.ci
 def test_move_to_another_directory(ctx):
-    """A replica keeps its remote records and their producers when it moves between log directories."""
+    """A replica keeps its remote records and their producers when it moves between log
+    directories.
+    """
     cluster, values = three_segments(ctx, 1, (1,), log_dirs=2)
     idempotent = text_batches.encode(["once"], (7000, 0), 0)
     first, node = cluster.append("t", idempotent), cluster[1]
@@ -597,7 +604,9 @@ def test_lost_metadata(ctx):
 
 
 def test_wrong_prefix(ctx):
-    """Brokers with a prefix under which the segments are missing neither copy nor delete anything."""
+    """Brokers with a prefix under which the segments are missing neither copy nor delete
+    anything.
+    """
     cluster, values = three_segments(ctx)
     before = objects(cluster)
     restart_replicas(

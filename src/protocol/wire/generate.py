@@ -3,7 +3,8 @@
 in Kafka's clients jar.
 
     src/protocol/wire/generate.py kafka-clients-4.4.0.jar
-    src/protocol/wire/generate.py --check kafka-clients-4.4.0.jar    changes nothing, and fails if the output is not current
+    src/protocol/wire/generate.py --check kafka-clients-4.4.0.jar
+        changes nothing, and fails if the output is not current
 
 The jar is on Maven Central; `compat/lib/kafka-home.sh` downloads it to
 `compat/target/kafka-home/libs`. The output is:
@@ -159,7 +160,9 @@ class Schema:
         return of_field if any(version in of_field for version in self.versions) else range(0)
 
     def fields_of(self, field):
-        """Returns the fields of a struct or of the elements of an array, and None for other types."""
+        """Returns the fields of a struct or of the elements of an array, and None for other
+        types.
+        """
         element = field["type"].removeprefix("[]")
         return None if element in RUST else field.get("fields") or self.structs[element]
 

@@ -70,7 +70,9 @@ class Scenario:
         equal(self.client.topic_config(topic, "retention.ms"), "86400000", "retention.ms")
 
     def codec(self, codec):
-        """Every record comes back whole, and the acknowledged offsets are dense in each partition."""
+        """Every record comes back whole, and the acknowledged offsets are dense in each
+        partition.
+        """
         topic = f"{self.prefix}-{codec}"
         self._filled(topic, 2, codec)
 

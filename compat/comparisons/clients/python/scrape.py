@@ -1,4 +1,6 @@
-"""Parses a page of metrics with Prometheus' own parser, and prints each sample as a line of JSON."""
+"""Parses a page of metrics with Prometheus' own parser, and prints each sample as a line of
+JSON.
+"""
 
 import json
 import sys

@@ -64,7 +64,9 @@ class Cluster:
         self._send("kill", broker=broker)
 
     def restart(self, broker=1):
-        """Starts a broker again with the same port and data, and kills it first if it is running."""
+        """Starts a broker again with the same port and data, and kills it first if it is
+        running.
+        """
         self._send("restart", broker=broker)
 
     def inject(

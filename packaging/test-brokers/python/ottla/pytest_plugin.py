@@ -27,7 +27,9 @@ def kafka_cluster(request):
 
 
 def _settings(request):
-    """Merges the markers of the test, its class and its module. The closest one takes precedence."""
+    """Merges the markers of the test, its class and its module. The closest one takes
+    precedence.
+    """
     settings = {}
     for marker in request.node.iter_markers("kafka_settings"):
         settings = {**dict(*marker.args, **marker.kwargs), **settings}
