@@ -22,6 +22,8 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 /// Number of seeds from which a campaign fails if an action has never completed.
 const SEEDS_FOR_ALL_ACTIONS: u64 = 500;
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
+/// Exclusive upper bound of a first seed that is chosen at random.
+const RANDOM_SEED_BOUND: u64 = 1_000_000_000_000;
 /// The code whose log statements serve as counters of rare paths.
 const SIMULATED_CODE: [&str; 12] = [
     "src/apps/broker",
@@ -63,6 +65,7 @@ pub struct Campaign {
     unreached: Option<PathBuf>,
 }
 
+/// The sum of the reports of all seeds that have ended.
 #[derive(Default)]
 struct Totals {
     seeds: u64,
@@ -74,32 +77,60 @@ struct Totals {
 }
 
 impl Campaign {
+    /// Runs seeds until a limit or a signal stops the campaign, and prints the results.
     pub fn run(&self) -> Result<ExitCode> {
+        // An invalid path is reported now, and not at the end of a long campaign.
         if let Some(file) = &self.unreached {
             fs::write(file, "").with_context(|| format!("failed to write {}", file.display()))?;
         }
+
+        // After the first signal, the running seeds complete. The second one ends the campaign.
         let is_stopped = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM] {
             signal_hook::flag::register_conditional_default(signal, is_stopped.clone())?;
             signal_hook::flag::register(signal, is_stopped.clone())?;
         }
-        let first = self
+
+        let totals = self.run_seeds(&is_stopped)?;
+
+        let has_all_actions = totals.print_actions();
+        totals.print_statements(self.unreached.as_deref())?;
+        println!("{}", totals.summary());
+
+        let lacks_actions = !has_all_actions && totals.seeds >= SEEDS_FOR_ALL_ACTIONS;
+        if totals.findings > 0 || lacks_actions {
+            Ok(ExitCode::FAILURE)
+        } else {
+            Ok(ExitCode::SUCCESS)
+        }
+    }
+
+    /// Runs consecutive seeds on one thread for each job, and prints each finding at once.
+    fn run_seeds(&self, is_stopped: &AtomicBool) -> Result<Totals> {
+        let first_seed = self
             .from
-            .unwrap_or_else(|| fastrand::u64(..1_000_000_000_000));
-        let (start, started, mut totals) = (Instant::now(), AtomicU64::new(0), Totals::default());
+            .unwrap_or_else(|| fastrand::u64(..RANDOM_SEED_BOUND));
+        let start = Instant::now();
+        let started_seeds = AtomicU64::new(0);
         let next_seed = || {
-            let index = started.fetch_add(1, Relaxed);
+            let index = started_seeds.fetch_add(1, Relaxed);
             let has_time = self
                 .minutes
                 .is_none_or(|minutes| start.elapsed().as_secs() / 60 < minutes);
-            let continues = has_time
-                && self.seeds.is_none_or(|seeds| index < seeds)
-                && !is_stopped.load(Relaxed);
-            continues.then_some(first.wrapping_add(index))
+            let has_seeds = self.seeds.is_none_or(|seeds| index < seeds);
+            let continues = has_time && has_seeds && !is_stopped.load(Relaxed);
+            continues.then_some(first_seed.wrapping_add(index))
         };
-        let jobs = self.jobs.map_or_else(thread::available_parallelism, Ok)?;
-        println!("running seeds from {first}; `just simulate SEED` repeats one");
+
+        let jobs = match self.jobs {
+            Some(jobs) => jobs,
+            None => thread::available_parallelism()?,
+        };
+        println!("running seeds from {first_seed}; `just simulate SEED` repeats one");
+
+        let mut totals = Totals::default();
         thread::scope(|scope| {
+            // The jobs own all senders, so the channel closes when the last job ends.
             let (sender, reports) = mpsc::channel();
             for (job, sender) in std::iter::repeat_n(sender, jobs.get()).enumerate() {
                 scope.spawn(move || {
@@ -107,6 +138,7 @@ impl Campaign {
                         .try_for_each(|seed| sender.send((seed, self.check(seed, job))))
                 });
             }
+
             let mut last_progress = start;
             for (seed, report) in reports {
                 if let Some(finding) = &report.finding {
@@ -114,20 +146,18 @@ impl Campaign {
                     is_stopped.fetch_or(self.fail_fast, Relaxed);
                 }
                 totals.add(seed, report);
+
                 if last_progress.elapsed() >= PROGRESS_INTERVAL {
                     println!("{}", totals.summary());
                     last_progress = Instant::now();
                 }
             }
         });
-        let has_all_actions = totals.print_actions() || totals.seeds < SEEDS_FOR_ALL_ACTIONS;
-        totals.print_statements(self.unreached.as_deref())?;
-        println!("{}", totals.summary());
-        Ok(ExitCode::from(u8::from(
-            totals.findings > 0 || !has_all_actions,
-        )))
+
+        Ok(totals)
     }
 
+    /// Runs a seed once or twice. A run without a report is a finding, and so are different runs.
     fn check(&self, seed: u64, job: usize) -> Report {
         let run = || {
             run_seed(seed, job).unwrap_or_else(|error| Report {
@@ -135,6 +165,7 @@ impl Campaign {
                 ..Report::default()
             })
         };
+
         let mut report = run();
         if self.twice && run() != report {
             report.finding = Some(format!(
@@ -146,20 +177,18 @@ impl Campaign {
     }
 }
 
+/// Runs a seed in a child process, and returns the report that it prints.
 fn run_seed(seed: u64, job: usize) -> Result<Report> {
     // This path stays valid if the program is built again. With its own process group, the seed
     // completes after Ctrl-C.
-    let mut command = Command::new("/proc/self/exe");
-    let output = command
+    let output = Command::new("/proc/self/exe")
         .args([seed.to_string(), format!("--job={job}")])
         .process_group(0)
         .output()?;
+
     serde_json::from_slice(&output.stdout).with_context(|| {
-        format!(
-            "no report ({}): {}",
-            output.status,
-            String::from_utf8_lossy(&output.stderr)
-        )
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        format!("no report ({}): {stderr}", output.status)
     })
 }
 
@@ -168,6 +197,7 @@ impl Totals {
         self.seeds += 1;
         self.findings += u64::from(report.finding.is_some());
         self.simulated += report.simulated;
+
         for (name, count) in report.counters {
             self.examples.entry(name.clone()).or_insert(seed);
             *self.counters.entry(name).or_default() += count;
@@ -187,6 +217,7 @@ impl Totals {
             .chain(LOSSES)
             .map(|fault| self.count(fault.name))
             .sum();
+
         format!(
             "{} seeds, {:.1} simulated hours with {:.1} nodes, {:.1} CPU minutes, {faults} \
              faults, {} verified records, {} findings",
@@ -199,82 +230,83 @@ impl Totals {
         )
     }
 
-    /// Returns whether each action has completed at least once.
+    /// Prints how often each action has completed, and returns whether all have.
     fn print_actions(&self) -> bool {
-        let mut missing = Vec::new();
-        for (kind, actions) in [
+        let kinds = [
             ("faults", FAULTS),
             ("losses", LOSSES),
             ("operations", OPERATIONS),
             ("procedures", PROCEDURES),
-        ] {
-            let counts: Vec<_> = actions
-                .iter()
-                .filter_map(|action| {
-                    Some(format!(
-                        "{} {} (seed {})",
-                        action.name,
-                        self.count(action.name),
-                        self.examples.get(action.name)?
-                    ))
-                })
-                .collect();
+        ];
+
+        let mut missing = Vec::new();
+        for (kind, actions) in kinds {
+            let mut counts = Vec::new();
+            for action in actions {
+                let count = self.count(action.name);
+                if let Some(seed) = self.examples.get(action.name) {
+                    counts.push(format!("{} {count} (seed {seed})", action.name));
+                }
+                if count == 0 {
+                    missing.push(action.name);
+                }
+            }
             println!("{kind}: {}", counts.join(", "));
-            missing.extend(
-                actions
-                    .iter()
-                    .map(|action| action.name)
-                    .filter(|name| self.count(name) == 0),
-            );
         }
+
         if !missing.is_empty() {
             println!("never completed: {}", missing.join(", "));
         }
         missing.is_empty()
     }
 
+    /// Prints the number of log statements that no seed has executed, and lists them in the file.
     fn print_statements(&self, unreached_file: Option<&Path>) -> Result<()> {
         let mut statements = BTreeMap::new();
         for folder in SIMULATED_CODE {
             find_statements(folder, &mut statements)
                 .with_context(|| format!("failed to read {REPOSITORY}/{folder}"))?;
         }
-        let unreached = statements
+
+        let unreached: Vec<_> = statements
             .iter()
-            .filter(|(place, _)| self.count(place) == 0);
-        let lines: Vec<_> = unreached
+            .filter(|(place, _)| self.count(place) == 0)
             .map(|(place, message)| format!("{place}: {message}\n"))
             .collect();
         println!(
             "log statements: {} of {} not reached; --unreached lists them",
-            lines.len(),
+            unreached.len(),
             statements.len()
         );
-        Ok(unreached_file.map_or(Ok(()), |file| fs::write(file, lines.concat()))?)
+
+        if let Some(file) = unreached_file {
+            fs::write(file, unreached.concat())?;
+        }
+        Ok(())
     }
 }
 
 /// Adds the log statements from level INFO up, by `file:line`, each with its first string.
-fn find_statements(path: &str, found: &mut BTreeMap<String, String>) -> Result<()> {
+fn find_statements(path: &str, statements: &mut BTreeMap<String, String>) -> Result<()> {
     let absolute = Path::new(REPOSITORY).join(path);
     if absolute.is_dir() {
         for entry in absolute.read_dir()? {
-            find_statements(&format!("{path}/{}", entry?.file_name().display()), found)?;
+            let child = format!("{path}/{}", entry?.file_name().display());
+            find_statements(&child, statements)?;
         }
-    } else if path.ends_with(".rs") {
-        let source = fs::read_to_string(absolute)?;
-        for (at, _) in ["info!(", "warn!(", "error!("]
-            .iter()
-            .flat_map(|name| source.match_indices(name))
-        {
-            let message = source[at..]
-                .split(['"'])
-                .nth(1)
-                .and_then(|text| text.lines().next());
-            found.insert(
-                format!("{path}:{}", source[..=at].lines().count()),
-                message.unwrap_or_default().to_owned(),
-            );
+        return Ok(());
+    }
+    if !path.ends_with(".rs") {
+        return Ok(());
+    }
+
+    let source = fs::read_to_string(absolute)?;
+    for call in ["info!(", "warn!(", "error!("] {
+        for (position, _) in source.match_indices(call) {
+            let line = source[..=position].lines().count();
+            let first_string = source[position..].split('"').nth(1).unwrap_or_default();
+            let message = first_string.lines().next().unwrap_or_default();
+            statements.insert(format!("{path}:{line}"), message.to_owned());
         }
     }
     Ok(())

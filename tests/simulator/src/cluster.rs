@@ -1,4 +1,5 @@
-//! The nodes of a run, and the clients that connect to them.
+//! The nodes of a run, the clients that connect to them, and the random choices that actions and
+//! checks share.
 
 use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
@@ -26,6 +27,8 @@ pub const CLIENT_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 1, 0, 1);
 pub const BROKER_ID_MAX: i32 = 9;
 const FIRST_CONTROLLER_ID: i32 = 101;
 
+/// The state that the actions, the load and the checks of a run share.
+///
 /// It is never dropped, and neither are its nodes, because a process runs one simulation.
 pub struct Cluster {
     pub plan: Plan,
@@ -33,12 +36,14 @@ pub struct Cluster {
     pub store: VolumeId,
     /// The topics with a producer that operations may change.
     pub streams: RefCell<Vec<Rc<Stream>>>,
+
     /// Whether a node may have lost data that the cluster has not restored yet.
     pub has_loss: Cell<bool>,
     /// Whether other actions run during that loss.
     pub is_disturbed: Cell<bool>,
     /// Whether the clients start new writes.
     pub has_load: Cell<bool>,
+
     pub next_broker_id: Cell<i32>,
     next_controller_id: Cell<i32>,
     nodes: RefCell<Vec<&'static Node>>,
@@ -58,33 +63,35 @@ impl Cluster {
             next_controller_id: Cell::new(FIRST_CONTROLLER_ID),
             nodes: RefCell::default(),
         }));
+
         let plan = &cluster.plan;
-        let combined = if plan.has_dedicated_controllers {
+        let combined_nodes = if plan.has_dedicated_controllers {
             0
         } else {
             plan.voters
         };
         for index in 0..plan.brokers {
-            cluster.add_node(true, index < combined);
+            cluster.add_node(true, index < combined_nodes);
         }
-        for _ in combined..plan.voters {
+        for _ in combined_nodes..plan.voters {
             cluster.add_node(false, true);
         }
-        let voter = |node: &Node| InitialVoter {
-            id: node.id,
-            host: node.name.clone(),
-            port: CONTROLLER_PORT,
-            directory_id: random_id(),
-        };
+
         let voters: Vec<_> = cluster
             .nodes_where(|node| node.is_controller)
             .into_iter()
-            .map(voter)
+            .map(|node| InitialVoter {
+                id: node.id,
+                host: node.name.clone(),
+                port: CONTROLLER_PORT,
+                directory_id: random_id(),
+            })
             .collect();
         for node in cluster.nodes() {
             node.is_voter.set(node.is_controller);
             node.format(plan, if node.is_controller { &voters } else { &[] })?;
         }
+
         Ok(cluster)
     }
 
@@ -96,12 +103,9 @@ impl Cluster {
             &self.next_controller_id
         };
         let id = next_id.replace(next_id.get() + 1);
-        let node: &Node = Box::leak(Box::new(Node::new(
-            &self.plan,
-            id,
-            is_broker,
-            is_controller,
-        )));
+
+        let node = Node::new(&self.plan, id, is_broker, is_controller);
+        let node: &Node = Box::leak(Box::new(node));
         self.nodes.borrow_mut().push(node);
         spawn_local(node.supervise(self));
         node
@@ -110,7 +114,10 @@ impl Cluster {
     /// Stops a node for good.
     pub async fn retire(&self, node: &Node) {
         self.nodes.borrow_mut().retain(|other| other.id != node.id);
-        std::mem::forget(node.stop().await);
+
+        // The hold is never released, so the supervisor does not start the node again.
+        let hold = node.stop().await;
+        std::mem::forget(hold);
     }
 
     pub fn nodes(&self) -> Vec<&'static Node> {
@@ -131,13 +138,15 @@ impl Cluster {
     /// Chooses a node for a fault, with a preference for the one that has logged the last rare
     /// event.
     pub fn victim(&self, is_candidate: impl Fn(&Node) -> bool) -> Result<&'static Node> {
-        let (nodes, process) = (
-            self.nodes_where(is_candidate),
-            RARE_EVENT_PROCESS.load(Relaxed),
-        );
-        match nodes.iter().find(|node| node.process() == Some(process)) {
+        let candidates = self.nodes_where(is_candidate);
+        let process = RARE_EVENT_PROCESS.load(Relaxed);
+        let preferred = candidates
+            .iter()
+            .find(|node| node.process() == Some(process));
+
+        match preferred {
             Some(node) if fastrand::bool() => Ok(node),
-            _ => any(nodes),
+            _ => any(candidates),
         }
     }
 
@@ -161,24 +170,24 @@ impl Cluster {
     }
 }
 
+/// Returns the addresses of all brokers that a run can have, whether or not they exist yet.
 pub fn bootstrap_servers() -> String {
-    ottla_client::join(
-        (1..=BROKER_ID_MAX).map(|id| format!("node-{id}:{CLIENT_PORT}")),
-        ",",
-    )
+    let addresses = (1..=BROKER_ID_MAX).map(|id| format!("node-{id}:{CLIENT_PORT}"));
+    ottla_client::join(addresses, ",")
 }
 
+/// Returns the configuration of a client, in which `settings` override the simulator's defaults.
 pub fn client_config(settings: &[(&str, &str)]) -> Result<ClientConfig> {
-    let mut config = ClientConfig::load(None, &[], &|_| None)?;
     let defaults = [
         ("request.timeout.ms", "10000"),
         ("default.api.timeout.ms", "20000"),
         ("auto.offset.reset", "earliest"),
     ];
-    defaults
-        .iter()
-        .chain(settings)
-        .for_each(|(key, value)| config.set(key, value));
+
+    let mut config = ClientConfig::load(None, &[], &|_| None)?;
+    for (key, value) in defaults.iter().chain(settings) {
+        config.set(key, value);
+    }
     Ok(config)
 }
 
@@ -191,14 +200,9 @@ pub async fn connect() -> Result<Arc<Client>> {
 
 /// Returns the finalized level of a feature.
 pub async fn feature_level(name: &str) -> Result<i16> {
-    Ok(connect()
-        .await?
-        .features(None)
-        .await?
-        .finalized
-        .get(name)
-        .copied()
-        .unwrap_or(0))
+    let client = connect().await?;
+    let features = client.features(None).await?;
+    Ok(features.finalized.get(name).copied().unwrap_or(0))
 }
 
 /// Returns a random item, or fails if there is none.
@@ -206,24 +210,36 @@ pub fn any<T>(items: impl IntoIterator<Item = T>) -> Result<T> {
     fastrand::choice(Vec::from_iter(items)).context("no candidate")
 }
 
+/// Returns a random one of the results that a request has for its topics or partitions.
+pub fn any_result<K, T, E: Into<anyhow::Error>>(
+    results: impl IntoIterator<Item = (K, Result<T, E>)>,
+) -> Result<T> {
+    let (_, result) = any(results)?;
+    result.map_err(Into::into)
+}
+
 /// Returns a random selection, which is empty only if `items` is. Half of the selections have one
 /// item.
 pub fn some<T>(items: impl IntoIterator<Item = T>) -> Vec<T> {
     let mut items = Vec::from_iter(items);
     fastrand::shuffle(&mut items);
-    items.truncate(if fastrand::bool() {
+
+    let len = if fastrand::bool() {
         1
     } else {
         fastrand::usize(1..=items.len().max(1))
-    });
+    };
+    items.truncate(len);
     items
 }
 
+/// Returns true with a probability of `1 / count`.
 pub fn one_in(count: u32) -> bool {
     fastrand::u32(..count) == 0
 }
 
 /// Waits for up to `max_s` seconds, and often for much less.
 pub async fn wait_up_to(max_s: u64) {
-    sleep(Duration::from_secs(max_s).mul_f64(fastrand::f64() * fastrand::f64())).await;
+    let share = fastrand::f64() * fastrand::f64();
+    sleep(Duration::from_secs(max_s).mul_f64(share)).await;
 }

@@ -35,7 +35,13 @@ struct Options {
     seed: Option<u64>,
     /// Log levels, such as `info,ottla_replica=debug`. `ottla_simulator=trace` shows the file
     /// calls.
-    #[arg(long, default_value = "info", value_parser = parse_levels, requires = "seed", conflicts_with = "Campaign")]
+    #[arg(
+        long,
+        default_value = "info",
+        value_parser = parse_levels,
+        requires = "seed",
+        conflicts_with = "Campaign"
+    )]
     log: Targets,
     /// Copy the files of all volumes into this new directory at the end.
     #[arg(
@@ -65,10 +71,12 @@ fn main() -> anyhow::Result<ExitCode> {
     let Some(seed) = options.seed else {
         return options.campaign.run();
     };
+
     if let Some(directory) = &options.dump {
         std::fs::create_dir(directory)
             .with_context(|| format!("failed to create {}", directory.display()))?;
     }
+
     let until = options.until.map(Duration::try_from_secs_f64).transpose()?;
     let output = report::Output {
         seed,
@@ -88,10 +96,13 @@ fn parse_levels(text: &str) -> anyhow::Result<Targets> {
 
 /// Runs one seed, and ends the process.
 fn simulate(output: report::Output, until: Option<Duration>, core: Option<usize>) -> ! {
-    let seed = output.seed;
     // A seed must not outlive its campaign.
-    let _ = core.map(|_| nix::sys::prctl::set_pdeathsig(nix::sys::signal::SIGKILL));
+    if core.is_some() {
+        let _ = nix::sys::prctl::set_pdeathsig(nix::sys::signal::SIGKILL);
+    }
     c_library::stay_on_core(core);
+
+    let seed = output.seed;
     report::start(output);
     let result = scenario::run(seed, until);
     report::finish(result.err().map(|finding| format!("{finding:#}")))

@@ -1,4 +1,7 @@
 //! A machine with a node, and the service manager that restarts its process.
+//!
+//! [`Node::supervise`] starts a process whenever none is running. An action keeps a node down with
+//! the [`Hold`] that it gets when it stops or crashes the node.
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -26,9 +29,12 @@ pub const BROKER_PORT: u16 = 9094;
 pub const CONTROLLER_LISTENER: &str = "CONTROLLER";
 const CLUSTER_ID: &str = "c2ltdWxhdGVkLWNsdXN0ZQ";
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// Time that the service manager waits after a process has exited with an error.
+const RESTART_BACKOFF: Duration = Duration::from_secs(5);
 /// Time after which a node that does not stop is killed.
 pub const GRACE_PERIOD: Duration = Duration::from_secs(60);
 
+/// A machine with its volumes, which outlives the processes that run on it.
 pub struct Node {
     pub id: i32,
     /// The host name.
@@ -37,15 +43,19 @@ pub struct Node {
     pub is_controller: bool,
     pub is_voter: Cell<bool>,
     pub address: Cell<Ipv4Addr>,
-    /// The first one has the metadata log.
+
+    /// All volumes of the machine. The first one has the metadata log.
     pub volumes: Vec<VolumeId>,
     pub log_dirs: Vec<VolumeId>,
     /// Number of faults that entitle the node to exit.
     pub failing_disks: Cell<usize>,
+
+    /// The crash that each new process gets: see [`Self::set_pending_crash`].
     pending_crash: Cell<Option<Crash>>,
     /// The latest process, which may have ended.
     process: Cell<Option<ProcessId>>,
     signals: RefCell<Arc<Signals>>,
+    /// Number of [`Hold`]s that exist.
     holds: Cell<usize>,
 }
 
@@ -71,13 +81,13 @@ impl Drop for Hold<'_> {
 /// Adds an empty volume.
 pub fn mount(name: &str) -> VolumeId {
     kernel::with(|kernel| {
-        kernel
-            .volumes
-            .push(Volume::new(name, kernel.hardware.has_ordered_journal));
+        let volume = Volume::new(name, kernel.hardware.has_ordered_journal);
+        kernel.volumes.push(volume);
         kernel.volumes.len() - 1
     })
 }
 
+/// Returns the directory at which a volume is mounted.
 pub fn path(volume: VolumeId) -> String {
     kernel::with(|kernel| format!("{ROOT}/{}", kernel.volumes[volume].name))
 }
@@ -85,11 +95,15 @@ pub fn path(volume: VolumeId) -> String {
 impl Node {
     pub fn new(plan: &Plan, id: i32, is_broker: bool, is_controller: bool) -> Self {
         let name = format!("node-{id}");
-        let metadata = (is_broker && plan.has_metadata_dir).then(|| mount(&format!("{name}m")));
-        let letters = ('a'..).take(if is_broker { plan.log_dirs } else { 1 });
-        let log_dirs: Vec<_> = letters
+
+        let has_metadata_dir = is_broker && plan.has_metadata_dir;
+        let metadata_dir = has_metadata_dir.then(|| mount(&format!("{name}m")));
+        let log_dir_count = if is_broker { plan.log_dirs } else { 1 };
+        let log_dirs: Vec<_> = ('a'..)
+            .take(log_dir_count)
             .map(|letter| mount(&format!("{name}{letter}")))
             .collect();
+
         Self {
             id,
             name,
@@ -97,7 +111,7 @@ impl Node {
             is_controller,
             is_voter: Cell::new(false),
             address: Cell::new(Ipv4Addr::new(10, 0, 0, id as u8)),
-            volumes: metadata.into_iter().chain(log_dirs.clone()).collect(),
+            volumes: metadata_dir.into_iter().chain(log_dirs.clone()).collect(),
             log_dirs,
             failing_disks: Cell::default(),
             pending_crash: Cell::default(),
@@ -128,10 +142,13 @@ impl Node {
         Ok(())
     }
 
+    /// Returns the configuration for the next start, with the current address and controllers.
     fn config(&self, cluster: &Cluster) -> Result<BrokerConfig> {
         let plan = &cluster.plan;
-        let (mut roles, mut listeners) = (Vec::new(), Vec::new());
+        let mut roles = Vec::new();
+        let mut listeners = Vec::new();
         let mut settings = plan.settings();
+
         if self.is_broker {
             let host = if plan.seed.enables("host names") {
                 self.name.clone()
@@ -143,12 +160,11 @@ impl Node {
                 "PLAINTEXT://{host}:{CLIENT_PORT},INTERNAL://{host}:{BROKER_PORT}"
             ));
             settings.push(("inter.broker.listener.name", "INTERNAL".to_owned()));
-            settings.extend(
-                self.id
-                    .checked_rem(plan.racks)
-                    .map(|rack| ("broker.rack", format!("rack-{rack}"))),
-            );
+            if plan.racks > 0 {
+                settings.push(("broker.rack", format!("rack-{}", self.id % plan.racks)));
+            }
         }
+
         if self.is_controller {
             roles.push("controller");
             listeners.push(format!(
@@ -156,22 +172,8 @@ impl Node {
                 self.name
             ));
         }
-        let controllers = cluster
-            .nodes_where(|node| node.is_controller)
-            .into_iter()
-            .map(|node| {
-                let id = if plan.has_dynamic_quorum {
-                    String::new()
-                } else {
-                    format!("{}@", node.id)
-                };
-                format!("{id}{}:{CONTROLLER_PORT}", node.name)
-            });
-        let quorum = if plan.has_dynamic_quorum {
-            "controller.quorum.bootstrap.servers"
-        } else {
-            "controller.quorum.voters"
-        };
+
+        let log_dirs = self.log_dirs.iter().copied().map(path);
         settings.extend([
             ("node.id", self.id.to_string()),
             ("process.roles", roles.join(",")),
@@ -181,16 +183,14 @@ impl Node {
                 "listener.security.protocol.map",
                 "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT".to_owned(),
             ),
-            (quorum, ottla_client::join(controllers, ",")),
-            (
-                "log.dirs",
-                ottla_client::join(self.log_dirs.iter().copied().map(path), ","),
-            ),
+            quorum_setting(cluster),
+            ("log.dirs", ottla_client::join(log_dirs, ",")),
             ("metadata.log.dir", path(self.volumes[0])),
             ("auto.create.topics.enable", "false".to_owned()),
             ("group.share.max.delivery.count.limit", "25".to_owned()),
             ("ottla.console.listeners", String::new()),
         ]);
+
         let overrides: Vec<_> = settings
             .into_iter()
             .map(|(key, value)| (key.to_owned(), value))
@@ -202,49 +202,65 @@ impl Node {
         })?)
     }
 
-    /// Keeps the node running, unless it is held. A node that was ready must not exit without a
-    /// reason.
+    /// Keeps the node running, unless it is held.
     pub async fn supervise(&self, cluster: &Cluster) {
         let mut interval = tokio::time::interval(POLL_INTERVAL);
         loop {
             interval.tick().await;
-            if self.process.get().is_some_and(|id| {
-                kernel::with(|kernel| std::mem::take(&mut kernel.processes[id].needs_restart))
-            }) {
+
+            if self.take_restart_request() {
                 self.signals.borrow().is_ready.store(false, Relaxed);
                 drop(self.crash(Crash::Kill));
             }
+
             if let Some(error) = self.error() {
-                if self.signals.borrow().is_ready.swap(false, Relaxed)
-                    && self.failing_disks.get() == 0
-                {
-                    fail(format!("{} has exited: {error}", self.name));
-                }
-                if self.holds.get() == 0
-                    && let Err(why) = Self::follow_advice(&error)
-                {
-                    info!("the operator has failed: {why:#}");
-                }
-                // Restart backoff of the service manager.
-                sleep(Duration::from_secs(5)).await;
+                self.handle_exit(&error);
+                sleep(RESTART_BACKOFF).await;
             }
-            if self.process().is_none() && self.holds.get() == 0 {
-                self.start(self.config(cluster).unwrap_or_else(|error| fail(error)));
+
+            if self.process().is_none() && !self.is_held() {
+                let config = self.config(cluster).unwrap_or_else(|error| fail(error));
+                self.start(config);
             }
         }
     }
 
-    /// Does what an error at startup tells the operator to do, in the case that the documentation
-    /// names.
-    fn follow_advice(error: &str) -> Result<()> {
-        if let Some((_, rest)) = error.split_once("exists in two log directories: ") {
-            let copies = rest.split([' ', '.']).filter(|word| word.starts_with(ROOT));
-            let older =
-                any(copies
-                    .min_by_key(|path| fs::metadata(path).and_then(|copy| copy.created()).ok()))?;
-            info!("removing {older}");
-            fs::remove_dir_all(older)?;
+    /// Returns and clears [`Process::needs_restart`] of the latest process.
+    fn take_restart_request(&self) -> bool {
+        let Some(process) = self.process.get() else {
+            return false;
+        };
+        kernel::with(|kernel| std::mem::take(&mut kernel.processes[process].needs_restart))
+    }
+
+    /// Reacts to the error with which the process has exited. A node that was ready may exit only
+    /// because of a failing disk.
+    fn handle_exit(&self, error: &str) {
+        let was_ready = self.signals.borrow().is_ready.swap(false, Relaxed);
+        if was_ready && self.failing_disks.get() == 0 {
+            fail(format!("{} has exited: {error}", self.name));
         }
+
+        if !self.is_held()
+            && let Err(why) = Self::follow_advice(error)
+        {
+            info!("the operator has failed: {why:#}");
+        }
+    }
+
+    /// Follows the advice of one error at startup: if a partition exists in two log directories,
+    /// the operator removes the older copy.
+    fn follow_advice(error: &str) -> Result<()> {
+        let Some((_, rest)) = error.split_once("exists in two log directories: ") else {
+            return Ok(());
+        };
+
+        let copies = rest.split([' ', '.']).filter(|word| word.starts_with(ROOT));
+        let created = |path: &str| fs::metadata(path).and_then(|copy| copy.created()).ok();
+        let older = any(copies.min_by_key(|path| created(path)))?;
+
+        info!("removing {older}");
+        fs::remove_dir_all(older)?;
         Ok(())
     }
 
@@ -252,28 +268,13 @@ impl Node {
         let signals = Arc::new(Signals::default());
         self.signals.replace(signals.clone());
 
-        kernel::with(|kernel| {
-            kernel
-                .network
-                .names
-                .insert(self.name.clone(), self.address.get())
-        });
-        let mut process = Process::new(&self.name, self.address.get(), self.volumes.clone());
+        let address = self.address.get();
+        kernel::with(|kernel| kernel.network.names.insert(self.name.clone(), address));
+
+        let mut process = Process::new(&self.name, address, self.volumes.clone());
         process.pending_crash = self.pending_crash.get();
-        self.process.set(Some(kernel::spawn(process, move || {
-            info!("process started");
-            // As in a real node, the runtime ends with the process.
-            let runtime = Box::leak(Box::new(
-                ottla_broker::threads().unwrap_or_else(|error| fail(error)),
-            ));
-            match runtime.block_on(serve(Arc::new(config), &signals)) {
-                Ok(()) => info!("process stopped"),
-                Err(why) => {
-                    error!("process exited: {why}");
-                    signals.error.get_or_init(|| why.to_string());
-                }
-            }
-        })));
+        let id = kernel::spawn(process, move || run_process(config, &signals));
+        self.process.set(Some(id));
     }
 
     /// Returns the running process.
@@ -292,11 +293,16 @@ impl Node {
         self.signals.borrow().error.get().cloned()
     }
 
+    fn is_held(&self) -> bool {
+        self.holds.get() > 0
+    }
+
     pub fn hold(&self) -> Hold<'_> {
         self.holds.update(|holds| holds + 1);
         Hold(self)
     }
 
+    /// Ends the process at once. The node stays down until the hold is dropped.
     pub fn crash(&self, crash: Crash) -> Hold<'_> {
         if let Some(process) = self.process.get() {
             info!("{crash:?} of {}", self.name);
@@ -308,19 +314,21 @@ impl Node {
     /// Kills the node and gives it another address, like a pod that is scheduled again. The old
     /// address stops responding.
     pub fn relocate(&self) -> Hold<'_> {
-        let old = self
-            .address
-            .replace(Ipv4Addr::from_bits(self.address.get().to_bits() + 256));
-        kernel::with(|kernel| kernel.power_off(old));
+        // Only the third byte changes, so the last one still shows the node id.
+        let old_address = self.address.get();
+        self.address
+            .set(Ipv4Addr::from_bits(old_address.to_bits() + 256));
+
+        kernel::with(|kernel| kernel.power_off(old_address));
         self.crash(Crash::Kill)
     }
 
     /// Lets this process and the next ones crash at a file call.
     pub fn set_pending_crash(&self, crash: Option<Crash>) {
         self.pending_crash.set(crash);
-        self.process().inspect(|process| {
-            kernel::with(|kernel| kernel.processes[*process].pending_crash = crash)
-        });
+        if let Some(process) = self.process() {
+            kernel::with(|kernel| kernel.processes[process].pending_crash = crash);
+        }
     }
 
     /// Stops the node cleanly, or kills it after the grace period.
@@ -328,6 +336,7 @@ impl Node {
         info!("stopping {}", self.name);
         let hold = self.hold();
         self.signals.borrow().stop.notify_one();
+
         if self.ends_within(GRACE_PERIOD).await {
             hold
         } else {
@@ -335,6 +344,7 @@ impl Node {
         }
     }
 
+    /// Waits for the end of the running process, if there is one. Returns false after `limit`.
     pub async fn ends_within(&self, limit: Duration) -> bool {
         let process = self.process();
         let ended = async {
@@ -343,6 +353,42 @@ impl Node {
             }
         };
         timeout(limit, ended).await.is_ok()
+    }
+}
+
+/// Returns the setting that lists the controllers, in the format of the plan's kind of quorum.
+fn quorum_setting(cluster: &Cluster) -> (&'static str, String) {
+    let controllers = cluster.nodes_where(|node| node.is_controller);
+    let address = |node: &Node| format!("{}:{CONTROLLER_PORT}", node.name);
+
+    if cluster.plan.has_dynamic_quorum {
+        let servers = controllers.into_iter().map(address);
+        (
+            "controller.quorum.bootstrap.servers",
+            ottla_client::join(servers, ","),
+        )
+    } else {
+        let voters = controllers
+            .into_iter()
+            .map(|node| format!("{}@{}", node.id, address(node)));
+        ("controller.quorum.voters", ottla_client::join(voters, ","))
+    }
+}
+
+/// The main function of a node's process.
+fn run_process(config: BrokerConfig, signals: &Signals) {
+    info!("process started");
+
+    // As in a real node, the runtime ends with the process.
+    let runtime = ottla_broker::threads().unwrap_or_else(|error| fail(error));
+    let runtime = Box::leak(Box::new(runtime));
+
+    match runtime.block_on(serve(Arc::new(config), signals)) {
+        Ok(()) => info!("process stopped"),
+        Err(why) => {
+            error!("process exited: {why}");
+            signals.error.get_or_init(|| why.to_string());
+        }
     }
 }
 
@@ -358,6 +404,7 @@ async fn serve(config: Arc<BrokerConfig>, signals: &Signals) -> Result<()> {
             return Ok(());
         }
     };
+
     let running = async {
         broker.serve_clients().await?;
         signals.is_ready.store(true, Relaxed);
@@ -368,6 +415,7 @@ async fn serve(config: Arc<BrokerConfig>, signals: &Signals) -> Result<()> {
         result = running => result,
         () = signals.stop.notified() => Ok(()),
     };
+
     broker.close().await;
     result
 }

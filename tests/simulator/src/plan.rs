@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::kernel::Hardware;
 
 /// Settings of all nodes, with the values from which a seed chooses. An empty value leaves the
-/// setting out.
+/// setting out, and a repeated value is chosen more often.
 const SETTINGS: &[(&str, &[&str])] = &[
     ("auto.leader.rebalance.enable", &["", "", "false"]),
     ("broker.heartbeat.interval.ms", &["", "", "500"]),
@@ -80,6 +80,7 @@ const SETTINGS: &[(&str, &[&str])] = &[
     ("transaction.state.log.load.buffer.size", &["", "1"]),
     ("transaction.state.log.num.partitions", &["1", "3"]),
 ];
+/// The settings that get [`Plan::replication_factor`].
 const REPLICATION_FACTORS: [&str; 5] = [
     "default.replication.factor",
     "offsets.topic.replication.factor",
@@ -87,6 +88,7 @@ const REPLICATION_FACTORS: [&str; 5] = [
     "share.coordinator.state.topic.replication.factor",
     "transaction.state.log.replication.factor",
 ];
+/// The settings that get [`Plan::min_isr`].
 const MIN_ISRS: [&str; 4] = [
     "min.insync.replicas",
     "rlmm.config.remote.log.metadata.topic.min.isr",
@@ -94,6 +96,8 @@ const MIN_ISRS: [&str; 4] = [
     "transaction.state.log.min.isr",
 ];
 
+/// The source of named choices.
+///
 /// Each choice depends only on the seed and its name, so a new choice leaves the others unchanged.
 #[derive(Clone, Copy, Debug)]
 pub struct Seed(pub u64);
@@ -111,25 +115,32 @@ impl Seed {
     }
 }
 
+/// The cluster that a seed starts with, and the pace of its run.
 #[derive(Debug)]
 pub struct Plan {
     pub seed: Seed,
+
     pub brokers: usize,
     pub voters: usize,
     pub has_dedicated_controllers: bool,
     pub has_dynamic_quorum: bool,
+    /// Number of racks, or 0 for brokers without `broker.rack`.
     pub racks: i32,
+    /// Number of log directories of each broker.
     pub log_dirs: usize,
+    /// Whether brokers have a separate volume for the metadata log.
     pub has_metadata_dir: bool,
     /// The release whose feature levels the cluster starts with; `None` for the latest.
     pub release: Option<&'static str>,
-    /// Of all topics.
+
+    /// The replication factor of all topics.
     pub replication_factor: usize,
     /// No topic ever has a lower `min.insync.replicas`.
     pub min_isr: usize,
     /// Whether brokers sync each write.
     pub is_durable: bool,
     pub is_tiered: bool,
+
     /// Average time between two requests of a client.
     pub pause: Duration,
     /// No round starts after this time.
@@ -141,36 +152,44 @@ impl Plan {
     pub fn new(seed: Seed) -> Self {
         let brokers = seed.choose("brokers", &[1, 2, 3, 3, 3, 3, 3, 4, 4, 4, 5, 6, 7]);
         let has_dedicated_controllers = seed.enables("dedicated controllers");
-        let voters = seed.choose("voters", &[1, 1, 2, 3, 3, 3, 3, 5]);
+        let mut voters = seed.choose("voters", &[1, 1, 2, 3, 3, 3, 3, 5]);
+        if !has_dedicated_controllers {
+            voters = voters.min(brokers);
+        }
+
         let replication_factor = seed
             .choose("replication factor", &[1, 2, 3, 3, 3, 3, 3, 4])
             .min(brokers);
-        let (has_dynamic_quorum, releases) =
-            (seed.enables("dynamic quorum"), ["3.7", "3.9", "4.0", "4.1"]);
+        let min_isr = seed
+            .choose("min ISR", &[1, 2, 2, 2])
+            .min(replication_factor);
+
+        // Dynamic quorums (KIP-853) exist since release 3.9.
+        let has_dynamic_quorum = seed.enables("dynamic quorum");
+        let old_releases: &[&str] = if has_dynamic_quorum {
+            &["3.9", "4.0", "4.1"]
+        } else {
+            &["3.7", "3.9", "4.0", "4.1"]
+        };
         let is_old = seed.choose("old release", &[false, false, false, true]);
+
         let (pause_ms, duration_s) = seed.choose(
             "pace",
             &[(100, 60), (300, 180), (300, 180), (1000, 400), (3000, 900)],
         );
+
         Self {
             seed,
             brokers,
-            voters: if has_dedicated_controllers {
-                voters
-            } else {
-                voters.min(brokers)
-            },
+            voters,
             has_dedicated_controllers,
             has_dynamic_quorum,
             racks: seed.choose("racks", &[0, 0, 2, 3]),
             log_dirs: seed.choose("log directories", &[1, 1, 2, 3]),
             has_metadata_dir: seed.enables("metadata directory"),
-            release: is_old
-                .then(|| seed.choose("release", &releases[usize::from(has_dynamic_quorum)..])),
+            release: is_old.then(|| seed.choose("release", old_releases)),
             replication_factor,
-            min_isr: seed
-                .choose("min ISR", &[1, 2, 2, 2])
-                .min(replication_factor),
+            min_isr,
             is_durable: seed.choose("durable", &[false, false, true]),
             is_tiered: seed.choose("tiered", &[false, false, true]),
             pause: Duration::from_millis(pause_ms),
@@ -188,25 +207,27 @@ impl Plan {
 
     /// Returns the settings that all nodes share.
     pub fn settings(&self) -> Vec<(&'static str, String)> {
-        let chosen = SETTINGS
+        let mut settings: Vec<_> = SETTINGS
             .iter()
-            .map(|(key, values)| (*key, self.seed.choose(key, values).to_owned()));
-        let mut settings: Vec<_> = chosen.filter(|(_, value)| !value.is_empty()).collect();
+            .map(|(key, values)| (*key, self.seed.choose(key, values).to_owned()))
+            .filter(|(_, value)| !value.is_empty())
+            .collect();
+
         // Removes the default of a node without a configuration file.
         settings.push(("controller.quorum.bootstrap.servers", String::new()));
         settings.extend(REPLICATION_FACTORS.map(|key| (key, self.replication_factor.to_string())));
         settings.extend(MIN_ISRS.map(|key| (key, self.min_isr.to_string())));
-        settings.extend(
-            self.is_durable
-                .then(|| ("log.flush.interval.messages", "1".to_owned())),
-        );
-        settings.extend(
-            self.is_tiered
-                .then(|| ("ottla.tiered.url", "file:///sim/store/objects".to_owned())),
-        );
+
+        if self.is_durable {
+            settings.push(("log.flush.interval.messages", "1".to_owned()));
+        }
+        if self.is_tiered {
+            settings.push(("ottla.tiered.url", "file:///sim/store/objects".to_owned()));
+        }
         settings
     }
 
+    /// Returns the value of a shared setting, or `None` if the nodes use its default.
     pub fn setting(&self, key: &str) -> Option<String> {
         self.settings()
             .into_iter()

@@ -1,9 +1,13 @@
 //! The log and the result of one run.
+//!
+//! [`start`] installs the log, which also counts the executed log statements. Every run ends in
+//! [`finish`], which prints the [`Report`]. Any thread can end the run with [`fail`].
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::BTreeMap;
 use std::fmt::{self, Write as _};
 use std::io::{self, Write as _};
+use std::panic::PanicHookInfo;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -12,7 +16,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
 use tracing::field::Field;
-use tracing::{Event, Level, Subscriber};
+use tracing::{Event, Level, Metadata, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use tracing_subscriber::util::SubscriberInitExt as _;
@@ -29,59 +33,75 @@ pub static RARE_EVENT_PROCESS: AtomicUsize = AtomicUsize::new(kernel::SCENARIO);
 static OUTPUT: OnceLock<Output> = OnceLock::new();
 static COUNTERS: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
 
+/// The result of a run, which a campaign reads as JSON.
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     pub finding: Option<String>,
+    /// The hash of the run: see [`kernel::Kernel::trace`].
     pub trace: u64,
     pub simulated: Duration,
     /// Completed actions by name, and executed log statements by `file:line`.
     pub counters: BTreeMap<String, u64>,
 }
 
+/// The options that determine the output of a run.
 #[derive(Default)]
 pub struct Output {
     pub seed: u64,
-    /// Without it, only the report is printed, as JSON.
+    /// The levels to print. Without them, only the report is printed, as JSON.
     pub log: Option<Targets>,
+    /// The directory that gets a copy of all volumes at the end.
     pub dump: Option<PathBuf>,
 }
 
 /// Starts the log, and turns panics and endless loops into findings.
 pub fn start(output: Output) {
+    // The events from level INFO up are counted even if they are not printed.
     let printed = output.log.clone().unwrap_or_default();
-    let levels = printed
+    let max_level = printed
         .iter()
         .map(|(_, level)| level)
-        .chain(printed.default_level());
-    let level = levels.fold(LevelFilter::INFO, LevelFilter::max);
+        .chain(printed.default_level())
+        .fold(LevelFilter::INFO, LevelFilter::max);
     tracing_subscriber::registry()
         .with(Log { printed })
-        .with(level)
+        .with(max_level)
         .init();
     OUTPUT.get_or_init(|| output);
-    std::panic::set_hook(Box::new(|panic| {
-        let was_simulated = kernel::is_simulated();
-        kernel::detach();
-        let backtrace = Backtrace::capture();
-        if backtrace.status() == BacktraceStatus::Captured {
-            eprintln!("{backtrace}");
+
+    std::panic::set_hook(Box::new(report_panic));
+    std::thread::spawn(watch_for_standstill);
+}
+
+/// Ends the run after a panic, which is a finding if a simulated thread has caused it.
+fn report_panic(panic: &PanicHookInfo<'_>) {
+    let was_simulated = kernel::is_simulated();
+    kernel::detach();
+
+    let backtrace = Backtrace::capture();
+    if backtrace.status() == BacktraceStatus::Captured {
+        eprintln!("{backtrace}");
+    }
+
+    // A panic inside the kernel also ends here, because its thread counts as not simulated.
+    if !was_simulated {
+        eprintln!("the simulator {panic}");
+        std::process::exit(2);
+    }
+
+    let name = kernel::with(|kernel| kernel.caller().name.clone());
+    fail(format!("{name} {panic}").replace('\n', " "))
+}
+
+/// Ends the run if the simulated time stands still. This thread runs outside the simulation.
+fn watch_for_standstill() {
+    loop {
+        let before = now();
+        std::thread::sleep(STANDSTILL_MAX);
+        if now() == before {
+            fail("a thread runs without system calls");
         }
-        if !was_simulated {
-            eprintln!("the simulator {panic}");
-            std::process::exit(2);
-        }
-        let name = kernel::with(|kernel| kernel.caller().name.clone());
-        fail(format!("{name} {panic}").replace('\n', " "))
-    }));
-    std::thread::spawn(|| {
-        loop {
-            let before = now();
-            std::thread::sleep(STANDSTILL_MAX);
-            if now() == before {
-                fail("a thread runs without system calls");
-            }
-        }
-    });
+    }
 }
 
 /// Returns the simulated time since the start.
@@ -91,7 +111,7 @@ pub fn now() -> Duration {
 
 /// Increases a counter, and returns its value.
 pub fn count(name: &str, by: usize) -> u64 {
-    // The memory does not belong to the calling node.
+    // Inside the kernel, new counters do not count as heap memory of the calling node.
     kernel::with(|_| {
         let mut counters = COUNTERS.lock().unwrap_or_else(PoisonError::into_inner);
         let count = counters.entry(name.to_owned()).or_default();
@@ -108,6 +128,7 @@ pub fn fail(finding: impl fmt::Display) -> ! {
 /// Prints the result and ends the process. The exit code is 1 after a finding.
 pub fn finish(finding: Option<String>) -> ! {
     kernel::detach();
+
     let output = OUTPUT.get_or_init(Output::default);
     let report = Report {
         finding,
@@ -118,11 +139,13 @@ pub fn finish(finding: Option<String>) -> ! {
             .map(|counters| counters.clone())
             .unwrap_or_default(),
     };
+
     if let Some(directory) = &output.dump
         && let Err(error) = dump(directory)
     {
         eprintln!("failed to write to {}: {error}", directory.display());
     }
+
     if output.log.is_some() {
         let verdict = report.finding.as_deref().unwrap_or("no finding");
         print(&format!(
@@ -141,17 +164,18 @@ fn print(line: &str) {
     }
 }
 
+/// Copies the files of all volumes into a real directory.
 fn dump(directory: &Path) -> io::Result<()> {
-    for volume in kernel::with(|kernel| std::mem::take(&mut kernel.volumes)) {
+    let volumes = kernel::with(|kernel| std::mem::take(&mut kernel.volumes));
+    for volume in volumes {
         for (path, id) in volume.walk() {
-            let (path, inode) = (
-                directory.join(format!("{}{path}", volume.name)),
-                volume.inode(id),
-            );
+            let target = directory.join(format!("{}{path}", volume.name));
+            let inode = volume.inode(id);
+
             if inode.is_directory {
-                std::fs::create_dir_all(path)?;
+                std::fs::create_dir_all(target)?;
             } else {
-                let mut file = std::fs::File::create_new(path)?;
+                let mut file = std::fs::File::create_new(target)?;
                 file.write_all(inode.file.written())?;
                 file.set_len(inode.file.len() as u64)?;
             }
@@ -170,40 +194,65 @@ impl<S: Subscriber> Layer<S> for Log {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         let statement = event.metadata();
         if statement.name() == "incomplete_truncation" {
-            kernel::with(|kernel| {
-                let id = kernel.caller_id();
-                let process = &mut kernel.processes[id];
-                let is_full = process
-                    .volumes
-                    .iter()
-                    .any(|volume| kernel.volumes[*volume].faults.limit_bytes.is_some());
-                process.needs_restart |= is_full || process.is_out_of_descriptors;
-            });
+            restart_if_exhausted();
         }
-        if let (Some(file), Some(line)) = (statement.file(), statement.line())
-            && *statement.level() <= Level::INFO
-            && file.starts_with("src/")
-        {
-            let count = count(&format!("{file}:{line}"), 1);
-            if kernel::with(|kernel| kernel.random.u64(..count) == 0) {
-                RARE_EVENT_PROCESS.store(kernel::with(|kernel| kernel.caller_id()), Relaxed);
-                RARE_EVENT.notify_waiters();
-            }
-        }
+
+        count_statement(statement);
+
         if self
             .printed
             .would_enable(statement.target(), statement.level())
         {
-            let (now, name) =
-                kernel::with(|kernel| (kernel.now.as_secs_f64(), kernel.caller().name.clone()));
-            let mut line = format!("{now:9.4} {name:8} {:5}", statement.level());
-            event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
-                let _ = match field.name() {
-                    "message" => write!(line, " {value:?}"),
-                    name => write!(line, " {name}={value:?}"),
-                };
-            });
-            kernel::with(|_| print(&line));
+            print_event(event);
         }
     }
+}
+
+/// Requests a restart of the calling node if it lacks disk space or file descriptors, which
+/// explains why it could not complete a truncation.
+fn restart_if_exhausted() {
+    kernel::with(|kernel| {
+        let id = kernel.caller_id();
+        let process = &mut kernel.processes[id];
+        let is_full = process
+            .volumes
+            .iter()
+            .any(|volume| kernel.volumes[*volume].faults.limit_bytes.is_some());
+        process.needs_restart |= is_full || process.is_out_of_descriptors;
+    });
+}
+
+/// Counts a log statement of the product from level INFO up, and sometimes notifies [`RARE_EVENT`].
+fn count_statement(statement: &Metadata<'_>) {
+    let (Some(file), Some(line)) = (statement.file(), statement.line()) else {
+        return;
+    };
+    if *statement.level() > Level::INFO || !file.starts_with("src/") {
+        return;
+    }
+
+    // The n-th execution of a statement counts as rare with a probability of 1/n.
+    let executions = count(&format!("{file}:{line}"), 1);
+    let is_rare = kernel::with(|kernel| kernel.random.u64(..executions) == 0);
+    if is_rare {
+        let process = kernel::with(|kernel| kernel.caller_id());
+        RARE_EVENT_PROCESS.store(process, Relaxed);
+        RARE_EVENT.notify_waiters();
+    }
+}
+
+fn print_event(event: &Event<'_>) {
+    let (now_s, name) =
+        kernel::with(|kernel| (kernel.now.as_secs_f64(), kernel.caller().name.clone()));
+    let mut line = format!("{now_s:9.4} {name:8} {:5}", event.metadata().level());
+    event.record(&mut |field: &Field, value: &dyn fmt::Debug| {
+        let _ = match field.name() {
+            "message" => write!(line, " {value:?}"),
+            name => write!(line, " {name}={value:?}"),
+        };
+    });
+
+    // Inside the kernel, the lock of stdout uses real system calls, so printing does not change the
+    // course of the seed.
+    kernel::with(|_| print(&line));
 }

@@ -23,65 +23,66 @@ const STEPS_MAX: u64 = 300_000;
 /// Limit for a whole run, which only a client or a tool that hangs can reach.
 const DURATION_MAX: Duration = Duration::from_secs(3 * 3600);
 
+const SCENARIO_STACK_BYTES: usize = 16 << 20;
+
 /// Returns the first finding as an error. Findings in other tasks end the process.
 pub fn run(seed: u64, until: Option<Duration>) -> Result<()> {
     let plan = Plan::new(Seed(seed));
-    kernel::boot(
-        seed,
-        plan.hardware,
-        Process::new("scenario", CLIENT_ADDRESS, Vec::new()),
-    );
-    kernel::with(|kernel| {
-        kernel.alarm = Some(match until {
-            Some(time) => (time, || report::finish(None)),
-            None => (DURATION_MAX, || {
-                report::fail("the time limit has ended the run")
-            }),
-        })
-    });
+    let process = Process::new("scenario", CLIENT_ADDRESS, Vec::new());
+    kernel::boot(seed, plan.hardware, process);
+
+    let alarm: (Duration, fn() -> !) = match until {
+        Some(time) => (time, || report::finish(None)),
+        None => (DURATION_MAX, || {
+            report::fail("the time limit has ended the run")
+        }),
+    };
+    kernel::with(|kernel| kernel.alarm = Some(alarm));
+
     // This thread has already initialized its hash keys from real randomness, so the scenario needs
     // a new one.
     let scenario = std::thread::Builder::new()
-        .stack_size(16 << 20)
+        .stack_size(SCENARIO_STACK_BYTES)
         .spawn(move || {
             fastrand::seed(seed);
-            let runtime = Box::leak(Box::new(
-                tokio::runtime::Builder::new_current_thread()
-                    .enable_all()
-                    .build()?,
-            ));
-            Box::leak(Box::new(LocalSet::new())).block_on(runtime, simulate(plan))
-        });
-    scenario?
+            let runtime = tokio::runtime::Builder::new_current_thread()
+                .enable_all()
+                .build()?;
+            let runtime = Box::leak(Box::new(runtime));
+            let tasks = Box::leak(Box::new(LocalSet::new()));
+            tasks.block_on(runtime, simulate(plan))
+        })?;
+    scenario
         .join()
         .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 async fn simulate(plan: Plan) -> Result<()> {
     info!("{plan:?}");
-    info!(
-        "{}",
-        ottla_client::join(
-            plan.settings()
-                .iter()
-                .map(|(key, value)| format!("{key}={value}")),
-            " "
-        )
-    );
+    let settings = plan
+        .settings()
+        .into_iter()
+        .map(|(key, value)| format!("{key}={value}"));
+    info!("{}", ottla_client::join(settings, " "));
+
     let cluster = Cluster::start(plan)?;
     report::count("nodes", cluster.nodes().len());
     spawn_local(leaks::watch_for_busy_loops(cluster));
     spawn_local(durability::watch(cluster));
+
+    // Some clusters have faults during their first start.
     if one_in(5) {
         run_all(cluster, choose(cluster, FAULTS, 1..=2)).await;
     }
     recovery::create_probe_topic(cluster).await;
+
     let load = Load::start(cluster).await?;
     let end = now() + cluster.plan.duration;
     while now() < end && kernel::with(|kernel| kernel.steps) < STEPS_MAX {
         round(cluster).await?;
         wait_up_to(5).await;
     }
+
     info!("the faults have ended");
     recovery::await_recovery(cluster).await;
     load.finish(cluster).await?;
@@ -90,16 +91,20 @@ async fn simulate(plan: Plan) -> Result<()> {
         leaks::check_state(cluster).await
     })
     .await;
+
     if !cluster.plan.is_tiered && one_in(3) {
         recovery::check_blackout(cluster).await?;
     }
+
     // This waits for the delays of file deletions, during which little else is tested.
     if one_in(3) {
         leaks::check(cluster).await?;
     }
+
     Ok(())
 }
 
+/// The kinds of rounds, named after the lists of [`actions`](crate::actions).
 #[derive(Clone, Copy)]
 enum Round {
     Faults,
@@ -107,44 +112,57 @@ enum Round {
     Procedure,
 }
 
+/// Runs one round of a random kind. Each seed prefers one kind.
 async fn round(cluster: &'static Cluster) -> Result<()> {
     use Round::{Faults, Loss, Procedure};
+
+    let mut actions = choose(cluster, FAULTS, 0..=4);
+    actions.extend(choose(cluster, OPERATIONS, 0..=6));
+
     let preferred = cluster
         .plan
         .seed
         .choose("round", &[Faults, Loss, Procedure]);
-    let mut actions = choose(cluster, FAULTS, 0..=4);
-    actions.extend(choose(cluster, OPERATIONS, 0..=6));
-    match if fastrand::bool() {
+    let kind = if fastrand::bool() {
         preferred
     } else {
         any([Faults, Faults, Loss, Procedure])?
-    } {
+    };
+
+    match kind {
+        Loss if cluster.plan.replication_factor > 1 => run_loss(cluster, actions).await?,
+        Faults | Loss => run_all(cluster, actions).await,
         Procedure => {
             recovery::await_recovery(cluster).await;
             run_one(cluster, PROCEDURES).await;
         }
-        // Replication covers one loss at a time. During other faults, it does so only with KIP-966.
-        Loss if cluster.plan.replication_factor > 1 => {
-            recovery::await_recovery(cluster).await;
-            if one_in(4)
-                || cluster.plan.min_isr < 2
-                || feature_level("eligible.leader.replicas.version").await? == 0
-            {
-                actions.clear();
-            }
-            cluster.has_loss.set(true);
-            cluster.is_disturbed.set(!actions.is_empty());
-            let loss = async {
-                wait_for_start(10).await;
-                run_one(cluster, LOSSES).await;
-            };
-            tokio::join!(loss, run_all(cluster, actions));
-            recovery::await_repair(cluster).await;
-            cluster.has_loss.set(false);
-        }
-        _ => run_all(cluster, actions).await,
     }
+    Ok(())
+}
+
+/// Destroys data in a healthy cluster, and waits for the repair. The other `actions` may run
+/// meanwhile.
+async fn run_loss(cluster: &'static Cluster, mut actions: Vec<&Action>) -> Result<()> {
+    recovery::await_recovery(cluster).await;
+
+    // Replication covers one loss at a time. During other faults, it does so only with KIP-966.
+    let runs_alone = one_in(4)
+        || cluster.plan.min_isr < 2
+        || feature_level("eligible.leader.replicas.version").await? == 0;
+    if runs_alone {
+        actions.clear();
+    }
+
+    cluster.has_loss.set(true);
+    cluster.is_disturbed.set(!actions.is_empty());
+    let loss = async {
+        wait_for_start(10).await;
+        run_one(cluster, LOSSES).await;
+    };
+    tokio::join!(loss, run_all(cluster, actions));
+
+    recovery::await_repair(cluster).await;
+    cluster.has_loss.set(false);
     Ok(())
 }
 
@@ -160,6 +178,7 @@ pub async fn run_all(cluster: &'static Cluster, actions: Vec<&Action>) {
 
 async fn wait_for_start(spread_s: u64) {
     wait_up_to(spread_s).await;
+
     // Nodes are idle at most random times, so some actions wait until one is in the middle of a
     // change.
     if fastrand::bool() {

@@ -17,36 +17,37 @@ static BUSY_CORES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 /// Runs a seed in another process, which executes only the named test.
 fn run(test: &str, seed: u64) -> Report {
+    // The variable is set only in the child process, which runs the seed and exits.
     if let Ok(core) = std::env::var(CORE_VARIABLE) {
-        crate::simulate(
-            Output {
-                seed,
-                ..Output::default()
-            },
-            None,
-            core.parse().ok(),
-        );
+        let output = Output {
+            seed,
+            ..Output::default()
+        };
+        crate::simulate(output, None, core.parse().ok());
     }
+
     let core = (0..)
         .find(|core| BUSY_CORES.lock().unwrap().insert(*core))
         .unwrap();
-    let mut command = Command::new(std::env::current_exe().unwrap());
-    command.args([
-        &format!("tests::{test}"),
-        "--exact",
-        "--include-ignored",
-        "--nocapture",
-        "--test-threads=1",
-    ]);
-    let output = command
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args([
+            &format!("tests::{test}"),
+            "--exact",
+            "--include-ignored",
+            "--nocapture",
+            "--test-threads=1",
+        ])
         .env(CORE_VARIABLE, core.to_string())
         .output()
         .unwrap();
     BUSY_CORES.lock().unwrap().remove(&core);
-    let start = output.stdout.iter().position(|byte| *byte == b'{');
-    let report: Report =
-        serde_json::from_slice(&output.stdout[start.unwrap_or_else(|| panic!("{output:?}"))..])
-            .unwrap();
+
+    // The report follows the output of the test harness.
+    let Some(start) = output.stdout.iter().position(|byte| *byte == b'{') else {
+        panic!("{output:?}");
+    };
+    let report: Report = serde_json::from_slice(&output.stdout[start..]).unwrap();
+
     assert_eq!(
         report.finding, None,
         "`just simulate {seed}` shows the logs"
@@ -58,10 +59,12 @@ fn run(test: &str, seed: u64) -> Report {
 #[test]
 #[ignore = "runs a seed twice; `just test-quick-seeds` runs it"]
 fn a_seed_repeats_its_trace() {
-    let [first, second] = [1, 1].map(|seed| run("a_seed_repeats_its_trace", seed));
+    let first = run("a_seed_repeats_its_trace", 1);
+    let second = run("a_seed_repeats_its_trace", 1);
     assert!(first == second);
 }
 
+/// Defines an ignored test for each pair of a seed and a name.
 macro_rules! seeds {
     (quick: $($seed:literal $name:ident)*) => {$(
         #[test]

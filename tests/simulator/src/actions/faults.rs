@@ -17,6 +17,8 @@ use crate::report::now;
 pub const DURATION_MAX_S: u64 = 70;
 /// Less than half of the timeout of the history checker's transactions, which must not expire.
 const CLOCK_JUMP_MAX_MS: i64 = 200_000;
+/// Number of crashes after which [`crash_repeatedly`] stops.
+const CRASHES_MAX: usize = 4;
 
 /// Returns a way to end a node that loses no acknowledged data.
 pub fn harmless_crash(cluster: &Cluster, node: &Node) -> Crash {
@@ -28,6 +30,7 @@ pub fn harmless_crash(cluster: &Cluster, node: &Node) -> Crash {
     }
 }
 
+/// Crashes some nodes at the same time, and starts each after its own delay.
 pub async fn crash(cluster: &Cluster) -> Result<()> {
     join_all(cluster.victims().into_iter().map(async |node| {
         let _down = node.crash(harmless_crash(cluster, node));
@@ -37,31 +40,35 @@ pub async fn crash(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Crashes some nodes in the middle of their work on files.
 pub async fn crash_at_file_call(cluster: &Cluster) -> Result<()> {
-    let nodes = cluster.victims().into_iter();
-    let crashes =
-        join_all(nodes.map(|node| crash_repeatedly(node, harmless_crash(cluster, node)))).await;
-    ensure!(crashes.contains(&true), "no crash point was reached");
+    let crashes = cluster
+        .victims()
+        .into_iter()
+        .map(|node| crash_repeatedly(node, harmless_crash(cluster, node)));
+    let has_crashed = join_all(crashes).await;
+    ensure!(has_crashed.contains(&true), "no crash point was reached");
     Ok(())
 }
 
 /// Crashes a node at file calls, also during its next starts. Returns whether a process has ended.
 pub async fn crash_repeatedly(node: &Node, crash: Crash) -> bool {
-    let (end, mut crashes) = (
-        now() + Duration::from_secs(fastrand::u64(10..DURATION_MAX_S)),
-        0,
-    );
+    let end = now() + Duration::from_secs(fastrand::u64(10..DURATION_MAX_S));
     node.set_pending_crash(Some(crash));
-    while now() < end && crashes < 4 {
+
+    let mut crashes = 0;
+    while now() < end && crashes < CRASHES_MAX {
         if node.process().is_some() && node.ends_within(end - now()).await {
             crashes += 1;
         }
         sleep(Duration::from_millis(100)).await;
     }
+
     node.set_pending_crash(None);
     crashes > 0
 }
 
+/// Stops some nodes cleanly.
 pub async fn stop(cluster: &Cluster) -> Result<()> {
     join_all(cluster.victims().into_iter().map(async |node| {
         wait_up_to(5).await;
@@ -72,9 +79,11 @@ pub async fn stop(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Suspends the process of a node, like SIGSTOP. Its connections stay open.
 pub async fn pause(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|_| true)?;
     let process = node.process().context("the node is down")?;
+
     info!("pausing {}", node.name);
     kernel::with(|kernel| kernel.pause(process));
     wait_up_to(DURATION_MAX_S).await;
@@ -82,16 +91,19 @@ pub async fn pause(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Kills a node, and starts it with another address.
 pub async fn relocate(cluster: &Cluster) -> Result<()> {
     let _down = cluster.victim(|_| true)?.relocate();
     wait_up_to(20).await;
     Ok(())
 }
 
+/// Sets the wall clock of a node forward or back, and corrects it later.
 pub async fn clock_jump(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|_| true)?;
     let process = node.process().context("the node is down")?;
     let offset_ms = fastrand::i64(-CLOCK_JUMP_MAX_MS..CLOCK_JUMP_MAX_MS) >> fastrand::u8(..6);
+
     info!(offset_ms, "setting the clock of {}", node.name);
     kernel::with(|kernel| kernel.processes[process].clock_offset_ms = offset_ms);
     wait_up_to(DURATION_MAX_S).await;
@@ -99,9 +111,11 @@ pub async fn clock_jump(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Lets each call of a node that needs a new file descriptor fail with EMFILE.
 pub async fn no_descriptors(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(Node::is_ready)?;
     let process = node.process().context("the node is down")?;
+
     info!("{} has no free file descriptors", node.name);
     kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = true);
     wait_up_to(DURATION_MAX_S).await;
@@ -109,6 +123,7 @@ pub async fn no_descriptors(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Returns the addresses of all nodes and of the clients.
 pub fn machines(cluster: &Cluster) -> Vec<Ipv4Addr> {
     cluster
         .nodes()
@@ -131,34 +146,30 @@ async fn disturb_links(cluster: &Cluster, effect: Effect) -> Result<()> {
         others.collect()
     };
     ensure!(!to.is_empty(), "all machines are on one side");
+
     let port = one_in(3).then_some(any([CLIENT_PORT, CONTROLLER_PORT, BROKER_PORT])?);
-    let reverse = Rule {
-        from: to.clone(),
-        to: from.clone(),
+    let forward = Rule {
+        from: from.clone(),
+        to: to.clone(),
         port,
         effect,
     };
-    let rules = [
-        Rule {
-            from,
-            to,
-            port,
-            effect,
-        },
-        reverse,
-    ];
-    with_rules(
-        if one_in(3) {
-            some(rules)
-        } else {
-            rules.to_vec()
-        },
-        wait_up_to(DURATION_MAX_S),
-    )
-    .await;
+    let reverse = Rule {
+        from: to,
+        to: from,
+        port,
+        effect,
+    };
+    let mut rules = vec![forward, reverse];
+    if one_in(3) {
+        rules = some(rules);
+    }
+
+    with_rules(rules, wait_up_to(DURATION_MAX_S)).await;
     Ok(())
 }
 
+/// Applies rules to the network until `meanwhile` has completed.
 pub async fn with_rules(rules: Vec<Rule>, meanwhile: impl Future<Output = ()>) {
     info!("{rules:?}");
     kernel::with(|kernel| kernel.network.rules.extend(rules.clone()));
@@ -166,22 +177,15 @@ pub async fn with_rules(rules: Vec<Rule>, meanwhile: impl Future<Output = ()>) {
     kernel::with(|kernel| kernel.network.rules.retain(|rule| !rules.contains(rule)));
 }
 
+/// Drops some or all packets between two groups of machines.
 pub async fn partition(cluster: &Cluster) -> Result<()> {
-    disturb_links(
-        cluster,
-        Effect::Drop {
-            percent: any([5, 30, 100, 100, 100])?,
-        },
-    )
-    .await
+    let percent = any([5, 30, 100, 100, 100])?;
+    disturb_links(cluster, Effect::Drop { percent }).await
 }
 
 pub async fn slow_network(cluster: &Cluster) -> Result<()> {
-    disturb_links(
-        cluster,
-        Effect::Delay(Duration::from_millis(any([100, 1000, 10_000])?)),
-    )
-    .await
+    let delay_max = Duration::from_millis(any([100, 1000, 10_000])?);
+    disturb_links(cluster, Effect::Delay(delay_max)).await
 }
 
 pub async fn reject_connections(cluster: &Cluster) -> Result<()> {
@@ -190,7 +194,8 @@ pub async fn reject_connections(cluster: &Cluster) -> Result<()> {
 
 pub async fn reset_connections(_: &Cluster) -> Result<()> {
     for _ in 0..fastrand::u8(1..30) {
-        for connection in some(kernel::with(|kernel| kernel.network.open_connections())) {
+        let connections = kernel::with(|kernel| kernel.network.open_connections());
+        for connection in some(connections) {
             kernel::with(|kernel| kernel.reset(connection));
         }
         wait_up_to(3).await;
@@ -206,6 +211,7 @@ async fn disturb_volume(volume: VolumeId, faults: Faults) -> Result<()> {
     Ok(())
 }
 
+/// Replaces the faults of a volume, and wakes the calls that hang on it.
 pub fn set_faults(volume: VolumeId, faults: Faults) {
     info!("{}: {faults:?}", path(volume));
     kernel::with(|kernel| {
@@ -215,51 +221,53 @@ pub fn set_faults(volume: VolumeId, faults: Faults) {
 }
 
 fn any_volume(cluster: &Cluster) -> Result<VolumeId> {
-    any(&cluster.victim(|_| true)?.volumes).copied()
+    let node = cluster.victim(|_| true)?;
+    any(&node.volumes).copied()
 }
 
+/// Fills a volume, completely or except for a few blocks.
+///
 /// A log directory that is full when its node starts can stay offline, so the operator then
 /// restarts the node.
 pub async fn full_disk(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|_| true)?;
-    let (volume, process) = (
-        *any(&node.volumes)?,
-        node.process().filter(|_| node.is_ready()),
-    );
+    let volume = *any(&node.volumes)?;
+    let ready_process = node.process().filter(|_| node.is_ready());
+
     let used_bytes = kernel::with(|kernel| kernel.volumes[volume].used_bytes);
     let limit_bytes = Some(any([0, used_bytes, used_bytes + 20_000])?);
-    disturb_volume(
-        volume,
-        Faults {
-            limit_bytes,
-            ..Faults::default()
-        },
-    )
-    .await?;
-    if node.process() != process {
+    let faults = Faults {
+        limit_bytes,
+        ..Faults::default()
+    };
+    disturb_volume(volume, faults).await?;
+
+    if node.process() != ready_process {
         drop(node.stop().await);
     }
     Ok(())
 }
 
+/// Lets some or all calls on a volume fail with EIO.
+///
 /// A failed log directory stays offline, so the operator restarts the node afterwards.
 pub async fn failing_disk(cluster: &Cluster) -> Result<()> {
     ensure!(
         !cluster.has_loss.get(),
         "an election does not wait for a failed log directory (decision 31)"
     );
+
     let node = cluster.victim(|_| true)?;
-    let (volume, error_percent) = (*any(&node.volumes)?, any([1, 10, 100])?);
+    let volume = *any(&node.volumes)?;
+    let faults = Faults {
+        error_percent: any([1, 10, 100])?,
+        ..Faults::default()
+    };
+
     node.failing_disks.update(|count| count + 1);
-    disturb_volume(
-        volume,
-        Faults {
-            error_percent,
-            ..Faults::default()
-        },
-    )
-    .await?;
+    disturb_volume(volume, faults).await?;
     let _down = node.stop().await;
+
     // The supervisor must see an exit of the node while the fault still permits it.
     sleep(Duration::from_secs(1)).await;
     node.failing_disks.update(|count| count - 1);
@@ -267,44 +275,42 @@ pub async fn failing_disk(cluster: &Cluster) -> Result<()> {
 }
 
 pub async fn hanging_disk(cluster: &Cluster) -> Result<()> {
-    disturb_volume(
-        any_volume(cluster)?,
-        Faults {
-            hangs: true,
-            ..Faults::default()
-        },
-    )
-    .await
+    let faults = Faults {
+        hangs: true,
+        ..Faults::default()
+    };
+    disturb_volume(any_volume(cluster)?, faults).await
 }
 
 pub async fn slow_disk(cluster: &Cluster) -> Result<()> {
     let delay_max = Duration::from_millis(any([20, 200, 2000])?);
-    disturb_volume(
-        any_volume(cluster)?,
-        Faults {
-            delay_max,
-            ..Faults::default()
-        },
-    )
-    .await
+    let faults = Faults {
+        delay_max,
+        ..Faults::default()
+    };
+    disturb_volume(any_volume(cluster)?, faults).await
 }
 
+/// Repeatedly empties the page cache of all machines, so that reads need the disk.
 pub async fn cold_cache(_: &Cluster) -> Result<()> {
     for _ in 0..fastrand::u8(1..30) {
         kernel::with(|kernel| {
-            kernel
-                .volumes
-                .iter_mut()
-                .for_each(|volume| volume.drop_caches())
+            for volume in &mut kernel.volumes {
+                volume.drop_caches();
+            }
         });
         wait_up_to(3).await;
     }
     Ok(())
 }
 
+/// Lets the object store hang, fail or respond slowly.
 pub async fn store_outage(cluster: &Cluster) -> Result<()> {
     ensure!(cluster.plan.is_tiered, "there is no store");
+
+    // Faults do not affect cached reads.
     kernel::with(|kernel| kernel.volumes[cluster.store].drop_caches());
+
     let faults = any([
         Faults {
             hangs: true,
@@ -318,6 +324,6 @@ pub async fn store_outage(cluster: &Cluster) -> Result<()> {
             delay_max: Duration::from_secs(3),
             ..Faults::default()
         },
-    ]);
-    disturb_volume(cluster.store, faults?).await
+    ])?;
+    disturb_volume(cluster.store, faults).await
 }

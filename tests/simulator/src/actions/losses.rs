@@ -15,7 +15,7 @@ use tracing::info;
 
 use super::faults::{DURATION_MAX_S, crash_repeatedly};
 use crate::cluster::{Cluster, any, connect, feature_level, one_in, some, wait_up_to};
-use crate::kernel::{self, Crash, Volume, VolumeId};
+use crate::kernel::{self, Crash, SECTOR_BYTES, Volume, VolumeId};
 use crate::load::is_compacted;
 use crate::node::{Hold, Node, path};
 
@@ -24,11 +24,11 @@ use crate::node::{Hold, Node, path};
 async fn take_down(cluster: &Cluster, node: &'static Node) -> Hold<'static> {
     let stops_all = cluster.is_disturbed.get() && fastrand::bool();
     let others = cluster.nodes_where(|other| stops_all && other.is_broker && other.id != node.id);
-    let others = join_all(others.into_iter().map(async |other| {
+    let stop_others = join_all(others.into_iter().map(async |other| {
         wait_up_to(5).await;
         other.stop().await
     }));
-    let own = async {
+    let end_node = async {
         wait_up_to(5).await;
         match fastrand::u8(..4) {
             0 => node.crash(Crash::Kill),
@@ -36,14 +36,16 @@ async fn take_down(cluster: &Cluster, node: &'static Node) -> Hold<'static> {
             _ => node.stop().await,
         }
     };
-    let (down, others) = tokio::join!(own, others);
+    let (down, others_down) = tokio::join!(end_node, stop_others);
+
     wait_up_to(DURATION_MAX_S).await;
-    restart_later(others, 20);
+    restart_later(others_down, 20);
     down
 }
 
-fn restart_later(nodes: impl IntoIterator<Item = Hold<'static>>, max_s: u64) {
-    for down in nodes {
+/// Releases each hold in the background, after its own delay of up to `max_s` seconds.
+fn restart_later(holds: impl IntoIterator<Item = Hold<'static>>, max_s: u64) {
+    for down in holds {
         spawn_local(async move {
             wait_up_to(max_s).await;
             drop(down);
@@ -53,20 +55,19 @@ fn restart_later(nodes: impl IntoIterator<Item = Hold<'static>>, max_s: u64) {
 
 /// Returns the paths of the files on some volumes.
 fn files(volumes: &[VolumeId]) -> Vec<String> {
-    let of_volume = |id: &VolumeId| {
-        let root = path(*id);
+    let mut files = Vec::new();
+    for &id in volumes {
+        let root = path(id);
         kernel::with(|kernel| {
-            let volume = &kernel.volumes[*id];
-            let files = volume
-                .walk()
-                .into_iter()
-                .filter(|(_, inode)| !volume.inode(*inode).is_directory);
-            files
-                .map(|(path, _)| format!("{root}{path}"))
-                .collect::<Vec<_>>()
-        })
-    };
-    volumes.iter().flat_map(of_volume).collect()
+            let volume = &kernel.volumes[id];
+            for (path, inode) in volume.walk() {
+                if !volume.inode(inode).is_directory {
+                    files.push(format!("{root}{path}"));
+                }
+            }
+        });
+    }
+    files
 }
 
 /// Returns a few or all of the files that a node can restore, all with the same extension.
@@ -81,28 +82,32 @@ fn restorable_files(cluster: &Cluster, node: &Node) -> Result<Vec<String>> {
         ".snapshot",
         "checkpoint",
     ])?;
-    let has_other_copy = cluster.quorum_survives(node) && !cluster.is_disturbed.get();
+
+    let can_restore_metadata = cluster.quorum_survives(node) && !cluster.is_disturbed.get();
     let mut files = files(&node.volumes);
     files.retain(|path| {
         path.ends_with(suffix)
             && !path.contains("bootstrap")
-            && (has_other_copy || !path.contains(METADATA_TOPIC))
+            && (can_restore_metadata || !path.contains(METADATA_TOPIC))
     });
-    Ok(if one_in(3) {
-        files
+
+    if one_in(3) {
+        Ok(files)
     } else {
-        some(files).into_iter().take(8).collect()
-    })
+        Ok(some(files).into_iter().take(8).collect())
+    }
 }
 
+/// Makes all changes on the volumes of a node durable, so that a power loss does not undo them.
 fn sync(node: &Node) {
     kernel::with(|kernel| {
-        node.volumes
-            .iter()
-            .for_each(|volume| kernel.volumes[*volume].sync_all())
+        for &volume in &node.volumes {
+            kernel.volumes[volume].sync_all();
+        }
     });
 }
 
+/// Cuts the power of a broker, at its file calls or at once.
 pub async fn power_loss(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|node| node.is_broker)?;
     if fastrand::bool() || !crash_repeatedly(node, Crash::PowerLoss).await {
@@ -119,52 +124,70 @@ pub async fn partial_blackout(cluster: &Cluster) -> Result<()> {
         cluster.plan.min_isr > 1 && feature_level("eligible.leader.replicas.version").await? > 0,
         "the election needs ELR"
     );
+
     let mut brokers = cluster.brokers();
     fastrand::shuffle(&mut brokers);
     join_all(brokers.into_iter().zip(1..).map(async |(node, number)| {
-        let _down = node.crash(if number < cluster.plan.replication_factor {
+        let loses_power = number < cluster.plan.replication_factor;
+        let crash = if loses_power {
             Crash::PowerLoss
         } else {
             Crash::Kill
-        });
+        };
+        let _down = node.crash(crash);
         wait_up_to(10).await;
     }))
     .await;
     Ok(())
 }
 
+/// Damages files of a node that is down. The files keep their modification times.
 pub async fn damaged_files(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|_| true)?;
     let _down = take_down(cluster, node).await;
+
     for path in restorable_files(cluster, node)? {
-        let (mut bytes, modified) = (fs::read(&path)?, fs::metadata(&path)?.modified()?);
-        let Some(last) = bytes.iter().rposition(|byte| *byte != 0) else {
-            continue;
-        };
-        let at = fastrand::usize(..=last);
-        let sector = at / 512 * 512..(at + 1).next_multiple_of(512).min(bytes.len());
-        let damage = any([
-            "flipped bit",
-            "zeroed sector",
-            "random sector",
-            "misdirected sector",
-            "truncation",
-        ])?;
-        info!("{damage} at byte {at} of {} in {path}", bytes.len());
-        match damage {
-            "flipped bit" => bytes[at] ^= 1 << fastrand::u8(..8),
-            "zeroed sector" => bytes[sector].fill(0),
-            "random sector" => fastrand::fill(&mut bytes[sector]),
-            "misdirected sector" => {
-                let from = 512 * fastrand::usize(..=(bytes.len() - sector.len()) / 512);
-                bytes.copy_within(from..from + sector.len(), sector.start);
-            }
-            _ => bytes.truncate(at),
-        }
-        fs::write(&path, bytes)?;
-        fs::File::open(&path)?.set_modified(modified)?;
+        damage_file(&path)?;
     }
+
     sync(node);
+    Ok(())
+}
+
+/// Damages a file at a random position before the zeros at its end.
+fn damage_file(path: &str) -> Result<()> {
+    let mut bytes = fs::read(path)?;
+    let modified = fs::metadata(path)?.modified()?;
+    let Some(last_nonzero) = bytes.iter().rposition(|byte| *byte != 0) else {
+        return Ok(());
+    };
+
+    let position = fastrand::usize(..=last_nonzero);
+    let sector_start = position / SECTOR_BYTES * SECTOR_BYTES;
+    let sector = sector_start..(sector_start + SECTOR_BYTES).min(bytes.len());
+    let damage = any([
+        "flipped bit",
+        "zeroed sector",
+        "random sector",
+        "misdirected sector",
+        "truncation",
+    ])?;
+    info!("{damage} at byte {position} of {} in {path}", bytes.len());
+
+    match damage {
+        "flipped bit" => bytes[position] ^= 1 << fastrand::u8(..8),
+        "zeroed sector" => bytes[sector].fill(0),
+        "random sector" => fastrand::fill(&mut bytes[sector]),
+        "misdirected sector" => {
+            let last_sector = (bytes.len() - sector.len()) / SECTOR_BYTES;
+            let source = SECTOR_BYTES * fastrand::usize(..=last_sector);
+            bytes.copy_within(source..source + sector.len(), sector.start);
+        }
+        _ => bytes.truncate(position),
+    }
+
+    fs::write(path, bytes)?;
+    fs::File::open(path)?.set_modified(modified)?;
     Ok(())
 }
 
@@ -173,60 +196,81 @@ pub async fn failing_segments(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|node| node.is_broker)?;
     let mut segments = files(&node.log_dirs);
     segments.retain(|path| path.ends_with(".log") && !path.contains(METADATA_TOPIC));
+
+    // The paths in a directory are sorted, so a segment is closed if the next one is its sibling.
     let closed = segments
         .array_windows()
-        .filter(|[path, next]| Path::new(path).parent() == Path::new(next).parent());
-    let closed =
-        some(closed.filter(|[path, _]| fs::metadata(path).is_ok_and(|file| file.len() >= 512)));
-    ensure!(!closed.is_empty(), "there is no closed segment");
+        .filter(|[path, next]| Path::new(path).parent() == Path::new(next).parent())
+        .map(|[path, _]| path)
+        .filter(|path| fs::metadata(path).is_ok_and(|file| file.len() >= SECTOR_BYTES as u64));
+    let chosen = some(closed);
+    ensure!(!chosen.is_empty(), "there is no closed segment");
+
     // No other loss follows an action that has taken time, even if the broker deletes one of these
     // segments meanwhile.
     sleep(Duration::from_millis(1)).await;
+
     sync(node);
-    for [path, _] in closed.into_iter().take(3) {
-        let at = 512 * any(0..fs::metadata(path)?.len() / 512)?;
-        let damage = any(["zeroed sector", "bad sector", "removal"])?;
-        info!("{damage} at byte {at} in {path}");
-        match damage {
-            "zeroed sector" => {
-                let mut file = fs::File::options().write(true).open(path)?;
-                file.seek(SeekFrom::Start(at))?;
-                file.write_all(&[0; 512])?;
-            }
-            "bad sector" => kernel::with(|kernel| kernel.break_sector(path, at as usize))?,
-            _ => fs::remove_file(path)?,
-        }
+    for path in chosen.into_iter().take(3) {
+        damage_segment(path)?;
     }
     sync(node);
+
     wait_up_to(DURATION_MAX_S).await;
     Ok(())
 }
 
+/// Damages one whole sector of a segment, or removes the segment.
+fn damage_segment(path: &str) -> Result<()> {
+    let sector_bytes = SECTOR_BYTES as u64;
+    let sectors = fs::metadata(path)?.len() / sector_bytes;
+    let position = sector_bytes * any(0..sectors)?;
+    let damage = any(["zeroed sector", "bad sector", "removal"])?;
+    info!("{damage} at byte {position} in {path}");
+
+    match damage {
+        "zeroed sector" => {
+            let mut file = fs::File::options().write(true).open(path)?;
+            file.seek(SeekFrom::Start(position))?;
+            file.write_all(&[0; SECTOR_BYTES])?;
+        }
+        "bad sector" => kernel::with(|kernel| kernel.break_sector(path, position as usize))?,
+        _ => fs::remove_file(path)?,
+    }
+    Ok(())
+}
+
+/// Removes files of a broker that is down, except for those of the metadata log.
 pub async fn missing_files(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|node| node.is_broker)?;
     let _down = take_down(cluster, node).await;
-    for path in restorable_files(cluster, node)?
-        .iter()
-        .filter(|path| !path.contains(METADATA_TOPIC))
-    {
+
+    let mut files = restorable_files(cluster, node)?;
+    files.retain(|path| !path.contains(METADATA_TOPIC));
+    for path in files {
         info!("removing {path}");
         fs::remove_file(path)?;
     }
+
     sync(node);
     Ok(())
 }
 
+/// Removes whole partition directories of a broker that is down.
 pub async fn missing_partitions(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|node| node.is_broker)?;
     let _down = take_down(cluster, node).await;
+
     let files = files(&node.log_dirs);
     let partitions = files
         .iter()
-        .filter_map(|path| path.strip_suffix("/partition.metadata"));
-    for partition in some(partitions.filter(|path| !path.contains(METADATA_TOPIC))) {
+        .filter_map(|path| path.strip_suffix("/partition.metadata"))
+        .filter(|path| !path.contains(METADATA_TOPIC));
+    for partition in some(partitions) {
         info!("removing {partition}");
         fs::remove_dir_all(partition)?;
     }
+
     sync(node);
     Ok(())
 }
@@ -234,6 +278,7 @@ pub async fn missing_partitions(cluster: &Cluster) -> Result<()> {
 /// Takes a snapshot of some volumes of a running node, and lets it become outdated.
 async fn old_snapshots(volumes: &[VolumeId]) -> Vec<(VolumeId, Volume)> {
     info!(?volumes, "taking snapshots");
+    // A snapshot of a disk lacks the page cache, as after a power loss.
     let snapshot = |id: &VolumeId| {
         kernel::with(|kernel| {
             let mut snapshot = kernel.volumes[*id].clone();
@@ -242,6 +287,7 @@ async fn old_snapshots(volumes: &[VolumeId]) -> Vec<(VolumeId, Volume)> {
         })
     };
     let snapshots = volumes.iter().map(snapshot).collect();
+
     wait_up_to(DURATION_MAX_S).await;
     snapshots
 }
@@ -251,20 +297,24 @@ pub async fn returned_files(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|node| node.is_broker)?;
     let snapshots = old_snapshots(&node.log_dirs).await;
     let _down = take_down(cluster, node).await;
+
     let mut returned = 0;
     for (id, snapshot) in snapshots {
         for (name, inode) in snapshot.walk() {
+            // The name looks like `/stream-0/00000000000000000000.log`.
             let path = format!("{}{name}", path(id));
             let is_segment = name.contains("/000") && !is_compacted(&name[1..]);
-            if is_segment
-                && !fs::exists(&path)?
-                && fs::write(&path, snapshot.inode(inode).file.written()).is_ok()
-            {
+            if !is_segment || fs::exists(&path)? {
+                continue;
+            }
+
+            if fs::write(&path, snapshot.inode(inode).file.written()).is_ok() {
                 info!("restored {path}");
                 returned += 1;
             }
         }
     }
+
     sync(node);
     ensure!(returned > 0, "no segment was deleted meanwhile");
     Ok(())
@@ -273,13 +323,19 @@ pub async fn returned_files(cluster: &Cluster) -> Result<()> {
 /// Returns a broker with some of its volumes. A controller keeps its metadata log, as Raft
 /// requires.
 fn replaceable_volumes(cluster: &Cluster) -> Result<(&'static Node, Vec<VolumeId>)> {
-    let node = any(cluster.nodes_where(|node| {
-        node.is_broker && node.volumes.len() > usize::from(node.is_controller)
-    }))?;
-    let volumes = node.volumes[usize::from(node.is_controller)..].to_vec();
-    Ok((node, if one_in(2) { some(volumes) } else { volumes }))
+    let kept_volumes = |node: &Node| usize::from(node.is_controller);
+    let candidates =
+        cluster.nodes_where(|node| node.is_broker && node.volumes.len() > kept_volumes(node));
+    let node = any(candidates)?;
+
+    let mut volumes = node.volumes[kept_volumes(node)..].to_vec();
+    if one_in(2) {
+        volumes = some(volumes);
+    }
+    Ok((node, volumes))
 }
 
+/// Replaces a volume with a snapshot, or else with an empty one. The new volume has no faults.
 fn replace(id: VolumeId, snapshot: Option<Volume>) {
     info!("replacing {}", path(id));
     kernel::with(|kernel| {
@@ -290,20 +346,26 @@ fn replace(id: VolumeId, snapshot: Option<Volume>) {
     });
 }
 
+/// Starts a broker with new disks, which the operator has formatted.
 pub async fn empty_volume(cluster: &Cluster) -> Result<()> {
     let (node, volumes) = replaceable_volumes(cluster)?;
     let _down = take_down(cluster, node).await;
-    volumes.into_iter().for_each(|volume| replace(volume, None));
+
+    for volume in volumes {
+        replace(volume, None);
+    }
     node.format(&cluster.plan, &[])
 }
 
+/// Starts a broker with disks that are restored from outdated snapshots.
 pub async fn old_volume(cluster: &Cluster) -> Result<()> {
     let (node, volumes) = replaceable_volumes(cluster)?;
     let snapshots = old_snapshots(&volumes).await;
     let _down = take_down(cluster, node).await;
-    snapshots
-        .into_iter()
-        .for_each(|(volume, snapshot)| replace(volume, Some(snapshot)));
+
+    for (volume, snapshot) in snapshots {
+        replace(volume, Some(snapshot));
+    }
     Ok(())
 }
 
@@ -323,28 +385,31 @@ pub async fn empty_controllers(cluster: &Cluster) -> Result<()> {
         feature_level("kraft.version").await? == 0,
         "the quorum has become dynamic"
     );
+
     let leader = connect().await?.describe_quorum().await?.leader;
     let mut standby = cluster.nodes_where(|node| node.is_controller && node.id != leader);
-    if plan
+    let is_protected = plan
         .setting("ottla.first.election.requires.all.voters")
-        .is_none()
-    {
+        .is_some();
+    if !is_protected {
         standby.truncate(1);
     }
+
     // The only remaining copy may be offline when the others start.
     if standby.len() > 1 {
-        restart_later(
-            cluster
-                .nodes_where(|node| node.id == leader)
-                .into_iter()
-                .map(|node| node.crash(Crash::Kill)),
-            DURATION_MAX_S,
-        );
+        let leader_down = cluster
+            .nodes_where(|node| node.id == leader)
+            .into_iter()
+            .map(|node| node.crash(Crash::Kill));
+        restart_later(leader_down, DURATION_MAX_S);
     }
+
     let _down: Vec<_> = standby.iter().map(|node| node.crash(Crash::Kill)).collect();
     wait_up_to(DURATION_MAX_S).await;
-    standby.iter().try_for_each(|node| {
+
+    for node in &standby {
         replace(node.volumes[0], None);
-        node.format(plan, &[])
-    })
+        node.format(plan, &[])?;
+    }
+    Ok(())
 }

@@ -23,9 +23,13 @@ pub struct Action {
     function: fn(&'static Cluster) -> LocalBoxFuture<'static, Result<()>>,
 }
 
+/// Lists functions of a module as actions with the same names.
 macro_rules! actions {
     ($module:ident: $($name:ident),* $(,)?) => {
-        &[$(Action { name: stringify!($name), function: |cluster| Box::pin($module::$name(cluster)) }),*]
+        &[$(Action {
+            name: stringify!($name),
+            function: |cluster| Box::pin($module::$name(cluster)),
+        }),*]
     };
 }
 
@@ -39,21 +43,23 @@ pub const FAULTS: &[Action] = actions![faults:
 /// Faults and mistakes that destroy data of one node. They start in a healthy cluster, one at a
 /// time.
 pub const LOSSES: &[Action] = actions![losses:
-    power_loss, partial_blackout, damaged_files, failing_segments, missing_files, missing_partitions, returned_files,
+    power_loss, partial_blackout,
+    damaged_files, failing_segments, missing_files, missing_partitions, returned_files,
     empty_volume, old_volume, empty_controllers,
 ];
 
 /// Requests of an operator, which run at any time.
 pub const OPERATIONS: &[Action] = actions![operations:
-    create_topic, grow_topic, delete_topic, trim, reassign, elect, move_between_disks, change_topic_settings, change_min_isr,
-    overwrite_settings, change_features, balance, scrub, throttle,
-    toggle_remote_copies, enable_unclean_elections,
+    create_topic, grow_topic, delete_topic, trim, reassign, elect, move_between_disks,
+    change_topic_settings, change_min_isr, overwrite_settings, change_features,
+    balance, scrub, throttle, toggle_remote_copies, enable_unclean_elections,
 ];
 
 /// Longer work with its own checks. It starts in a healthy cluster, one at a time, and injects its
 /// own faults.
 pub const PROCEDURES: &[Action] = actions![procedures:
-    outage, failover, exhaustion, proxy_restart, maintain, roll, replace_controllers, add_broker, decommission,
+    outage, failover, exhaustion, proxy_restart,
+    maintain, roll, replace_controllers, add_broker, decommission,
 ];
 
 /// Returns random actions. A seed disables some actions and prefers others, so that rare
@@ -63,10 +69,12 @@ pub fn choose(
     actions: &'static [Action],
     count: RangeInclusive<usize>,
 ) -> Vec<&'static Action> {
-    let weighted = actions
-        .iter()
-        .flat_map(|action| vec![action; cluster.plan.seed.choose(action.name, &[0, 1, 1, 8])]);
-    let weighted: Vec<_> = weighted.collect();
+    let mut weighted = Vec::new();
+    for action in actions {
+        let weight = cluster.plan.seed.choose(action.name, &[0, 1, 1, 8]);
+        weighted.extend(std::iter::repeat_n(action, weight));
+    }
+
     (0..fastrand::usize(count))
         .filter_map(|_| fastrand::choice(&weighted).copied())
         .collect()
@@ -76,17 +84,21 @@ pub fn choose(
 pub async fn run_one(cluster: &'static Cluster, actions: &'static [Action]) {
     for action in choose(cluster, actions, 6..=6) {
         let start = report::now();
-        if action.run(cluster).await || report::now() > start {
+        let has_completed = action.run(cluster).await;
+
+        // An abandoned action that has taken time may already have had an effect.
+        if has_completed || report::now() > start {
             return;
         }
     }
 }
 
 impl Action {
-    /// Returns whether the action has completed.
+    /// Runs the action, and returns whether it has completed.
     pub async fn run(&self, cluster: &'static Cluster) -> bool {
         info!("{} started", self.name);
         let result = (self.function)(cluster).await;
+
         match &result {
             Ok(()) => {
                 info!("{} ended", self.name);

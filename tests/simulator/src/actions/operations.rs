@@ -1,4 +1,5 @@
-//! Requests of an operator.
+//! Requests of an operator. They run during faults, so any of them may fail. An operation that
+//! must undo its change repeats that request until it succeeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,22 +16,29 @@ use ottla_client_operations::repairs;
 use tracing::info;
 
 use crate::checks::{RETRY_INTERVAL, must};
-use crate::cluster::{Cluster, any, connect, one_in, some, wait_up_to};
-use crate::load::Stream;
+use crate::cluster::{Cluster, any, any_result, connect, one_in, some, wait_up_to};
+use crate::load::{Stream, new_topic};
 use crate::node::{CLIENT_PORT, path};
 
 const STREAMS_MAX: usize = 4;
+const ALTER_CONFIGS_VERSION: i16 = 2;
+const THROTTLE_BYTES_PER_S: i64 = 2000;
 
+/// Creates a topic with its own producer and checks.
 pub async fn create_topic(cluster: &'static Cluster) -> Result<()> {
     ensure!(
         cluster.streams.borrow().len() < STREAMS_MAX,
         "there are enough topics"
     );
-    let stream = Stream::start(cluster, &format!("stream{}", fastrand::u32(..)), one_in(3)).await;
+
+    let name = format!("stream{}", fastrand::u32(..));
+    let expires = one_in(3);
+    let stream = Stream::start(cluster, &name, expires).await;
     cluster.streams.borrow_mut().push(stream);
     Ok(())
 }
 
+/// Adds partitions to a topic.
 pub async fn grow_topic(cluster: &Cluster) -> Result<()> {
     let topic = any(cluster.streams.borrow().clone())?.name.clone();
     let partitions = NewPartitions {
@@ -38,15 +46,13 @@ pub async fn grow_topic(cluster: &Cluster) -> Result<()> {
         total: fastrand::i32(2..7),
         ..NewPartitions::default()
     };
-    Ok(any(connect()
-        .await?
-        .add_partitions(&[partitions], false)
-        .await?)?
-    .1?)
+
+    let client = connect().await?;
+    any_result(client.add_partitions(&[partitions], false).await?)
 }
 
-/// Sometimes creates another topic with the same name. It has no checks, because delayed requests
-/// address topics by name.
+/// Deletes a topic while its producer runs, and sometimes creates another one with the same name.
+/// The new topic has no checks, because delayed requests address topics by name.
 pub async fn delete_topic(cluster: &Cluster) -> Result<()> {
     let stream = any(cluster.streams.borrow().clone())?;
     cluster
@@ -54,61 +60,57 @@ pub async fn delete_topic(cluster: &Cluster) -> Result<()> {
         .borrow_mut()
         .retain(|other| other.name != stream.name);
     stream.may_lose_records.set(true);
+
     let replace = async {
         let client = connect().await?;
         info!("deleting {}", stream.name);
-        any(client.delete_topics(&[&stream.name]).await?)?.1?;
+        any_result(client.delete_topics(&[&stream.name]).await?)?;
+
         if fastrand::bool() {
-            client
-                .create_topic(&crate::load::new_topic(cluster, &stream.name), false)
-                .await?;
+            let topic = new_topic(cluster, &stream.name);
+            client.create_topic(&topic, false).await?;
             wait_up_to(30).await;
         }
         Ok(())
     };
     let result = replace.await;
+
     stream.stop();
     result
 }
 
+/// Deletes the oldest records of a partition with DeleteRecords.
 pub async fn trim(cluster: &Cluster) -> Result<()> {
     let stream = any(cluster.streams.borrow().clone())?;
     let (partition, offset) = stream.permit_trim()?;
     info!("trimming {partition} to {offset}");
-    any(connect()
-        .await?
-        .delete_records(&[(partition, offset)].into())
-        .await)?
-    .1?;
+
+    let offsets = BTreeMap::from([(partition, offset)]);
+    let client = connect().await?;
+    any_result(client.delete_records(&offsets).await)?;
     Ok(())
 }
 
 async fn some_partitions(client: &Client) -> Result<Vec<TopicPartition>> {
-    Ok(some(
-        client
-            .all_topics()
-            .await?
-            .iter()
-            .flat_map(|topic| topic.topic_partitions()),
-    ))
+    let topics = client.all_topics().await?;
+    let partitions = topics.iter().flat_map(|topic| topic.topic_partitions());
+    Ok(some(partitions))
 }
 
 /// Moves partitions to random brokers, and sometimes cancels the moves.
 pub async fn reassign(cluster: &Cluster) -> Result<()> {
     let client = connect().await?;
-    let target = |partition| {
+
+    let mut targets = BTreeMap::new();
+    for partition in some_partitions(&client).await? {
         let mut brokers: Vec<_> = cluster.brokers().iter().map(|node| node.id).collect();
         fastrand::shuffle(&mut brokers);
         brokers.truncate(cluster.plan.replication_factor);
-        (partition, Some(brokers))
-    };
-    let mut targets: BTreeMap<_, _> = some_partitions(&client)
-        .await?
-        .into_iter()
-        .map(target)
-        .collect();
+        targets.insert(partition, Some(brokers));
+    }
     info!("reassigning {targets:?}");
-    any(client.reassign(&targets, true).await?)?.1?;
+    any_result(client.reassign(&targets, true).await?)?;
+
     if one_in(4) {
         wait_up_to(2).await;
         info!("cancelling the reassignments");
@@ -118,56 +120,57 @@ pub async fn reassign(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Elects the preferred leaders of all partitions.
 pub async fn elect(_: &Cluster) -> Result<()> {
-    connect()
-        .await?
-        .elect_leaders(Election::Preferred, None)
-        .await?;
+    let client = connect().await?;
+    client.elect_leaders(Election::Preferred, None).await?;
     Ok(())
 }
 
-/// The topic may then lose acknowledged records, but its replicas must still agree.
+/// Enables unclean leader elections for a topic other than the first. The topic may then lose
+/// acknowledged records, but its replicas must still agree.
 pub async fn enable_unclean_elections(cluster: &Cluster) -> Result<()> {
     let stream = any(cluster.streams.borrow().iter().skip(1).cloned())?;
     stream.may_lose_records.set(true);
-    set(
-        &ConfigResource::new(ResourceKind::Topic, stream.name.as_str()),
-        "unclean.leader.election.enable",
-        "true",
-    )
-    .await
+
+    let topic = ConfigResource::new(ResourceKind::Topic, stream.name.as_str());
+    set_config(&topic, "unclean.leader.election.enable", "true").await
 }
 
+/// Moves some replicas of a broker to one of its log directories.
 pub async fn move_between_disks(cluster: &Cluster) -> Result<()> {
-    let (client, node) = (
-        connect().await?,
-        any(cluster.nodes_where(|node| node.log_dirs.len() > 1))?,
-    );
-    let replicas = some(client.replica_dirs(&[node.id].into()).await?.into_keys());
+    let client = connect().await?;
+    let node = any(cluster.nodes_where(|node| node.log_dirs.len() > 1))?;
+    let replica_dirs = client.replica_dirs(&[node.id].into()).await?;
+    let replicas = some(replica_dirs.into_keys());
     let target = path(*any(&node.log_dirs)?);
     info!("moving {replicas:?} to {target}");
+
     let targets = replicas
         .into_iter()
         .map(|replica| (replica, target.clone()))
         .collect();
-    Ok(any(client.move_replicas(&targets).await?)?.1?)
+    any_result(client.move_replicas(&targets).await?)
 }
 
-async fn set(resource: &ConfigResource, key: &str, value: &str) -> Result<()> {
+async fn set_config(resource: &ConfigResource, key: &str, value: &str) -> Result<()> {
     info!("setting {key}={value} for {resource:?}");
-    Ok(connect()
-        .await?
-        .alter_configs(resource, &[(key.to_owned(), Some(value.to_owned()))], false)
-        .await?)
+    let settings = [(key.to_owned(), Some(value.to_owned()))];
+    let client = connect().await?;
+    Ok(client.alter_configs(resource, &settings, false).await?)
+}
+
+async fn set_min_isr(resource: &ConfigResource, min_isr: usize) -> Result<()> {
+    set_config(resource, "min.insync.replicas", &min_isr.to_string()).await
 }
 
 async fn any_topic() -> Result<ConfigResource> {
-    Ok(ConfigResource::new(
-        ResourceKind::Topic,
-        any(connect().await?.all_topics().await?)?.name,
-    ))
+    let client = connect().await?;
+    let topic = any(client.all_topics().await?)?;
+    Ok(ConfigResource::new(ResourceKind::Topic, topic.name))
 }
 
+/// Changes a setting that affects the files of any topic, which may be an internal one.
 pub async fn change_topic_settings(_: &Cluster) -> Result<()> {
     let (key, values) = any([
         ("segment.ms", ["2000", "600000"]),
@@ -177,12 +180,15 @@ pub async fn change_topic_settings(_: &Cluster) -> Result<()> {
         ("flush.ms", ["100", "10000"]),
         ("preallocate", ["true", "false"]),
     ])?;
-    set(&any_topic().await?, key, any(values)?).await
+
+    let topic = any_topic().await?;
+    set_config(&topic, key, any(values)?).await
 }
 
 /// Raises `min.insync.replicas` of a topic or of the cluster for a while, or pins that of a broker.
 pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
     ensure!(!cluster.has_loss.get(), "the change clears the ELR");
+
     let resource = if fastrand::bool() {
         any_topic().await?
     } else {
@@ -192,30 +198,18 @@ pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
         !resource.name.starts_with("stream"),
         "the topic may be deleted"
     );
+
     if one_in(4) {
-        let broker =
-            ConfigResource::new(ResourceKind::Broker, any(cluster.brokers())?.id.to_string());
-        return set(
-            &broker,
-            "min.insync.replicas",
-            &cluster.plan.min_isr.to_string(),
-        )
-        .await;
+        let node = any(cluster.brokers())?;
+        let broker = ConfigResource::new(ResourceKind::Broker, node.id.to_string());
+        return set_min_isr(&broker, cluster.plan.min_isr).await;
     }
-    let raised = set(
-        &resource,
-        "min.insync.replicas",
-        &cluster.plan.replication_factor.to_string(),
-    )
-    .await;
+
+    // A request that has failed may still have taken effect, so the value is always restored.
+    let raised = set_min_isr(&resource, cluster.plan.replication_factor).await;
     wait_up_to(30).await;
     must("restore min.insync.replicas", async || {
-        set(
-            &resource,
-            "min.insync.replicas",
-            &cluster.plan.min_isr.to_string(),
-        )
-        .await
+        set_min_isr(&resource, cluster.plan.min_isr).await
     })
     .await;
     raised
@@ -230,48 +224,49 @@ pub async fn overwrite_settings(cluster: &Cluster) -> Result<()> {
     if fastrand::bool() || cluster.has_loss.get() {
         resource.resource_name = text(node.id.to_string());
     } else {
-        let min_isr = AlterableConfig::default().with_name(text("min.insync.replicas"));
-        resource
-            .configs
-            .push(min_isr.with_value(Some(text(cluster.plan.min_isr.to_string()))));
+        // Without a name, the resource stands for the defaults of the cluster.
+        let min_isr = AlterableConfig::default()
+            .with_name(text("min.insync.replicas"))
+            .with_value(Some(text(cluster.plan.min_isr.to_string())));
+        resource.configs.push(min_isr);
     }
+    let request = AlterConfigsRequest::default().with_resources(vec![resource]);
+
     let call = async {
-        let mut connection =
-            Connection::open(&format!("{}:{CLIENT_PORT}", node.name), "tool").await?;
-        connection
-            .call(
-                2,
-                &AlterConfigsRequest::default().with_resources(vec![resource]),
-            )
-            .await
+        let address = format!("{}:{CLIENT_PORT}", node.name);
+        let mut connection = Connection::open(&address, "tool").await?;
+        connection.call(ALTER_CONFIGS_VERSION, &request).await
     };
     let response = tokio::time::timeout(5 * RETRY_INTERVAL, call).await??;
-    Ok(ottla_client::check(
-        any(response.responses)?.error_code,
-        None,
-    )?)
+
+    let error_code = any(response.responses)?.error_code;
+    Ok(ottla_client::check(error_code, None)?)
 }
 
 /// Upgrades features to their latest levels, or disables ELR.
 pub async fn change_features(cluster: &Cluster) -> Result<()> {
     let client = connect().await?;
     let features = client.features(None).await?;
+
     let mut levels: BTreeMap<_, _> = features
         .supported
         .into_iter()
         .map(|(name, levels)| (name, *levels.end()))
         .collect();
     levels.retain(|name, level| {
-        (name != "kraft.version" || one_in(3)) && features.finalized.get(name) != Some(level)
+        let is_wanted = name != "kraft.version" || one_in(3);
+        is_wanted && features.finalized.get(name) != Some(level)
     });
+
     let mut change = FeatureChange::Upgrade;
     if levels.is_empty() {
         ensure!(!cluster.has_loss.get(), "the cluster needs ELR");
         levels.insert("eligible.leader.replicas.version".to_owned(), 0);
         change = FeatureChange::SafeDowngrade;
     }
+
     info!("setting {levels:?}");
-    Ok(any(client.update_features(&levels, change, false).await?)?.1?)
+    any_result(client.update_features(&levels, change, false).await?)
 }
 
 /// Passes a goal to the built-in balancer.
@@ -281,15 +276,16 @@ pub async fn request_goal(goal: Goal) -> Result<()> {
         relaxes_racks: matches!(goal, Goal::Drain(_)),
         ..Request::new([goal])
     };
-    let preview = request
-        .preview(&Observation::read(&client).await?.cluster)
-        .await?;
+
+    let observation = Observation::read(&client).await?;
+    let preview = request.preview(&observation.cluster).await?;
     preview.check()?;
     Ok(preview.submit(&client).await?)
 }
 
 pub async fn balance(_: &Cluster) -> Result<()> {
-    request_goal(any([Goal::Balance, Goal::BalanceLeaders])?).await
+    let goal = any([Goal::Balance, Goal::BalanceLeaders])?;
+    request_goal(goal).await
 }
 
 /// Slows down the moves between disks for a while, so that faults can interrupt them.
@@ -298,18 +294,17 @@ pub async fn throttle(cluster: &Cluster) -> Result<()> {
     let moves = async {
         connect()
             .await?
-            .throttle_log_dirs(brokers.clone(), 2000)
+            .throttle_log_dirs(brokers.clone(), THROTTLE_BYTES_PER_S)
             .await?;
         move_between_disks(cluster).await?;
         wait_up_to(70).await;
         Ok(())
     };
     let result = moves.await;
+
     must("remove the throttles", async || {
-        Ok(connect()
-            .await?
-            .clear_broker_throttles(brokers.clone())
-            .await?)
+        let client = connect().await?;
+        Ok(client.clear_broker_throttles(brokers.clone()).await?)
     })
     .await;
     result
@@ -317,10 +312,10 @@ pub async fn throttle(cluster: &Cluster) -> Result<()> {
 
 /// Enables tiered storage for a topic, or stops its copies.
 pub async fn toggle_remote_copies(cluster: &Cluster) -> Result<()> {
-    let topic = ConfigResource::new(
-        ResourceKind::Topic,
-        any(cluster.streams.borrow().clone())?.name.as_str(),
-    );
+    let name = any(cluster.streams.borrow().clone())?.name.clone();
+    let topic = ConfigResource::new(ResourceKind::Topic, name);
+
+    // Without copies, the local retention must be that of the whole log, which -2 stands for.
     let (is_disabled, retention) = any([("true", "-2"), ("false", "1000")])?;
     let settings = [
         ("remote.storage.enable", "true"),
@@ -329,20 +324,16 @@ pub async fn toggle_remote_copies(cluster: &Cluster) -> Result<()> {
         ("local.retention.bytes", retention),
     ];
     info!("setting {settings:?} for {}", topic.name);
+
     let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
-    Ok(connect()
-        .await?
-        .alter_configs(&topic, &settings, false)
-        .await?)
+    let client = connect().await?;
+    Ok(client.alter_configs(&topic, &settings, false).await?)
 }
 
+/// Scrubs all replicas, and ignores the findings.
 pub async fn scrub(_: &Cluster) -> Result<()> {
     let client = connect().await?;
-    repairs::scrub(
-        &client,
-        &repairs::Selection::new(&client, &[], &[]).await?,
-        |_, _| (),
-    )
-    .await?;
+    let all = repairs::Selection::new(&client, &[], &[]).await?;
+    repairs::scrub(&client, &all, |_, _| ()).await?;
     Ok(())
 }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use futures::future::join_all;
+use ottla_base::ErrorCode;
 use ottla_client::quorum::Endpoint;
 use ottla_client::{Election, NewTopic};
 use ottla_client_operations::balancer::Goal;
@@ -24,13 +25,16 @@ use crate::node::{CONTROLLER_LISTENER, CONTROLLER_PORT, GRACE_PERIOD, Node};
 use crate::report::{fail, now};
 use crate::scenario::run_all;
 
+/// Time within which TCP retransmits a dropped packet.
 const RETRANSMISSION_MAX: Duration = Duration::from_secs(65);
 const PROMPT_WRITE_MAX: Duration = Duration::from_secs(6);
+/// The terms of each maintenance.
 const TERMS: Terms = Terms {
     duration: Duration::from_secs(3600),
     allows_unavailable: false,
 };
 
+/// Returns the options to wait for up to `limit` without progress reports.
 fn waiting(limit: Duration) -> Waiting<'static> {
     Waiting {
         limit,
@@ -38,23 +42,29 @@ fn waiting(limit: Duration) -> Waiting<'static> {
     }
 }
 
+/// Runs `work` after a random delay, concurrently with up to three faults.
 async fn with_faults<T>(cluster: &'static Cluster, work: impl Future<Output = T>) -> T {
     let delayed = async {
         wait_up_to(20).await;
         work.await
     };
-    tokio::join!(delayed, run_all(cluster, choose(cluster, FAULTS, 0..=3))).0
+    let faults = choose(cluster, FAULTS, 0..=3);
+
+    let (result, ()) = tokio::join!(delayed, run_all(cluster, faults));
+    result
 }
 
+/// Returns whether the quorum and all partitions stay available without this node.
 fn is_dispensable(cluster: &Cluster, node: &Node) -> bool {
-    cluster.quorum_survives(node)
-        && (!node.is_broker || cluster.plan.replication_factor > cluster.plan.min_isr)
+    let has_spare_replica = cluster.plan.replication_factor > cluster.plan.min_isr;
+    cluster.quorum_survives(node) && (!node.is_broker || has_spare_replica)
 }
 
 /// A node fails during other faults, and stays down until the others have recovered without it.
 pub async fn outage(cluster: &'static Cluster) -> Result<()> {
     let node = any(cluster.nodes_where(|node| is_dispensable(cluster, node)))?;
     let _down = with_faults(cluster, async { node.crash(harmless_crash(cluster, node)) }).await;
+
     must("recover without a node", async || {
         recovery::check_without(cluster, node).await
     })
@@ -73,12 +83,13 @@ async fn settle() {
 
 /// Writes must succeed without waiting for a session or a request to time out.
 async fn write_promptly(when: &str, transactional_id: Option<&str>) {
-    let written = timeout(
-        PROMPT_WRITE_MAX,
-        recovery::write_to_all_partitions(transactional_id),
-    )
-    .await;
-    if let Err(error) = written.map_err(Into::into).flatten() {
+    let write = recovery::write_to_all_partitions(transactional_id);
+    let result = match timeout(PROMPT_WRITE_MAX, write).await {
+        Ok(result) => result,
+        Err(elapsed) => Err(elapsed.into()),
+    };
+
+    if let Err(error) = result {
         fail(error.context(format!("a write failed {when}")));
     }
 }
@@ -88,6 +99,7 @@ async fn write_promptly(when: &str, transactional_id: Option<&str>) {
 pub async fn failover(cluster: &'static Cluster) -> Result<()> {
     let node =
         any(cluster.nodes_where(|node| !node.is_controller && is_dispensable(cluster, node)))?;
+
     let unreplicated = NewTopic {
         name: "unreplicated".to_owned(),
         assignment: vec![vec![node.id]],
@@ -96,28 +108,31 @@ pub async fn failover(cluster: &'static Cluster) -> Result<()> {
     if fastrand::bool() {
         create(&unreplicated).await;
     }
+
     must("commit a transaction", async || {
         recovery::write_to_all_partitions(Some("probe")).await
     })
     .await;
     settle().await;
-    if cluster
+
+    let has_early_fencing = cluster
         .plan
         .setting("ottla.broker.early.fencing.enable")
-        .is_none()
-        && fastrand::bool()
-    {
+        .is_none();
+    if has_early_fencing && fastrand::bool() {
         let _down = node.crash(Crash::Kill);
         write_promptly("after the end of a broker", None).await;
     } else {
         drop(node.relocate());
     }
+
     recovery::await_recovery(cluster).await;
     connect()
         .await?
         .elect_leaders(Election::Preferred, None)
         .await?;
     write_promptly("after the return of a broker", Some("probe")).await;
+
     connect()
         .await?
         .delete_topics(&[&unreplicated.name])
@@ -129,25 +144,26 @@ pub async fn failover(cluster: &'static Cluster) -> Result<()> {
 /// 25).
 pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
     let node = any(cluster.nodes_where(|node| is_dispensable(cluster, node)))?;
-    let (process, volume) = (
-        node.process().context("the node is down")?,
-        (!one_in(4)).then_some(*any(&node.volumes)?),
-    );
-    let set = |is_exhausted: bool| match volume {
-        Some(volume) => set_faults(
-            volume,
-            Faults {
+    let process = node.process().context("the node is down")?;
+    // Without a volume, the node lacks file descriptors.
+    let volume = (!one_in(4)).then_some(*any(&node.volumes)?);
+    let set_exhausted = |is_exhausted: bool| match volume {
+        Some(volume) => {
+            let faults = Faults {
                 limit_bytes: is_exhausted.then_some(0),
                 ..Faults::default()
-            },
-        ),
+            };
+            set_faults(volume, faults);
+        }
         None => {
             kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = is_exhausted)
         }
     };
+
     info!("exhausting {}", node.name);
-    set(true);
+    set_exhausted(true);
     wait_up_to(DURATION_MAX_S).await;
+
     must("write without a node", async || {
         for _ in 0..20 {
             recovery::write_to_all_partitions(None).await?;
@@ -156,7 +172,8 @@ pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
         Ok(())
     })
     .await;
-    set(false);
+
+    set_exhausted(false);
     Ok(())
 }
 
@@ -172,34 +189,34 @@ pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
         "sessions may expire"
     );
     settle().await;
+
     let brokers = some(cluster.nodes_where(|node| !node.is_controller));
     let to: Vec<_> = brokers.iter().map(|node| node.address.get()).collect();
     let mut connections = kernel::with(|kernel| kernel.network.open_connections());
     connections.retain(|connection| to.contains(connection.local.ip()));
     ensure!(!connections.is_empty(), "all brokers are controllers");
+
     kernel::with(|kernel| {
-        connections
-            .into_iter()
-            .for_each(|connection| kernel.reset(connection))
+        for connection in connections {
+            kernel.reset(connection);
+        }
     });
-    with_rules(
-        vec![Rule {
-            from: machines(cluster),
-            to,
-            port: None,
-            effect: Effect::Reject,
-        }],
-        wait_up_to(1),
-    )
-    .await;
+    let reject = Rule {
+        from: machines(cluster),
+        to,
+        port: None,
+        effect: Effect::Reject,
+    };
+    with_rules(vec![reject], wait_up_to(1)).await;
+
     let client = connect().await?;
     for _ in 0..20 {
         for topic in client.all_topics().await? {
-            if let Some(partition) = topic
+            let unavailable = topic
                 .partitions
                 .iter()
-                .find(|partition| partition.isr.len() < cluster.plan.min_isr)
-            {
+                .find(|partition| partition.isr.len() < cluster.plan.min_isr);
+            if let Some(partition) = unavailable {
                 fail(format!(
                     "a restart of a proxy has made {} unavailable: {partition:?}",
                     topic.name
@@ -218,6 +235,7 @@ async fn restart(nodes: Vec<&Node>) {
     if now() >= start + GRACE_PERIOD {
         fail("a node in maintenance has not stopped");
     }
+
     wait_up_to(20).await;
     if let Err(error) = recovery::write_to_all_partitions(None).await {
         fail(error.context("a write failed during maintenance"));
@@ -227,32 +245,38 @@ async fn restart(nodes: Vec<&Node>) {
 /// Several operators request maintenance at the same time, and each stops its node if that is
 /// granted.
 pub async fn maintain(cluster: &'static Cluster) -> Result<()> {
-    let results = join_all(some(cluster.nodes()).into_iter().map(async |node| {
-        wait_up_to(2).await;
-        let granted = maintenance::begin(
-            &*connect().await?,
-            &[node.id],
-            TERMS,
-            waiting(Duration::from_secs(20)),
-        )
-        .await;
-        if granted.is_ok() {
-            restart(vec![node]).await;
-        }
-        must("end the maintenance", async || {
-            let client = connect().await?;
-            Ok(maintenance::end_when_in_sync(&client, &[node.id], waiting(RECOVERY_MAX)).await?)
-        })
-        .await;
-        Ok(granted.map(drop)?)
-    }));
-    results
-        .await
-        .into_iter()
-        .reduce(Result::or)
-        .context("no node")?
+    let attempts = some(cluster.nodes()).into_iter().map(maintain_node);
+    let results = join_all(attempts).await;
+
+    // The procedure has completed if any request was granted.
+    results.into_iter().reduce(Result::or).context("no node")?
 }
 
+/// Requests maintenance for a node, and restarts the node if that is granted.
+async fn maintain_node(node: &Node) -> Result<()> {
+    wait_up_to(2).await;
+
+    // The client is closed before the node restarts.
+    let granted = {
+        let client = connect().await?;
+        maintenance::begin(&client, &[node.id], TERMS, waiting(Duration::from_secs(20))).await
+    };
+    if granted.is_ok() {
+        restart(vec![node]).await;
+    }
+
+    must("end the maintenance", async || {
+        let client = connect().await?;
+        Ok(maintenance::end_when_in_sync(&client, &[node.id], waiting(RECOVERY_MAX)).await?)
+    })
+    .await;
+
+    granted?;
+    Ok(())
+}
+
+/// Restarts the dispensable brokers and voters with the steps of a rolling restart, which must
+/// succeed.
 pub async fn roll(cluster: &'static Cluster) -> Result<()> {
     let nodes: Vec<_> = cluster
         .nodes_where(|node| {
@@ -262,43 +286,47 @@ pub async fn roll(cluster: &'static Cluster) -> Result<()> {
         .map(|node| node.id)
         .collect();
     ensure!(!nodes.is_empty(), "no node can be stopped");
-    let steps = async {
-        let client = connect().await?;
-        let mut roll = Roll::plan(
-            &client,
-            RollOptions {
-                nodes,
-                by_rack: false,
-                terms: TERMS,
-            },
-        )
-        .await?;
-        while !roll.pending.is_empty() {
-            let mut step = roll.begin_step(&client, waiting(RECOVERY_MAX)).await?;
-            restart(cluster.nodes_where(|node| step.ids().contains(&node.id))).await;
-            step.restarted(&client, waiting(RECOVERY_MAX)).await?;
-            roll.end_step(&client, step, waiting(RECOVERY_MAX)).await?;
-        }
-        anyhow::Ok(())
+
+    if let Err(error) = roll_nodes(cluster, nodes).await {
+        fail(error.context("a rolling restart failed"));
+    }
+    Ok(())
+}
+
+async fn roll_nodes(cluster: &Cluster, nodes: Vec<i32>) -> Result<()> {
+    let client = connect().await?;
+    let options = RollOptions {
+        nodes,
+        by_rack: false,
+        terms: TERMS,
     };
-    steps
-        .await
-        .map_err(|error| fail(error.context("a rolling restart failed")))
+    let mut roll = Roll::plan(&client, options).await?;
+
+    while !roll.pending.is_empty() {
+        let mut step = roll.begin_step(&client, waiting(RECOVERY_MAX)).await?;
+        restart(cluster.nodes_where(|node| step.ids().contains(&node.id))).await;
+        step.restarted(&client, waiting(RECOVERY_MAX)).await?;
+        roll.end_step(&client, step, waiting(RECOVERY_MAX)).await?;
+    }
+    Ok(())
 }
 
 /// Replaces some or all voters of a dynamic quorum with new machines. Running nodes keep their
 /// bootstrap servers.
 pub async fn replace_controllers(cluster: &'static Cluster) -> Result<()> {
     ensure!(cluster.plan.has_dynamic_quorum, "the quorum is static");
+
     for old in some(cluster.nodes_where(|node| node.is_voter.get())) {
         let new = cluster.add_node(false, true);
         new.format(&cluster.plan, &[])?;
+
         with_faults(cluster, async {
             must("add a voter", async || set_voter(new, true).await).await;
             must("remove a voter", async || set_voter(old, false).await).await;
         })
         .await;
         recovery::await_recovery(cluster).await;
+
         // The change may not have been committed.
         must("remove a voter", async || set_voter(old, false).await).await;
         if !old.is_broker {
@@ -308,9 +336,11 @@ pub async fn replace_controllers(cluster: &'static Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Adds a node to the voters or removes it, unless it already has that role.
 async fn set_voter(node: &Node, is_voter: bool) -> Result<()> {
     let client = connect().await?;
     let quorum = client.describe_quorum().await?;
+
     match quorum.voters.iter().find(|voter| voter.id == node.id) {
         None if is_voter => {
             let observer = quorum
@@ -322,59 +352,58 @@ async fn set_voter(node: &Node, is_voter: bool) -> Result<()> {
                 host: node.name.clone(),
                 port: CONTROLLER_PORT,
             };
+            let endpoint = Endpoint {
+                listener: CONTROLLER_LISTENER.to_owned(),
+                address,
+            };
             client
-                .add_voter(
-                    node.id,
-                    observer.directory,
-                    &[Endpoint {
-                        listener: CONTROLLER_LISTENER.to_owned(),
-                        address,
-                    }],
-                )
+                .add_voter(node.id, observer.directory, &[endpoint])
                 .await?;
         }
         Some(voter) if !is_voter => client.remove_voter(node.id, voter.directory).await?,
         _ => {}
     }
+
     info!(is_voter, "changed the role of {}", node.name);
     node.is_voter.set(is_voter);
     Ok(())
 }
 
+/// Adds a broker, and lets the balancer move replicas to it during faults.
 pub async fn add_broker(cluster: &'static Cluster) -> Result<()> {
     ensure!(
         cluster.next_broker_id.get() <= BROKER_ID_MAX
             && cluster.brokers().len() <= cluster.plan.brokers,
         "there are enough brokers"
     );
+
     let node = cluster.add_node(true, false);
     node.format(&cluster.plan, &[])?;
     with_faults(cluster, request_goal(Goal::Fill(node.id))).await
 }
 
+/// Drains a broker during faults, then stops and unregisters it.
 pub async fn decommission(cluster: &'static Cluster) -> Result<()> {
     ensure!(
         cluster.brokers().len() > cluster.plan.replication_factor,
         "all brokers are needed"
     );
     let node = any(cluster.nodes_where(|node| !node.is_controller))?;
+
     // As in Apache Kafka, partitions that are added during a reassignment can get more replicas.
     let topics = connect().await?.all_topics().await?;
-    ensure!(
-        topics
-            .iter()
-            .flat_map(|topic| &topic.partitions)
-            .all(|partition| partition.replicas.len() < cluster.brokers().len()),
-        "a partition needs all brokers"
-    );
+    let fit_on_others = topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
+        .all(|partition| partition.replicas.len() < cluster.brokers().len());
+    ensure!(fit_on_others, "a partition needs all brokers");
+
     info!("draining {}", node.name);
-    with_faults(
-        cluster,
-        must("start a drain", async || {
-            request_goal(Goal::Drain(node.id)).await
-        }),
-    )
-    .await;
+    let start_drain = must("start a drain", async || {
+        request_goal(Goal::Drain(node.id)).await
+    });
+    with_faults(cluster, start_drain).await;
+
     must("drain a broker", async || {
         for topic in connect().await?.all_topics().await? {
             let remaining = topic
@@ -386,12 +415,11 @@ pub async fn decommission(cluster: &'static Cluster) -> Result<()> {
         Ok(())
     })
     .await;
+
     cluster.retire(node).await;
     must("unregister a broker", async || {
         match connect().await?.unregister_broker(node.id).await {
-            Err(error) if error.code() == Some(ottla_base::ErrorCode::BrokerIdNotRegistered) => {
-                Ok(())
-            }
+            Err(error) if error.code() == Some(ErrorCode::BrokerIdNotRegistered) => Ok(()),
             result => Ok(result?),
         }
     })

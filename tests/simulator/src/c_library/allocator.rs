@@ -12,6 +12,7 @@ static ALLOCATED_BYTES: [AtomicUsize; PROCESSES_MAX] =
     [const { AtomicUsize::new(0) }; PROCESSES_MAX];
 
 thread_local! {
+    /// The process of this thread, which owns its allocations outside the kernel.
     pub(super) static PROCESS: Cell<ProcessId> = const { Cell::new(SCENARIO) };
 }
 
@@ -25,6 +26,7 @@ struct Counting;
 #[global_allocator]
 static ALLOCATOR: Counting = Counting;
 
+/// Returns the layout with room for the owner.
 fn with_owner(layout: Layout) -> Layout {
     Layout::from_size_align(layout.size() + size_of::<u16>(), layout.align()).unwrap_or(layout)
 }
@@ -37,14 +39,14 @@ unsafe impl GlobalAlloc for Counting {
             PROCESS.get()
         } else {
             SCENARIO
-        } as u16;
+        };
+        let owner = owner as u16;
+
         unsafe {
             let start = System.alloc(with_owner(layout));
             if !start.is_null() {
-                start
-                    .add(layout.size())
-                    .cast::<u16>()
-                    .write_unaligned(owner);
+                let end = start.add(layout.size());
+                end.cast::<u16>().write_unaligned(owner);
                 ALLOCATED_BYTES[usize::from(owner)].fetch_add(layout.size(), Relaxed);
             }
             start
@@ -53,7 +55,8 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn dealloc(&self, start: *mut u8, layout: Layout) {
         unsafe {
-            let owner = start.add(layout.size()).cast::<u16>().read_unaligned();
+            let end = start.add(layout.size());
+            let owner = end.cast::<u16>().read_unaligned();
             ALLOCATED_BYTES[usize::from(owner)].fetch_sub(layout.size(), Relaxed);
             System.dealloc(start, with_owner(layout));
         }

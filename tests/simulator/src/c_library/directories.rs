@@ -2,19 +2,26 @@
 
 use std::ffi::c_char;
 use std::mem::zeroed;
+use std::time::Duration;
 
-use nix::libc::{self, AT_FDCWD, dirent64};
+use nix::libc::{self, AT_FDCWD, dirent64, statx_timestamp};
 
 use super::text;
-use crate::kernel::{Fd, FileCall, Location, Object, Result, Status, file_call, preempt, with};
+use crate::kernel::{
+    Fd, FileCall, Location, Object, Result, Status, VOLUME_CAPACITY_BYTES, file_call, preempt, with,
+};
 
 /// The unit of `st_blocks`, which also serves as the block size of `statvfs`.
 const BLOCK_BYTES: usize = 512;
+/// Maximum length of a name in `dirent64`, without its null byte.
+const NAME_BYTES_MAX: usize = 255;
 
 /// Replaces the opaque `DIR`.
 struct Listing {
     fd: Fd,
+    /// The names that were not read yet, and whether each is a directory.
     remaining: Vec<(String, bool)>,
+    /// The entry to which the last result of `readdir64` points.
     current: dirent64,
 }
 
@@ -27,27 +34,32 @@ replace! {
         open(directory, text(path), flags)
     }
 
-    fn statx(directory: Fd, path: *const c_char, flags: i32, mask: u32, result: *mut libc::statx) -> i32 where (!path.is_null()) {
+    /// The standard library passes a null path to test whether the call exists.
+    fn statx(
+        directory: Fd,
+        path: *const c_char,
+        flags: i32,
+        mask: u32,
+        result: *mut libc::statx,
+    ) -> i32
+    where (!path.is_null())
+    {
         let status = status(directory, text(path))?;
         result.write(zeroed());
-        let result = &mut *result;
-        result.stx_mask = libc::STATX_BASIC_STATS | libc::STATX_BTIME;
-        result.stx_mode = if status.is_directory { libc::S_IFDIR | 0o755 } else { libc::S_IFREG | 0o644 } as u16;
-        (result.stx_dev_minor, result.stx_ino, result.stx_nlink) = (status.volume as u32, status.inode, status.links as u32);
-        (result.stx_size, result.stx_blocks) = (status.len as u64, status.written_bytes.div_ceil(BLOCK_BYTES) as u64);
-        for (field, time) in [(&mut result.stx_mtime, status.modified), (&mut result.stx_ctime, status.modified), (&mut result.stx_btime, status.created)] {
-            (field.tv_sec, field.tv_nsec) = (time.as_secs().cast_signed(), time.subsec_nanos());
-        }
+        encode_status(&status, &mut *result);
         Ok(())
     }
 
     fn statvfs(path: *const c_char, result: *mut libc::statvfs) -> i32 {
         let volume = status(AT_FDCWD, text(path))?.volume;
-        let (free_bytes, total_bytes) = with(|kernel| kernel.volumes[volume].free_and_total_bytes());
+        let free_bytes = with(|kernel| kernel.volumes[volume].free_bytes());
+
         result.write(zeroed());
         let result = &mut *result;
-        (result.f_fsid, result.f_frsize) = (volume as u64, BLOCK_BYTES as u64);
-        (result.f_bavail, result.f_blocks) = ((free_bytes / BLOCK_BYTES) as u64, (total_bytes / BLOCK_BYTES) as u64);
+        result.f_fsid = volume as u64;
+        result.f_frsize = BLOCK_BYTES as u64;
+        result.f_bavail = (free_bytes / BLOCK_BYTES) as u64;
+        result.f_blocks = (VOLUME_CAPACITY_BYTES / BLOCK_BYTES) as u64;
         Ok(())
     }
 
@@ -61,8 +73,10 @@ replace! {
         status(AT_FDCWD, text(path)).map(drop)
     }
 
+    /// There are no symbolic links, so an existing path is returned as it is.
     fn realpath(path: *const c_char, buffer: *mut c_char) -> *mut c_char {
-        status(AT_FDCWD, text(path)).map(|_| libc::strdup(path))
+        status(AT_FDCWD, text(path))?;
+        Ok(libc::strdup(path))
     }
 
     fn mkdir(path: *const c_char, mode: u32) -> i32 {
@@ -71,12 +85,20 @@ replace! {
     }
 
     fn rename(from: *const c_char, to: *const c_char) -> i32 {
-        let (from, to) = (locate(AT_FDCWD, text(from))?, locate(AT_FDCWD, text(to))?);
+        let from = locate(AT_FDCWD, text(from))?;
+        let to = locate(AT_FDCWD, text(to))?;
         file_call(FileCall::Rename, &to, |kernel| kernel.rename(&from, &to))
     }
 
-    fn linkat(from_directory: Fd, from: *const c_char, to_directory: Fd, to: *const c_char, flags: i32) -> i32 {
-        let (from, to) = (locate(from_directory, text(from))?, locate(to_directory, text(to))?);
+    fn linkat(
+        from_directory: Fd,
+        from: *const c_char,
+        to_directory: Fd,
+        to: *const c_char,
+        flags: i32,
+    ) -> i32 {
+        let from = locate(from_directory, text(from))?;
+        let to = locate(to_directory, text(to))?;
         file_call(FileCall::Create, &to, |kernel| kernel.link(&from, &to))
     }
 
@@ -93,20 +115,27 @@ replace! {
     }
 
     fn opendir(path: *const c_char) -> *mut Listing {
-        open(AT_FDCWD, text(path), libc::O_DIRECTORY).map(|fd| fdopendir(fd))
+        let fd = open(AT_FDCWD, text(path), libc::O_DIRECTORY)?;
+        Ok(fdopendir(fd))
     }
 
     fn fdopendir(fd: Fd) -> *mut Listing {
         let remaining = with(|kernel| kernel.list(fd))?;
-        Ok(Box::into_raw(Box::new(Listing { fd, remaining, current: zeroed() })))
+        let listing = Listing { fd, remaining, current: zeroed() };
+        Ok(Box::into_raw(Box::new(listing)))
     }
 
     fn readdir64(listing: *mut Listing) -> *mut dirent64 {
         let Listing { remaining, current, .. } = &mut *listing;
-        let Some((name, is_directory)) = remaining.pop() else { return Ok(std::ptr::null_mut()) };
+        let Some((name, is_directory)) = remaining.pop() else {
+            return Ok(std::ptr::null_mut());
+        };
+
         current.d_type = if is_directory { libc::DT_DIR } else { libc::DT_REG };
         current.d_name.fill(0);
-        current.d_name[..255].iter_mut().zip(name.bytes()).for_each(|(to, byte)| *to = byte as c_char);
+        for (target, byte) in current.d_name[..NAME_BYTES_MAX].iter_mut().zip(name.bytes()) {
+            *target = byte as c_char;
+        }
         Ok(&raw mut *current)
     }
 
@@ -117,6 +146,30 @@ replace! {
     fn closedir(listing: *mut Listing) -> i32 {
         with(|kernel| kernel.close(Box::from_raw(listing).fd))
     }
+}
+
+fn encode_status(status: &Status, result: &mut libc::statx) {
+    let mode = if status.is_directory {
+        libc::S_IFDIR | 0o755
+    } else {
+        libc::S_IFREG | 0o644
+    };
+    result.stx_mask = libc::STATX_BASIC_STATS | libc::STATX_BTIME;
+    result.stx_mode = mode as u16;
+    result.stx_dev_minor = status.volume as u32;
+    result.stx_ino = status.inode;
+    result.stx_nlink = status.links as u32;
+    result.stx_size = status.len as u64;
+    result.stx_blocks = status.written_bytes.div_ceil(BLOCK_BYTES) as u64;
+
+    encode_time(status.modified, &mut result.stx_mtime);
+    encode_time(status.modified, &mut result.stx_ctime);
+    encode_time(status.created, &mut result.stx_btime);
+}
+
+fn encode_time(time: Duration, result: &mut statx_timestamp) {
+    result.tv_sec = time.as_secs().cast_signed();
+    result.tv_nsec = time.subsec_nanos();
 }
 
 /// Serves `statx` as a raw system call, with which a node reads only the mount id.
@@ -145,14 +198,17 @@ fn open(directory: Fd, path: &str, flags: i32) -> Result<Fd> {
     if path == "/proc/sys/kernel/random/boot_id" {
         return with(|kernel| kernel.add_descriptor(Object::Text(b"simulated\n")));
     }
+
     let location = locate(directory, path)?;
-    if flags & (libc::O_CREAT | libc::O_TRUNC) != 0 {
-        return file_call(FileCall::Create, &location, |kernel| {
+    let may_change_disk = flags & (libc::O_CREAT | libc::O_TRUNC) != 0;
+    if may_change_disk {
+        file_call(FileCall::Create, &location, |kernel| {
             kernel.open(&location, flags)
-        });
+        })
+    } else {
+        preempt();
+        with(|kernel| kernel.open(&location, flags))
     }
-    preempt();
-    with(|kernel| kernel.open(&location, flags))
 }
 
 fn remove(directory: Fd, path: &str, is_directory: bool) -> Result<()> {

@@ -1,4 +1,7 @@
 //! Calls on open files.
+//!
+//! A function with a condition on [`FIRST_FD`] passes real descriptors, such as that of stdout, to
+//! the original.
 
 use std::ffi::c_void;
 use std::slice;
@@ -35,18 +38,24 @@ replace! {
 
     fn read(fd: Fd, buffer: *mut u8, len: usize) -> isize where (fd >= FIRST_FD) {
         let buffer = slice::from_raw_parts_mut(buffer, len);
-        read_text(fd, buffer).map_or_else(|| read_bytes(fd, None, buffer), Ok)
+        match read_text(fd, buffer) {
+            Some(len) => Ok(len),
+            None => read_bytes(fd, None, buffer),
+        }
     }
 
     fn pread64(fd: Fd, buffer: *mut u8, len: usize, position: usize) -> isize {
         read_bytes(fd, Some(position), slice::from_raw_parts_mut(buffer, len))
     }
 
+    /// Fills only the first buffer, which counts as a short read.
     fn preadv2(fd: Fd, parts: *const iovec, count: i32, position: usize, flags: i32) -> isize {
         if flags & libc::RWF_NOWAIT != 0 && !status(fd)?.is_cached {
             return Err(Errno::EAGAIN);
         }
-        read_bytes(fd, Some(position), slice::from_raw_parts_mut((*parts).iov_base.cast(), (*parts).iov_len))
+
+        let buffer = slice::from_raw_parts_mut((*parts).iov_base.cast(), (*parts).iov_len);
+        read_bytes(fd, Some(position), buffer)
     }
 
     fn write(fd: Fd, bytes: *const u8, len: usize) -> isize where (fd >= FIRST_FD) {
@@ -65,7 +74,14 @@ replace! {
         copy(from, position.as_mut(), to, len)
     }
 
-    fn copy_file_range(from: Fd, position: *mut usize, to: Fd, to_position: *mut usize, len: usize, flags: u32) -> isize {
+    fn copy_file_range(
+        from: Fd,
+        position: *mut usize,
+        to: Fd,
+        to_position: *mut usize,
+        len: usize,
+        flags: u32,
+    ) -> isize {
         copy(from, position.as_mut(), to, len)
     }
 
@@ -73,37 +89,45 @@ replace! {
         let len = status(fd)?.len;
         with(|kernel| {
             let file = kernel.file(fd)?;
-            let start = [0, file.position, len].get(whence as usize).copied();
-            file.position = start.and_then(|start| start.checked_add_signed(offset)).ok_or(Errno::EINVAL)?;
+            let start = match whence {
+                libc::SEEK_SET => 0,
+                libc::SEEK_CUR => file.position,
+                libc::SEEK_END => len,
+                _ => return Err(Errno::EINVAL),
+            };
+            file.position = start.checked_add_signed(offset).ok_or(Errno::EINVAL)?;
             Ok(file.position)
         })
     }
 
     fn ftruncate64(fd: Fd, len: usize) -> i32 {
-        call(FileCall::Truncate, fd, |kernel, file| kernel.set_len(file, len))
+        disk_call(FileCall::Truncate, fd, |kernel, file| kernel.set_len(file, len))
     }
 
     fn fallocate(fd: Fd, mode: i32, position: usize, len: usize) -> i32 {
         if mode != 0 {
             return Err(Errno::EOPNOTSUPP);
         }
-        call(FileCall::Write, fd, |kernel, file| kernel.allocate(file, position + len))
+        disk_call(FileCall::Write, fd, |kernel, file| kernel.allocate(file, position + len))
     }
 
     fn fsync(fd: Fd) -> i32 {
-        call(FileCall::Sync, fd, Kernel::sync)
+        disk_call(FileCall::Sync, fd, Kernel::sync)
     }
 
     fn fdatasync(fd: Fd) -> i32 {
-        call(FileCall::Sync, fd, Kernel::sync)
+        disk_call(FileCall::Sync, fd, Kernel::sync)
     }
 
     fn syncfs(fd: Fd) -> i32 {
-        call(FileCall::Sync, fd, Kernel::sync_volume)
+        disk_call(FileCall::Sync, fd, Kernel::sync_volume)
     }
 
     fn futimens(fd: Fd, times: *const [timespec; 2]) -> i32 {
-        call(FileCall::Write, fd, |kernel, file| kernel.set_modified(file, duration(&(*times)[1])))
+        disk_call(FileCall::Write, fd, |kernel, file| {
+            let [_accessed, modified] = &*times;
+            kernel.set_modified(file, duration(modified))
+        })
     }
 
     fn fchmod(fd: Fd, mode: u32) -> i32 {
@@ -114,25 +138,38 @@ replace! {
         Ok(())
     }
 
-    fn mmap64(address: *mut c_void, len: usize, protection: i32, flags: i32, fd: Fd, position: usize) -> *mut c_void where (fd >= FIRST_FD) {
+    fn mmap64(
+        address: *mut c_void,
+        len: usize,
+        protection: i32,
+        flags: i32,
+        fd: Fd,
+        position: usize,
+    ) -> *mut c_void
+    where (fd >= FIRST_FD)
+    {
         if position != 0 || protection != libc::PROT_READ {
             return Err(Errno::ENOTSUP);
         }
         with(|kernel| kernel.map(fd, len))
     }
 
-    fn munmap(address: usize, len: usize) -> i32 where (with(|kernel| kernel.mapped_file(address).is_some())) {
+    fn munmap(address: usize, len: usize) -> i32
+    where (with(|kernel| kernel.mapped_file(address).is_some()))
+    {
         with(|kernel| kernel.unmap(address))
     }
 
     /// Maps are always resident, because page faults are not simulated.
     fn mincore(address: usize, len: usize, pages: *mut u8) -> i32 {
-        pages.write_bytes(1, len.div_ceil(libc::sysconf(libc::_SC_PAGESIZE) as usize));
+        let page_bytes = libc::sysconf(libc::_SC_PAGESIZE) as usize;
+        pages.write_bytes(1, len.div_ceil(page_bytes));
         Ok(())
     }
 }
 
-fn call<T>(
+/// Runs `action` on the file of a descriptor, with the delays and faults of a [`file_call`].
+fn disk_call<T>(
     kind: FileCall,
     fd: Fd,
     action: impl FnOnce(&mut Kernel, &Location<'_>) -> Result<T>,
@@ -142,9 +179,13 @@ fn call<T>(
 }
 
 fn status(fd: Fd) -> Result<Status> {
-    with(|kernel| kernel.locate(fd, "").and_then(|file| kernel.status(&file)))
+    with(|kernel| {
+        let file = kernel.locate(fd, "")?;
+        kernel.status(&file)
+    })
 }
 
+/// Reads from a file in `/proc`. Returns `None` for any other descriptor.
 fn read_text(fd: Fd, buffer: &mut [u8]) -> Option<usize> {
     with(|kernel| match kernel.object(fd) {
         Ok(Object::Text(rest)) => std::io::Read::read(rest, buffer).ok(),
@@ -152,22 +193,27 @@ fn read_text(fd: Fd, buffer: &mut [u8]) -> Option<usize> {
     })
 }
 
+/// Reads from a file. Only a file that is not in the page cache needs the disk.
 fn read_bytes(fd: Fd, position: Option<usize>, buffer: &mut [u8]) -> Result<usize> {
     if status(fd)?.is_cached {
         preempt();
-        return with(|kernel| kernel.read(fd, position, buffer));
+        with(|kernel| kernel.read(fd, position, buffer))
+    } else {
+        disk_call(FileCall::Read, fd, |kernel, _| {
+            kernel.read(fd, position, buffer)
+        })
     }
-    call(FileCall::Read, fd, |kernel, _| {
-        kernel.read(fd, position, buffer)
-    })
 }
 
+/// Writes to a file, a socket, an eventfd or `/dev/null`.
 pub(super) fn write_bytes(fd: Fd, position: Option<usize>, bytes: &[u8]) -> Result<usize> {
-    if with(|kernel| kernel.file(fd).is_ok()) {
-        return call(FileCall::Write, fd, |kernel, _| {
+    let is_file = with(|kernel| kernel.file(fd).is_ok());
+    if is_file {
+        return disk_call(FileCall::Write, fd, |kernel, _| {
             kernel.write(fd, position, bytes)
         });
     }
+
     let written = with(|kernel| match kernel.object(fd)? {
         Object::Null => Ok(bytes.len()),
         Object::Event(is_set) => {
@@ -181,15 +227,16 @@ pub(super) fn write_bytes(fd: Fd, position: Option<usize>, bytes: &[u8]) -> Resu
     written
 }
 
+/// Copies from a file at `position`, or else at the position of its descriptor, and advances that
+/// position.
 fn copy(from: Fd, position: Option<&mut usize>, to: Fd, len: usize) -> Result<usize> {
-    let current = with(|kernel| kernel.file(from).map(|file| file.position))?;
+    let descriptor_position = with(|kernel| kernel.file(from).map(|file| file.position))?;
+    let start = position.as_deref().copied().unwrap_or(descriptor_position);
+
     let mut buffer = vec![0; len.min(COPY_BYTES_MAX)];
-    let read = read_bytes(
-        from,
-        Some(position.as_deref().copied().unwrap_or(current)),
-        &mut buffer,
-    )?;
+    let read = read_bytes(from, Some(start), &mut buffer)?;
     let written = write_bytes(to, None, &buffer[..read])?;
+
     match position {
         Some(position) => *position += written,
         None => with(|kernel| kernel.file(from).map(|file| file.position += written))?,

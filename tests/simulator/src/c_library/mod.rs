@@ -23,25 +23,37 @@ use crate::kernel::Result;
 /// Defines functions of the C library. A body runs if the thread is simulated and the condition
 /// holds. Its error becomes `errno`.
 macro_rules! replace {
-    ($($(#[$doc:meta])* fn $name:ident($($argument:ident: $type:ty),*) -> $output:ty $(where ($condition:expr))? $body:block)*) => {$(
+    ($(
+        $(#[$doc:meta])*
+        fn $name:ident($($argument:ident: $type:ty),* $(,)?) -> $output:ty
+        $(where ($condition:expr))?
+        $body:block
+    )*) => {$(
         $(#[$doc])*
         #[unsafe(no_mangle)]
         #[allow(unused_unsafe, clippy::redundant_closure_call)]
         unsafe extern "C" fn $name($($argument: $type),*) -> $output {
             use std::sync::atomic::{AtomicPtr, Ordering::Relaxed};
             static ORIGINAL: AtomicPtr<std::ffi::c_void> = AtomicPtr::new(std::ptr::null_mut());
+
             if crate::kernel::is_simulated() $(&& $condition)? {
+                // The closure lets the body use `?` and `return`.
                 // SAFETY: see the documentation of the module.
-                return super::Returned::<$output>::returned((|| -> crate::kernel::Result<_> { unsafe { $body } })());
+                let result = (|| -> crate::kernel::Result<_> { unsafe { $body } })();
+                return super::ReturnValue::<$output>::return_value(result);
             }
+
             // SAFETY: the name ends with a null byte, and the C library defines it with this
             // signature.
             unsafe {
                 if ORIGINAL.load(Relaxed).is_null() {
                     let name = concat!(stringify!($name), "\0");
-                    ORIGINAL.store(nix::libc::dlsym(nix::libc::RTLD_NEXT, name.as_ptr().cast()), Relaxed);
+                    let address = nix::libc::dlsym(nix::libc::RTLD_NEXT, name.as_ptr().cast());
+                    ORIGINAL.store(address, Relaxed);
                 }
-                let original: unsafe extern "C" fn($($type),*) -> $output = std::mem::transmute(ORIGINAL.load(Relaxed));
+
+                let original: unsafe extern "C" fn($($type),*) -> $output =
+                    std::mem::transmute(ORIGINAL.load(Relaxed));
                 original($($argument),*)
             }
         }
@@ -57,50 +69,67 @@ mod threads;
 pub use self::allocator::allocated_bytes;
 pub use self::threads::stay_on_core;
 
-/// Converts a result to the return value of a C function.
-trait Returned<C> {
-    fn returned(self) -> C;
+/// Converts a result to the return value of a C function, and sets `errno` after an error.
+trait ReturnValue<C> {
+    fn return_value(self) -> C;
 }
 
-macro_rules! returned {
-    ($($value:ty => $output:ty: $convert:expr, $failure:expr;)*) => {$(
-        impl Returned<$output> for Result<$value> {
-            fn returned(self) -> $output {
-                self.inspect_err(|errno| errno.set()).map_or($failure, $convert)
-            }
-        }
-    )*};
-}
-
-returned! {
-    () => i32: |()| 0, -1;
-    i32 => i32: |value| value, -1;
-    usize => isize: usize::cast_signed, -1;
-    *mut u8 => *mut c_void: <*mut u8>::cast, nix::libc::MAP_FAILED;
-}
-
-impl<T> Returned<*mut T> for Result<*mut T> {
-    fn returned(self) -> *mut T {
-        self.inspect_err(|errno| errno.set()).unwrap_or_default()
+impl ReturnValue<i32> for Result<()> {
+    fn return_value(self) -> i32 {
+        or_set_errno(self.and(Ok(0)), -1)
     }
 }
 
-unsafe fn text<'a>(pointer: *const c_char) -> &'a str {
-    // SAFETY: the caller passes a C string.
-    unsafe { CStr::from_ptr(pointer) }
-        .to_str()
-        .unwrap_or_default()
+impl ReturnValue<i32> for Result<i32> {
+    fn return_value(self) -> i32 {
+        or_set_errno(self, -1)
+    }
 }
 
+impl ReturnValue<isize> for Result<usize> {
+    fn return_value(self) -> isize {
+        or_set_errno(self.map(usize::cast_signed), -1)
+    }
+}
+
+/// The result of `mmap`, whose failure is not a null pointer.
+impl ReturnValue<*mut c_void> for Result<*mut u8> {
+    fn return_value(self) -> *mut c_void {
+        or_set_errno(self.map(<*mut u8>::cast), nix::libc::MAP_FAILED)
+    }
+}
+
+impl<T> ReturnValue<*mut T> for Result<*mut T> {
+    fn return_value(self) -> *mut T {
+        or_set_errno(self, std::ptr::null_mut())
+    }
+}
+
+fn or_set_errno<T>(result: Result<T>, failure: T) -> T {
+    match result {
+        Ok(value) => value,
+        Err(errno) => {
+            errno.set();
+            failure
+        }
+    }
+}
+
+/// Borrows a C string. One that is not UTF-8 counts as empty.
+unsafe fn text<'a>(pointer: *const c_char) -> &'a str {
+    // SAFETY: the caller passes a C string.
+    let string = unsafe { CStr::from_ptr(pointer) };
+    string.to_str().unwrap_or_default()
+}
+
+/// Concatenates the buffers of a vectored write.
 unsafe fn gather(parts: *const iovec, count: usize) -> Vec<u8> {
     let mut bytes = Vec::new();
     // SAFETY: the caller passes `count` readable buffers.
     unsafe {
         for part in std::slice::from_raw_parts(parts, count) {
-            bytes.extend_from_slice(std::slice::from_raw_parts(
-                part.iov_base.cast(),
-                part.iov_len,
-            ));
+            let part = std::slice::from_raw_parts(part.iov_base.cast(), part.iov_len);
+            bytes.extend_from_slice(part);
         }
     }
     bytes

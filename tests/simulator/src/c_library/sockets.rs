@@ -40,12 +40,14 @@ replace! {
     }
 
     fn getsockname(fd: Fd, address: *mut sockaddr_in, len: *mut u32) -> i32 {
-        (*address, *len) = encode(with(|kernel| kernel.local_address(fd))?);
+        let local = with(|kernel| kernel.local_address(fd))?;
+        (*address, *len) = encode(local);
         Ok(())
     }
 
     fn getpeername(fd: Fd, address: *mut sockaddr_in, len: *mut u32) -> i32 {
-        (*address, *len) = encode(with(|kernel| kernel.endpoints(fd))?.remote);
+        let endpoints = with(|kernel| kernel.endpoints(fd))?;
+        (*address, *len) = encode(endpoints.remote);
         Ok(())
     }
 
@@ -58,7 +60,9 @@ replace! {
         if (level, option) != (libc::SOL_SOCKET, libc::SO_ERROR) {
             return Err(Errno::ENOPROTOOPT);
         }
-        *value = with(|kernel| kernel.take_error(fd))?.map_or(0, |errno| errno as i32);
+
+        let error = with(|kernel| kernel.take_error(fd))?;
+        *value = error.map_or(0, |errno| errno as i32);
         Ok(())
     }
 
@@ -75,17 +79,28 @@ replace! {
     }
 
     fn recv(fd: Fd, buffer: *mut u8, len: usize, flags: i32) -> isize {
-        with(|kernel| kernel.receive(fd, slice::from_raw_parts_mut(buffer, len), flags & libc::MSG_PEEK != 0))
+        let buffer = slice::from_raw_parts_mut(buffer, len);
+        let is_peek = flags & libc::MSG_PEEK != 0;
+        with(|kernel| kernel.receive(fd, buffer, is_peek))
     }
 
-    /// The original function builds the result from the numeric address.
-    fn getaddrinfo(host: *const c_char, service: *const c_char, hints: *const addrinfo, result: *mut *mut addrinfo) -> i32 {
+    fn getaddrinfo(
+        host: *const c_char,
+        service: *const c_char,
+        hints: *const addrinfo,
+        result: *mut *mut addrinfo,
+    ) -> i32 {
+        let host = text(host);
         with(|kernel| {
-            let known = kernel.network.names.get(text(host)).copied();
-            Ok(match known.or(text(host).parse::<Ipv4Addr>().ok()) {
-                Some(address) => getaddrinfo(format!("{address}\0").as_ptr().cast(), service, hints, result),
-                None => libc::EAI_NONAME,
-            })
+            let registered = kernel.network.names.get(host).copied();
+            let Some(address) = registered.or(host.parse::<Ipv4Addr>().ok()) else {
+                return Ok(libc::EAI_NONAME);
+            };
+
+            // Inside the kernel, this calls the original function, which builds the result from
+            // the numeric address.
+            let numeric = format!("{address}\0");
+            Ok(getaddrinfo(numeric.as_ptr().cast(), service, hints, result))
         })
     }
 
@@ -102,22 +117,41 @@ replace! {
         if fd < FIRST_FD {
             return Ok(());
         }
-        let registration = event.as_ref().map(|event| Registration { epoll, interest: event.events, token: event.u64 });
+
+        // A removal has no event.
+        let registration = event.as_ref().map(|event| Registration {
+            epoll,
+            interest: event.events,
+            token: event.u64,
+        });
         with(|kernel| kernel.register(fd, registration))
     }
 
     fn epoll_wait(epoll: Fd, events: *mut epoll_event, limit: i32, timeout_ms: i32) -> i32 {
-        let is_idle = with(|kernel| matches!(kernel.object(epoll), Ok(Object::Epoll(changed)) if changed.is_empty()));
-        let timeout_ms = if is_idle { u64::try_from(timeout_ms).ok() } else { Some(0) };
-        block(Wait::Epoll(epoll), timeout_ms.map(Duration::from_millis));
+        let is_idle = with(|kernel| match kernel.object(epoll) {
+            Ok(Object::Epoll(changed)) => changed.is_empty(),
+            _ => false,
+        });
+
+        // A negative timeout means no limit. A call that need not wait still lets other threads
+        // run.
+        let timeout = if is_idle {
+            u64::try_from(timeout_ms).ok().map(Duration::from_millis)
+        } else {
+            Some(Duration::ZERO)
+        };
+        block(Wait::Epoll(epoll), timeout);
+
         let ready = with(|kernel| kernel.take_ready(epoll, limit as usize))?;
-        for (index, ready) in ready.iter().enumerate() {
-            events.add(index).write(epoll_event { events: ready.interest, u64: ready.token });
+        for (index, registration) in ready.iter().enumerate() {
+            let event = epoll_event { events: registration.interest, u64: registration.token };
+            events.add(index).write(event);
         }
         Ok(ready.len() as i32)
     }
 }
 
+/// Returns an address and its length in the format of the C library.
 fn encode(address: SocketAddrV4) -> (sockaddr_in, u32) {
     (
         SockaddrIn::from(address).into(),

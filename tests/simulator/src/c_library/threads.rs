@@ -8,12 +8,13 @@ use nix::errno::Errno;
 use nix::libc::{self, cpu_set_t, pthread_attr_t, pthread_t, rlimit, timespec};
 
 use super::duration;
-use crate::kernel::{self, Result, Wait, block, preempt, sleep, with};
+use crate::kernel::{self, Result, ThreadId, Wait, block, preempt, sleep, with};
 
 /// Value of the monotonic clock at the start of a simulation.
 const UPTIME: Duration = Duration::from_secs(600);
 const PR_FUTEX_HASH: i32 = 78;
 const PR_FUTEX_HASH_SET_SLOTS: u64 = 1;
+const FUTEX_HASH_SLOTS: u64 = 4096;
 const OPEN_FILES_MAX: u64 = 100_000;
 /// parking_lot passes a lock directly to a waiting thread if it has not done so for up to a
 /// millisecond. It keeps that time for each hash of an address, which differs between runs. With
@@ -22,11 +23,26 @@ const PARKING_LOT_WAKE: Duration = Duration::from_millis(1);
 
 type Routine = unsafe extern "C" fn(*mut c_void) -> *mut c_void;
 
+/// The argument of [`run_thread`].
+struct ThreadStart {
+    thread: ThreadId,
+    routine: Routine,
+    argument: *mut c_void,
+}
+
 replace! {
-    fn pthread_create(handle: *mut pthread_t, attributes: *const pthread_attr_t, routine: Routine, argument: *mut c_void) -> i32 {
+    fn pthread_create(
+        handle: *mut pthread_t,
+        attributes: *const pthread_attr_t,
+        routine: Routine,
+        argument: *mut c_void,
+    ) -> i32 {
         with(|kernel| {
-            let start = Box::new((kernel.next_thread(), routine, argument));
-            let error = pthread_create(handle, attributes, run_thread, Box::into_raw(start).cast());
+            let thread = kernel.next_thread();
+            let start = Box::into_raw(Box::new(ThreadStart { thread, routine, argument }));
+
+            // Inside the kernel, this calls the original function.
+            let error = pthread_create(handle, attributes, run_thread, start.cast());
             assert_eq!(error, 0, "failed to start a real thread");
             kernel.add_thread(*handle);
         });
@@ -37,18 +53,34 @@ replace! {
         if let Some(thread) = with(|kernel| kernel.find_thread(handle)) {
             block(Wait::Exit(thread), None);
         }
+
+        // The thread has left the simulation, so the original function needs no other turn.
         Ok(with(|_| pthread_join(handle, result)))
     }
 
-    fn syscall(number: i64, first: *mut u32, second: usize, third: usize, fourth: *const timespec, fifth: usize, sixth: usize) -> isize {
+    /// The arguments have the types of those of `futex`.
+    fn syscall(
+        number: i64,
+        first: *mut u32,
+        second: usize,
+        third: usize,
+        fourth: *const timespec,
+        fifth: usize,
+        sixth: usize,
+    ) -> isize {
         match number {
             libc::SYS_futex => futex(first, second as i32, third as u32, fourth),
             libc::SYS_getrandom => Ok(getrandom(first.cast(), second, 0).cast_unsigned()),
-            libc::SYS_statx => super::directories::read_mount_id(first.addr() as i32, &mut *(fifth as *mut libc::statx)),
+            libc::SYS_statx => {
+                let fd = first.addr() as i32;
+                let result = &mut *(fifth as *mut libc::statx);
+                super::directories::read_mount_id(fd, result)
+            }
             _ => Err(Errno::ENOSYS),
         }
     }
 
+    /// All threads run on core 0.
     fn sched_getcpu() -> i32 {
         Ok(())
     }
@@ -59,13 +91,20 @@ replace! {
     }
 
     fn clock_gettime(clock: i32, time: *mut timespec) -> i32 {
-        let now = with(|kernel| if clock == libc::CLOCK_REALTIME { kernel.wall_clock() } else { UPTIME + kernel.now });
-        *time = timespec { tv_sec: now.as_secs().cast_signed(), tv_nsec: now.subsec_nanos().into() };
+        let now = with(|kernel| match clock {
+            libc::CLOCK_REALTIME => kernel.wall_clock(),
+            _ => UPTIME + kernel.now,
+        });
+        *time = timespec {
+            tv_sec: now.as_secs().cast_signed(),
+            tv_nsec: now.subsec_nanos().into(),
+        };
         Ok(())
     }
 
     fn clock_nanosleep(clock: i32, flags: i32, time: *const timespec, rest: *mut timespec) -> i32 {
-        sleep(if flags == libc::TIMER_ABSTIME { until(&*time) } else { duration(&*time) });
+        let delay = if flags == libc::TIMER_ABSTIME { until(&*time) } else { duration(&*time) };
+        sleep(delay);
         Ok(())
     }
 
@@ -75,8 +114,12 @@ replace! {
     }
 
     fn sched_getaffinity(process: i32, size: usize, cores: *mut cpu_set_t) -> i32 {
+        let count = with(|kernel| kernel.hardware.cores);
+
         libc::CPU_ZERO(&mut *cores);
-        (0..with(|kernel| kernel.hardware.cores)).for_each(|core| libc::CPU_SET(core, &mut *cores));
+        for core in 0..count {
+            libc::CPU_SET(core, &mut *cores);
+        }
         Ok(())
     }
 
@@ -86,41 +129,47 @@ replace! {
     }
 }
 
+/// The start routine of each simulated thread. It waits for the first turn of the thread.
 unsafe extern "C" fn run_thread(start: *mut c_void) -> *mut c_void {
     // SAFETY: `pthread_create` passes this box, with a routine and its argument.
     unsafe {
-        let (thread, routine, argument) =
-            *Box::from_raw(start.cast::<(usize, Routine, *mut c_void)>());
-        super::allocator::PROCESS.set(kernel::enter(thread));
+        let ThreadStart {
+            thread,
+            routine,
+            argument,
+        } = *Box::from_raw(start.cast::<ThreadStart>());
+        let process = kernel::enter(thread);
+        super::allocator::PROCESS.set(process);
         routine(argument)
     }
 }
 
+/// Waits on a futex or wakes it. The kind of wait identifies the caller: parking_lot uses
+/// `FUTEX_WAIT` with a duration, and the standard library `FUTEX_WAIT_BITSET` with a deadline.
 unsafe fn futex(
     word: *mut u32,
     operation: i32,
     value: u32,
     timeout: *const timespec,
 ) -> Result<usize> {
-    let (standard, parking_lot) = (Wait::Futex(word.addr()), Wait::ParkingLot(word.addr()));
+    let address = word.addr();
+    let command = operation & libc::FUTEX_CMD_MASK;
+    if command == libc::FUTEX_WAKE {
+        return Ok(wake_futex(address, value as usize));
+    }
+
     // SAFETY: a wait has a valid word and an optional timeout, and no other thread runs.
     let was_woken = unsafe {
-        match operation & libc::FUTEX_CMD_MASK {
-            libc::FUTEX_WAKE => {
-                let woken = with(|kernel| {
-                    let parked = kernel.wake(parking_lot, value as usize);
-                    kernel.now += PARKING_LOT_WAKE * parked as u32;
-                    parked + kernel.wake(standard, value as usize)
-                });
-                preempt();
-                return Ok(woken);
-            }
-            _ if *word != value => return Err(Errno::EAGAIN),
-            libc::FUTEX_WAIT => block(parking_lot, timeout.as_ref().map(duration)),
-            libc::FUTEX_WAIT_BITSET => block(standard, timeout.as_ref().map(until)),
+        if *word != value {
+            return Err(Errno::EAGAIN);
+        }
+        match command {
+            libc::FUTEX_WAIT => block(Wait::ParkingLot(address), timeout.as_ref().map(duration)),
+            libc::FUTEX_WAIT_BITSET => block(Wait::Futex(address), timeout.as_ref().map(until)),
             _ => return Err(Errno::ENOSYS),
         }
     };
+
     if was_woken {
         Ok(0)
     } else {
@@ -128,8 +177,21 @@ unsafe fn futex(
     }
 }
 
+/// Wakes up to `limit` threads that wait on a futex, and returns their number.
+fn wake_futex(address: usize, limit: usize) -> usize {
+    let woken = with(|kernel| {
+        let unparked = kernel.wake(Wait::ParkingLot(address), limit);
+        kernel.now += PARKING_LOT_WAKE * unparked as u32;
+        unparked + kernel.wake(Wait::Futex(address), limit)
+    });
+    preempt();
+    woken
+}
+
+/// Returns the time that remains until a deadline on the monotonic clock.
 fn until(deadline: &timespec) -> Duration {
-    duration(deadline).saturating_sub(UPTIME + with(|kernel| kernel.now))
+    let now = UPTIME + with(|kernel| kernel.now);
+    duration(deadline).saturating_sub(now)
 }
 
 /// Keeps all threads that start later on one real core, where a switch between them is several
@@ -142,18 +204,21 @@ pub fn stay_on_core(index: Option<usize>) {
         sched_getaffinity(0, size_of_val(&set), &raw mut set);
         let permitted = (0..libc::CPU_SETSIZE as usize).filter(|core| libc::CPU_ISSET(*core, &set));
         let core = index.and_then(|index| permitted.cycle().nth(index));
+
         libc::CPU_ZERO(&mut set);
         libc::CPU_SET(core.unwrap_or(sched_getcpu().max(0) as usize), &mut set);
         libc::sched_setaffinity(0, size_of_val(&set), &raw const set);
+
         // The threads of crashed processes wait forever, and would fill the 16 default buckets of
         // Linux 6.17 and later.
         libc::prctl(
             PR_FUTEX_HASH,
             PR_FUTEX_HASH_SET_SLOTS,
-            4096_u64,
+            FUTEX_HASH_SLOTS,
             0_u64,
             0_u64,
         );
+
         // A woken thread then does not preempt the previous one, which is about to wait.
         libc::sched_setscheduler(
             0,

@@ -19,66 +19,8 @@ const CLEANER_OFFSETS: &str = "cleaner-offset-checkpoint";
 const LOG_STARTS: &str = "log-start-offset-checkpoint";
 const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 
-pub async fn watch(cluster: &Cluster) {
-    let mut previous = BTreeMap::<_, Start>::new();
-    loop {
-        sleep(INTERVAL).await;
-        let mut starts = BTreeMap::new();
-        // A loss can damage or replace the checkpoints.
-        for node in cluster.nodes_where(|node| node.is_broker && !cluster.has_loss.get()) {
-            for id in &node.log_dirs {
-                kernel::with(|kernel| check_volume(&kernel.volumes[*id]))
-                    .unwrap_or_else(|finding| fail(finding));
-                let found = kernel::with(|kernel| log_starts(&kernel.volumes[*id]));
-                starts.extend(
-                    found
-                        .into_iter()
-                        .map(|(partition, start)| ((node.id, partition), start)),
-                );
-            }
-        }
-        let streams = cluster.streams.borrow();
-        starts.retain(|(_, partition), _| {
-            streams.iter().any(|stream| {
-                !stream.may_lose_records.get()
-                    && partition.starts_with(&format!("{}-", stream.name))
-            })
-        });
-        for (replica, start) in &starts {
-            if let Some(before) = previous.get(replica)
-                && before.checkpointed > start.checkpointed.max(start.first_batch)
-            {
-                fail(format!(
-                    "a restart would restore deleted records of {replica:?}: {before:?} has \
-                     become {start:?}"
-                ));
-            }
-        }
-        previous = starts;
-    }
-}
-
-fn entry<'a>(volume: &'a Volume, name: &str) -> Option<&'a Inode> {
-    volume.root().entries.get(name).map(|id| volume.inode(*id))
-}
-
-/// Returns the offsets of a checkpoint file by the directory name of their partition. A node
-/// ignores a truncated file.
-fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
-    let content = entry(volume, checkpoint).map_or(&[][..], |inode| inode.file.written());
-    let parse = |line: &str| {
-        let (partition, offset) = line.rsplit_once(' ')?;
-        Some((partition.replace(' ', "-"), offset.parse().ok()?))
-    };
-    let text = String::from_utf8_lossy(content);
-    let offsets: BTreeMap<_, _> = text.lines().filter_map(parse).collect();
-    let is_complete = text.lines().nth(1) == Some(&offsets.len().to_string());
-    if is_complete {
-        offsets
-    } else {
-        BTreeMap::new()
-    }
-}
+/// The log starts by node id and by the directory name of the partition.
+type Starts = BTreeMap<(i32, String), Start>;
 
 /// After a restart, a log serves its local records from the higher of these offsets.
 #[derive(Debug)]
@@ -87,43 +29,133 @@ struct Start {
     first_batch: i64,
 }
 
-fn log_starts(volume: &Volume) -> Vec<(String, Start)> {
-    let checkpointed = offsets(volume, LOG_STARTS);
-    let partitions = volume
-        .root()
-        .entries
-        .iter()
-        .filter(|(name, _)| !name.contains('.'));
-    partitions
-        .filter_map(|(partition, id)| {
-            let mut segments = volume
-                .inode(*id)
-                .entries
-                .iter()
-                .filter(|(name, _)| name.ends_with(".log"));
-            let first_batch = segments
-                .find_map(|(_, id)| batch_at(&volume.inode(*id).file, 0))?
-                .base_offset;
-            Some((
-                partition.clone(),
-                Start {
-                    checkpointed: checkpointed.get(partition).copied().unwrap_or(0),
-                    first_batch,
-                },
-            ))
-        })
-        .collect()
+/// Checks the log directories of all brokers periodically, until the run ends.
+pub async fn watch(cluster: &Cluster) {
+    let mut previous = Starts::new();
+    loop {
+        sleep(INTERVAL).await;
+
+        // A loss can damage or replace the checkpoints.
+        if cluster.has_loss.get() {
+            previous.clear();
+            continue;
+        }
+
+        let mut starts = Starts::new();
+        for node in cluster.brokers() {
+            for &id in &node.log_dirs {
+                if let Err(finding) = kernel::with(|kernel| check_volume(&kernel.volumes[id])) {
+                    fail(finding);
+                }
+                for (partition, start) in kernel::with(|kernel| log_starts(&kernel.volumes[id])) {
+                    starts.insert((node.id, partition), start);
+                }
+            }
+        }
+
+        starts.retain(|(_, partition), _| is_lossless_stream(cluster, partition));
+        check_deletions(&previous, &starts);
+        previous = starts;
+    }
 }
 
+/// Returns whether a partition belongs to a stream that must keep its acknowledged records.
+fn is_lossless_stream(cluster: &Cluster, partition: &str) -> bool {
+    cluster.streams.borrow().iter().any(|stream| {
+        !stream.may_lose_records.get() && partition.starts_with(&format!("{}-", stream.name))
+    })
+}
+
+/// Checks that no log would start below an offset that its previous checkpoint had.
+fn check_deletions(previous: &Starts, current: &Starts) {
+    for (replica, start) in current {
+        if let Some(before) = previous.get(replica)
+            && before.checkpointed > start.checkpointed.max(start.first_batch)
+        {
+            fail(format!(
+                "a restart would restore deleted records of {replica:?}: {before:?} has \
+                 become {start:?}"
+            ));
+        }
+    }
+}
+
+/// Returns a file or a directory at the top of a log directory.
+fn entry<'a>(volume: &'a Volume, name: &str) -> Option<&'a Inode> {
+    volume.root().entries.get(name).map(|id| volume.inode(*id))
+}
+
+/// Returns the offsets of a checkpoint file by the directory name of their partition. A node
+/// ignores a truncated file.
+fn offsets(volume: &Volume, checkpoint: &str) -> BTreeMap<String, i64> {
+    let Some(inode) = entry(volume, checkpoint) else {
+        return BTreeMap::new();
+    };
+    let text = String::from_utf8_lossy(inode.file.written());
+
+    // After the version and the number of entries, each line has the form `topic partition offset`.
+    let parse = |line: &str| {
+        let (partition, offset) = line.rsplit_once(' ')?;
+        Some((partition.replace(' ', "-"), offset.parse().ok()?))
+    };
+    let offsets: BTreeMap<_, _> = text.lines().filter_map(parse).collect();
+
+    let is_complete = text.lines().nth(1) == Some(&offsets.len().to_string());
+    if is_complete {
+        offsets
+    } else {
+        BTreeMap::new()
+    }
+}
+
+/// Returns the start of each log on a volume that has a batch.
+fn log_starts(volume: &Volume) -> Vec<(String, Start)> {
+    let checkpointed = offsets(volume, LOG_STARTS);
+
+    let mut starts = Vec::new();
+    for (partition, id) in &volume.root().entries {
+        // The directories of future, stray and deleted replicas have a dot in their names.
+        if partition.contains('.') {
+            continue;
+        }
+        let Some(batch) = first_batch(volume, volume.inode(*id)) else {
+            continue;
+        };
+
+        let start = Start {
+            checkpointed: checkpointed.get(partition).copied().unwrap_or(0),
+            first_batch: batch.base_offset,
+        };
+        starts.push((partition.clone(), start));
+    }
+    starts
+}
+
+fn first_batch(volume: &Volume, log: &Inode) -> Option<BatchHeader> {
+    log.entries
+        .iter()
+        .filter(|(name, _)| name.ends_with(".log"))
+        .find_map(|(_, id)| batch_at(&volume.inode(*id).file, 0))
+}
+
+/// Checks that each log is synced up to its recovery point and its cleaner offset.
 fn check_volume(volume: &Volume) -> Result<()> {
+    let has_clean_shutdown = entry(volume, CLEAN_SHUTDOWN).is_some();
+
     for checkpoint in [RECOVERY_POINTS, CLEANER_OFFSETS] {
         for (partition, offset) in offsets(volume, checkpoint) {
             let Some(log) = entry(volume, &partition) else {
                 continue;
             };
-            let (promise, offset) = entry(volume, CLEAN_SHUTDOWN)
-                .map_or((checkpoint, offset), |_| (CLEAN_SHUTDOWN, i64::MAX));
-            check_log(volume, log, offset, promise != CLEANER_OFFSETS).with_context(|| {
+
+            // The marker of a clean shutdown promises that the whole log is synced.
+            let (promise, offset) = if has_clean_shutdown {
+                (CLEAN_SHUTDOWN, i64::MAX)
+            } else {
+                (checkpoint, offset)
+            };
+            let covers_indexes = promise != CLEANER_OFFSETS;
+            check_log(volume, log, offset, covers_indexes).with_context(|| {
                 format!(
                     "{promise} of {} covers {partition} up to offset {offset}",
                     volume.name
@@ -137,20 +169,28 @@ fn check_volume(volume: &Volume) -> Result<()> {
 /// All batches before `offset` must be synced. With `covers_indexes`, so must the indexes of the
 /// segments that end before it.
 fn check_log(volume: &Volume, log: &Inode, offset: i64, covers_indexes: bool) -> Result<()> {
-    let mut bases = log
+    // Recovery starts with the segment that contains the offset. Base offsets in file names have a
+    // fixed width, so they can be compared as text.
+    let first_recovered = log
         .entries
         .keys()
-        .filter_map(|name| name.strip_suffix(".log"));
-    let recovered = bases.rfind(|base| base.parse().is_ok_and(|base: i64| base <= offset));
+        .filter_map(|name| name.strip_suffix(".log"))
+        .rfind(|base| base.parse().is_ok_and(|base: i64| base <= offset));
+
     for (name, id) in &log.entries {
         let file = &volume.inode(*id).file;
-        match (file.first_unsynced_byte(), name.split_once('.')) {
-            (Some(position), Some((_, "log"))) => {
+        let Some(position) = file.first_unsynced_byte() else {
+            continue;
+        };
+
+        match name.split_once('.') {
+            Some((_, "log")) => {
                 let batch = batch_at(file, position).filter(|batch| batch.base_offset < offset);
                 ensure!(batch.is_none(), "{name} has the unsynced {batch:?}");
             }
-            (Some(_), Some((base, "index" | "timeindex" | "txnindex"))) if covers_indexes => {
-                ensure!(Some(base) >= recovered, "{name} is not synced");
+            Some((base, "index" | "timeindex" | "txnindex")) if covers_indexes => {
+                let is_recovered = first_recovered.is_none_or(|first| base >= first);
+                ensure!(is_recovered, "{name} is not synced");
             }
             _ => {}
         }
@@ -158,6 +198,7 @@ fn check_log(volume: &Volume, log: &Inode, offset: i64, covers_indexes: bool) ->
     Ok(())
 }
 
+/// Returns the header of the batch that contains a byte of a segment.
 fn batch_at(segment: &File, position: usize) -> Option<BatchHeader> {
     let mut end = 0;
     loop {

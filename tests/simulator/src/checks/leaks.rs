@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use ottla_base::ids::uuid_to_string;
 use ottla_client::configs::{ConfigResource, ConfigSource, ResourceKind};
 use ottla_client::transactions::TransactionFilter;
@@ -13,7 +13,7 @@ use tracing::info;
 
 use super::must;
 use crate::c_library::allocated_bytes;
-use crate::cluster::{CLIENT_ADDRESS, Cluster, connect};
+use crate::cluster::{CLIENT_ADDRESS, Cluster, any_result, connect};
 use crate::kernel::{self, VolumeId};
 use crate::node::{Node, path};
 use crate::report::fail;
@@ -25,9 +25,11 @@ const BUSY_WINDOW_S: u64 = 5;
 const IDLE_BYTES_MAX: usize = 32 << 20;
 const TEMPORARY_SUFFIXES: [&str; 5] = [".deleted", ".cleaned", ".swap", "-delete", "-future"];
 
+/// Ends the run if the threads of a node are scheduled too often.
 pub async fn watch_for_busy_loops(cluster: &Cluster) {
     loop {
         sleep(Duration::from_secs(BUSY_WINDOW_S)).await;
+
         for process in cluster.nodes().into_iter().filter_map(Node::process) {
             let (name, steps) = kernel::with(|kernel| {
                 let process = &mut kernel.processes[process];
@@ -44,93 +46,99 @@ pub async fn watch_for_busy_loops(cluster: &Cluster) {
 pub async fn check(cluster: &Cluster) -> Result<()> {
     // Objects may remain if the brokers crash during the deletion of a topic, so only these topics
     // count.
-    let ids: Vec<_> = connect()
-        .await?
-        .all_topics()
-        .await?
+    let topics = connect().await?.all_topics().await?;
+    let topic_ids: Vec<_> = topics
         .iter()
         .map(|topic| uuid_to_string(topic.id))
         .collect();
+
     info!("deleting all topics");
-    must("delete the topics", async || {
-        let client = connect().await?;
-        for topic in client
-            .all_topics()
-            .await?
-            .iter()
-            .filter(|topic| !topic.name.starts_with("__"))
-        {
-            crate::cluster::any(client.delete_topics(&[&topic.name]).await?)?.1?;
-        }
-        Ok(())
-    })
-    .await;
-    // The internal logs keep creating temporary files.
-    let old = files(cluster);
+    must("delete the topics", async || delete_client_topics().await).await;
+
+    let old_files = files(cluster);
     must("release all resources", async || {
-        for file in files(cluster) {
-            let is_internal = file.contains("/__");
-            let is_temporary = TEMPORARY_SUFFIXES
-                .iter()
-                .any(|suffix| file.ends_with(suffix));
-            let is_leaked = if is_internal {
-                is_temporary && old.contains(&file)
-            } else {
-                is_temporary || file.ends_with(".log")
-            };
-            ensure!(
-                !is_leaked || file.contains("-stray") || file.contains("quarantine"),
-                "{file} still exists"
-            );
-        }
+        check_files(cluster, &old_files)?;
         cluster.nodes().into_iter().try_for_each(check_node)?;
-        // Names with `#` are incomplete uploads, which only a store in a file system shows.
-        let mut objects = kernel::with(|kernel| kernel.volumes[cluster.store].walk());
-        // A former leader can complete an upload after its deletion.
-        kernel::with(|kernel| {
-            objects
-                .retain(|(path, _)| !kernel.volumes[cluster.store].failed_removals.contains(path))
-        });
-        let object = objects.iter().find(|(path, _)| {
-            path.contains('.') && !path.contains('#') && ids.iter().any(|id| path.contains(id))
-        });
-        ensure!(object.is_none(), "the store still has {object:?}");
-        Ok(())
+        check_store(cluster.store, &topic_ids)
     })
     .await;
     Ok(())
 }
 
+async fn delete_client_topics() -> Result<()> {
+    let client = connect().await?;
+    for topic in client.all_topics().await? {
+        if !topic.name.starts_with("__") {
+            any_result(client.delete_topics(&[&topic.name]).await?)?;
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no segment of a client's topic and no temporary file remains.
+fn check_files(cluster: &Cluster, old_files: &BTreeSet<String>) -> Result<()> {
+    for file in files(cluster) {
+        let is_internal = file.contains("/__");
+        let is_temporary = TEMPORARY_SUFFIXES
+            .iter()
+            .any(|suffix| file.ends_with(suffix));
+        let is_leaked = if is_internal {
+            // The internal logs keep creating temporary files, so only the old ones count.
+            is_temporary && old_files.contains(&file)
+        } else {
+            is_temporary || file.ends_with(".log")
+        };
+
+        let is_set_aside = file.contains("-stray") || file.contains("quarantine");
+        ensure!(!is_leaked || is_set_aside, "{file} still exists");
+    }
+    Ok(())
+}
+
+/// Checks that the object store has no object of these topics.
+fn check_store(store: VolumeId, topic_ids: &[String]) -> Result<()> {
+    let mut objects = kernel::with(|kernel| kernel.volumes[store].walk());
+
+    // A former leader can complete an upload after its deletion.
+    kernel::with(|kernel| {
+        let failed_removals = &kernel.volumes[store].failed_removals;
+        objects.retain(|(path, _)| !failed_removals.contains(path));
+    });
+
+    // Names with `#` are incomplete uploads, which only a store in a file system shows.
+    let object = objects.iter().find(|(path, _)| {
+        let is_object = path.contains('.') && !path.contains('#');
+        is_object && topic_ids.iter().any(|id| path.contains(id))
+    });
+    ensure!(object.is_none(), "the store still has {object:?}");
+    Ok(())
+}
+
+/// Returns the paths of the files and directories of all nodes.
 fn files(cluster: &Cluster) -> BTreeSet<String> {
-    let of_volume = |volume: &VolumeId| {
-        let (root, files) = (
-            path(*volume),
-            kernel::with(|kernel| kernel.volumes[*volume].walk()),
-        );
-        files
-            .into_iter()
-            .map(move |(file, _)| format!("{root}{file}"))
-    };
-    cluster
-        .nodes()
-        .iter()
-        .flat_map(|node| &node.volumes)
-        .flat_map(of_volume)
-        .collect()
+    let mut files = BTreeSet::new();
+    for node in cluster.nodes() {
+        for &volume in &node.volumes {
+            let root = path(volume);
+            let entries = kernel::with(|kernel| kernel.volumes[volume].walk());
+            files.extend(entries.into_iter().map(|(file, _)| format!("{root}{file}")));
+        }
+    }
+    files
 }
 
 /// Checks that no transaction is open and no throttle is set.
 pub async fn check_state(cluster: &Cluster) -> Result<()> {
     let client = connect().await?;
-    for transaction in client
+
+    let transactions = client
         .list_transactions(&TransactionFilter::default())
-        .await?
-    {
-        ensure!(
-            transaction.state == "Empty" || transaction.state.starts_with("Complete"),
-            "{transaction:?}"
-        );
+        .await?;
+    for transaction in transactions {
+        let has_ended = transaction.state == "Empty" || transaction.state.starts_with("Complete");
+        ensure!(has_ended, "{transaction:?}");
     }
+
     let topics = client
         .all_topics()
         .await?
@@ -155,16 +163,19 @@ pub async fn check_state(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Checks the descriptors and the heap memory of an idle node.
 fn check_node(node: &Node) -> Result<()> {
     let Some(process) = node.process() else {
-        anyhow::bail!("{} is down", node.name)
+        bail!("{} is down", node.name)
     };
+
     let deleted = kernel::with(|kernel| kernel.deleted_open_files(process));
     ensure!(
         deleted.is_empty(),
         "{} keeps deleted files open: {deleted:?}",
         node.name
     );
+
     let mut closed = kernel::with(|kernel| kernel.closed_by_peer(process));
     closed.retain(|connection| *connection.remote.ip() == CLIENT_ADDRESS);
     ensure!(
@@ -172,6 +183,7 @@ fn check_node(node: &Node) -> Result<()> {
         "{} keeps connections that the clients have closed: {closed:?}",
         node.name
     );
+
     let bytes = allocated_bytes(process);
     tracing::debug!(bytes, "heap memory of {}", node.name);
     ensure!(

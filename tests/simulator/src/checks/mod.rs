@@ -30,6 +30,9 @@ pub async fn must<T>(goal: &str, attempt: impl AsyncFn() -> Result<T>) -> T {
             }
             Err(error) => debug!("waiting to {goal}: {error:#}"),
         }
-        sleep(RETRY_INTERVAL + (now() - start) / 8).await;
+
+        // The interval grows with the time that has passed.
+        let elapsed = now() - start;
+        sleep(RETRY_INTERVAL + elapsed / 8).await;
     }
 }

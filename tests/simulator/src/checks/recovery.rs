@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::sync::mpsc;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::join_all;
 use ottla_client::producer::Record;
 use ottla_client::{Client, NewTopic, Producer, ProducerSettings};
@@ -18,16 +18,22 @@ use crate::kernel::Crash;
 use crate::load::{create, is_compacted};
 use crate::node::Node;
 
+/// The topic with which the checks test whether writes succeed.
 const PROBE_TOPIC: &str = "probe";
+/// Number of partitions in one response with eligible leader replicas.
+const PARTITIONS_PER_RESPONSE: i32 = 1000;
 
+/// Waits for the first start of the cluster, and creates the probe topic.
 pub async fn create_probe_topic(cluster: &Cluster) {
     must("start", async || check_nodes(cluster, None)).await;
-    create(&NewTopic {
+
+    let topic = NewTopic {
         name: PROBE_TOPIC.to_owned(),
         partitions: Some(cluster.plan.brokers as i32),
         ..NewTopic::default()
-    })
-    .await;
+    };
+    create(&topic).await;
+
     await_recovery(cluster).await;
 }
 
@@ -40,30 +46,40 @@ pub async fn await_recovery(cluster: &Cluster) {
         check_moves(cluster, &client).await?;
         write_to_all_partitions(None).await?;
 
-        let health = Health::of(&State::read(&client).await?);
-        ensure!(
-            health.healthy && health.restarting_node().is_none(),
-            "the health check reports {health:?}"
-        );
-        let quorum = client.describe_quorum().await?;
-        for node in cluster.nodes() {
-            let mut replicas = quorum
-                .voters
-                .iter()
-                .chain(&quorum.observers)
-                .filter(|replica| replica.id == node.id);
-            ensure!(
-                replicas.any(|replica| replica.log_end_offset >= quorum.high_watermark),
-                "{} lacks metadata",
-                node.name
-            );
-            node.is_voter
-                .set(quorum.voters.iter().any(|voter| voter.id == node.id));
-        }
-        Ok(())
+        let state = State::read(&client).await?;
+        let health = Health::of(&state);
+        ensure!(passes(&health), "the health check reports {health:?}");
+
+        check_quorum(cluster, &client).await
     })
     .await;
+
     info!("the cluster has recovered");
+}
+
+/// Returns whether the health check reports a healthy cluster in which no node restarts.
+fn passes(health: &Health) -> bool {
+    health.healthy && health.restarting_node().is_none()
+}
+
+/// Checks that each node has all committed metadata, and updates [`Node::is_voter`].
+async fn check_quorum(cluster: &Cluster, client: &Client) -> Result<()> {
+    let quorum = client.describe_quorum().await?;
+
+    for node in cluster.nodes() {
+        let is_caught_up = quorum
+            .voters
+            .iter()
+            .chain(&quorum.observers)
+            .any(|replica| {
+                replica.id == node.id && replica.log_end_offset >= quorum.high_watermark
+            });
+        ensure!(is_caught_up, "{} lacks metadata", node.name);
+
+        let is_voter = quorum.voters.iter().any(|voter| voter.id == node.id);
+        node.is_voter.set(is_voter);
+    }
+    Ok(())
 }
 
 /// Waits until a scrub finds no damage. It replaces the weekly pass.
@@ -74,11 +90,13 @@ pub async fn await_repair(cluster: &Cluster) {
         must("refill the ISRs", async || {
             check_nodes(cluster, None)?;
             let client = connect().await?;
-            repairs::accept_losses(&client, &plan_losses(&client).await?).await?;
+            let losses = plan_losses(&client).await?;
+            repairs::accept_losses(&client, &losses).await?;
             check_partitions(cluster, &client, None).await
         })
         .await;
     }
+
     await_recovery(cluster).await;
     must("repair all damage", async || check_scrub().await).await;
 }
@@ -86,55 +104,57 @@ pub async fn await_repair(cluster: &Cluster) {
 /// Cuts the power of all nodes, which may lose acknowledged records. The cluster must recover, and
 /// its replicas must agree. Only replicated topics may need an operator who accepts a loss.
 pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
-    let has_dropped_keys = Cell::new(false);
     join_all(cluster.nodes().into_iter().map(async |node| {
         let _down = node.crash(Crash::PowerLoss);
         wait_up_to(30).await;
     }))
     .await;
+
+    let has_dropped_keys = Cell::new(false);
     must("recover from a blackout", async || {
         check_nodes(cluster, None)?;
         let client = connect().await?;
-        let lost = plan_losses(&client).await?;
-        has_dropped_keys
-            .update(|has| has || lost.iter().any(|row| is_compacted(&row.offsets.topic)));
-        if cluster.plan.replication_factor > 1 {
-            repairs::accept_losses(&client, &lost).await?;
+
+        let losses = plan_losses(&client).await?;
+        if losses.iter().any(|row| is_compacted(&row.offsets.topic)) {
+            has_dropped_keys.set(true);
         }
+        if cluster.plan.replication_factor > 1 {
+            repairs::accept_losses(&client, &losses).await?;
+        }
+
         check_partitions(cluster, &client, None).await?;
         check_scrub().await
     })
     .await;
     await_recovery(cluster).await;
+
     // Compacted replicas can differ if the repair could not use an outdated one (decision 4), or
     // after an election without ELR.
-    let may_differ = (has_dropped_keys.get()
-        && cluster
-            .plan
-            .setting("log.cleaner.delete.retention.ms")
-            .is_some())
+    let tombstones_expire = cluster
+        .plan
+        .setting("log.cleaner.delete.retention.ms")
+        .is_some();
+    let may_differ = (has_dropped_keys.get() && tombstones_expire)
         || feature_level("eligible.leader.replicas.version").await? == 0;
     super::replicas::compare_batches(|topic| !(may_differ && is_compacted(topic)))
         .await
         .context("after a blackout")
 }
 
+/// Returns the damaged ranges whose loss an operator would have to accept.
 async fn plan_losses(client: &Client) -> Result<Vec<repairs::DamageRow>> {
     let all = repairs::Selection::new(client, &[], &[]).await?;
-    Ok(repairs::plan_losses(
-        &all,
-        &repairs::damage(client, &all).await?.damage,
-    ))
+    let report = repairs::damage(client, &all).await?;
+    Ok(repairs::plan_losses(&all, &report.damage))
 }
 
+/// Checks that a scrub covers all replicas and finds no damage.
 pub async fn check_scrub() -> Result<()> {
     let client = connect().await?;
-    let report = repairs::scrub(
-        &client,
-        &repairs::Selection::new(&client, &[], &[]).await?,
-        |_, _| (),
-    )
-    .await?;
+    let all = repairs::Selection::new(&client, &[], &[]).await?;
+    let report = repairs::scrub(&client, &all, |_, _| ()).await?;
+
     ensure!(
         report.findings.is_empty() && report.unchecked.is_empty(),
         "{}",
@@ -148,35 +168,30 @@ pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
     check_nodes(cluster, Some(absent.id))?;
     let client = connect().await?;
     let state = State::read(&client).await?;
-    let partitions = state.topics.iter().flat_map(|topic| &topic.partitions);
-    let hosted: Vec<_> = partitions
+
+    let hosted: Vec<_> = state
+        .topics
+        .iter()
+        .flat_map(|topic| &topic.partitions)
         .filter(|partition| partition.replicas.contains(&absent.id))
         .collect();
-    let is_missed = !hosted.is_empty() || absent.is_voter.get();
+    let is_needed = !hosted.is_empty() || absent.is_voter.get();
     let health = Health::of(&state);
-    ensure!(
-        !(is_missed && health.healthy && health.restarting_node().is_none()),
-        "the health check passes without {}",
-        absent.name
-    );
+    if is_needed {
+        ensure!(
+            !passes(&health),
+            "the health check passes without {}",
+            absent.name
+        );
+    }
+
     let names: Vec<_> = state
         .topics
         .iter()
         .map(|topic| topic.name.as_str())
         .collect();
-    for (name, topic) in client.topics_with_elr(&names, 1000).await? {
-        for partition in topic?
-            .partitions
-            .iter()
-            .filter(|partition| partition.leader.is_none())
-        {
-            let mut eligible = partition.isr.iter().chain(partition.elr.iter().flatten());
-            ensure!(
-                eligible.all(|id| *id == absent.id),
-                "{name} has no leader: {partition:?}"
-            );
-        }
-    }
+    check_elections(&client, &names, absent.id).await?;
+
     // The node may have been the last eligible replica.
     if hosted.iter().all(|partition| partition.leader.is_some()) {
         check_partitions(cluster, &client, Some(absent.id)).await?;
@@ -185,6 +200,30 @@ pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
     Ok(())
 }
 
+/// Checks that a partition lacks a leader only if no replica but the absent one is eligible.
+async fn check_elections(client: &Client, topics: &[&str], absent: i32) -> Result<()> {
+    for (name, topic) in client
+        .topics_with_elr(topics, PARTITIONS_PER_RESPONSE)
+        .await?
+    {
+        let topic = topic?;
+        let leaderless = topic
+            .partitions
+            .iter()
+            .filter(|partition| partition.leader.is_none());
+
+        for partition in leaderless {
+            let mut eligible = partition.isr.iter().chain(partition.elr.iter().flatten());
+            ensure!(
+                eligible.all(|id| *id == absent),
+                "{name} has no leader: {partition:?}"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// Checks that all nodes except the absent one are ready.
 fn check_nodes(cluster: &Cluster, absent: Option<i32>) -> Result<()> {
     for node in cluster.nodes_where(|node| Some(node.id) != absent) {
         ensure!(
@@ -197,6 +236,8 @@ fn check_nodes(cluster: &Cluster, absent: Option<i32>) -> Result<()> {
     Ok(())
 }
 
+/// Checks that each broker reports a leader for each partition, and an ISR that lacks at most the
+/// absent node.
 async fn check_partitions(cluster: &Cluster, client: &Client, absent: Option<i32>) -> Result<()> {
     for node in cluster.nodes_where(|node| node.is_broker && Some(node.id) != absent) {
         for topic in client.all_topics_at(node.id).await? {
@@ -216,21 +257,22 @@ async fn check_partitions(cluster: &Cluster, client: &Client, absent: Option<i32
     Ok(())
 }
 
+/// Checks that no reassignment, move between log directories or goal of the balancer remains.
 async fn check_moves(cluster: &Cluster, client: &Client) -> Result<()> {
     let reassignments = client.reassignments().await?;
     ensure!(
         reassignments.is_empty(),
         "unfinished reassignments: {reassignments:?}"
     );
-    for (replica, dirs) in client
-        .replica_dirs(&cluster.brokers().iter().map(|node| node.id).collect())
-        .await?
-    {
+
+    let brokers = cluster.brokers().iter().map(|node| node.id).collect();
+    for (replica, dirs) in client.replica_dirs(&brokers).await? {
         ensure!(
             dirs.future.is_none(),
             "{replica:?} is still moving between log directories"
         );
     }
+
     let mut directives = read_directives(client).await?;
     directives.retain(|directive| !matches!(directive, Directive::Decommissioned(_)));
     ensure!(
@@ -244,42 +286,45 @@ async fn check_moves(cluster: &Cluster, client: &Client) -> Result<()> {
 /// two transactions, of which the second needs the markers of the first.
 pub async fn write_to_all_partitions(transactional_id: Option<&str>) -> Result<()> {
     let client = connect().await?;
-    let settings = ProducerSettings::new(&client_config(&[
-        ("delivery.timeout.ms", "30000"),
-        transactional_id.map_or(("enable.idempotence", "false"), |id| {
-            ("transactional.id", id)
-        }),
-    ])?)?;
+    let mode = match transactional_id {
+        Some(id) => ("transactional.id", id),
+        None => ("enable.idempotence", "false"),
+    };
+    let config = client_config(&[("delivery.timeout.ms", "30000"), mode])?;
+    let settings = ProducerSettings::new(&config)?;
+
     let (sender, errors) = mpsc::channel();
     let producer = Producer::open(client.clone(), settings, move |batch| {
-        let _ = batch
-            .result
-            .map_err(|error| sender.send(format!("{}-{}: {error}", batch.topic, batch.partition)));
+        if let Err(error) = batch.result {
+            let _ = sender.send(format!("{}-{}: {error}", batch.topic, batch.partition));
+        }
     })
     .await?;
     let writer = producer.topic(PROBE_TOPIC).await?;
-    for _ in 0..=transactional_id.iter().len() {
-        if transactional_id.is_some() {
+
+    let is_transactional = transactional_id.is_some();
+    let rounds = if is_transactional { 2 } else { 1 };
+    for _ in 0..rounds {
+        if is_transactional {
             producer.begin()?;
         }
+
         for partition in client.topic(PROBE_TOPIC).await?.partitions {
-            writer
-                .send(
-                    Record {
-                        partition: Some(partition.index),
-                        ..Record::default()
-                    },
-                    (),
-                )
-                .await;
+            let record = Record {
+                partition: Some(partition.index),
+                ..Record::default()
+            };
+            writer.send(record, ()).await;
         }
         producer.flush().await;
-        if transactional_id.is_some() {
+
+        if is_transactional {
             producer.commit().await?;
         }
     }
-    errors
-        .try_recv()
-        .map_or(Ok(()), |error| Err(anyhow::anyhow!(error)))
-        .context("failed to write")
+
+    match errors.try_recv() {
+        Ok(error) => Err(anyhow!(error).context("failed to write")),
+        Err(_) => Ok(()),
+    }
 }

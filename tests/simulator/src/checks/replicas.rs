@@ -2,22 +2,27 @@
 //! replicas.
 
 use std::collections::BTreeMap;
+use std::fmt::Debug;
+use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use ottla_base::TopicPartition;
-use ottla_client::{Client, ConsumerSettings, Isolation, OffsetSpec, Topic, TransactionOutcome};
+use ottla_client::{
+    Client, ConsumerSettings, FetchedBatch, Isolation, OffsetSpec, Topic, TransactionOutcome,
+};
 use ottla_client_operations::replica_comparison::compare;
-
 use ottla_storage::batch::AnyBatch;
 
 use super::{must, recovery};
-use crate::cluster::{any, client_config, connect};
+use crate::cluster::{any, any_result, client_config, connect};
 use crate::load::is_compacted;
 use crate::report::fail;
 
 const FETCH_MAX: Duration = Duration::from_secs(30);
+/// Number of timestamps that are looked up on each replica.
+const TIMESTAMP_LOOKUPS: usize = 8;
 
 /// The committed records of a replica.
 pub struct Content {
@@ -35,22 +40,61 @@ pub struct Content {
 }
 
 impl Content {
+    fn new(partition: TopicPartition, broker: i32, start: i64) -> Self {
+        Self {
+            partition,
+            broker,
+            start,
+            producers: BTreeMap::new(),
+            timestamps_ms: BTreeMap::new(),
+            records: BTreeMap::new(),
+        }
+    }
+
+    /// Adds the records of a batch that are within `offsets`. An invalid record is a finding.
+    fn add_batch(&mut self, batch: &FetchedBatch, offsets: Range<i64>) -> Result<()> {
+        for record in batch.records(usize::MAX >> 1)? {
+            let record =
+                record.unwrap_or_else(|error| fail(format!("{}: {error}", self.partition)));
+            let offset = record.offset;
+            if !offsets.contains(&offset) {
+                continue;
+            }
+
+            let last_offset = self.records.keys().next_back();
+            if last_offset.is_some_and(|last| *last >= offset) {
+                fail(format!(
+                    "offset {offset} of {} is out of order",
+                    self.partition
+                ));
+            }
+
+            self.timestamps_ms.insert(offset, record.timestamp);
+            if let AnyBatch::Current(header) = batch.header {
+                self.producers.insert(offset, header.producer_id);
+            }
+            self.records.insert(offset, (record.key, record.value));
+        }
+        Ok(())
+    }
+
     /// Checks lookups by timestamp. The partition must have no transactions, and no deleted
     /// records.
     pub async fn check_timestamps(&self) -> Result<()> {
         let client = connect().await?;
-        for wanted_ms in fastrand::choose_multiple(self.timestamps_ms.values().copied(), 8) {
+        let timestamps_ms = self.timestamps_ms.values().copied();
+
+        for wanted_ms in fastrand::choose_multiple(timestamps_ms, TIMESTAMP_LOOKUPS) {
             let expected = self
                 .timestamps_ms
                 .iter()
-                .find_map(|(offset, ms)| (*ms >= wanted_ms).then_some(*offset));
+                .find(|(_, timestamp_ms)| **timestamp_ms >= wanted_ms)
+                .map(|(offset, _)| *offset);
+
             let found = must("look up a timestamp", async || {
+                let spec = OffsetSpec::Timestamp(wanted_ms);
                 Ok(client
-                    .replica_offset(
-                        self.broker,
-                        &self.partition,
-                        OffsetSpec::Timestamp(wanted_ms),
-                    )
+                    .replica_offset(self.broker, &self.partition, spec)
                     .await?)
             })
             .await;
@@ -67,7 +111,7 @@ impl Content {
         let latest: BTreeMap<_, _> = self.records.values().cloned().collect();
         latest
             .into_iter()
-            .filter_map(|(key, value)| key.zip(value))
+            .filter_map(|(key, value)| Some((key?, value?)))
             .collect()
     }
 }
@@ -75,57 +119,64 @@ impl Content {
 /// Reads all replicas of a topic up to the end offsets of the leaders. This requires that all
 /// transactions have ended.
 pub async fn read_topic(name: &str) -> Vec<Content> {
-    must("read all replicas", async || {
-        let (client, mut contents) = (connect().await?, Vec::new());
-        let topic = client.topic(name).await?;
-        for (partition, state) in topic.named_partitions() {
-            let mut start = offset(&client, &partition, OffsetSpec::Earliest).await?;
-            for &broker in &state.replicas {
-                start = start.max(
-                    client
-                        .replica_offset(broker, &partition, OffsetSpec::Earliest)
-                        .await?,
-                );
-            }
-            let end = offset(&client, &partition, OffsetSpec::Latest).await?;
-            for &broker in &state.replicas {
-                let content = contents.push_mut(Content {
-                    partition: partition.clone(),
-                    broker,
-                    start,
-                    records: BTreeMap::new(),
-                    producers: BTreeMap::new(),
-                    timestamps_ms: BTreeMap::new(),
-                });
-                read(&client, &topic, content, end)
-                    .await
-                    .with_context(|| format!("{partition} on broker {broker}"))?;
-            }
+    must("read all replicas", async || try_read_topic(name).await).await
+}
+
+async fn try_read_topic(name: &str) -> Result<Vec<Content>> {
+    let client = connect().await?;
+    let topic = client.topic(name).await?;
+
+    let mut contents = Vec::new();
+    for (partition, state) in topic.named_partitions() {
+        let mut start = leader_offset(&client, &partition, OffsetSpec::Earliest).await?;
+        for &broker in &state.replicas {
+            let log_start = client
+                .replica_offset(broker, &partition, OffsetSpec::Earliest)
+                .await?;
+            start = start.max(log_start);
         }
-        Ok(contents)
-    })
-    .await
+        let end = leader_offset(&client, &partition, OffsetSpec::Latest).await?;
+
+        for &broker in &state.replicas {
+            let mut content = Content::new(partition.clone(), broker, start);
+            read_replica(&client, &topic, &mut content, end)
+                .await
+                .with_context(|| format!("{partition} on broker {broker}"))?;
+            contents.push(content);
+        }
+    }
+    Ok(contents)
 }
 
-async fn offset(client: &Client, partition: &TopicPartition, spec: OffsetSpec) -> Result<i64> {
-    let found = client
-        .lookup_offsets(
-            &[(partition.clone(), spec)].into(),
-            Isolation::ReadUncommitted,
-        )
+async fn leader_offset(
+    client: &Client,
+    partition: &TopicPartition,
+    spec: OffsetSpec,
+) -> Result<i64> {
+    let specs = BTreeMap::from([(partition.clone(), spec)]);
+    let results = client
+        .lookup_offsets(&specs, Isolation::ReadUncommitted)
         .await;
-    any(found)?.1?.offset.context("no offset")
+    any_result(results)?.offset.context("no offset")
 }
 
-async fn read(client: &Client, topic: &Topic, content: &mut Content, end: i64) -> Result<()> {
-    let settings = ConsumerSettings::new(&client_config(&[
+/// Fills `content` with the committed records of its replica before the offset `end`.
+async fn read_replica(
+    client: &Client,
+    topic: &Topic,
+    content: &mut Content,
+    end: i64,
+) -> Result<()> {
+    let config = client_config(&[
         ("isolation.level", "read_committed"),
         ("fetch.max.wait.ms", "2000"),
-    ])?)?;
+    ])?;
+    let settings = ConsumerSettings::new(&config)?;
+
     let mut next = content.start;
     while next < end {
         let offsets = [(content.partition.partition, next)];
-        let fetched = client
+        let results = client
             .fetch_batches(
                 content.broker,
                 (&topic.name, topic.id),
@@ -134,36 +185,16 @@ async fn read(client: &Client, topic: &Topic, content: &mut Content, end: i64) -
                 FETCH_MAX,
             )
             .await?;
-        let fetched = any(fetched)?.1.with_context(|| format!("offset {next}"))?;
+        let (_, result) = any(results)?;
+        let fetched = result.with_context(|| format!("offset {next}"))?;
         ensure!(
             fetched.next_offset > next,
             "no progress before offset {end}: {fetched:?}"
         );
-        for batch in fetched
-            .batches
-            .iter()
-            .filter(|batch| batch.transaction != Some(TransactionOutcome::Aborted))
-        {
-            for record in batch.records(usize::MAX >> 1)? {
-                let record =
-                    record.unwrap_or_else(|error| fail(format!("{}: {error}", content.partition)));
-                if (next..end).contains(&record.offset) {
-                    if content.records.keys().next_back() >= Some(&record.offset) {
-                        fail(format!(
-                            "offset {} of {} is out of order",
-                            record.offset, content.partition
-                        ));
-                    }
-                    content
-                        .timestamps_ms
-                        .insert(record.offset, record.timestamp);
-                    if let AnyBatch::Current(header) = batch.header {
-                        content.producers.insert(record.offset, header.producer_id);
-                    }
-                    content
-                        .records
-                        .insert(record.offset, (record.key, record.value));
-                }
+
+        for batch in &fetched.batches {
+            if batch.transaction != Some(TransactionOutcome::Aborted) {
+                content.add_batch(batch, next..end)?;
             }
         }
         next = fetched.next_offset;
@@ -175,25 +206,35 @@ async fn read(client: &Client, topic: &Topic, content: &mut Content, end: i64) -
 pub async fn check_all() -> Result<()> {
     let client = connect().await?;
     for topic in client.all_topics().await? {
-        for [first, second] in read_topic(&topic.name).await.array_windows() {
-            let difference = match first.partition == second.partition {
-                true if is_compacted(&topic.name) => {
-                    difference(&first.latest_values(), &second.latest_values())
-                }
-                true => difference(&first.records, &second.records),
-                false => None,
-            };
-            if let Some(difference) = difference {
-                anyhow::bail!(
-                    "{} differs on brokers {} and {} at {difference:.300}",
-                    first.partition,
-                    first.broker,
-                    second.broker
-                );
+        let replicas = read_topic(&topic.name).await;
+        for [first, second] in replicas.array_windows() {
+            if first.partition == second.partition {
+                compare_records(&topic.name, first, second)?;
             }
         }
     }
+
     compare_batches(|_| true).await
+}
+
+/// Checks that two replicas of a partition have the same records.
+fn compare_records(topic: &str, first: &Content, second: &Content) -> Result<()> {
+    // Each replica is compacted at its own time, so only the latest values must agree.
+    let difference = if is_compacted(topic) {
+        difference(&first.latest_values(), &second.latest_values())
+    } else {
+        difference(&first.records, &second.records)
+    };
+
+    if let Some(difference) = difference {
+        bail!(
+            "{} differs on brokers {} and {} at {difference:.300}",
+            first.partition,
+            first.broker,
+            second.broker
+        );
+    }
+    Ok(())
 }
 
 /// Checks that `ottla scrub --compare` finds nothing.
@@ -201,6 +242,7 @@ pub async fn compare_batches(includes: impl Fn(&str) -> bool) -> Result<()> {
     let client = connect().await?;
     let mut topics = client.all_topics().await?;
     topics.retain(|topic| includes(&topic.name));
+
     let comparison = must("compare the replicas", async || {
         let comparison = compare(&client, &topics).await?;
         ensure!(
@@ -216,12 +258,14 @@ pub async fn compare_batches(includes: impl Fn(&str) -> bool) -> Result<()> {
         "replicas differ: {}",
         serde_json::to_string(&comparison)?
     );
+
     recovery::check_scrub()
         .await
         .context("the last scrub has findings")
 }
 
-fn difference<K: Ord + std::fmt::Debug, V: Eq + std::fmt::Debug>(
+/// Describes a key at which two maps differ, if there is one.
+fn difference<K: Ord + Debug, V: Eq + Debug>(
     first: &BTreeMap<K, V>,
     second: &BTreeMap<K, V>,
 ) -> Option<String> {

@@ -19,16 +19,19 @@ const MTU_BYTES: usize = 9000;
 /// ones.
 const TIMEOUT: Duration = Duration::from_secs(127);
 
+/// Identifies one end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Endpoints {
     pub local: SocketAddrV4,
     pub remote: SocketAddrV4,
 }
 
+/// The current holder of one end of a connection.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Owner {
     /// The handshake of an incoming connection is not complete.
     Listener,
+    /// The handshake is complete, but the process has not accepted the connection.
     AcceptQueue,
     Descriptor(Fd),
     /// The process has closed the socket.
@@ -40,7 +43,9 @@ pub(super) struct Connection {
     interface: Interface,
     sockets: SocketSet<'static>,
     handle: SocketHandle,
+
     pub owner: Owner,
+    /// The error that the next call on the socket reports.
     pub error: Option<Errno>,
     /// Time of the earliest timer event.
     pub timer: Option<Duration>,
@@ -58,6 +63,7 @@ impl Connection {
         interface.update_ip_addrs(|addresses| {
             addresses.extend([IpCidr::new((*endpoints.local.ip()).into(), 0)])
         });
+
         let buffer = || SocketBuffer::new(vec![0; buffer_bytes]);
         let mut socket = Socket::new(buffer(), buffer());
         socket.set_nagle_enabled(false);
@@ -69,6 +75,7 @@ impl Connection {
                 .is_ok(),
             Owner::AcceptQueue | Owner::Orphan => true,
         };
+
         let mut sockets = SocketSet::new(Vec::new());
         Self {
             interface,
@@ -92,18 +99,24 @@ impl Connection {
         now: Duration,
         received: Option<Vec<u8>>,
     ) -> (Vec<Vec<u8>>, Option<Duration>) {
-        let (before, has_packet) = (self.socket().state(), received.is_some());
+        let old_state = self.socket().state();
+        let has_packet = received.is_some();
         let now = Instant::from_micros(now.as_micros() as i64);
         let mut link = Link {
             received,
             sent: Vec::new(),
         };
+
         self.interface.poll(now, &mut link, &mut self.sockets);
+
+        // Bytes that arrive after the process has closed the socket cause a reset.
         if self.owner == Owner::Orphan && self.socket().can_recv() {
             self.socket().abort();
             self.interface.poll(now, &mut link, &mut self.sockets);
         }
-        match (before, self.socket().state()) {
+
+        // smoltcp does not report why a socket has closed, so the transition determines the error.
+        match (old_state, self.socket().state()) {
             (State::Closed | State::LastAck | State::TimeWait, _) => {}
             (_, State::Closed) if !has_packet => self.error = Some(Errno::ETIMEDOUT),
             (State::SynSent, State::Closed) => self.error = Some(Errno::ECONNREFUSED),
@@ -111,28 +124,33 @@ impl Connection {
             (_, State::Established | State::CloseWait) => self.socket().set_timeout(None),
             _ => {}
         }
-        let next = self.interface.poll_at(now, &self.sockets);
-        (
-            link.sent,
-            next.map(|at| Duration::from_micros(at.total_micros().unsigned_abs())),
-        )
+
+        let next_poll = self.interface.poll_at(now, &self.sockets);
+        let next_poll = next_poll.map(|at| Duration::from_micros(at.total_micros().unsigned_abs()));
+        (link.sent, next_poll)
     }
 
     /// Returns the epoll events that are ready.
     pub fn events(&self) -> i32 {
         let socket: &Socket<'_> = self.sockets.get(self.handle);
-        let closed = match socket.state() {
+        let mut events = match socket.state() {
             State::Closed | State::TimeWait | State::LastAck | State::Closing => {
                 EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLHUP
             }
             State::CloseWait => EPOLLIN | EPOLLRDHUP,
             _ => 0,
         };
-        let flag = |is_set: bool, flag: i32| if is_set { flag } else { 0 };
-        closed
-            | flag(socket.can_recv(), EPOLLIN)
-            | flag(socket.can_send(), EPOLLOUT)
-            | flag(self.error.is_some(), EPOLLERR)
+
+        if socket.can_recv() {
+            events |= EPOLLIN;
+        }
+        if socket.can_send() {
+            events |= EPOLLOUT;
+        }
+        if self.error.is_some() {
+            events |= EPOLLERR;
+        }
+        events
     }
 
     pub fn send(&mut self, bytes: &[u8]) -> Result<usize> {
@@ -145,24 +163,32 @@ impl Connection {
 
     pub fn receive(&mut self, buffer: &mut [u8], is_peek: bool) -> Result<usize> {
         let received = if is_peek {
-            self.socket()
-                .peek(1)
-                .map(drop)
-                .and_then(|()| self.socket().peek_slice(buffer))
+            self.peek(buffer)
         } else {
             self.socket().recv_slice(buffer)
         };
+
         match received {
             Ok(0) if !buffer.is_empty() => Err(Errno::EAGAIN),
             Ok(len) => Ok(len),
             Err(RecvError::Finished) => Ok(0),
-            Err(RecvError::InvalidState) => self.error.take().map_or(Ok(0), Err),
+            Err(RecvError::InvalidState) => match self.error.take() {
+                Some(errno) => Err(errno),
+                None => Ok(0),
+            },
         }
+    }
+
+    fn peek(&mut self, buffer: &mut [u8]) -> std::result::Result<usize, RecvError> {
+        // Unlike `peek`, `peek_slice` does not report the end of the stream.
+        self.socket().peek(1)?;
+        self.socket().peek_slice(buffer)
     }
 
     /// Closes the socket. As in Linux, unread bytes cause a reset.
     pub fn close(&mut self) {
         self.owner = Owner::Orphan;
+
         let socket = self.socket();
         socket.set_timeout(Some(TIMEOUT.into()));
         if socket.can_recv() {
@@ -180,6 +206,7 @@ struct Link {
     sent: Vec<Vec<u8>>,
 }
 
+/// The packet that a poll processes.
 struct Received(Vec<u8>);
 
 impl Device for Link {

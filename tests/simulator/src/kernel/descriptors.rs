@@ -16,6 +16,7 @@ pub type Fd = i32;
 /// EBADF. Numbers are never reused.
 pub const FIRST_FD: Fd = 1 << 30;
 
+/// The resource to which a descriptor refers.
 pub enum Object {
     File(OpenFile),
     /// `/dev/null`.
@@ -33,9 +34,11 @@ pub enum Object {
     Event(bool),
 }
 
+/// The registration of a descriptor with an epoll instance. A descriptor has at most one.
 #[derive(Clone, Copy)]
 pub struct Registration {
     pub epoll: Fd,
+    /// The mask of epoll events.
     pub interest: u32,
     pub token: u64,
 }
@@ -48,9 +51,11 @@ struct Descriptor {
     registration: Option<Registration>,
 }
 
+/// The open descriptors of all processes.
 #[derive(Default)]
 pub(super) struct Descriptors {
     open: BTreeMap<Fd, Descriptor>,
+    /// Number of descriptors that were ever opened.
     created: Fd,
 }
 
@@ -65,6 +70,7 @@ impl Kernel {
 
     pub fn add_descriptor(&mut self, object: Object) -> Result<Fd> {
         self.check_descriptor_limit()?;
+
         let fd = FIRST_FD + self.descriptors.created;
         let descriptor = Descriptor {
             process: self.caller_id(),
@@ -72,6 +78,7 @@ impl Kernel {
             references: 1,
             registration: None,
         };
+
         self.descriptors.created += 1;
         self.descriptors.open.insert(fd, descriptor);
         Ok(fd)
@@ -87,12 +94,11 @@ impl Kernel {
 
     /// Returns the open descriptors of a process.
     pub fn objects(&self, process: ProcessId) -> impl Iterator<Item = (Fd, &Object)> {
-        let own = self
-            .descriptors
+        self.descriptors
             .open
             .iter()
-            .filter(move |(_, open)| open.process == process);
-        own.map(|(fd, open)| (*fd, &open.object))
+            .filter(move |(_, descriptor)| descriptor.process == process)
+            .map(|(fd, descriptor)| (*fd, &descriptor.object))
     }
 
     pub fn duplicate(&mut self, fd: Fd) -> Result<Fd> {
@@ -109,21 +115,31 @@ impl Kernel {
         Ok(())
     }
 
+    /// Removes all descriptors and maps of a process that has ended.
     pub(super) fn close_all(&mut self, process: ProcessId) {
         let open: Vec<Fd> = self.objects(process).map(|(fd, _)| fd).collect();
         self.maps.retain(|_, fd| !open.contains(fd));
-        open.into_iter().for_each(|fd| self.release(fd));
+        for fd in open {
+            self.release(fd);
+        }
     }
 
+    /// Removes a descriptor with all its duplicates, and closes its object.
     fn release(&mut self, fd: Fd) {
-        match self.descriptors.open.remove(&fd).map(|open| open.object) {
-            Some(Object::File(file)) => self.volumes[file.volume].close(file.inode),
-            Some(Object::Stream(endpoints)) => self.close_stream(endpoints),
-            Some(Object::Listener(address, queue)) => self.close_listener(address, queue),
+        let Some(descriptor) = self.descriptors.open.remove(&fd) else {
+            return;
+        };
+
+        match descriptor.object {
+            Object::File(file) => self.volumes[file.volume].close(file.inode),
+            Object::Stream(endpoints) => self.close_stream(endpoints),
+            Object::Listener(address, queue) => self.close_listener(address, queue),
             _ => {}
         }
     }
 
+    /// Replaces or removes the registration of a descriptor, and reports the events that are
+    /// already ready.
     pub fn register(&mut self, fd: Fd, registration: Option<Registration>) -> Result<()> {
         self.descriptor(fd)?.registration = registration;
         self.notify(fd);
@@ -152,18 +168,23 @@ impl Kernel {
             Object::Event(true) => EPOLLIN,
             _ => 0,
         };
-        let interest = events as u32 & (registration.interest | (EPOLLERR | EPOLLHUP) as u32);
+
+        // epoll reports errors and hangups even without an interest in them.
+        let reported = registration.interest | (EPOLLERR | EPOLLHUP) as u32;
+        let interest = events as u32 & reported;
         (interest != 0).then_some(Registration {
             interest,
             ..registration
         })
     }
 
-    /// Removes up to `limit` changes from an epoll instance.
+    /// Removes up to `limit` changes from an epoll instance, and returns those that still have
+    /// ready events.
     pub fn take_ready(&mut self, epoll: Fd, limit: usize) -> Result<Vec<Registration>> {
         let Object::Epoll(changed) = self.object(epoll)? else {
             return Err(Errno::EINVAL);
         };
+
         let taken: Vec<Fd> = changed.drain(..limit.min(changed.len())).collect();
         Ok(taken.into_iter().filter_map(|fd| self.ready(fd)).collect())
     }

@@ -4,7 +4,7 @@ use fastrand::Rng;
 use memmap2::MmapMut;
 
 /// The unit that a disk writes atomically.
-const SECTOR_BYTES: usize = 512;
+pub const SECTOR_BYTES: usize = 512;
 
 #[derive(Clone, Default)]
 struct Content {
@@ -14,9 +14,11 @@ struct Content {
 }
 
 impl Content {
+    /// Fills `buffer` up to the end of the file, and returns the number of bytes.
     fn read(&self, position: usize, buffer: &mut [u8]) -> usize {
         let len = buffer.len().min(self.len.saturating_sub(position));
         let written = self.written.get(position..).unwrap_or_default();
+
         let (front, zeros) = buffer[..len].split_at_mut(len.min(written.len()));
         front.copy_from_slice(&written[..front.len()]);
         zeros.fill(0);
@@ -24,13 +26,18 @@ impl Content {
     }
 }
 
+/// A regular file. Reads and writes use the page cache, and only a sync changes the disk for
+/// certain.
 #[derive(Default)]
 pub struct File {
+    /// The content in the page cache.
     current: Content,
+    /// The content on the disk.
     synced: Content,
     /// Both contents are equal up to this position. `None` if nothing has changed since the last
     /// sync.
     dirty_from: Option<usize>,
+
     /// Whether a read needs no disk access.
     pub is_cached: bool,
     /// Position of a byte that cannot be read.
@@ -66,10 +73,13 @@ impl File {
 
     pub fn write(&mut self, position: usize, bytes: &[u8]) {
         self.mark_dirty(position);
-        let (content, end) = (&mut self.current, position + bytes.len());
+
+        let content = &mut self.current;
+        let end = position + bytes.len();
         content.written.resize(content.written.len().max(end), 0);
         content.written[position..end].copy_from_slice(bytes);
         content.len = content.len.max(end);
+
         for map in &mut self.maps {
             let range = position.min(map.len())..end.min(map.len());
             content.read(position, &mut map[range]);
@@ -79,22 +89,26 @@ impl File {
     pub fn set_len(&mut self, len: usize) {
         self.bad_sector.take_if(|position| *position >= len);
         self.mark_dirty(len);
+
         for map in &mut self.maps {
             let end = self.current.written.len().min(map.len());
             map[len.min(end)..end].fill(0);
         }
+
         self.current.written.truncate(len);
         self.current.len = len;
     }
 
     fn mark_dirty(&mut self, position: usize) {
-        self.dirty_from = Some(position.min(self.dirty_from.unwrap_or(self.current.written.len())));
+        // A change beyond the written bytes also affects the gap before it.
+        let unchanged_len = self.dirty_from.unwrap_or(self.current.written.len());
+        self.dirty_from = Some(position.min(unchanged_len));
     }
 
     /// Returns the position of the first written byte that a power loss can change.
     pub fn first_unsynced_byte(&self) -> Option<usize> {
-        (self.dirty_from?..self.written().len())
-            .find(|at| self.synced.written.get(*at) != self.written().get(*at))
+        let mut dirty = self.dirty_from?..self.written().len();
+        dirty.find(|position| self.synced.written.get(*position) != self.written().get(*position))
     }
 
     pub fn sync(&mut self) {
@@ -110,24 +124,27 @@ impl File {
     pub(super) fn lose_power(&mut self, random: &mut Rng) {
         self.is_cached = false;
         let Some(from) = self.dirty_from else { return };
-        let (old, new) = (self.synced.len, self.current.len);
+
+        let old_len = self.synced.len;
+        let new_len = self.current.len;
         let len = match random.u8(..3) {
-            0 if old < new => random.usize(old..=new),
-            1 => new,
-            _ => old,
+            0 if old_len < new_len => random.usize(old_len..=new_len),
+            1 => new_len,
+            _ => old_len,
         };
-        let kept_percent = [0, 50, 90, 100, 100][random.usize(..5)];
+
         let mut written = self.synced.written.clone();
-        written.resize(len.min(written.len().max(self.current.written.len())), 0);
-        for (index, sector) in written
-            .chunks_mut(SECTOR_BYTES)
-            .enumerate()
-            .skip(from / SECTOR_BYTES)
-        {
+        let written_len = written.len().max(self.current.written.len());
+        written.resize(written_len.min(len), 0);
+
+        let kept_percent = [0, 50, 90, 100, 100][random.usize(..5)];
+        let sectors = written.chunks_mut(SECTOR_BYTES).enumerate();
+        for (index, sector) in sectors.skip(from / SECTOR_BYTES) {
             if random.u8(..100) < kept_percent {
                 self.current.read(index * SECTOR_BYTES, sector);
             }
         }
+
         self.current = Content { written, len };
         self.sync();
     }

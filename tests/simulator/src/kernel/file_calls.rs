@@ -1,4 +1,7 @@
 //! System calls for files, with their delays, errors and crash points.
+//!
+//! The methods of the kernel take effect at once. A caller that needs the disk wraps them in
+//! [`file_call`], which adds the faults.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -34,6 +37,7 @@ pub struct Location<'a> {
     label: String,
 }
 
+/// The result of `stat`.
 pub struct Status {
     pub volume: VolumeId,
     pub inode: InodeId,
@@ -68,115 +72,152 @@ pub fn file_call<T>(
     if with(|kernel| kernel.caller_id() == SCENARIO) {
         return with(action);
     }
+
     let volume = location.volume;
     while with(|kernel| kernel.volumes[volume].faults.hangs) {
         block(Wait::Volume(volume), None);
     }
-    let (delay, is_early) = with(|kernel| {
-        let waits = matches!(call, FileCall::Sync | FileCall::Read);
-        let usual = if waits {
-            kernel.hardware.sync_max
-        } else {
-            Duration::ZERO
-        };
-        (
-            kernel.up_to(usual + kernel.volumes[volume].faults.delay_max),
-            kernel.random.bool(),
-        )
+
+    // The call takes effect either before or after its delay.
+    let (delay, acts_first) = with(|kernel| {
+        let delay = kernel.choose_delay(call, volume);
+        (delay, kernel.random.bool())
     });
-    let wait = || {
-        if delay.is_zero() {
-            preempt()
-        } else {
-            sleep(delay)
-        }
-    };
-    if !is_early {
-        wait();
+    if !acts_first {
+        wait(delay);
     }
-    let name = || with(|kernel| kernel.volumes[volume].name.clone());
-    tracing::trace!(volume = name(), path = location.label, "{call:?}");
-    if let Some(crash) = with(|kernel| {
-        kernel
-            .is_crash_point(call, location)
-            .then(|| kernel.caller().pending_crash)?
-    }) {
-        tracing::info!(
-            volume = name(),
-            path = location.label,
-            "{crash:?} before {call:?}"
-        );
-        with(|kernel| kernel.crash(kernel.caller_id(), crash));
-        block(Wait::Time, None);
-    }
+
+    tracing::trace!(
+        volume = volume_name(volume),
+        path = location.label,
+        "{call:?}"
+    );
+    crash_if_due(call, location);
     let result = with(|kernel| {
-        if kernel.random.u8(..100) < kernel.volumes[volume].faults.error_percent {
+        let fails = kernel.random.u8(..100) < kernel.volumes[volume].faults.error_percent;
+        if fails {
             Err(Errno::EIO)
         } else {
             action(kernel)
         }
     });
-    if is_early {
-        wait();
+
+    if acts_first {
+        wait(delay);
     }
     result
 }
 
+fn wait(delay: Duration) {
+    if delay.is_zero() {
+        preempt()
+    } else {
+        sleep(delay)
+    }
+}
+
+fn volume_name(volume: VolumeId) -> String {
+    with(|kernel| kernel.volumes[volume].name.clone())
+}
+
+/// Ends the calling process, and never returns, if it has a pending crash and this call is a crash
+/// point.
+fn crash_if_due(call: FileCall, location: &Location<'_>) {
+    let crash = with(|kernel| {
+        if kernel.is_crash_point(call, location) {
+            kernel.caller().pending_crash
+        } else {
+            None
+        }
+    });
+    let Some(crash) = crash else { return };
+
+    tracing::info!(
+        volume = volume_name(location.volume),
+        path = location.label,
+        "{crash:?} before {call:?}"
+    );
+    with(|kernel| kernel.crash(kernel.caller_id(), crash));
+    block(Wait::Time, None);
+}
+
+/// Returns a hash of the kind of a call and of the extensions of its file.
+fn signature(call: FileCall, location: &Location<'_>) -> u64 {
+    let name = location.label.rsplit('/').next().unwrap_or_default();
+    let extensions = name
+        .split('.')
+        .skip(1)
+        .filter(|part| part.bytes().all(|byte| byte.is_ascii_lowercase()));
+
+    let mut hasher = DefaultHasher::new();
+    call.hash(&mut hasher);
+    for extension in extensions {
+        extension.hash(&mut hasher);
+    }
+    hasher.finish()
+}
+
 impl Kernel {
+    /// Returns the time that a call takes. Without a fault, only syncs and reads take any.
+    fn choose_delay(&mut self, call: FileCall, volume: VolumeId) -> Duration {
+        let usual_max = match call {
+            FileCall::Sync | FileCall::Read => self.hardware.sync_max,
+            _ => Duration::ZERO,
+        };
+        self.up_to(usual_max + self.volumes[volume].faults.delay_max)
+    }
+
     /// Chooses crash points with a preference for rare sequences of calls. Otherwise, nearly all
     /// would be appends.
     ///
-    /// The signature of a call consists of its kind and the extensions of its file, and those of
-    /// the thread's previous call.
+    /// A sequence consists of the [`signature`]s of the thread's previous call and of this one.
     fn is_crash_point(&mut self, call: FileCall, location: &Location<'_>) -> bool {
-        let name = location.label.rsplit('/').next().unwrap_or_default();
-        let mut hasher = DefaultHasher::new();
-        call.hash(&mut hasher);
-        let extensions = name
-            .split('.')
-            .skip(1)
-            .filter(|part| part.bytes().all(|byte| byte.is_ascii_lowercase()));
-        extensions.for_each(|extension| extension.hash(&mut hasher));
-        let previous = std::mem::replace(&mut self.thread().last_file_call, hasher.finish());
-        let count = self
-            .file_calls
-            .entry((previous, hasher.finish()))
-            .or_default();
+        let current = signature(call, location);
+        let previous = std::mem::replace(&mut self.thread().last_file_call, current);
+
+        let count = self.file_calls.entry((previous, current)).or_default();
         *count += 1;
         self.random.u32(..4 * *count) == 0
     }
 
     /// Locates an absolute path, or one that is relative to a descriptor.
     pub fn locate<'a>(&mut self, fd: Fd, path: &'a str) -> Result<Location<'a>> {
-        if !path.starts_with('/') {
-            let file = self.file(fd).map_err(|_| Errno::ENOENT)?;
-            let label = if path.is_empty() {
-                file.path.clone()
-            } else {
-                format!("{}/{path}", file.path)
-            };
-            return Ok(Location {
-                volume: file.volume,
-                start: file.inode,
-                path,
-                label,
-            });
+        if path.starts_with('/') {
+            return self.locate_absolute(path);
         }
-        let path = path
+
+        let file = self.file(fd).map_err(|_| Errno::ENOENT)?;
+        let label = if path.is_empty() {
+            file.path.clone()
+        } else {
+            format!("{}/{path}", file.path)
+        };
+        Ok(Location {
+            volume: file.volume,
+            start: file.inode,
+            path,
+            label,
+        })
+    }
+
+    /// Locates a path of the form `/sim/VOLUME/REST`.
+    fn locate_absolute<'a>(&self, path: &'a str) -> Result<Location<'a>> {
+        let below_root = path
             .strip_prefix(ROOT)
             .ok_or(Errno::ENOENT)?
             .trim_matches('/');
-        let (name, path) = path.split_once('/').unwrap_or((path, ""));
+        let (name, rest) = below_root.split_once('/').unwrap_or((below_root, ""));
         let volume = self
             .volumes
             .iter()
             .position(|volume| volume.name == name)
             .ok_or(Errno::ENOENT)?;
+
         Ok(Location {
             volume,
             start: ROOT_INODE,
-            path,
-            label: path.to_owned(),
+            path: rest,
+            label: rest.to_owned(),
         })
     }
 
@@ -191,12 +232,14 @@ impl Kernel {
         self.volumes[location.volume].find(location.start, location.path)
     }
 
+    /// Returns the parent directory and the name of a location, which need not exist.
     fn entry(&self, location: &Location<'_>) -> Result<Entry> {
         let (parent, name) = location
             .path
             .rsplit_once('/')
             .unwrap_or(("", location.path));
         let parent = self.volumes[location.volume].find(location.start, parent)?;
+
         if name.is_empty() {
             Err(Errno::EBUSY)
         } else {
@@ -230,15 +273,19 @@ impl Kernel {
     }
 
     pub fn create(&mut self, location: &Location<'_>, is_directory: bool) -> Result<InodeId> {
-        let (entry, now) = (self.new_entry(location)?, self.wall_clock());
+        let entry = self.new_entry(location)?;
+        let now = self.wall_clock();
         self.volumes[location.volume].create(entry, is_directory, now)
     }
 
     pub fn open(&mut self, location: &Location<'_>, flags: i32) -> Result<Fd> {
         self.check_descriptor_limit()?;
+
+        // With O_EXCL, `create` fails for an existing file.
         if flags & O_CREAT != 0 && (flags & O_EXCL != 0 || self.find(location).is_err()) {
             self.create(location, false)?;
         }
+
         let Status {
             volume,
             inode,
@@ -251,9 +298,11 @@ impl Kernel {
         if !is_directory && flags & O_DIRECTORY != 0 {
             return Err(Errno::ENOTDIR);
         }
+
         if flags & O_TRUNC != 0 {
             self.set_len(location, 0)?;
         }
+
         self.volumes[volume].open(inode);
         self.add_descriptor(Object::File(OpenFile {
             volume,
@@ -268,10 +317,13 @@ impl Kernel {
     pub fn list(&mut self, fd: Fd) -> Result<Vec<(String, bool)>> {
         let &mut OpenFile { volume, inode, .. } = self.file(fd)?;
         let volume = &self.volumes[volume];
-        let entries = volume.inode(inode).entries.iter();
-        let mut names: Vec<_> = entries
+        let mut names: Vec<_> = volume
+            .inode(inode)
+            .entries
+            .iter()
             .map(|(name, id)| (name.clone(), volume.inode(*id).is_directory))
             .collect();
+
         self.random.shuffle(&mut names);
         Ok(names)
     }
@@ -284,18 +336,23 @@ impl Kernel {
             position: current,
             ..
         } = self.file(fd)?;
+        let start = position.unwrap_or(current);
+
         let len = self.volumes[volume].update(inode, |inode| {
             inode.file.is_cached = true;
-            let (start, len) = (position.unwrap_or(current), buffer.len());
-            let readable = inode.file.bad_sector.and_then(|bad| bad.checked_sub(start));
-            match readable {
-                _ if inode.is_directory => Err(Errno::EISDIR),
-                Some(0) => Err(Errno::EIO),
-                _ => Ok(inode
-                    .file
-                    .read(start, &mut buffer[..readable.unwrap_or(len).min(len)])),
+            if inode.is_directory {
+                return Err(Errno::EISDIR);
             }
+
+            // A read stops before a bad sector, and fails only if it starts there.
+            let readable = match inode.file.bad_sector {
+                Some(bad) if bad == start => return Err(Errno::EIO),
+                Some(bad) if bad > start => buffer.len().min(bad - start),
+                _ => buffer.len(),
+            };
+            Ok(inode.file.read(start, &mut buffer[..readable]))
         })?;
+
         if position.is_none() {
             self.file(fd)?.position += len;
         }
@@ -315,26 +372,29 @@ impl Kernel {
         if flags & O_ACCMODE == O_RDONLY {
             return Err(Errno::EBADF);
         }
-        let (now, volume) = (self.wall_clock(), &mut self.volumes[volume]);
+        if bytes.is_empty() {
+            return Ok(0);
+        }
+
+        let now = self.wall_clock();
+        let volume = &mut self.volumes[volume];
         let start = if flags & O_APPEND == 0 {
             position.unwrap_or(current)
         } else {
             volume.inode(inode).file.len()
         };
-        let end_max = volume.inode(inode).allocated_bytes() + volume.free_and_total_bytes().0;
+        let end_max = volume.inode(inode).allocated_bytes() + volume.free_bytes();
         let len = bytes.len().min(end_max.saturating_sub(start));
         if len == 0 {
-            return if bytes.is_empty() {
-                Ok(0)
-            } else {
-                Err(Errno::ENOSPC)
-            };
+            return Err(Errno::ENOSPC);
         }
+
         volume.update(inode, |inode| {
             inode.file.write(start, &bytes[..len]);
             inode.modified = now;
         });
         self.trace.write(bytes);
+
         if position.is_none() {
             self.file(fd)?.position = start + len;
         }
@@ -349,13 +409,15 @@ impl Kernel {
 
     /// Extends a file to `len` bytes if there is space.
     pub fn allocate(&mut self, location: &Location<'_>, len: usize) -> Result<()> {
-        match len.saturating_sub(self.status(location)?.len) {
-            0 => Ok(()),
-            added if added > self.volumes[location.volume].free_and_total_bytes().0 => {
-                Err(Errno::ENOSPC)
-            }
-            _ => self.set_len(location, len),
+        let added_bytes = len.saturating_sub(self.status(location)?.len);
+        if added_bytes == 0 {
+            return Ok(());
         }
+        if added_bytes > self.volumes[location.volume].free_bytes() {
+            return Err(Errno::ENOSPC);
+        }
+
+        self.set_len(location, len)
     }
 
     pub fn set_modified(&mut self, location: &Location<'_>, time: Duration) -> Result<()> {
@@ -366,24 +428,28 @@ impl Kernel {
 
     /// Makes a byte of a file unreadable.
     pub fn break_sector(&mut self, path: &str, position: usize) -> Result<()> {
-        let location = self.locate(0, path)?;
+        let location = self.locate_absolute(path)?;
         let id = self.find(&location)?;
         self.volumes[location.volume].update(id, |inode| inode.file.bad_sector = Some(position));
         Ok(())
     }
 
     pub fn sync(&mut self, location: &Location<'_>) -> Result<()> {
-        self.find(location)
-            .map(|id| self.volumes[location.volume].sync(id))
+        let id = self.find(location)?;
+        self.volumes[location.volume].sync(id);
+        Ok(())
     }
 
     pub fn sync_volume(&mut self, location: &Location<'_>) -> Result<()> {
-        self.find(location)
-            .map(|_| self.volumes[location.volume].sync_all())
+        self.find(location)?;
+        self.volumes[location.volume].sync_all();
+        Ok(())
     }
 
+    /// Checks that a location is a file or an empty directory, as the caller expects.
     fn check_removal(&self, location: &Location<'_>, is_directory: bool) -> Result<()> {
-        let inode = self.volumes[location.volume].inode(self.find(location)?);
+        let id = self.find(location)?;
+        let inode = self.volumes[location.volume].inode(id);
         match (is_directory, inode.is_directory) {
             (false, true) => Err(Errno::EISDIR),
             (true, false) => Err(Errno::ENOTDIR),
@@ -393,31 +459,39 @@ impl Kernel {
     }
 
     pub fn remove(&mut self, location: &Location<'_>, is_directory: bool) -> Result<()> {
-        self.check_removal(location, is_directory)
-            .inspect_err(|errno| {
-                let path = (*errno == Errno::ENOENT).then(|| format!("/{}", location.label));
-                self.volumes[location.volume].failed_removals.extend(path);
-            })?;
-        let (entry, now) = (self.entry(location)?, self.wall_clock());
+        if let Err(errno) = self.check_removal(location, is_directory) {
+            if errno == Errno::ENOENT {
+                let path = format!("/{}", location.label);
+                self.volumes[location.volume].failed_removals.insert(path);
+            }
+            return Err(errno);
+        }
+
+        let entry = self.entry(location)?;
+        let now = self.wall_clock();
         self.volumes[location.volume].apply(vec![(entry, None)], now);
         Ok(())
     }
 
     pub fn rename(&mut self, from: &Location<'_>, to: &Location<'_>) -> Result<()> {
         let source = self.status(from)?;
-        match self.find(to) {
-            _ if from.volume != to.volume => return Err(Errno::EXDEV),
-            Ok(target) if target == source.inode => return Ok(()),
-            Ok(_) => self.check_removal(to, source.is_directory)?,
-            Err(_) => {}
+        if from.volume != to.volume {
+            return Err(Errno::EXDEV);
         }
-        let (change, now) = (
-            vec![
-                (self.entry(to)?, Some(source.inode)),
-                (self.entry(from)?, None),
-            ],
-            self.wall_clock(),
-        );
+
+        if let Ok(target) = self.find(to) {
+            // As in POSIX, a rename between two links of the same file does nothing.
+            if target == source.inode {
+                return Ok(());
+            }
+            self.check_removal(to, source.is_directory)?;
+        }
+
+        let change = vec![
+            (self.entry(to)?, Some(source.inode)),
+            (self.entry(from)?, None),
+        ];
+        let now = self.wall_clock();
         self.volumes[to.volume].apply(change, now);
         Ok(())
     }
@@ -426,10 +500,9 @@ impl Kernel {
         if from.volume != to.volume {
             return Err(Errno::EXDEV);
         }
-        let (change, now) = (
-            vec![(self.new_entry(to)?, Some(self.find(from)?))],
-            self.wall_clock(),
-        );
+
+        let change = vec![(self.new_entry(to)?, Some(self.find(from)?))];
+        let now = self.wall_clock();
         self.volumes[to.volume].apply(change, now);
         Ok(())
     }
@@ -439,14 +512,17 @@ impl Kernel {
         let &mut OpenFile { volume, inode, .. } = self.file(fd)?;
         let mut map = MmapMut::map_anon(len).map_err(|_| Errno::ENOMEM)?;
         let address = map.as_mut_ptr();
+
         self.volumes[volume].update(inode, |inode| {
-            inode
-                .file
-                .read(0, &mut map[..len.min(inode.file.written().len())]);
+            // The rest of the new map already consists of zeros.
+            let written_len = len.min(inode.file.written().len());
+            inode.file.read(0, &mut map[..written_len]);
             inode.file.maps.push(map);
         });
+
         self.maps.insert(address.addr(), fd);
-        self.duplicate(fd).map(|_| address)
+        self.duplicate(fd)?;
+        Ok(address)
     }
 
     pub fn mapped_file(&self, address: usize) -> Option<Fd> {
@@ -456,6 +532,7 @@ impl Kernel {
     pub fn unmap(&mut self, address: usize) -> Result<()> {
         let fd = self.maps.remove(&address).ok_or(Errno::EINVAL)?;
         let &mut OpenFile { volume, inode, .. } = self.file(fd)?;
+
         self.volumes[volume].update(inode, |inode| {
             inode.file.maps.retain(|map| map.as_ptr().addr() != address)
         });
@@ -464,14 +541,13 @@ impl Kernel {
 
     /// Returns the deleted files whose space a process keeps allocated.
     pub fn deleted_open_files(&self, process: ProcessId) -> Vec<String> {
-        let deleted = self
-            .objects(process)
+        self.objects(process)
             .filter_map(|(_, object)| match object {
-                Object::File(file) if self.volumes[file.volume].inode(file.inode).links == 0 => {
-                    Some(file.path.clone())
-                }
+                Object::File(file) => Some(file),
                 _ => None,
-            });
-        deleted.collect()
+            })
+            .filter(|file| self.volumes[file.volume].inode(file.inode).links == 0)
+            .map(|file| file.path.clone())
+            .collect()
     }
 }

@@ -4,6 +4,14 @@
 //! Threads are real, but only one of them runs at a time. It runs until its next system call, where
 //! the seed decides which thread continues. If all threads wait, the clock advances to the next
 //! event. This module knows nothing about Kafka.
+//!
+//! All state is in one [`Kernel`], which [`with`] provides. Its methods are spread over the
+//! modules:
+//!
+//! - `scheduler`: threads, waits and the queue of events.
+//! - `descriptors`: the table of file descriptors, and epoll.
+//! - `file_calls`: system calls for files, on a `volume` with the content of each `file`.
+//! - `network`: system calls for sockets, and the packets of each `connection`.
 
 mod connection;
 mod descriptors;
@@ -21,13 +29,13 @@ use std::time::Duration;
 use nix::errno::Errno;
 
 pub use self::descriptors::{FIRST_FD, Fd, Object, Registration};
-pub use self::file::File;
+pub use self::file::{File, SECTOR_BYTES};
 pub use self::file_calls::{FileCall, Location, ROOT, Status, file_call};
 pub use self::network::{Effect, Rule};
 pub use self::scheduler::{
-    Wait, block, boot, detach, enter, is_simulated, preempt, sleep, spawn, with,
+    ThreadId, Wait, block, boot, detach, enter, is_simulated, preempt, sleep, spawn, with,
 };
-pub use self::volume::{Faults, Inode, Volume, VolumeId};
+pub use self::volume::{Faults, Inode, VOLUME_CAPACITY_BYTES, Volume, VolumeId};
 
 pub type Result<T> = std::result::Result<T, Errno>;
 pub type ProcessId = usize;
@@ -43,7 +51,9 @@ pub struct Hardware {
     pub cores: usize,
     /// One in this number of system calls lets other threads run.
     pub preemption_interval: u32,
+    /// Maximum time of a sync, and of a read that needs the disk.
     pub sync_max: Duration,
+    /// Maximum time that a packet travels.
     pub latency_max: Duration,
     pub socket_buffer_bytes: usize,
     /// Whether each sync makes all earlier changes of directories durable, as in ext4.
@@ -59,14 +69,18 @@ pub enum Crash {
     PowerLoss,
 }
 
+/// One run of a node, from its start to its end, or the scenario.
 pub struct Process {
     pub name: String,
     pub address: Ipv4Addr,
     pub volumes: Vec<VolumeId>,
+
+    /// The difference between its wall clock and the correct time.
     pub clock_offset_ms: i64,
     /// Ends the process at one of its next file calls.
     pub pending_crash: Option<Crash>,
     pub is_out_of_descriptors: bool,
+
     /// Whether it has run out of space or descriptors in the middle of a truncation, which takes
     /// the log directory offline.
     pub needs_restart: bool,
@@ -74,7 +88,7 @@ pub struct Process {
     /// Number of times that one of its threads was scheduled.
     pub steps: u64,
     /// The threads that could run, while the process is paused.
-    suspended: Option<Vec<scheduler::ThreadId>>,
+    suspended: Option<Vec<ThreadId>>,
 }
 
 impl Process {
@@ -103,17 +117,20 @@ pub struct Kernel {
     pub now: Duration,
     /// A function that ends the simulation at a time.
     pub alarm: Option<(Duration, fn() -> !)>,
+
     /// Number of scheduling decisions, to which the real CPU time is roughly proportional.
     pub steps: u64,
     pub random: fastrand::Rng,
+
     pub processes: Vec<Process>,
     pub volumes: Vec<Volume>,
     pub network: network::Network,
+
     scheduler: scheduler::Scheduler,
     descriptors: descriptors::Descriptors,
     /// The mapped files by the address of the map.
     maps: BTreeMap<usize, Fd>,
-    /// Number of file calls by signature: see `file_calls`.
+    /// Number of file calls by the signatures of the thread's previous call and of the call itself.
     file_calls: BTreeMap<(u64, u64), u32>,
     trace: DefaultHasher,
 }
@@ -144,6 +161,8 @@ impl Kernel {
     pub fn crash(&mut self, id: ProcessId, crash: Crash) {
         self.processes[id].has_ended = true;
         self.remove_threads(id);
+
+        // The machine leaves the network first, so that its peers do not see the connections close.
         if crash == Crash::PowerLoss {
             self.power_off(self.processes[id].address);
         }
@@ -155,6 +174,7 @@ impl Kernel {
         }
     }
 
+    /// Returns a random duration of up to `max`.
     fn up_to(&mut self, max: Duration) -> Duration {
         Duration::from_micros(self.random.u64(..=max.as_micros() as u64))
     }

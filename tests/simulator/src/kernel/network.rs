@@ -1,4 +1,8 @@
 //! Non-blocking TCP sockets, host names, and the delivery of packets with its faults.
+//!
+//! Each call on a socket, each packet and each timer leads to [`Kernel::poll_connection`]. It
+//! passes new packets to [`Kernel::transmit`], and the scheduler calls [`Kernel::deliver`] when
+//! they arrive.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hasher;
@@ -6,6 +10,7 @@ use std::net::{Ipv4Addr, SocketAddrV4};
 use std::time::Duration;
 
 use nix::errno::Errno;
+use nix::libc::EPOLLRDHUP;
 use smoltcp::socket::tcp::State;
 
 use super::connection::{Connection, Endpoints, Owner};
@@ -26,6 +31,7 @@ pub struct Rule {
     pub effect: Effect,
 }
 
+/// The effect of a rule on the packets to which it applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effect {
     Drop {
@@ -37,16 +43,31 @@ pub enum Effect {
     Reject,
 }
 
+/// The network between all machines.
 #[derive(Default)]
 pub struct Network {
+    /// The address of each host name.
     pub names: BTreeMap<String, Ipv4Addr>,
     pub rules: Vec<Rule>,
     /// The time at which a packet was last lost or delayed.
     pub last_drop: Duration,
+
     powered_off: BTreeSet<Ipv4Addr>,
     listeners: BTreeMap<SocketAddrV4, Fd>,
     connections: BTreeMap<Endpoints, Box<Connection>>,
+    /// The ephemeral port that was last assigned on any machine.
     last_port: u16,
+}
+
+impl Rule {
+    /// Returns whether the rule affects a packet. It never affects one within a machine.
+    fn applies_to(&self, from: SocketAddrV4, to: SocketAddrV4) -> bool {
+        let has_port = self
+            .port
+            .is_none_or(|port| port == from.port() || port == to.port());
+        let has_machines = self.from.contains(from.ip()) && self.to.contains(to.ip());
+        has_port && has_machines && from.ip() != to.ip()
+    }
 }
 
 impl Network {
@@ -58,28 +79,31 @@ impl Network {
 
     /// Returns the ends of all connections that a process has open.
     pub fn open_connections(&self) -> Vec<Endpoints> {
-        let open = self
-            .connections
+        self.connections
             .iter()
-            .filter(|(_, open)| matches!(open.owner, Owner::Descriptor(_)));
-        open.map(|(endpoints, _)| *endpoints).collect()
+            .filter(|(_, connection)| matches!(connection.owner, Owner::Descriptor(_)))
+            .map(|(endpoints, _)| *endpoints)
+            .collect()
     }
 
     fn effects(&self, from: SocketAddrV4, to: SocketAddrV4) -> Vec<Effect> {
-        let applies = |rule: &&Rule| {
-            let has_port = rule
-                .port
-                .is_none_or(|port| port == from.port() || port == to.port());
-            has_port
-                && from.ip() != to.ip()
-                && rule.from.contains(from.ip())
-                && rule.to.contains(to.ip())
-        };
         self.rules
             .iter()
-            .filter(applies)
+            .filter(|rule| rule.applies_to(from, to))
             .map(|rule| rule.effect)
             .collect()
+    }
+
+    /// Returns the endpoints for a new connection, with the next ephemeral port that is free.
+    fn assign_port(&mut self, machine: Ipv4Addr, remote: SocketAddrV4) -> Endpoints {
+        loop {
+            self.last_port = self.last_port.wrapping_add(1).max(FIRST_EPHEMERAL_PORT);
+            let local = SocketAddrV4::new(machine, self.last_port);
+            let endpoints = Endpoints { local, remote };
+            if !self.connections.contains_key(&endpoints) {
+                return endpoints;
+            }
+        }
     }
 }
 
@@ -98,29 +122,28 @@ impl Kernel {
 
     /// Returns the open connections of a process that the other end has closed.
     pub fn closed_by_peer(&self, process: ProcessId) -> Vec<Endpoints> {
-        let closed = self
-            .objects(process)
+        self.objects(process)
             .filter_map(|(_, object)| match object {
-                Object::Stream(endpoints)
-                    if self.network.events(*endpoints) & nix::libc::EPOLLRDHUP != 0 =>
-                {
-                    Some(*endpoints)
-                }
+                Object::Stream(endpoints) => Some(*endpoints),
                 _ => None,
-            });
-        closed.collect()
+            })
+            .filter(|endpoints| self.network.events(*endpoints) & EPOLLRDHUP != 0)
+            .collect()
     }
 
     pub fn bind(&mut self, fd: Fd, port: u16) -> Result<()> {
-        *self.object(fd)? = Object::Socket(Some(SocketAddrV4::new(self.caller().address, port)));
+        let address = SocketAddrV4::new(self.caller().address, port);
+        *self.object(fd)? = Object::Socket(Some(address));
         Ok(())
     }
 
     pub fn listen(&mut self, fd: Fd) -> Result<()> {
         let address = self.local_address(fd)?;
-        if *self.network.listeners.entry(address).or_insert(fd) != fd {
+        let listener = *self.network.listeners.entry(address).or_insert(fd);
+        if listener != fd {
             return Err(Errno::EADDRINUSE);
         }
+
         *self.object(fd)? = Object::Listener(address, VecDeque::new());
         Ok(())
     }
@@ -131,6 +154,7 @@ impl Kernel {
             return Err(Errno::EINVAL);
         };
         let endpoints = queue.pop_front().ok_or(Errno::EAGAIN)?;
+
         let fd = self.add_descriptor(Object::Stream(endpoints))?;
         self.connection(endpoints)?.owner = Owner::Descriptor(fd);
         Ok((fd, endpoints.remote))
@@ -138,22 +162,10 @@ impl Kernel {
 
     /// Starts the handshake, and fails with EINPROGRESS.
     pub fn connect(&mut self, fd: Fd, remote: SocketAddrV4) -> Result<()> {
-        let endpoints = loop {
-            self.network.last_port = self
-                .network
-                .last_port
-                .wrapping_add(1)
-                .max(FIRST_EPHEMERAL_PORT);
-            let local = SocketAddrV4::new(self.caller().address, self.network.last_port);
-            if !self
-                .network
-                .connections
-                .contains_key(&Endpoints { local, remote })
-            {
-                break Endpoints { local, remote };
-            }
-        };
+        let machine = self.caller().address;
+        let endpoints = self.network.assign_port(machine, remote);
         *self.object(fd)? = Object::Stream(endpoints);
+
         self.add_connection(endpoints, Owner::Descriptor(fd));
         self.poll_connection(endpoints, None);
         Err(Errno::EINPROGRESS)
@@ -189,6 +201,7 @@ impl Kernel {
         self.with_stream(fd, |connection| connection.error.take())
     }
 
+    /// Runs `action` on the connection of a descriptor, and then sends the resulting packets.
     fn with_stream<T>(&mut self, fd: Fd, action: impl FnOnce(&mut Connection) -> T) -> Result<T> {
         let endpoints = self.endpoints(fd)?;
         let result = action(self.connection(endpoints)?);
@@ -197,31 +210,28 @@ impl Kernel {
     }
 
     fn connection(&mut self, endpoints: Endpoints) -> Result<&mut Connection> {
-        Ok(self
-            .network
-            .connections
-            .get_mut(&endpoints)
-            .ok_or(Errno::ENOTCONN)?)
+        match self.network.connections.get_mut(&endpoints) {
+            Some(connection) => Ok(connection),
+            None => Err(Errno::ENOTCONN),
+        }
     }
 
     fn add_connection(&mut self, endpoints: Endpoints, owner: Owner) {
-        let connection = Connection::new(
-            endpoints,
-            owner,
-            self.hardware.socket_buffer_bytes,
-            self.random.u64(..),
-        );
+        let seed = self.random.u64(..);
+        let connection = Connection::new(endpoints, owner, self.hardware.socket_buffer_bytes, seed);
         self.network
             .connections
             .insert(endpoints, Box::new(connection));
     }
 
     pub(super) fn close_stream(&mut self, endpoints: Endpoints) {
-        if self.connection(endpoints).map(Connection::close).is_ok() {
+        if let Ok(connection) = self.connection(endpoints) {
+            connection.close();
             self.poll_connection(endpoints, None);
         }
     }
 
+    /// Stops listening, and resets the connections that were not accepted.
     pub(super) fn close_listener(&mut self, address: SocketAddrV4, queue: VecDeque<Endpoints>) {
         self.network.listeners.remove(&address);
         for endpoints in queue {
@@ -235,35 +245,39 @@ impl Kernel {
         let Ok(connection) = self.connection(endpoints) else {
             return;
         };
+
         connection.socket().abort();
         connection.error = Some(Errno::ECONNRESET);
         if let Owner::Descriptor(fd) = connection.owner {
             self.notify(fd);
         }
+
         self.poll_connection(endpoints, None);
     }
 
+    /// Passes a packet that has arrived to its connection.
     pub(super) fn deliver(&mut self, receiver: Endpoints, packet: Vec<u8>) {
         if self.network.powered_off.contains(receiver.local.ip()) {
             return;
         }
+
         let is_rejected = self
             .network
             .effects(receiver.remote, receiver.local)
             .contains(&Effect::Reject);
         if !self.network.connections.contains_key(&receiver) {
+            // Without a listener, a temporary orphan responds with a reset.
             let listens = self.network.listeners.contains_key(&receiver.local) && !is_rejected;
-            self.add_connection(
-                receiver,
-                if listens {
-                    Owner::Listener
-                } else {
-                    Owner::Orphan
-                },
-            );
+            let owner = if listens {
+                Owner::Listener
+            } else {
+                Owner::Orphan
+            };
+            self.add_connection(receiver, owner);
         } else if is_rejected {
             self.reset(receiver);
         }
+
         self.poll_connection(receiver, Some(packet));
     }
 
@@ -273,19 +287,27 @@ impl Kernel {
         let Ok(connection) = self.connection(endpoints) else {
             return;
         };
+
         let before = (connection.events(), connection.socket().recv_queue());
-        let (sent, next) = connection.poll(now, packet);
-        let has_changed = before != (connection.events(), connection.socket().recv_queue());
-        let (owner, state) = (connection.owner, connection.socket().state());
+        let (sent, next_poll) = connection.poll(now, packet);
+        let after = (connection.events(), connection.socket().recv_queue());
+        let has_changed = before != after;
+        let owner = connection.owner;
+        let state = connection.socket().state();
+
+        // Timer events are never cancelled. A new one is needed only if it is the earliest.
         connection.timer.take_if(|timer| *timer <= now);
-        if let Some(next) = next.map(|next| next.max(now + TICK))
-            && connection.timer.is_none_or(|timer| next < timer)
+        if let Some(next_poll) = next_poll.map(|at| at.max(now + TICK))
+            && connection.timer.is_none_or(|timer| next_poll < timer)
         {
-            connection.timer = Some(next);
-            self.add_event(next, Event::TcpTimer(endpoints));
+            connection.timer = Some(next_poll);
+            self.add_event(next_poll, Event::TcpTimer(endpoints));
         }
-        sent.into_iter()
-            .for_each(|packet| self.transmit(endpoints, packet));
+
+        for packet in sent {
+            self.transmit(endpoints, packet);
+        }
+
         match (owner, state) {
             (Owner::Descriptor(fd), _) if has_changed => self.notify(fd),
             (Owner::Listener | Owner::Orphan, State::Closed | State::Listen) => {
@@ -296,10 +318,12 @@ impl Kernel {
         }
     }
 
+    /// Adds an established connection to the accept queue, or resets it if the listener has closed.
     fn enqueue(&mut self, endpoints: Endpoints) {
         let Some(&fd) = self.network.listeners.get(&endpoints.local) else {
             return self.reset(endpoints);
         };
+
         if let Ok(connection) = self.connection(endpoints) {
             connection.owner = Owner::AcceptQueue;
         }
@@ -309,8 +333,10 @@ impl Kernel {
         self.notify(fd);
     }
 
+    /// Schedules the arrival of a packet, unless a rule drops it.
     fn transmit(&mut self, sender: Endpoints, packet: Vec<u8>) {
         self.trace.write(&packet);
+
         let mut arrival = self.now + self.up_to(self.hardware.latency_max);
         for effect in self.network.effects(sender.local, sender.remote) {
             self.network.last_drop = self.now;
@@ -320,10 +346,13 @@ impl Kernel {
                 Effect::Drop { .. } | Effect::Reject => {}
             }
         }
+
+        // The packets of a connection never overtake each other.
         if let Ok(connection) = self.connection(sender) {
             arrival = arrival.max(connection.last_arrival);
             connection.last_arrival = arrival;
         }
+
         let receiver = Endpoints {
             local: sender.remote,
             remote: sender.local,

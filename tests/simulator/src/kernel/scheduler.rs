@@ -1,4 +1,8 @@
 //! Runs one thread at a time, and advances the clock.
+//!
+//! Each real thread waits on its own condition variable until it has the turn. The running thread
+//! gives up its turn in [`block`], where it also processes the due events and chooses the next
+//! thread.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -30,34 +34,46 @@ thread_local! {
 /// The reason for which a thread waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Wait {
+    /// Only a timeout ends the wait.
     Time,
     /// A futex of the standard library, by its address.
     Futex(usize),
     /// A futex of parking_lot, by its address.
     ParkingLot(usize),
     Epoll(Fd),
+    /// The end of another thread.
     Exit(ThreadId),
+    /// A change of the faults of a hanging volume.
     Volume(VolumeId),
 }
 
+/// Work that the scheduler does at a simulated time.
 pub(super) enum Event {
     Timeout(ThreadId),
+    /// A packet arrives at this end of a connection.
     Packet(Endpoints, Vec<u8>),
     TcpTimer(Endpoints),
 }
 
 /// The time of an event, and a number that orders events with the same time.
 pub(super) type EventId = (Duration, u64);
+/// The reason of a wait, and a number that orders waits with the same reason.
+type WaitId = (Wait, u64);
 
 #[derive(Default)]
 pub(super) struct Thread {
     process: ProcessId,
+    /// Notified when the thread gets the turn.
     turn: Arc<Condvar>,
     /// The `pthread_t`, until the thread ends.
     handle: Option<u64>,
-    wait: Option<(Wait, u64)>,
+
+    wait: Option<WaitId>,
     timeout: Option<EventId>,
+    /// Whether the last wait has ended with its timeout.
     has_timed_out: bool,
+
+    /// The signature of the thread's previous file call.
     pub last_file_call: u64,
 }
 
@@ -66,8 +82,9 @@ pub(super) struct Scheduler {
     threads: Vec<Thread>,
     running: ThreadId,
     runnable: Vec<ThreadId>,
-    waiting: BTreeMap<(Wait, u64), ThreadId>,
+    waiting: BTreeMap<WaitId, ThreadId>,
     events: BTreeMap<EventId, Event>,
+    /// The number of the latest wait or event.
     sequence: u64,
 }
 
@@ -93,6 +110,8 @@ pub fn is_simulated() -> bool {
 }
 
 /// Calls `action` with the kernel. No time passes, and no other thread runs.
+///
+/// Meanwhile, the thread counts as outside the simulation, so it uses the real C library.
 pub fn with<T>(action: impl FnOnce(&mut Kernel) -> T) -> T {
     let current = CURRENT.take();
     let result = action(&mut lock());
@@ -111,31 +130,39 @@ pub fn spawn(process: Process, main: impl FnOnce() + Send + 'static) -> ProcessI
         with(|kernel| kernel.crash(kernel.caller_id(), Crash::Kill));
         block(Wait::Time, None);
     });
+
+    // The new thread still belongs to the calling process.
     with(|kernel| {
-        let (id, thread) = (kernel.processes.len(), kernel.next_thread() - 1);
+        let id = kernel.processes.len();
+        let main_thread = kernel.next_thread() - 1;
         kernel.power_on(process.address);
         kernel.processes.push(process);
-        kernel.scheduler.threads[thread].process = id;
+        kernel.scheduler.threads[main_thread].process = id;
         id
     })
 }
 
 /// Waits for the first turn of a new thread, and returns its process.
 pub fn enter(thread: ThreadId) -> ProcessId {
+    // The first access registers the destructor.
     EXIT.with(|_| ());
+
     let process = wait_for_turn(thread).caller_id();
     CURRENT.set(Some(thread));
     process
 }
 
+/// Passes the turn on when a thread ends.
 struct Exit;
 
 impl Drop for Exit {
     fn drop(&mut self) {
         let Some(thread) = CURRENT.take() else { return };
+
         let mut kernel = lock();
         kernel.scheduler.threads[thread].handle = None;
         kernel.wake(Wait::Exit(thread), usize::MAX);
+
         kernel.schedule();
         pass_turn(kernel);
     }
@@ -145,23 +172,23 @@ impl Drop for Exit {
 pub fn block(wait: Wait, timeout: Option<Duration>) -> bool {
     let current = CURRENT.take();
     let mut kernel = lock();
+
     if let Some((at, end)) = kernel.alarm
         && kernel.now >= at
     {
         drop(kernel);
         end();
     }
+
     let thread = kernel.scheduler.running;
-    let key = (wait, kernel.next_sequence());
-    let deadline = timeout.and_then(|timeout| kernel.now.checked_add(timeout));
-    let timeout = deadline.map(|at| kernel.add_event(at, Event::Timeout(thread)));
-    kernel.scheduler.waiting.insert(key, thread);
-    (kernel.thread().wait, kernel.thread().timeout) = (Some(key), timeout);
+    kernel.begin_wait(wait, timeout);
+
     kernel.schedule();
     if kernel.scheduler.running != thread {
         pass_turn(kernel);
         kernel = wait_for_turn(thread);
     }
+
     let was_woken = !kernel.thread().has_timed_out;
     drop(kernel);
     CURRENT.set(current);
@@ -176,14 +203,21 @@ pub fn sleep(duration: Duration) {
 pub fn preempt() {
     let stall = with(|kernel| {
         let is_preempted = kernel.random.u32(..kernel.hardware.preemption_interval) == 0;
-        (is_preempted && kernel.caller_id() != SCENARIO)
-            .then(|| STALL_MAX / (1 << kernel.random.u32(..16)))
+        if !is_preempted || kernel.caller_id() == SCENARIO {
+            return None;
+        }
+
+        // Each order of magnitude is equally likely.
+        let halvings = kernel.random.u32(..16);
+        Some(STALL_MAX / (1 << halvings))
     });
+
     if let Some(stall) = stall {
         sleep(stall);
     }
 }
 
+/// Wakes the real thread that the scheduler has chosen.
 fn pass_turn(mut kernel: MutexGuard<'_, Kernel>) {
     let turn = kernel.thread().turn.clone();
     drop(kernel);
@@ -202,6 +236,7 @@ impl Kernel {
         self.scheduler.threads[self.scheduler.running].process
     }
 
+    /// Returns the running thread.
     pub(super) fn thread(&mut self) -> &mut Thread {
         &mut self.scheduler.threads[self.scheduler.running]
     }
@@ -229,6 +264,7 @@ impl Kernel {
             .rposition(|thread| thread.handle == Some(handle))
     }
 
+    /// Removes the threads of a process that has ended from all wait queues.
     pub(super) fn remove_threads(&mut self, process: ProcessId) {
         let Scheduler {
             threads, waiting, ..
@@ -242,10 +278,9 @@ impl Kernel {
     }
 
     pub fn resume(&mut self, process: ProcessId) {
-        let suspended = self.processes[process].suspended.take();
-        self.scheduler
-            .runnable
-            .extend(suspended.into_iter().flatten());
+        if let Some(suspended) = self.processes[process].suspended.take() {
+            self.scheduler.runnable.extend(suspended);
+        }
     }
 
     /// Wakes up to `limit` threads in the order in which they started to wait, and returns their
@@ -253,31 +288,48 @@ impl Kernel {
     pub fn wake(&mut self, wait: Wait, limit: usize) -> usize {
         let mut woken = 0;
         while woken < limit
-            && let Some((_, thread)) = self
-                .scheduler
-                .waiting
-                .range((wait, 0)..(wait, u64::MAX))
-                .next()
+            && let Some(thread) = self.first_waiting(wait)
         {
-            self.end_wait(*thread, false);
+            self.end_wait(thread, false);
             woken += 1;
         }
         woken
     }
 
+    fn first_waiting(&self, wait: Wait) -> Option<ThreadId> {
+        let (_, thread) = self
+            .scheduler
+            .waiting
+            .range((wait, 0)..(wait, u64::MAX))
+            .next()?;
+        Some(*thread)
+    }
+
+    /// Records that the running thread waits. A timeout that overflows the clock counts as none.
+    fn begin_wait(&mut self, wait: Wait, timeout: Option<Duration>) {
+        let id = self.scheduler.running;
+        let wait_id = (wait, self.next_sequence());
+        self.scheduler.waiting.insert(wait_id, id);
+        self.thread().wait = Some(wait_id);
+
+        let deadline = timeout.and_then(|timeout| self.now.checked_add(timeout));
+        let event = deadline.map(|at| self.add_event(at, Event::Timeout(id)));
+        self.thread().timeout = event;
+    }
+
+    /// Makes a waiting thread runnable.
     fn end_wait(&mut self, id: ThreadId, has_timed_out: bool) {
-        let Scheduler {
-            threads,
-            waiting,
-            events,
-            runnable,
-            ..
-        } = &mut self.scheduler;
-        let thread = &mut threads[id];
+        let scheduler = &mut self.scheduler;
+        let thread = &mut scheduler.threads[id];
         thread.has_timed_out = has_timed_out;
-        thread.wait.take().and_then(|key| waiting.remove(&key));
-        thread.timeout.take().and_then(|key| events.remove(&key));
-        runnable.push(id);
+
+        if let Some(wait) = thread.wait.take() {
+            scheduler.waiting.remove(&wait);
+        }
+        if let Some(timeout) = thread.timeout.take() {
+            scheduler.events.remove(&timeout);
+        }
+        scheduler.runnable.push(id);
     }
 
     fn next_sequence(&mut self) -> u64 {
@@ -295,30 +347,45 @@ impl Kernel {
     fn schedule(&mut self) {
         self.now += STEP;
         self.steps += 1;
+
         loop {
-            while let Some(event) = self.scheduler.events.first_entry()
-                && (event.key().0 <= self.now || self.scheduler.runnable.is_empty())
-            {
-                self.now = self.now.max(event.key().0);
-                match event.remove() {
-                    Event::Timeout(thread) => self.end_wait(thread, true),
-                    Event::Packet(receiver, packet) => self.deliver(receiver, packet),
-                    Event::TcpTimer(endpoints) => self.poll_connection(endpoints, None),
-                }
-            }
+            self.process_events();
+
             let runnable = &mut self.scheduler.runnable;
             assert!(!runnable.is_empty(), "all threads wait without a timeout");
-            let thread = runnable.swap_remove(self.random.usize(..runnable.len()));
+            let index = self.random.usize(..runnable.len());
+            let thread = runnable.swap_remove(index);
+
             let process = &mut self.processes[self.scheduler.threads[thread].process];
-            match &mut process.suspended {
-                _ if process.has_ended => {}
-                Some(suspended) => suspended.push(thread),
-                None => {
-                    process.steps += 1;
-                    (self.now, thread).hash(&mut self.trace);
-                    self.scheduler.running = thread;
-                    return;
-                }
+            if process.has_ended {
+                continue;
+            }
+            if let Some(suspended) = &mut process.suspended {
+                suspended.push(thread);
+                continue;
+            }
+
+            process.steps += 1;
+            (self.now, thread).hash(&mut self.trace);
+            self.scheduler.running = thread;
+            return;
+        }
+    }
+
+    /// Processes the events that are due. While no thread can run, the clock advances to the next
+    /// one.
+    fn process_events(&mut self) {
+        while let Some(event) = self.scheduler.events.first_entry() {
+            let (at, _) = *event.key();
+            if at > self.now && !self.scheduler.runnable.is_empty() {
+                return;
+            }
+
+            self.now = self.now.max(at);
+            match event.remove() {
+                Event::Timeout(thread) => self.end_wait(thread, true),
+                Event::Packet(receiver, packet) => self.deliver(receiver, packet),
+                Event::TcpTimer(endpoints) => self.poll_connection(endpoints, None),
             }
         }
     }

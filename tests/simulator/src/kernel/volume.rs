@@ -1,7 +1,7 @@
-//! A file system in memory that keeps only synced changes for certain when it loses power.
+//! A file system in memory. When it loses power, only the synced changes are certain to survive.
 //!
 //! A sync of a file covers its content, and a sync of a directory covers its entries. A rename is
-//! atomic.
+//! atomic. Changes of directories wait in a journal until a sync commits them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -16,30 +16,41 @@ pub type VolumeId = usize;
 pub type InodeId = u64;
 
 pub const ROOT_INODE: InodeId = 1;
+pub const VOLUME_CAPACITY_BYTES: usize = 100 << 30;
 const BLOCK_BYTES: usize = 4096;
-const CAPACITY_BYTES: usize = 100 << 30;
 /// Number of new inodes after which the unreachable ones are dropped.
 const COLLECTION_INTERVAL: u64 = 512;
 
+/// A file or a directory.
 #[derive(Clone, Default)]
 pub struct Inode {
     pub is_directory: bool,
     pub file: File,
     pub entries: BTreeMap<String, InodeId>,
+    /// The entries on the disk.
     synced_entries: BTreeMap<String, InodeId>,
+
     pub created: Duration,
     pub modified: Duration,
     pub links: usize,
+    /// Number of open descriptors.
     descriptors: usize,
 }
 
 impl Inode {
+    /// Returns the space that the inode takes. A deleted file keeps its space while it is open.
     pub fn allocated_bytes(&self) -> usize {
-        match self.links + self.descriptors {
-            0 => 0,
-            _ if self.is_directory => BLOCK_BYTES,
-            _ => self.file.len().next_multiple_of(BLOCK_BYTES),
+        if !self.is_in_use() {
+            0
+        } else if self.is_directory {
+            BLOCK_BYTES
+        } else {
+            self.file.len().next_multiple_of(BLOCK_BYTES)
         }
+    }
+
+    fn is_in_use(&self) -> bool {
+        self.links > 0 || self.descriptors > 0
     }
 }
 
@@ -57,9 +68,11 @@ pub struct Faults {
     pub error_percent: u8,
     /// Maximum additional time for each call that needs the disk.
     pub delay_max: Duration,
+    /// Whether the calls that need the disk wait until the fault has ended.
     pub hangs: bool,
 }
 
+/// A disk with its file system and its page cache.
 #[derive(Clone)]
 pub struct Volume {
     pub name: String,
@@ -69,6 +82,7 @@ pub struct Volume {
     pub mount_id: u64,
     /// The paths whose removal has failed because they did not exist.
     pub failed_removals: BTreeSet<String>,
+
     has_ordered_journal: bool,
     inodes: BTreeMap<InodeId, Inode>,
     last_inode: InodeId,
@@ -83,6 +97,7 @@ impl Volume {
             links: 1,
             ..Inode::default()
         };
+
         Self {
             name: name.to_owned(),
             faults: Faults::default(),
@@ -96,12 +111,11 @@ impl Volume {
         }
     }
 
-    pub fn free_and_total_bytes(&self) -> (usize, usize) {
-        let limit_bytes = self.faults.limit_bytes.unwrap_or(CAPACITY_BYTES);
-        (
-            limit_bytes.saturating_sub(self.used_bytes) / BLOCK_BYTES * BLOCK_BYTES,
-            CAPACITY_BYTES,
-        )
+    /// Returns the free space, in whole blocks.
+    pub fn free_bytes(&self) -> usize {
+        let limit_bytes = self.faults.limit_bytes.unwrap_or(VOLUME_CAPACITY_BYTES);
+        let free_blocks = limit_bytes.saturating_sub(self.used_bytes) / BLOCK_BYTES;
+        free_blocks * BLOCK_BYTES
     }
 
     pub fn root(&self) -> &Inode {
@@ -136,26 +150,27 @@ impl Volume {
 
     /// Resolves a path that is relative to the directory `start`.
     pub fn find(&self, start: InodeId, path: &str) -> Result<InodeId> {
-        let mut names = path.split('/').filter(|name| !["", "."].contains(name));
-        names.try_fold(start, |parent, name| match self.inode(parent) {
-            parent if parent.is_directory => parent.entries.get(name).copied().ok_or(Errno::ENOENT),
-            _ => Err(Errno::ENOTDIR),
-        })
+        let mut id = start;
+        for name in path.split('/').filter(|name| !["", "."].contains(name)) {
+            let parent = self.inode(id);
+            if !parent.is_directory {
+                return Err(Errno::ENOTDIR);
+            }
+            id = *parent.entries.get(name).ok_or(Errno::ENOENT)?;
+        }
+        Ok(id)
     }
 
     /// Returns the paths of all files and directories, each directory before its entries.
     pub fn walk(&self) -> Vec<(String, InodeId)> {
-        let (mut found, mut next) = (vec![(String::new(), ROOT_INODE)], 0);
-        while let Some((path, id)) = found.get(next).cloned() {
-            found.extend(
-                self.inode(id)
-                    .entries
-                    .iter()
-                    .map(|(name, id)| (format!("{path}/{name}"), *id)),
-            );
+        let mut paths = vec![(String::new(), ROOT_INODE)];
+        let mut next = 0;
+        while let Some((path, id)) = paths.get(next).cloned() {
+            let entries = self.inode(id).entries.iter();
+            paths.extend(entries.map(|(name, id)| (format!("{path}/{name}"), *id)));
             next += 1;
         }
-        found
+        paths
     }
 
     pub(super) fn create(
@@ -164,14 +179,17 @@ impl Volume {
         is_directory: bool,
         now: Duration,
     ) -> Result<InodeId> {
-        if is_directory && self.free_and_total_bytes().0 == 0 {
+        // An empty file takes no space.
+        if is_directory && self.free_bytes() == 0 {
             return Err(Errno::ENOSPC);
         }
+
         self.last_inode += 1;
         let id = self.last_inode;
         if id.is_multiple_of(COLLECTION_INTERVAL) {
             self.collect_garbage();
         }
+
         let mut inode = Inode {
             is_directory,
             created: now,
@@ -180,24 +198,34 @@ impl Volume {
         };
         inode.file.is_cached = true;
         self.inodes.insert(id, inode);
+
         self.apply(vec![(entry, Some(id))], now);
         Ok(id)
     }
 
+    /// Makes a change visible, and adds it to the journal.
     pub(super) fn apply(&mut self, change: Change, now: Duration) {
         for ((directory, name), new) in &change {
             let old = self.update(*directory, |directory| {
                 directory.modified = now;
-                set(&mut directory.entries, name, *new)
+                set_entry(&mut directory.entries, name, *new)
             });
-            new.inspect(|new| self.update(*new, |inode| inode.links += 1));
-            old.inspect(|old| self.update(*old, |inode| inode.links -= 1));
+
+            if let Some(new) = *new {
+                self.update(new, |inode| inode.links += 1);
+            }
+            if let Some(old) = old {
+                self.update(old, |inode| inode.links -= 1);
+            }
         }
+
         self.journal.push(change);
     }
 
+    /// Makes the content of a file or the entries of a directory durable.
     pub(super) fn sync(&mut self, id: InodeId) {
         self.update(id, |inode| inode.file.sync());
+
         if self.has_ordered_journal {
             self.commit(|_, _| true);
         } else if self.inode(id).is_directory {
@@ -212,17 +240,15 @@ impl Volume {
 
     /// Makes the selected changes durable, with all earlier changes of the same entries.
     fn commit(&mut self, mut is_selected: impl FnMut(usize, &Change) -> bool) {
+        // The journal is read from the newest change, so each entry keeps its last committed value.
         let mut committed: BTreeMap<Entry, Option<InodeId>> = BTreeMap::new();
-        for (index, change) in std::mem::take(&mut self.journal)
-            .into_iter()
-            .enumerate()
-            .rev()
-        {
-            if is_selected(index, &change)
+        let journal = std::mem::take(&mut self.journal);
+        for (index, change) in journal.into_iter().enumerate().rev() {
+            let is_committed = is_selected(index, &change)
                 || change
                     .iter()
-                    .any(|(entry, _)| committed.contains_key(entry))
-            {
+                    .any(|(entry, _)| committed.contains_key(entry));
+            if is_committed {
                 for (entry, inode) in change {
                     committed.entry(entry).or_insert(inode);
                 }
@@ -231,9 +257,10 @@ impl Volume {
             }
         }
         self.journal.reverse();
+
         for ((directory, name), inode) in committed {
             self.update(directory, |directory| {
-                set(&mut directory.synced_entries, &name, inode)
+                set_entry(&mut directory.synced_entries, &name, inode)
             });
         }
     }
@@ -241,24 +268,27 @@ impl Volume {
     /// Drops a random part of the unsynced changes. No process may use the volume afterwards
     /// without opening its files again.
     pub fn lose_power(&mut self, random: &mut Rng) {
-        let (kept, is_ordered) = (
-            random.usize(..=self.journal.len()),
-            self.has_ordered_journal || random.bool(),
-        );
+        // Either the oldest changes survive, or any selection of them.
+        let kept_changes = random.usize(..=self.journal.len());
+        let is_ordered = self.has_ordered_journal || random.bool();
         self.commit(|index, _| {
             if is_ordered {
-                index < kept
+                index < kept_changes
             } else {
                 random.bool()
             }
         });
         self.journal.clear();
+
         self.mount_id += 1;
         for inode in self.inodes.values_mut() {
             inode.file.lose_power(random);
             inode.entries = inode.synced_entries.clone();
-            (inode.links, inode.descriptors) = (0, 0);
+            inode.links = 0;
+            inode.descriptors = 0;
         }
+
+        // Counting the links again also accounts for the space of the surviving inodes.
         self.used_bytes = 0;
         for (_, id) in self.walk() {
             self.update(id, |inode| inode.links += 1);
@@ -267,28 +297,32 @@ impl Volume {
 
     /// Evicts all files from the page cache.
     pub fn drop_caches(&mut self) {
-        self.inodes
-            .values_mut()
-            .for_each(|inode| inode.file.is_cached = false);
+        for inode in self.inodes.values_mut() {
+            inode.file.is_cached = false;
+        }
     }
 
+    /// Drops the unused inodes that no power loss can bring back.
     fn collect_garbage(&mut self) {
         let journaled = self
             .journal
             .iter()
             .flatten()
-            .flat_map(|((directory, _), inode)| [Some(*directory), *inode]);
+            .flat_map(|((directory, _), inode)| [Some(*directory), *inode])
+            .flatten();
         let synced = self
             .inodes
             .values()
             .flat_map(|inode| inode.synced_entries.values().copied());
-        let needed: BTreeSet<InodeId> = journaled.flatten().chain(synced).collect();
+        let needed: BTreeSet<InodeId> = journaled.chain(synced).collect();
+
         self.inodes
-            .retain(|id, inode| inode.links + inode.descriptors > 0 || needed.contains(id));
+            .retain(|id, inode| inode.is_in_use() || needed.contains(id));
     }
 }
 
-fn set(
+/// Sets or removes an entry of a directory, and returns its previous inode.
+fn set_entry(
     entries: &mut BTreeMap<String, InodeId>,
     name: &str,
     inode: Option<InodeId>,
@@ -308,16 +342,16 @@ mod tests {
         let outcome = |seed| {
             let mut volume = volume.clone();
             volume.lose_power(&mut Rng::with_seed(seed));
-            let files = volume.walk().into_iter().skip(1);
-            files
+            volume
+                .walk()
+                .into_iter()
+                .skip(1)
                 .map(|(path, id)| format!("{path}{:?}", volume.inode(id).file.written()))
                 .collect::<String>()
         };
-        (0..1000)
-            .map(outcome)
-            .collect::<BTreeSet<_>>()
-            .into_iter()
-            .collect()
+
+        let distinct: BTreeSet<_> = (0..1000).map(outcome).collect();
+        distinct.into_iter().collect()
     }
 
     fn create(volume: &mut Volume, name: &str) -> InodeId {
@@ -332,10 +366,13 @@ mod tests {
         let file = create(&mut volume, "a");
         volume.update(file, |inode| inode.file.write(0, &[7]));
         assert_eq!(outcomes(&volume), ["", "/a[0]", "/a[7]", "/a[]"]);
+
         volume.sync(file);
         assert_eq!(outcomes(&volume), ["", "/a[7]"]);
+
         volume.sync(ROOT_INODE);
         assert_eq!(outcomes(&volume), ["/a[7]"]);
+
         let entry = |name: &str| (ROOT_INODE, name.to_owned());
         volume.apply(
             vec![(entry("a"), None), (entry("b"), Some(file))],
@@ -351,6 +388,7 @@ mod tests {
             let mut volume = Volume::new("", is_ordered);
             create(&mut volume, "a");
             create(&mut volume, "b");
+
             assert_eq!(outcomes(&volume).contains(&"/b[]".to_owned()), !is_ordered);
         }
     }

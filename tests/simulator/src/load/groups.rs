@@ -19,9 +19,11 @@ use crate::cluster::{Cluster, any, client_config, connect, one_in};
 use crate::report::fail;
 
 const TOPIC: &str = "events";
-const SHARE: &str = "share";
+const SHARE_GROUP: &str = "share";
+/// Number of concurrent members of each group.
 const MEMBERS: usize = 2;
 
+/// A group, with the records that its members have received.
 #[derive(Default)]
 struct Group {
     name: &'static str,
@@ -32,6 +34,7 @@ struct Group {
     accepted: RefCell<BTreeSet<Position>>,
 }
 
+/// Runs the groups until the load has ended and each of them has received all records.
 pub async fn run(
     cluster: &'static Cluster,
     has_consumer_groups: bool,
@@ -48,25 +51,15 @@ pub async fn run(
         ..Group::default()
     }];
     if has_share_groups {
-        let settings = [
-            ("share.auto.offset.reset", "earliest"),
-            ("share.delivery.count.limit", "25"),
-        ];
-        let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
-        connect()
-            .await?
-            .alter_configs(
-                &ConfigResource::new(ResourceKind::Group, SHARE),
-                &settings,
-                false,
-            )
-            .await?;
+        configure_share_group().await?;
         groups.push(Group {
-            name: SHARE,
+            name: SHARE_GROUP,
             ..Group::default()
         });
     }
-    let (stream, is_done) = (Stream::start(cluster, TOPIC, false).await, Cell::new(false));
+
+    let stream = Stream::start(cluster, TOPIC, false).await;
+    let is_done = Cell::new(false);
     let members = groups
         .iter()
         .flat_map(|group| [group; MEMBERS])
@@ -74,14 +67,7 @@ pub async fn run(
             run_sessions(
                 group.name,
                 || !is_done.get(),
-                async || {
-                    let end = Instant::now() + Duration::from_secs(any([5, 20, 60, 200])?);
-                    if group.name == SHARE {
-                        group.share(end).await
-                    } else {
-                        group.consume(end).await
-                    }
-                },
+                async || group.run_member().await,
             )
         });
     let check = async {
@@ -92,22 +78,41 @@ pub async fn run(
         .await;
         is_done.set(true);
     };
+
     tokio::join!(join_all(members), check);
     Ok(())
 }
 
+async fn configure_share_group() -> Result<()> {
+    let group = ConfigResource::new(ResourceKind::Group, SHARE_GROUP);
+    let settings = [
+        ("share.auto.offset.reset", "earliest"),
+        ("share.delivery.count.limit", "25"),
+    ];
+    let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
+
+    let client = connect().await?;
+    Ok(client.alter_configs(&group, &settings, false).await?)
+}
+
 impl Group {
+    /// Runs a new member for a random time.
+    async fn run_member(&self) -> Result<()> {
+        let end = Instant::now() + Duration::from_secs(any([5, 20, 60, 200])?);
+        if self.name == SHARE_GROUP {
+            self.consume_shared(end).await
+        } else {
+            self.consume(end).await
+        }
+    }
+
+    /// Records the delivery of a record. A repeated delivery must have the same value.
     fn receive(&self, record: &ConsumedRecord) -> Position {
-        let (position, value) = (
-            (record.partition.partition, record.record.offset),
-            decode(record.record.value.as_ref()),
-        );
-        if self
-            .received
-            .borrow_mut()
-            .insert(position, value)
-            .is_some_and(|earlier| earlier != value)
-        {
+        let position = (record.partition.partition, record.record.offset);
+        let value = decode(record.record.value.as_ref());
+
+        let earlier = self.received.borrow_mut().insert(position, value);
+        if earlier.is_some_and(|earlier| earlier != value) {
             fail(format!(
                 "{} has received two values at {position:?} of {TOPIC}",
                 self.name
@@ -116,6 +121,7 @@ impl Group {
         position
     }
 
+    /// Checks that the group has received each of these records.
     fn check(&self, records: &BTreeMap<Position, Option<u64>>) -> Result<()> {
         let received = self.received.borrow();
         let missing = records
@@ -130,6 +136,7 @@ impl Group {
         Ok(())
     }
 
+    /// Runs a member of a classic or consumer group until `end`.
     async fn consume(&self, end: Instant) -> Result<()> {
         let config = client_config(&[
             ("group.protocol", any(self.protocols)?),
@@ -141,52 +148,58 @@ impl Group {
             names: vec![TOPIC.to_owned()],
             create: false,
         };
-        let mut consumer = GroupConsumer::new(
-            connect().await?,
-            ConsumerSettings::new(&config)?,
-            &config,
-            Some(self.name),
-            subscription,
-        )?;
+
+        let client = connect().await?;
+        let settings = ConsumerSettings::new(&config)?;
+        let mut consumer =
+            GroupConsumer::new(client, settings, &config, Some(self.name), subscription)?;
+
         while let Ok(event) = timeout_at(end, consumer.next()).await {
             if let ConsumerEvent::Record(record) = event? {
                 self.receive(&record);
             }
         }
-        if one_in(4) {
-            Ok(())
-        } else {
-            Ok(consumer.close().await?)
+
+        // Some members crash, and so do not leave the group.
+        if !one_in(4) {
+            consumer.close().await?;
         }
+        Ok(())
     }
 
+    /// Runs a member of a share group until `end`.
+    ///
     /// A record whose acceptance was confirmed must not reach a later member. Concurrent members
     /// can both succeed, because acknowledgements below the start offset are ignored, as in Apache
     /// Kafka.
-    async fn share(&self, end: Instant) -> Result<()> {
+    async fn consume_shared(&self, end: Instant) -> Result<()> {
         let confirmed = self.accepted.borrow().clone();
-        let (mut consumer, mut accepted) = (
-            ShareConsumer::new(connect().await?, self.name, TOPIC),
-            Vec::new(),
-        );
+        let client = connect().await?;
+        let mut consumer = ShareConsumer::new(client, self.name, TOPIC);
+
+        let mut accepted = Vec::new();
         while Instant::now() < end {
             let Some(shared) = consumer.poll(Duration::from_secs(3)).await? else {
                 continue;
             };
+
             if shared.delivery_count == 1 && one_in(10) {
                 consumer.acknowledge(&shared, Acknowledgement::Release);
             } else {
-                accepted.push(self.receive(&shared.record));
+                let position = self.receive(&shared.record);
+                accepted.push(position);
                 consumer.acknowledge(&shared, Acknowledgement::Accept);
             }
         }
+
         ensure!(!one_in(4), "the member has crashed");
         consumer.close().await?;
         self.accepted.borrow_mut().extend(&accepted);
-        if let Some(position) = accepted
+
+        let repeated = accepted
             .iter()
-            .find(|position| confirmed.contains(*position))
-        {
+            .find(|position| confirmed.contains(*position));
+        if let Some(position) = repeated {
             fail(format!(
                 "the share group has accepted {position:?} of {TOPIC} twice"
             ));

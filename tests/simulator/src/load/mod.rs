@@ -28,16 +28,22 @@ use crate::report::fail;
 /// The history checker stops when this file exists.
 const STOP_FILE: &str = "/sim/clients/stop";
 
-pub struct Load(JoinSet<()>);
+/// The clients that check their own results. The streams are in [`Cluster::streams`], because
+/// operations add and remove them.
+pub struct Load {
+    clients: JoinSet<()>,
+}
 
 impl Load {
+    /// Starts the clients that the seed enables, and at least one stream.
     pub async fn start(cluster: &'static Cluster) -> Result<Self> {
-        let (mut load, seed, directory) = (
-            Self(JoinSet::new()),
-            cluster.plan.seed,
-            path(mount("clients")),
-        );
+        let mut load = Self {
+            clients: JoinSet::new(),
+        };
+        let seed = cluster.plan.seed;
+        let directory = path(mount("clients"));
         let has_transactions_v2 = feature_level("transaction.version").await? >= 2;
+
         if seed.enables("history checker") {
             load.spawn(check_history(cluster, has_transactions_v2, directory));
         }
@@ -45,32 +51,30 @@ impl Load {
             load.spawn(table::run(cluster, "table", table::Mode::Idempotent));
         }
         if seed.enables("transactional table") {
-            load.spawn(table::run(
-                cluster,
-                "table-txn",
-                table::Mode::Transactional {
-                    has_v2: has_transactions_v2,
-                },
-            ));
+            let mode = table::Mode::Transactional {
+                has_v2: has_transactions_v2,
+            };
+            load.spawn(table::run(cluster, "table-txn", mode));
         }
         if seed.enables("groups") {
-            let levels = (
-                feature_level("group.version").await?,
-                feature_level("share.version").await?,
-            );
-            load.spawn(groups::run(cluster, levels.0 > 0, levels.1 > 0));
+            let has_consumer_groups = feature_level("group.version").await? > 0;
+            let has_share_groups = feature_level("share.version").await? > 0;
+            load.spawn(groups::run(cluster, has_consumer_groups, has_share_groups));
         }
+
         for name in seed.choose("streams", &[&["stream"][..], &["stream", "stream2"]]) {
             let stream = Stream::start(cluster, name, false).await;
             cluster.streams.borrow_mut().push(stream);
         }
+
         // The clients write some records before the first round.
         sleep(Duration::from_secs(5)).await;
         Ok(load)
     }
 
+    /// Runs a client in the background. Its error is a finding.
     fn spawn(&mut self, client: impl Future<Output = Result<()>> + 'static) {
-        self.0
+        self.clients
             .spawn_local(async { client.await.unwrap_or_else(|finding| fail(finding)) });
     }
 
@@ -78,14 +82,16 @@ impl Load {
     pub async fn finish(self, cluster: &Cluster) -> Result<()> {
         cluster.has_load.set(false);
         std::fs::write(STOP_FILE, "")?;
+
         for stream in cluster.streams.take() {
             stream.check().await?;
         }
-        self.0.join_all().await;
+        self.clients.join_all().await;
         Ok(())
     }
 }
 
+/// Runs the history checker until the load ends. After a finding, its history is in `directory`.
 async fn check_history(
     cluster: &Cluster,
     has_transactions_v2: bool,
@@ -111,13 +117,16 @@ async fn check_history(
         name: "checker".to_owned(),
     };
     let (history, _, ended) = clients::run(&options).await;
+
     let mut findings = judge(&history);
     // Before version 2, a former coordinator cannot tell the end of an empty transaction from a
     // retry of the previous one.
-    findings.retain(|finding| {
-        has_transactions_v2
-            || !(finding.rule == Rule::Zombie && finding.text.contains("ended transaction"))
-    });
+    if !has_transactions_v2 {
+        findings.retain(|finding| {
+            !(finding.rule == Rule::Zombie && finding.text.contains("ended transaction"))
+        });
+    }
+
     if let Some(first) = findings.first() {
         std::fs::write(format!("{directory}/history.txt"), history.to_string())?;
         bail!("the judge has {} findings, such as {first}", findings.len());
@@ -128,23 +137,22 @@ async fn check_history(
 /// Returns whether the name of a topic or of a partition belongs to a log whose old records are
 /// replaced.
 pub fn is_compacted(name: &str) -> bool {
-    [
+    let prefixes = [
         "table",
         CONSUMER_OFFSETS_TOPIC,
         TRANSACTION_STATE_TOPIC,
         METADATA_TOPIC,
-    ]
-    .iter()
-    .any(|prefix| name.starts_with(prefix))
+    ];
+    prefixes.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// Returns a topic with random settings, none of which deletes the latest record of a key.
 pub fn new_topic(cluster: &Cluster, name: &str) -> NewTopic {
     let mut configs = Vec::new();
-    configs.extend(
-        fastrand::choice(["4000", "4000", "20000", "1000000"])
-            .map(|bytes| ("internal.segment.bytes", bytes)),
-    );
+    if let Some(bytes) = fastrand::choice(["4000", "4000", "20000", "1000000"]) {
+        configs.push(("internal.segment.bytes", bytes));
+    }
+
     if is_compacted(name) {
         configs.push(("cleanup.policy", "compact"));
     } else if cluster.plan.is_tiered && !one_in(4) {
@@ -155,6 +163,7 @@ pub fn new_topic(cluster: &Cluster, name: &str) -> NewTopic {
         ]));
     }
     info!("topic {name}: {configs:?}");
+
     NewTopic {
         name: name.to_owned(),
         partitions: Some(fastrand::i32(1..=2)),
@@ -166,6 +175,7 @@ pub fn new_topic(cluster: &Cluster, name: &str) -> NewTopic {
     }
 }
 
+/// Creates a topic. It may already exist, because an attempt that has failed can take effect.
 pub async fn create(topic: &NewTopic) {
     must("create a topic", async || {
         match connect().await?.create_topic(topic, false).await {
@@ -190,11 +200,13 @@ async fn run_sessions(
     }
 }
 
-/// Returns a value that starts with `number`.
+/// Returns a value that starts with `number`, padded with a random number of spaces.
 fn encode(number: u64) -> Vec<u8> {
-    format!("{number:<width$}", width = fastrand::usize(..200)).into_bytes()
+    let width = fastrand::usize(..200);
+    format!("{number:<width$}").into_bytes()
 }
 
+/// Returns the number in a value from [`encode`].
 fn decode(value: Option<&bytes::Bytes>) -> Option<u64> {
     str::from_utf8(value?).ok()?.trim_end().parse().ok()
 }

@@ -12,55 +12,66 @@ use ottla_client::{Producer, ProducerSettings};
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::{create, decode, encode, new_topic, run_sessions};
-use crate::checks::replicas::read_topic;
+use crate::checks::replicas::{Content, read_topic};
 use crate::cluster::{Cluster, any, client_config, connect, one_in};
 use crate::report::{self, fail};
 
 /// A partition and an offset.
 pub type Position = (i32, i64);
 
+/// A topic with its producer, and the records that its replicas must have.
 #[derive(Default)]
 pub struct Stream {
     pub name: String,
     /// Whether retention may delete any record.
     expires: bool,
+    /// Whether the topic permits unclean elections, or may have been replaced by another one.
+    pub may_lose_records: Cell<bool>,
+
+    next_value: Cell<u64>,
     /// The values of the acknowledged records. Values increase in the order of sending.
     acknowledged: RefCell<BTreeMap<Position, u64>>,
-
-    last_value: Cell<u64>,
     /// For each partition, the offset below which an operation may have deleted the records.
     trimmed: RefCell<BTreeMap<i32, i64>>,
 
     is_stopped: Cell<bool>,
-    /// Whether the topic permits unclean elections, or may have been replaced by another one.
-    pub may_lose_records: Cell<bool>,
     producer: Cell<Option<JoinHandle<()>>>,
 }
 
+struct AcknowledgedBatch {
+    partition: i32,
+    base_offset: i64,
+    values: Vec<u64>,
+}
+
 impl Stream {
+    /// Creates the topic, and starts its producer.
     pub async fn start(cluster: &'static Cluster, name: &str, expires: bool) -> Rc<Self> {
         let mut topic = new_topic(cluster, name);
-        let retention = fastrand::choice([("retention.ms", "30000"), ("retention.bytes", "10000")])
-            .filter(|_| expires);
-        topic
-            .configs
-            .extend(retention.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        let retention = fastrand::choice([("retention.ms", "30000"), ("retention.bytes", "10000")]);
+        if expires && let Some((key, value)) = retention {
+            topic.configs.insert(key.to_owned(), value.to_owned());
+        }
         create(&topic).await;
+
         let stream = Rc::new(Self {
             name: name.to_owned(),
             expires,
             ..Self::default()
         });
-        let own = stream.clone();
-        stream.producer.set(Some(spawn_local(async move {
-            run_sessions(
-                &own.name,
-                || own.continues(cluster),
-                async || own.produce(cluster).await,
-            )
-            .await;
-        })));
+        let producer = spawn_local(stream.clone().run_producers(cluster));
+        stream.producer.set(Some(producer));
         stream
+    }
+
+    /// Runs one producer after the other, until the load or the stream ends.
+    async fn run_producers(self: Rc<Self>, cluster: &Cluster) {
+        run_sessions(
+            &self.name,
+            || self.continues(cluster),
+            async || self.produce(cluster).await,
+        )
+        .await;
     }
 
     fn continues(&self, cluster: &Cluster) -> bool {
@@ -71,47 +82,52 @@ impl Stream {
         self.is_stopped.set(true);
     }
 
+    /// Runs a producer with random settings for a random number of rounds.
     async fn produce(&self, cluster: &Cluster) -> Result<()> {
+        let compression = any(["none", "none", "none", "gzip", "snappy", "lz4", "zstd"])?;
         let config = client_config(&[
-            (
-                "compression.type",
-                any(["none", "none", "none", "gzip", "snappy", "lz4", "zstd"])?,
-            ),
+            ("compression.type", compression),
             ("batch.size", any(["200", "1500"])?),
             ("buffer.memory", "20000"),
             ("delivery.timeout.ms", any(["15000", "120000"])?),
         ])?;
+
         let (sender, completed) = mpsc::channel();
-        let producer = Producer::open(
-            connect().await?,
-            ProducerSettings::new(&config)?,
-            move |batch| {
-                let _ = batch
-                    .result
-                    .map(|offset| sender.send((batch.partition, offset, batch.contexts)));
-            },
-        )
+        let client = connect().await?;
+        let settings = ProducerSettings::new(&config)?;
+        let producer = Producer::open(client, settings, move |batch| {
+            if let Ok(base_offset) = batch.result {
+                let _ = sender.send(AcknowledgedBatch {
+                    partition: batch.partition,
+                    base_offset,
+                    values: batch.contexts,
+                });
+            }
+        })
         .await?;
         let writer = producer.topic(&self.name).await?;
+
         while self.continues(cluster) && !one_in(200) {
             for _ in 0..fastrand::u8(1..5) {
-                let value = self.last_value.replace(self.last_value.get() + 1);
-                writer
-                    .send(
-                        Record {
-                            key: Some(&value.to_be_bytes()),
-                            value: Some(&encode(value)),
-                            ..Record::default()
-                        },
-                        value,
-                    )
-                    .await;
+                let value = self.next_value.get();
+                self.next_value.set(value + 1);
+
+                let key = value.to_be_bytes();
+                let encoded = encode(value);
+                let record = Record {
+                    key: Some(&key),
+                    value: Some(&encoded),
+                    ..Record::default()
+                };
+                writer.send(record, value).await;
             }
+
             cluster.pace().await;
             completed
                 .try_iter()
                 .for_each(|batch| self.acknowledge(batch));
         }
+
         producer.flush().await;
         completed
             .try_iter()
@@ -119,15 +135,14 @@ impl Stream {
         Ok(())
     }
 
-    fn acknowledge(&self, (partition, base_offset, values): (i32, i64, Vec<u64>)) {
-        for (offset, value) in (base_offset..).zip(values) {
-            if self
+    fn acknowledge(&self, batch: AcknowledgedBatch) {
+        let partition = batch.partition;
+        for (offset, value) in (batch.base_offset..).zip(batch.values) {
+            let earlier = self
                 .acknowledged
                 .borrow_mut()
-                .insert((partition, offset), value)
-                .is_some()
-                && !self.may_lose_records.get()
-            {
+                .insert((partition, offset), value);
+            if earlier.is_some() && !self.may_lose_records.get() {
                 fail(format!(
                     "offset {offset} of {}-{partition} was acknowledged twice",
                     self.name
@@ -139,9 +154,11 @@ impl Stream {
     /// Chooses an offset below which the caller may delete the records.
     pub fn permit_trim(&self) -> Result<(TopicPartition, i64)> {
         let (partition, offset) = any(self.acknowledged.borrow().keys().copied())?;
+
         let mut trimmed = self.trimmed.borrow_mut();
         let permitted = trimmed.entry(partition).or_default();
         *permitted = offset.max(*permitted);
+
         Ok((TopicPartition::new(self.name.as_str(), partition), offset))
     }
 
@@ -154,13 +171,14 @@ impl Stream {
         if self.may_lose_records.get() {
             return Ok(BTreeMap::new());
         }
-        let (acknowledged, mut all) = (self.acknowledged.take(), BTreeMap::new());
+
+        let acknowledged = self.acknowledged.take();
+        let mut all = BTreeMap::new();
         for replica in read_topic(&self.name).await {
-            let (index, place) = (
-                replica.partition.partition,
-                format!("{} on broker {}", replica.partition, replica.broker),
-            );
-            let trimmed = self.trimmed.borrow().get(&index).copied().unwrap_or(0);
+            let partition = replica.partition.partition;
+            let place = format!("{} on broker {}", replica.partition, replica.broker);
+
+            let trimmed = self.trimmed.borrow().get(&partition).copied().unwrap_or(0);
             ensure!(
                 self.expires || replica.start <= trimmed,
                 "{place} has lost the records before offset {}",
@@ -169,39 +187,63 @@ impl Stream {
             if !self.expires && trimmed == 0 {
                 replica.check_timestamps().await.context(place.clone())?;
             }
-            // After OUT_OF_ORDER_SEQUENCE_NUMBER, a producer sends its records again with a new id
-            // (decision 9).
-            let mut values = BTreeSet::new();
-            for (offset, (key, value)) in &replica.records {
-                let was_sent = decode(value.as_ref())
-                    .is_some_and(|value| key.as_deref() == Some(&value.to_be_bytes()));
-                ensure!(
-                    was_sent,
-                    "{place} has a record at offset {offset} that was never sent"
-                );
-                ensure!(
-                    values.insert((value, replica.producers.get(offset))),
-                    "{place} has a duplicate at offset {offset}"
-                );
-                all.insert((index, *offset), decode(value.as_ref()));
-            }
-            let mut previous = None;
-            for ((_, offset), value) in acknowledged.range((index, replica.start)..(index + 1, 0)) {
-                let found = replica
-                    .records
-                    .get(offset)
-                    .and_then(|(_, value)| decode(value.as_ref()));
-                ensure!(
-                    found == Some(*value),
-                    "{place} has {found:?} at offset {offset} instead of the acknowledged {value}"
-                );
-                ensure!(
-                    previous.replace(value) < Some(value),
-                    "{place} has another order at offset {offset}"
-                );
+
+            check_sent_once(&replica, &place)?;
+            check_acknowledged(&replica, &acknowledged, &place)?;
+
+            for (offset, (_, value)) in &replica.records {
+                all.insert((partition, *offset), decode(value.as_ref()));
             }
         }
+
         report::count("verified records", all.len());
         Ok(all)
     }
+}
+
+/// Checks that a replica has only records that were sent, and no duplicates.
+fn check_sent_once(replica: &Content, place: &str) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    for (offset, (key, value)) in &replica.records {
+        let was_sent = decode(value.as_ref())
+            .is_some_and(|value| key.as_deref() == Some(&value.to_be_bytes()));
+        ensure!(
+            was_sent,
+            "{place} has a record at offset {offset} that was never sent"
+        );
+
+        // After OUT_OF_ORDER_SEQUENCE_NUMBER, a producer sends its records again with a new id
+        // (decision 9).
+        let producer_id = replica.producers.get(offset);
+        let is_new = seen.insert((value, producer_id));
+        ensure!(is_new, "{place} has a duplicate at offset {offset}");
+    }
+    Ok(())
+}
+
+/// Checks that a replica has the acknowledged records from its start, in the order of sending.
+fn check_acknowledged(
+    replica: &Content,
+    acknowledged: &BTreeMap<Position, u64>,
+    place: &str,
+) -> Result<()> {
+    let partition = replica.partition.partition;
+    let positions = (partition, replica.start)..(partition + 1, 0);
+
+    let mut previous = None;
+    for (&(_, offset), &value) in acknowledged.range(positions) {
+        let found = replica
+            .records
+            .get(&offset)
+            .and_then(|(_, value)| decode(value.as_ref()));
+        ensure!(
+            found == Some(value),
+            "{place} has {found:?} at offset {offset} instead of the acknowledged {value}"
+        );
+
+        let is_in_order = previous.is_none_or(|previous| previous < value);
+        ensure!(is_in_order, "{place} has another order at offset {offset}");
+        previous = Some(value);
+    }
+    Ok(())
 }

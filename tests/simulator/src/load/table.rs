@@ -13,6 +13,7 @@ use crate::checks::replicas::read_topic;
 use crate::cluster::{Cluster, any, client_config, connect, one_in, wait_up_to};
 use crate::report;
 
+/// The kind of producer that writes a table.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Mode {
     Idempotent,
@@ -26,21 +27,24 @@ pub enum Mode {
 /// A key with its value, or `None` for a tombstone.
 type Write = (u64, Option<u64>);
 
+/// The values that the keys of the topic may have.
 #[derive(Default)]
 struct Table {
-    /// Has all keys that were sent.
+    /// The last committed value of each key that was sent, or `None` if it has none.
     committed: BTreeMap<u64, Option<u64>>,
     /// Writes without a definite response. They may take effect at any time.
     uncertain: BTreeSet<Write>,
     last_value: u64,
 }
 
+/// Writes the table until the load ends, and then checks each replica.
 pub async fn run(cluster: &Cluster, name: &str, mode: Mode) -> Result<()> {
-    create(&NewTopic {
+    let topic = NewTopic {
         partitions: Some(1),
         ..new_topic(cluster, name)
-    })
-    .await;
+    };
+    create(&topic).await;
+
     let mut table = Table::default();
     run_sessions(
         name,
@@ -48,6 +52,7 @@ pub async fn run(cluster: &Cluster, name: &str, mode: Mode) -> Result<()> {
         async || table.write(cluster, name, mode).await,
     )
     .await;
+
     for replica in read_topic(name).await {
         let values = replica.latest_values();
         for (key, expected) in &table.committed {
@@ -59,14 +64,17 @@ pub async fn run(cluster: &Cluster, name: &str, mode: Mode) -> Result<()> {
             );
         }
     }
+
     report::count("verified records", table.committed.len());
     Ok(())
 }
 
 impl Table {
-    /// The keys in use move on, so that later writes do not hide a wrong value.
+    /// Chooses the next write. The keys in use move on, so that later writes do not hide a wrong
+    /// value.
     fn next_write(&mut self) -> Write {
         self.last_value += 1;
+
         let newest = self.last_value / 4;
         let key = if one_in(8) {
             fastrand::u64(..=newest)
@@ -74,49 +82,61 @@ impl Table {
             newest + fastrand::u64(..10)
         };
         self.committed.entry(key).or_default();
-        (key, (!one_in(4)).then_some(self.last_value))
+
+        let is_tombstone = one_in(4);
+        let value = if is_tombstone {
+            None
+        } else {
+            Some(self.last_value)
+        };
+        (key, value)
     }
 
+    /// Runs a producer for a random number of rounds. In a transactional mode, each round is a
+    /// transaction.
     async fn write(&mut self, cluster: &Cluster, name: &str, mode: Mode) -> Result<()> {
+        let is_transactional = mode != Mode::Idempotent;
         let mut config = client_config(&[
             ("compression.type", any(["none", "none", "lz4"])?),
             ("transaction.timeout.ms", "20000"),
         ])?;
-        if mode != Mode::Idempotent {
+        if is_transactional {
             config.set("transactional.id", name);
         }
+
         let (sender, failures) = mpsc::channel();
-        let producer = Producer::open(
-            connect().await?,
-            ProducerSettings::new(&config)?,
-            move |batch| {
-                let _ = batch.result.map_err(|_| sender.send(()));
-            },
-        )
+        let client = connect().await?;
+        let settings = ProducerSettings::new(&config)?;
+        let producer = Producer::open(client, settings, move |batch| {
+            if batch.result.is_err() {
+                let _ = sender.send(());
+            }
+        })
         .await?;
         let writer = producer.topic(name).await?;
+
         while cluster.has_load.get() && !one_in(50) {
             let writes: Vec<_> = (0..fastrand::u8(1..5)).map(|_| self.next_write()).collect();
-            if mode != Mode::Idempotent {
+            if is_transactional {
                 producer.begin()?;
             }
+
             for (key, value) in &writes {
-                let (key, value) = (key.to_string(), value.map(encode));
-                writer
-                    .send(
-                        Record {
-                            key: Some(key.as_bytes()),
-                            value: value.as_deref(),
-                            ..Record::default()
-                        },
-                        (),
-                    )
-                    .await;
+                let key = key.to_string();
+                let value = value.map(encode);
+                let record = Record {
+                    key: Some(key.as_bytes()),
+                    value: value.as_deref(),
+                    ..Record::default()
+                };
+                writer.send(record, ()).await;
             }
             producer.flush().await;
             cluster.pace().await;
-            if mode == Mode::Idempotent {
-                self.record(writes, failures.try_recv().is_err())?;
+
+            if !is_transactional {
+                let has_failed = failures.try_recv().is_ok();
+                self.record(writes, !has_failed)?;
             } else if one_in(100) {
                 // The timeout or the next producer aborts the transaction.
                 wait_up_to(60).await;
@@ -124,8 +144,11 @@ impl Table {
             } else if one_in(4) {
                 producer.abort().await?;
             } else {
-                self.record(writes, producer.commit().await.is_ok())?;
+                let is_committed = producer.commit().await.is_ok();
+                self.record(writes, is_committed)?;
             }
+
+            // Without version 2, each transaction needs the new epoch of a new producer.
             if mode == (Mode::Transactional { has_v2: false }) {
                 break;
             }
@@ -133,6 +156,7 @@ impl Table {
         Ok(())
     }
 
+    /// Records the outcome of writes. After an uncertain one, the error ends the producer.
     fn record(&mut self, writes: Vec<Write>, is_committed: bool) -> Result<()> {
         tracing::debug!(is_committed, "wrote {writes:?}");
         if is_committed {
@@ -140,6 +164,7 @@ impl Table {
         } else {
             self.uncertain.extend(writes)
         }
+
         ensure!(is_committed, "a write failed");
         Ok(())
     }
