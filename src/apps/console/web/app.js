@@ -27,6 +27,7 @@ function Router() {
   const screen = screens.find(({ path }) => match(path, segments));
   const params = screen && match(screen.path, segments);
   const isHome = !screen && segments.length === 0;
+
   // A screen keeps its state when only the tab or the query changes.
   const key = JSON.stringify([screen?.path, { ...params, tab: undefined }]);
   const isFirst = useRef(true);
@@ -38,6 +39,7 @@ function Router() {
     if (!isHome) isFirst.current = false;
     scrollTo(0, 0);
   }, [key]);
+
   if (!screen) return isHome ? null : html`<${NotFound} />`;
   return html`<${Lazy} key=${key} load=${screen.load} props=${params} />`;
 }
@@ -49,15 +51,18 @@ function App() {
   const start = () => void loadSession().catch(setError);
   useLayoutEffect(start, []);
   document.documentElement.dataset.theme = theme.use();
+
   if (!current) {
-    return (
-      error &&
-      html`<main class="centered"><${ErrorState} error=${error} onRetry=${start} level="1" /></main>`
-    );
+    if (!error) return null;
+    return html`<main class="centered">
+      <${ErrorState} error=${error} onRetry=${start} level="1" />
+    </main>`;
   }
+
   if (!current.user || segments[0] === "login") {
     return html`<main class="centered"><${Lazy} load=${loadLogin} /></main>`;
   }
+
   return html`<${Shell} key=${current.user.principal}>
     ${current.node.is_broker ? html`<${Router} />` : html`<${Lazy} load=${loadController} />`}
   <//>`;

@@ -9,16 +9,22 @@ import { session } from "./lib/session.js";
 
 /**
  * @typedef {object} Screen
- * @property {string} path Segments after `#/`. `:name` becomes a prop of the screen; `:name?` is optional.
+ * @property {string} path
+ *   Segments after `#/`. `:name` becomes a prop of the screen; `:name?` is optional.
  * @property {Loader} load
  * @property {string} [label] Text of the sidebar entry. A screen without it has no entry.
  * @property {IconName} [icon]
- * @property {string} [section] Heading in the sidebar. Sections appear in the order of their first screen.
+ * @property {string} [section]
+ *   Heading in the sidebar. Sections appear in the order of their first screen.
  * @property {(session: Api.SessionView) => boolean} [when] Hides the sidebar entry if false.
  */
 
 /**
- * @typedef {{id: string, label: string, load: Loader, when?: (session: Api.SessionView) => boolean}} Tab
+ * @typedef {object} Tab
+ * @property {string} id
+ * @property {string} label
+ * @property {Loader} load
+ * @property {(session: Api.SessionView) => boolean} [when] Hides the tab if false.
  */
 
 /**
@@ -148,7 +154,10 @@ export const brokerTabs = [
 
 /**
  * Kinds of results of the quick search. The palette ignores other kinds.
- * @type {Record<string, {icon: IconName, href: (name: string, segments: string[], detail: string) => string}>}
+ * @type {Record<string, {
+ *   icon: IconName,
+ *   href: (name: string, segments: string[], detail: string) => string,
+ * }>}
  */
 export const searchKinds = {
   topic: { icon: "topic", href: (name) => href(["topics", name]) },

@@ -21,7 +21,9 @@ function mode({ has_authorizer, allows_without_acls }) {
   if (!has_authorizer) return html`<${Badge} tone="warn">No authorizer<//>`;
   if (allows_without_acls === null) return null;
   return allows_without_acls
-    ? html`<${Badge} tone="warn" title="allow.everyone.if.no.acl.found=true">Resources without ACLs are open<//>`
+    ? html`<${Badge} tone="warn" title="allow.everyone.if.no.acl.found=true">
+        Resources without ACLs are open
+      <//>`
     : html`<${Badge} tone="good">ACLs enforced<//>`;
 }
 
@@ -31,6 +33,7 @@ export default function Access({ tab }) {
   return html`
     <${PageHeader} title="Access" status=${resource.data && mode(resource.data)} />
     <${Loaded} resource=${resource}>${(access) => html`
-      <${Tabs} label="Access" tabs=${TABS} base=${["access"]} current=${tab} props=${{ access }} />`}
+      <${Tabs} label="Access" tabs=${TABS} base=${["access"]} current=${tab}
+        props=${{ access }} />`}
     <//>`;
 }

@@ -39,7 +39,9 @@ const REASONS = {
 function affected(/** @type {Api.Obstacle} */ { partitions, examples }) {
   if (partitions === 0) return "";
   const names = examples.join(", ");
-  return ` This concerns ${partitions === examples.length ? names : `${plural(partitions, "partition")}, such as ${names}`}.`;
+  const isComplete = partitions === examples.length;
+  const subject = isComplete ? names : `${plural(partitions, "partition")}, such as ${names}`;
+  return ` This concerns ${subject}.`;
 }
 
 /** @returns {Problem[]} */
@@ -53,6 +55,7 @@ function findings(/** @type {Api.Balance} */ { driver, driver_error: error, bloc
     "foreign-move": { href: href(["cluster", "reassignments"]), area: "Reassignments" },
     rejected: ofDriver,
   };
+
   const obstacles = blocked.items.filter(({ reason }) => reason !== "paused");
   const problems = obstacles.map((obstacle) => {
     const [tone, title] = REASONS[obstacle.reason] ?? ["warn", obstacle.reason];
@@ -64,6 +67,7 @@ function findings(/** @type {Api.Balance} */ { driver, driver_error: error, bloc
       ...(links[obstacle.reason] ?? { href: href(["cluster"]), area: "Cluster" }),
     };
   });
+
   const title =
     driver === null ? "No broker runs the balancer" : `The balancer on broker ${driver} fails`;
   /** @type {Problem} */
@@ -89,48 +93,81 @@ function Figures({ balance, denied }) {
   const isUneven = Math.round(balance.deviation_percent) > balance.tolerance_percent;
   const time = ms >= 1000 ? `, at least ${duration(ms)}` : "";
   const enabled = automation.map((kind) => KINDS[kind]?.[0] ?? kind).join(", ");
-  const automate = html`<${Action} id="automate" kind="quiet" icon="edit" label="Edit the automation" denied=${denied}>
-    <${Automate} enabled=${automation} /><//>`;
+  const automate = html`<${Action} id="automate" kind="quiet" icon="edit"
+    label="Edit the automation" denied=${denied}>
+    <${Automate} enabled=${automation} />
+  <//>`;
+  const evenness = isUneven
+    ? `Above the tolerance of ${balance.tolerance_percent}%`
+    : "The brokers are even";
+
   return html`<${Stats}>
-    <${Stat} label="Largest deviation" tone=${isUneven ? "warn" : undefined}
-      detail=${isUneven ? `Above the tolerance of ${balance.tolerance_percent}%` : "The brokers are even"}>
-      ${integer(Math.round(balance.deviation_percent))}%<//>
-    <${Stat} label="Remaining moves" detail=${moves ? `${bytes(balance.remaining_bytes)} to copy${time}` : "Nothing to copy"}>
-      ${integer(moves)}<//>
-    <${Stat} label="Automation" detail=${enabled || "Nothing moves without a request"} action=${automate}>
-      ${automation.length ? "On" : "Off"}<//>
+    <${Stat} label="Largest deviation" tone=${isUneven ? "warn" : undefined} detail=${evenness}>
+      ${integer(Math.round(balance.deviation_percent))}%
+    <//>
+    <${Stat} label="Remaining moves"
+      detail=${moves ? `${bytes(balance.remaining_bytes)} to copy${time}` : "Nothing to copy"}>
+      ${integer(moves)}
+    <//>
+    <${Stat} label="Automation" detail=${enabled || "Nothing moves without a request"}
+      action=${automate}>
+      ${automation.length ? "On" : "Off"}
+    <//>
     <${Stat} label="Runs on" tone=${driver === null ? "bad" : undefined}
       detail=${driver === null ? "Only commands execute moves" : "Executes the moves"}>
-      ${driver === null ? "No broker" : `Broker ${driver}`}<//>
+      ${driver === null ? "No broker" : `Broker ${driver}`}
+    <//>
   <//>`;
 }
 
 /** @param {Api.Drained} props */
-const Drained = ({ broker, log_dir: path, steps }) =>
-  html`<${Notice} tone="good" title=${path ? `${path} of broker ${broker} is empty.` : `Broker ${broker} is empty.`}>
+function Drained({ broker, log_dir: path, steps }) {
+  const title = path ? `${path} of broker ${broker} is empty.` : `Broker ${broker} is empty.`;
+  return html`<${Notice} tone="good" title=${title}>
     ${steps.length > 1 ? html`<ol>${steps.map((step) => html`<li>${step}</li>`)}</ol>` : steps[0]}
   <//>`;
+}
 
 /** @param {{balance: Api.Balance, denied: Denial}} props */
 function Content({ balance, denied }) {
   const { requests, blocked } = balance;
-  const [problems, omitted] = [findings(balance), blocked.total - blocked.items.length];
+  const problems = findings(balance);
+  const omitted = blocked.total - blocked.items.length;
+
+  const paused =
+    balance.is_paused &&
+    html`<${Notice} tone="warn" title="Paused.">No move starts. Running moves continue.<//>`;
+  const more =
+    omitted > 0 &&
+    html`<li>
+      <p>And ${integer(omitted)} more. <code>ottla balance status</code> lists all.</p>
+    </li>`;
+  const warnings = balance.warnings.map(
+    (warning) => html`<${Notice} tone="warn"><${Doc} text=${warning} /><//>`,
+  );
+
   return html`
     <${Figures} balance=${balance} denied=${denied} />
-    ${balance.is_paused && html`<${Notice} tone="warn" title="Paused.">No move starts. Running moves continue.<//>`}
+    ${paused}
     ${requests.length > 0 && html`<${Notice} title="Requested:">${requests.join("; ")}<//>`}
     ${balance.drained.map((drained) => html`<${Drained} ...${drained} />`)}
-    ${
-      problems.length > 0 &&
-      html`<${Problems} problems=${problems}>
-        ${omitted > 0 && html`<li><p>And ${integer(omitted)} more. <code>ottla balance status</code> lists all.</p></li>`}
-      <//>`
-    }
-    ${balance.warnings.map((warning) => html`<${Notice} tone="warn"><${Doc} text=${warning} /><//>`)}
+    ${problems.length > 0 && html`<${Problems} problems=${problems}>${more}<//>`}
+    ${warnings}
     <${Brokers} balance=${balance} />
     ${balance.running.total > 0 && html`<${Running} moves=${balance.running} />`}
     ${balance.planned.total > 0 && html`<${Planned} moves=${balance.planned} />`}`;
 }
+
+/** @param {{isPaused: boolean, denied: Denial}} props */
+const Controls = ({ isPaused, denied }) => html`
+  <${Action} id="stop" icon="stop" text="Stop" denied=${denied}><${Stop} /><//>
+  <${Action} id=${isPaused ? "resume" : "pause"} icon=${isPaused ? "play" : "pause"}
+    text=${isPaused ? "Resume" : "Pause"} denied=${denied}>
+    <${Pause} isPaused=${!isPaused} />
+  <//>
+  <${Action} id="balance" kind="primary" icon="balance" text="Balance now" denied=${denied}>
+    <${BalanceNow} />
+  <//>`;
 
 export default function Balance() {
   const { cluster, deniedBalancing: denied } = useCluster();
@@ -140,15 +177,12 @@ export default function Balance() {
   // If the status is unavailable, the user must still be able to pause and stop.
   const isForbidden = resource.error?.code === "forbidden";
   const isPaused = balance?.is_paused ?? false;
+
   return html`
     <${PageHeader} title="Balance" status=${balance && html`<${State} balance=${balance} />`}>
-      ${
-        !isForbidden &&
-        html`<${Action} id="stop" icon="stop" text="Stop" denied=${denied}><${Stop} /><//>
-          <${Action} id=${isPaused ? "resume" : "pause"} icon=${isPaused ? "play" : "pause"}
-            text=${isPaused ? "Resume" : "Pause"} denied=${denied}><${Pause} isPaused=${!isPaused} /><//>
-          <${Action} id="balance" kind="primary" icon="balance" text="Balance now" denied=${denied}><${BalanceNow} /><//>`
-      }
+      ${!isForbidden && html`<${Controls} isPaused=${isPaused} denied=${denied} />`}
     <//>
-    <${Loaded} resource=${resource}>${(balance) => html`<${Content} balance=${balance} denied=${denied} />`}<//>`;
+    <${Loaded} resource=${resource}>
+      ${(balance) => html`<${Content} balance=${balance} denied=${denied} />`}
+    <//>`;
 }

@@ -18,9 +18,12 @@ const loadApplication = () => import("./clients/application.js");
 export default function Clients({ tab }) {
   const { principal, client_id: clientId } = useRoute().query;
   if (!tab && principal && clientId !== undefined) {
-    return html`<${Lazy} key=${[principal, clientId].join()} load=${loadApplication} props=${{ principal, clientId }} />`;
+    return html`<${Lazy} key=${[principal, clientId].join()} load=${loadApplication}
+      props=${{ principal, clientId }} />`;
   }
+
   return html`
-    <${PageHeader} title="Clients" description="Counted by the brokers since their start, for at most 24 hours." />
+    <${PageHeader} title="Clients"
+      description="Counted by the brokers since their start, for at most 24 hours." />
     <${Tabs} label="Clients" tabs=${TABS} base=${["clients"]} current=${tab} />`;
 }

@@ -31,19 +31,24 @@ const COLUMNS = [
   },
 ];
 
+const DESCRIPTION =
+  "This node is a dedicated controller. Open the console of a broker to see topics and groups.";
+
+/** @param {{quorum: NonNullable<Api.Nodes["quorum"]>}} props */
+const QuorumFigures = ({ quorum }) =>
+  html`<${Stats}>
+    <${Stat} label="Quorum leader">${quorum.leader_id ?? html`<${Unknown} />`}<//>
+    <${Stat} label="Voters">${quorum.voters.join(", ")}<//>
+  <//>`;
+
 export default function Controller() {
   const { node } = useSession();
+  const resource = useApi("node", {}, { everyMs: 5000 });
+
   return html`
-    <${PageHeader} title="Controller ${node.id}"
-      description="This node is a dedicated controller. Open the console of a broker to see topics and groups." />
-    <${Loaded} resource=${useApi("node", {}, { everyMs: 5000 })}>${({ brokers, quorum }) => html`
-      ${
-        quorum &&
-        html`<${Stats}>
-        <${Stat} label="Quorum leader">${quorum.leader_id ?? html`<${Unknown} />`}<//>
-        <${Stat} label="Voters">${quorum.voters.join(", ")}<//>
-      <//>`
-      }
+    <${PageHeader} title="Controller ${node.id}" description=${DESCRIPTION} />
+    <${Loaded} resource=${resource}>${({ brokers, quorum }) => html`
+      ${quorum && html`<${QuorumFigures} quorum=${quorum} />`}
       <${Section} title="Brokers">
         <${Table} caption="Brokers" columns=${COLUMNS} rows=${brokers} rowKey=${({ id }) => id}
           empty=${html`<${Empty} icon="cluster" title="No broker has registered" level="3" />`} />

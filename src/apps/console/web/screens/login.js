@@ -27,6 +27,7 @@ export default function Login() {
   const [error, setError] = useState(OIDC_ERRORS.get(query.error));
   const form = useRef(/** @type {HTMLFormElement | null} */ (null));
   useEffect(() => form.current?.querySelector("input")?.focus(), []);
+
   const target = segments[0] === "login" ? query.return_to : location.hash;
   const returnTo = target?.startsWith("#/") ? target : "#/";
 
@@ -47,11 +48,30 @@ export default function Login() {
     });
   };
   const withOidc = () =>
-    attempt("oidc", async () =>
-      location.assign((await post("login/oidc", { return_to: returnTo })).url),
-    );
+    attempt("oidc", async () => {
+      const { url } = await post("login/oidc", { return_to: returnTo });
+      location.assign(url);
+    });
 
   const isOffered = login.password || login.oidc;
+  const unavailable =
+    (login.unavailable_reason || !isOffered) &&
+    html`<${Notice} tone="warn">${login.unavailable_reason ?? "This console offers no login."}<//>`;
+  const passwordForm =
+    login.password &&
+    html`<form class="stack" ref=${form} onSubmit=${withPassword}>
+      <${Field} label="Username" name="username" autocomplete="username" required />
+      <${Field} label="Password" name="password" type="password" autocomplete="current-password"
+        required />
+      <${Button} type="submit" kind="primary" isBusy=${busy === "password"}>Log in<//>
+    </form>`;
+  const oidcButton =
+    login.oidc &&
+    html`<${Button} kind=${login.password ? undefined : "primary"} icon="access"
+      isBusy=${busy === "oidc"} onClick=${withOidc}>
+      Log in with single sign-on
+    <//>`;
+
   return html`<div class="login">
     <img src="mark.svg" alt="" width="44" height="44" />
     <h1>Log in to Ottla</h1>
@@ -59,26 +79,10 @@ export default function Login() {
     <p class="soft">The cluster's ACLs decide what you can see and change.</p>
     <div class="card stack">
       ${error && html`<${Notice} tone="bad">${error}<//>`}
-      ${
-        (login.unavailable_reason || !isOffered) &&
-        html`<${Notice} tone="warn">
-        ${login.unavailable_reason ?? "This console offers no login."}
-      <//>`
-      }
-      ${
-        login.password &&
-        html`<form class="stack" ref=${form} onSubmit=${withPassword}>
-        <${Field} label="Username" name="username" autocomplete="username" required />
-        <${Field} label="Password" name="password" type="password" autocomplete="current-password" required />
-        <${Button} type="submit" kind="primary" isBusy=${busy === "password"}>Log in<//>
-      </form>`
-      }
+      ${unavailable}
+      ${passwordForm}
       ${login.password && login.oidc && html`<p class="divider">or</p>`}
-      ${
-        login.oidc &&
-        html`<${Button} kind=${login.password ? undefined : "primary"} icon="access"
-        isBusy=${busy === "oidc"} onClick=${withOidc}>Log in with single sign-on<//>`
-      }
+      ${oidcButton}
     </div>
     ${user && html`<a href=${returnTo}>Continue as ${user.principal}</a>`}
     <p class="node-version">Node ${node.id} · Ottla ${node.version}</p>

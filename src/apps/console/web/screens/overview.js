@@ -32,7 +32,8 @@ import { connectorFindings, groupFindings, refusalFindings } from "./overview/fi
 /**
  * @typedef {object} Source
  * @property {string} subject What it checks, in lower case.
- * @property {Resource<Partial<Pick<Api.Reports, "omissions"> & Pick<Api.Health, "unchecked">>>} resource
+ * @property {Resource<Partial<Pick<Api.Reports, "omissions"> & Pick<Api.Health, "unchecked">>>}
+ *   resource
  * @property {Problem[]} problems
  */
 
@@ -41,6 +42,7 @@ const BUSIEST_TOPICS = { sort: "records_per_second", order: "desc" };
 const LARGEST_TOPICS = { sort: "size_bytes", order: "desc" };
 
 const conjunction = new Intl.ListFormat("en");
+
 /**
  * @template T
  * @param {string} subject
@@ -76,24 +78,34 @@ function Findings({ sources, problems, health }) {
   const checked = sources.filter(({ resource }) => resource.data);
   const notes = limitations(sources);
   const isClear = problems.length === 0 && pending.length === 0 && checked.length > 0;
+
+  const clearRow =
+    isClear &&
+    html`<li class="good">
+      <${Icon} name="good" />
+      <div><strong>No problems found</strong><p>Checked ${subjects(checked)}.</p></div>
+    </li>`;
+  const restartRows = restarting.map(
+    ({ message }) => html`<li><${Icon} name="info" /><div><p>${message}</p></div></li>`,
+  );
+  const pendingRow =
+    pending.length > 0 &&
+    html`<li>
+      <${Icon} name="clock" />
+      <div><p role="status">Checking ${subjects(pending)}…</p></div>
+    </li>`;
+  const notesRow =
+    notes.length > 0 &&
+    html`<li>
+      <${Icon} name="info" />
+      <div><details>
+        <summary>Some checks are incomplete</summary>
+        ${notes.map((note) => html`<p>${note}</p>`)}
+      </details></div>
+    </li>`;
+
   return html`<${Problems} problems=${problems}>
-    ${
-      isClear &&
-      html`<li class="good"><${Icon} name="good" /><div>
-        <strong>No problems found</strong><p>Checked ${subjects(checked)}.</p>
-      </div></li>`
-    }
-    ${restarting.map(({ message }) => html`<li><${Icon} name="info" /><div><p>${message}</p></div></li>`)}
-    ${
-      pending.length > 0 &&
-      html`<li><${Icon} name="clock" /><div><p role="status">Checking ${subjects(pending)}…</p></div></li>`
-    }
-    ${
-      notes.length > 0 &&
-      html`<li><${Icon} name="info" /><div><details>
-        <summary>Some checks are incomplete</summary>${notes.map((note) => html`<p>${note}</p>`)}
-      </details></div></li>`
-    }
+    ${clearRow}${restartRows}${pendingRow}${notesRow}
   <//>`;
 }
 
@@ -107,27 +119,48 @@ function Findings({ sources, problems, health }) {
 function Figures({ health, reports, groups, connectors }) {
   const pending = (/** @type {Resource<unknown>} */ resource) =>
     html`<${Pending} resource=${resource} />`;
+
   const fenced = health.data?.fenced_brokers;
+  const hasFailure = health.data?.problems.some(({ kind }) => kind === "fenced");
+  const brokerCount = (/** @type {Api.Health} */ { brokers }) =>
+    fenced ? `${brokers} of ${brokers + fenced}` : brokers;
+
   const disks = reports.data?.reports.flatMap((report) => report.disks ?? []) ?? [];
   const disk = fullestDisk(disks);
   const stored = disks.reduce((sum, one) => sum + BigInt(one.used_bytes), 0n);
-  const count = (/** @type {Resource<Api.Output<"groups" | "connectors">>} */ resource) =>
-    resource.data && (resource.data.total > 0 || resource.data.omissions.length === 0)
-      ? `${integer(resource.data.total)}${resource.data.omissions.length ? "+" : ""}`
-      : pending(resource);
+  const bound = reports.data?.omissions.length ? "At least " : "";
+
+  const count = (/** @type {Resource<Api.Output<"groups" | "connectors">>} */ resource) => {
+    const { data } = resource;
+    if (!data) return pending(resource);
+    if (data.omissions.length === 0) return integer(data.total);
+    return data.total > 0 ? `${integer(data.total)}+` : pending(resource);
+  };
   const link = (/** @type {string} */ path, /** @type {string} */ label) =>
     html`<a href=${href([path])}>${label}<${Icon} name="right" /></a>`;
+  const connectorStat =
+    connectors &&
+    html`<${Stat} label=${link("connect", "Connectors")} detail="Sources and sinks">
+      ${count(connectors)}
+    <//>`;
+
   return html`<${Stats}>
-    <${Stat} label=${link("cluster", "Brokers")} tone=${health.data?.problems.some(({ kind }) => kind === "fenced") ? "bad" : undefined}
+    <${Stat} label=${link("cluster", "Brokers")} tone=${hasFailure ? "bad" : undefined}
       detail=${health.data && (fenced ? `${fenced} fenced` : "None fenced")}>
-      ${health.data ? (fenced ? `${health.data.brokers} of ${health.data.brokers + fenced}` : health.data.brokers) : pending(health)}<//>
-    <${Stat} label=${link("topics", "Topics")} detail=${health.data && plural(health.data.partitions, "partition")}>
-      ${health.data ? integer(health.data.topics) : pending(health)}<//>
-    <${Stat} label=${link("groups", "Groups")} detail="Consumer, share and streams">${count(groups)}<//>
-    ${connectors && html`<${Stat} label=${link("connect", "Connectors")} detail="Sources and sinks">${count(connectors)}<//>`}
+      ${health.data ? brokerCount(health.data) : pending(health)}
+    <//>
+    <${Stat} label=${link("topics", "Topics")}
+      detail=${health.data && plural(health.data.partitions, "partition")}>
+      ${health.data ? integer(health.data.topics) : pending(health)}
+    <//>
+    <${Stat} label=${link("groups", "Groups")} detail="Consumer, share and streams">
+      ${count(groups)}
+    <//>
+    ${connectorStat}
     <${Stat} label="Fullest disk" tone=${disk && diskTone(disk)}
-      detail=${disk && `${reports.data?.omissions.length ? "At least " : ""}${bytes(stored)} in all replicas`}>
-      ${disk ? percent(Number(diskUsage(disk))) : pending(reports)}<//>
+      detail=${disk && `${bound}${bytes(stored)} in all replicas`}>
+      ${disk ? percent(Number(diskUsage(disk))) : pending(reports)}
+    <//>
   <//>`;
 }
 
@@ -143,9 +176,10 @@ function topicColumns(/** @type {Api.TopicRow[]} */ topics) {
   /** @type {(id: string, field: "producers" | "groups") => (topic: Api.TopicRow) => Children} */
   const tab = (id, field) => (topic) =>
     topic[field]
-      ? html`<a class="figure" href=${href(["topics", topic.name, id])} aria-label="${topic[field]} ${field} of ${topic.name}">
-          ${integer(topic[field])}</a>`
+      ? html`<a class="figure" href=${href(["topics", topic.name, id])}
+          aria-label="${topic[field]} ${field} of ${topic.name}">${integer(topic[field])}</a>`
       : html`<${Count} value=${topic[field]} />`;
+
   return [
     { label: "Topic", cell: ({ name }) => html`<a href=${href(["topics", name])}>${name}</a>` },
     { label: "Records", isNumeric: true, cell: records },
@@ -161,8 +195,9 @@ function topicColumns(/** @type {Api.TopicRow[]} */ topics) {
 }
 
 function NoTopics() {
+  const createHref = href(["topics"], { dialog: "create" });
   return html`<${Empty} icon="topic" title="No topics yet" level="3">
-    <p>Create one on the page <a href=${href(["topics"], { dialog: "create" })}>Topics</a>, or write a first record:</p>
+    <p>Create one on the page <a href=${createHref}>Topics</a>, or write a first record:</p>
     <${ClusterCommand} text="echo hello | ottla produce greetings --create" />
   <//>`;
 }
@@ -174,6 +209,7 @@ function BusiestTopics({ empty }) {
   const lacksRates = busiest.data?.omissions.some((omission) => omission.code === "unsupported");
   const largest = useApi(lacksRates ? "topics" : null, { ...LARGEST_TOPICS, limit: 8 }, POLL);
   const { data, error, reload } = lacksRates ? largest : busiest;
+
   const [title, order] = lacksRates
     ? ["Largest topics", LARGEST_TOPICS]
     : ["Busiest topics", BUSIEST_TOPICS];
@@ -181,22 +217,22 @@ function BusiestTopics({ empty }) {
   const placeholder = error
     ? html`<${ErrorState} error=${error} onRetry=${reload} level="3" />`
     : html`<${Loading} />`;
-  return html`<${Section} title=${title} actions=${all}>
-    ${
-      data
-        ? html`<${Table} caption=${title} columns=${topicColumns(data.items)} rows=${data.items}
-          rowKey=${({ name }) => name} empty=${empty} />`
-        : placeholder
-    }
-  <//>`;
+  const content = data
+    ? html`<${Table} caption=${title} columns=${topicColumns(data.items)} rows=${data.items}
+        rowKey=${({ name }) => name} empty=${empty} />`
+    : placeholder;
+
+  return html`<${Section} title=${title} actions=${all}>${content}<//>`;
 }
 
 export default function Overview() {
   const hasConnect = useSession().features.connect.length > 0;
-  const [health, reports] = [useHealth(), useReports()];
+  const health = useHealth();
+  const reports = useReports();
   const groups = useApi("groups", { sort: "verdict", limit: 20 }, POLL);
   const refusals = useApi("refusals", { sort: "last", order: "desc", limit: 100 }, POLL);
   const connectors = useApi(hasConnect ? "connectors" : null, { sort: "state", limit: 6 }, POLL);
+
   /** @type {Source[]} */
   const sources = [
     source("brokers and partitions", health, healthFindings),
@@ -207,25 +243,29 @@ export default function Overview() {
   ];
   const problems = sources.flatMap(({ problems }) => problems);
   const tone = problems.some((problem) => problem.tone === "bad") ? "bad" : "warn";
+
+  const status =
+    problems.length > 0 && html`<${Badge} tone=${tone}>${plural(problems.length, "problem")}<//>`;
+
   const listeners = useListeners();
   const address = listeners[0]?.bootstrap_servers[0];
   const connection = address && html`<${Connection} listeners=${listeners} />`;
+  const bootstrapServer =
+    address &&
+    html`<span class="soft">Bootstrap server</span><code>${address}</code>
+      <${CopyButton} text=${address} label="Copy the address" />`;
+
   const noTopics = html`<${NoTopics} />`;
+  const content =
+    health.data?.topics === 0
+      ? html`${connection}<${Section} title="Topics"><div class="table">${noTopics}</div><//>`
+      : html`<${History} title="Traffic" charts=${[CHARTS.throughput, CHARTS.produce]} />
+          <${BusiestTopics} empty=${noTopics} />${connection}`;
+
   return html`
-    <${PageHeader} title="Overview"
-      status=${problems.length > 0 && html`<${Badge} tone=${tone}>${plural(problems.length, "problem")}<//>`}>
-      ${
-        address &&
-        html`<span class="soft">Bootstrap server</span><code>${address}</code>
-          <${CopyButton} text=${address} label="Copy the address" />`
-      }
-    <//>
+    <${PageHeader} title="Overview" status=${status}>${bootstrapServer}<//>
     <${Findings} sources=${sources} problems=${problems} health=${health.data} />
-    <${Figures} health=${health} reports=${reports} groups=${groups} connectors=${hasConnect && connectors} />
-    ${
-      health.data?.topics === 0
-        ? html`${connection}<${Section} title="Topics"><div class="table">${noTopics}</div><//>`
-        : html`<${History} title="Traffic" charts=${[CHARTS.throughput, CHARTS.produce]} />
-          <${BusiestTopics} empty=${noTopics} />${connection}`
-    }`;
+    <${Figures} health=${health} reports=${reports} groups=${groups}
+      connectors=${hasConnect && connectors} />
+    ${content}`;
 }

@@ -21,8 +21,10 @@ export function Button({ kind, icon, label, denied, isBusy, onClick, children, .
     event.preventDefault();
     if (denied) toast(denied, "info");
   };
-  return html`<button type="button" class=${classes("button", kind, !children && "square")} aria-label=${label}
-    title=${denied || label} aria-disabled=${denied || isBusy ? "true" : undefined} onClick=${click} ...${rest}>
+
+  return html`<button type="button" class=${classes("button", kind, !children && "square")}
+    aria-label=${label} title=${denied || label}
+    aria-disabled=${denied || isBusy ? "true" : undefined} onClick=${click} ...${rest}>
     ${isBusy ? html`<span class="spinner" />` : icon && html`<${Icon} name=${icon} />`}${children}
   </button>`;
 }
@@ -30,11 +32,13 @@ export function Button({ kind, icon, label, denied, isBusy, onClick, children, .
 /** @param {string} text */
 async function copy(text) {
   if (navigator.clipboard) return navigator.clipboard.writeText(text);
+
   // Pages without TLS have no clipboard API.
   const fill = (/** @type {ClipboardEvent} */ event) => {
     event.clipboardData?.setData("text/plain", text);
     event.preventDefault();
   };
+
   document.addEventListener("copy", fill);
   const isCopied = document.execCommand("copy");
   document.removeEventListener("copy", fill);
@@ -48,12 +52,15 @@ export function CopyButton({ text, label = "Copy", icon = "copy" }) {
     const timer = setTimeout(() => setResult(""), 2000);
     return () => clearTimeout(timer);
   }, [result]);
+
   const click = () =>
     copy(text).then(
       () => setResult("Copied"),
       () => setResult("Failed to copy"),
     );
-  const shown = result === "Copied" ? "check" : result ? "bad" : icon;
+
+  const resultIcon = result === "Copied" ? "check" : "bad";
+  const shown = result ? resultIcon : icon;
   return html`<${Button} kind="quiet" icon=${shown} label=${result || label} onClick=${click} />`;
 }
 
@@ -62,7 +69,9 @@ export function CopyButton({ text, label = "Copy", icon = "copy" }) {
  * @param {{text: string, label?: string}} props
  */
 export const Command = ({ text, label = "Copy the command" }) =>
-  html`<div class="command"><code>${text}</code><${CopyButton} text=${text} label=${label} /></div>`;
+  html`<div class="command">
+    <code>${text}</code><${CopyButton} text=${text} label=${label} />
+  </div>`;
 
 /**
  * A choice between a few options that are all visible. An option with an icon shows only the icon.
@@ -72,13 +81,14 @@ export const Command = ({ text, label = "Copy the command" }) =>
  * @param {string} props.value
  * @param {(value: string) => void} props.onChange
  */
-export const Segmented = ({ label, options, value, onChange }) =>
-  html`<div class="segmented" role="group" aria-label=${label}>
-    ${options.map(
-      (option) => html`<button type="button" aria-pressed=${option.value === value}
-      title=${option.icon && option.label} aria-label=${option.icon && option.label}
-        onClick=${() => onChange(option.value)}>
+export function Segmented({ label, options, value, onChange }) {
+  const buttons = options.map((option) => {
+    const iconLabel = option.icon && option.label;
+    return html`<button type="button" aria-pressed=${option.value === value} title=${iconLabel}
+      aria-label=${iconLabel} onClick=${() => onChange(option.value)}>
       ${option.icon ? html`<${Icon} name=${option.icon} />` : option.label}
-    </button>`,
-    )}
-  </div>`;
+    </button>`;
+  });
+
+  return html`<div class="segmented" role="group" aria-label=${label}>${buttons}</div>`;
+}

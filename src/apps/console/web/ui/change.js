@@ -32,11 +32,14 @@ function usePreview(name, draft, retryKey) {
     /** @type {{draft?: string, preview?: Api.PreviewBody, error?: Error}} */ ({}),
   );
   const [attempt, setAttempt] = useState(0);
+
   useEffect(() => {
     if (!draft) return setState({});
+
     const abort = new AbortController();
-    const finish = (/** @type {typeof state} */ result) =>
-      abort.signal.aborted || setState({ draft, ...result });
+    const finish = (/** @type {typeof state} */ result) => {
+      if (!abort.signal.aborted) setState({ draft, ...result });
+    };
     const load = () =>
       post(
         `changes/${name}/preview`,
@@ -47,42 +50,60 @@ function usePreview(name, draft, retryKey) {
         (error) => finish({ error }),
       );
     const timer = setTimeout(load, PREVIEW_DELAY_MS);
+
     return () => {
       abort.abort();
       clearTimeout(timer);
     };
   }, [name, draft, attempt, retryKey]);
+
   return { ...state, isCurrent: state.draft === draft, retry: () => setAttempt(attempt + 1) };
 }
 
 /** @param {{differences: Api.PreviewBody["differences"]}} props */
 function Differences({ differences }) {
   const hasOld = differences.some((difference) => difference.old !== null);
-  const table = html`<table class="differences">
-    <thead>
-      <tr><th scope="col">Name</th>${hasOld && html`<th scope="col">Old</th>`}<th scope="col">New</th></tr>
-    </thead>
-    <tbody>${differences.map(
-      ({ name, old, new: next }) => html`<tr>
+  const rows = differences.map(({ name, old, new: next }) => {
+    const newValue =
+      next === null
+        ? html`<span class="soft">removed</span>`
+        : html`<${SettingValue} name=${name} value=${next} />`;
+    return html`<tr>
       <th scope="row">${name}</th>
       ${hasOld && html`<td class="old"><${SettingValue} name=${name} value=${old} /></td>`}
-      <td class="new">
-        ${next === null ? html`<span class="soft">removed</span>` : html`<${SettingValue} name=${name} value=${next} />`}
-      </td>
-    </tr>`,
-    )}</tbody>
+      <td class="new">${newValue}</td>
+    </tr>`;
+  });
+
+  const table = html`<table class="differences">
+    <thead>
+      <tr>
+        <th scope="col">Name</th>
+        ${hasOld && html`<th scope="col">Old</th>`}
+        <th scope="col">New</th>
+      </tr>
+    </thead>
+    <tbody>${rows}</tbody>
   </table>`;
+
   // A row for each partition would push the consequences out of view.
   if (differences.length <= UNFOLDED_ROWS_MAX) return table;
   return html`<details><summary>${differences.length} values change</summary>${table}</details>`;
 }
 
 /** @param {{preview: Api.PreviewBody}} props */
-const PreviewDetails = ({ preview: { summary, differences, consequences, command } }) => html`
-  <p class="preview-summary" role="status">${summary}</p>
-  ${differences.length > 0 && html`<${Differences} differences=${differences} />`}
-  ${consequences.length > 0 && html`<${Notice} tone="warn">${consequences.map((text) => html`<p>${text}</p>`)}<//>`}
-  ${command && html`<div><p class="hint">Equivalent command</p><${ClusterCommand} text=${command} /></div>`}`;
+function PreviewDetails({ preview: { summary, differences, consequences, command } }) {
+  const warnings = consequences.map((text) => html`<p>${text}</p>`);
+  const equivalent =
+    command &&
+    html`<div><p class="hint">Equivalent command</p><${ClusterCommand} text=${command} /></div>`;
+
+  return html`
+    <p class="preview-summary" role="status">${summary}</p>
+    ${differences.length > 0 && html`<${Differences} differences=${differences} />`}
+    ${warnings.length > 0 && html`<${Notice} tone="warn">${warnings}<//>`}
+    ${equivalent}`;
+}
 
 /**
  * The button applies only the change whose preview is on the screen.
@@ -92,9 +113,10 @@ const PreviewDetails = ({ preview: { summary, differences, consequences, command
  * @param {string} props.title
  * @param {string} [props.submit] Text of the button; the title by default.
  * @param {(fields: Fields, form: FormData) => Api.Change<Name> | null} props.change
- *   Builds the change from the named fields once all are valid. It returns null if there is nothing to change, and
- *   may throw an error with a message for the user.
- * @param {string | ((change: Api.Change<Name>) => string)} props.done Text of the toast after the change.
+ *   Builds the change from the named fields once all are valid. It returns null if there is nothing
+ *   to change, and may throw an error with a message for the user.
+ * @param {string | ((change: Api.Change<Name>) => string)} props.done
+ *   Text of the toast after the change.
  * @param {unknown} [props.retryKey] The preview is repeated when this value changes.
  * @param {(change: Api.Change<Name>, result: Api.PreviewBody) => void} [props.onApplied]
  * @param {() => void} [props.onClose] Needed only outside an `Action`.
@@ -121,6 +143,7 @@ export function ChangeDialog({
     /** @type {{draft?: string, isBusy?: boolean, error?: Error}} */ ({}),
   );
   const { preview, error, isCurrent, retry } = usePreview(name, draft, retryKey);
+
   const read = () => {
     if (!form.current) return;
     try {
@@ -139,9 +162,11 @@ export function ChangeDialog({
 
   const isDestructive = preview != null && preview.confirm !== null;
   const isReady = preview != null && isCurrent && (!isDestructive || typed === preview.confirm);
+
   const apply = async (/** @type {FormEvent} */ event) => {
     event.preventDefault();
     if (!isReady || outcome.isBusy) return;
+
     setOutcome({ draft, isBusy: true });
     const applied = JSON.parse(draft);
     let result;
@@ -155,6 +180,7 @@ export function ChangeDialog({
       if (error.code === "conflict") retry();
       return form.current ? setOutcome({ draft, error }) : toast(error.message, "bad");
     }
+
     toast(typeof done === "string" ? done : done(applied));
     if (form.current) {
       onClose();
@@ -165,37 +191,37 @@ export function ChangeDialog({
   };
 
   const isPending = draft !== "" && !isCurrent;
+  const retryButton = html`
+    <${Button} kind="quiet" icon="reload" label="Try again" onClick=${retry} />`;
+  const prompt = inputError || "Fill in the form to see what will change.";
+  const previewSection = html`<section class="preview" aria-label="Preview" aria-busy=${isPending}>
+    <h3>Preview${isPending && html`<span class="spinner" />`}</h3>
+    ${preview && html`<${PreviewDetails} preview=${preview} />`}
+    ${error && html`<${Notice} tone="bad" action=${retryButton}>${error.message}<//>`}
+    ${!draft && html`<p class="soft" role="status">${prompt}</p>`}
+  </section>`;
+
+  const confirmation =
+    isDestructive &&
+    html`<div class="fields">
+      <${Field} label=${html`Type <code>${preview.confirm}</code> to confirm`} isCode value=${typed}
+        onInput=${(event) => setTyped(event.currentTarget.value)} />
+    </div>`;
+  const failure =
+    outcome.error &&
+    outcome.draft === draft &&
+    html`<${Notice} tone="bad">${outcome.error.message}<//>`;
+
   return html`<${Dialog} label=${title} onClose=${onClose}>
     <form ref=${form} onInput=${read} onSubmit=${apply}>
       <div class="sheet-title"><h2>${title}</h2><${ClusterName} /></div>
       <div class="sheet-body">
         ${children && html`<div class="fields">${children}</div>`}
-        <section class="preview" aria-label="Preview" aria-busy=${isPending}>
-          <h3>Preview${isPending && html`<span class="spinner" />`}</h3>
-          ${preview && html`<${PreviewDetails} preview=${preview} />`}
-          ${
-            error &&
-            html`<${Notice} tone="bad" action=${html`<${Button} kind="quiet" icon="reload" label="Try again"
-              onClick=${retry} />`}>
-            ${error.message}
-          <//>`
-          }
-          ${
-            !draft &&
-            html`<p class="soft" role="status">
-            ${inputError || "Fill in the form to see what will change."}</p>`
-          }
-        </section>
-        ${
-          isDestructive &&
-          html`<div class="fields">
-          <${Field} label=${html`Type <code>${preview.confirm}</code> to confirm`} isCode value=${typed}
-            onInput=${(event) => setTyped(event.currentTarget.value)} />
-        </div>`
-        }
+        ${previewSection}
+        ${confirmation}
       </div>
       <div class="sheet-footer">
-        ${outcome.error && outcome.draft === draft && html`<${Notice} tone="bad">${outcome.error.message}<//>`}
+        ${failure}
         <${Button} onClick=${onClose}>Cancel<//>
         ${action}
         <${Button} type="submit" kind=${isDestructive ? "danger" : "primary"} disabled=${!isReady}

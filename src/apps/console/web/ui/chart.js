@@ -13,11 +13,13 @@ import { Unknown } from "./value.js";
  * @typedef {object} ChartProps
  * @property {string} title
  * @property {Numeric[]} timesMs In ascending order.
- * @property {{label: string, values: (number | null)[]}[]} series At most 6. A null value interrupts the line.
+ * @property {{label: string, values: (number | null)[]}[]} series
+ *   At most 6. A null value interrupts the line.
  * @property {(value: number) => string} [format] For the axis and the legend.
  * @property {{timeMs: Numeric, label: string}[]} [marks] Events, such as rebalances.
  * @property {boolean} [isLoading]
- * @property {(fromMs: string, toMs: string) => void} [onRange] Receives the range that the user has dragged over.
+ * @property {(fromMs: string, toMs: string) => void} [onRange]
+ *   Receives the range that the user has dragged over.
  */
 
 /** @typedef {Omit<ChartProps, "title"> & Required<Pick<ChartProps, "format" | "marks">>} Drawn */
@@ -66,7 +68,8 @@ function timeLabel(timeMs, stepMs) {
 
 /**
  * Omits a label that the right edge of the chart would cut.
- * @type {(plot: Plot, times: number[], axis: number, stepPx: number, stepMs: number) => (string | null)[]}
+ * @type {(plot: Plot, times: number[], axis: number, stepPx: number, stepMs: number) =>
+ *   (string | null)[]}
  */
 const timeLabels = (plot, times, _axis, stepPx, stepMs) =>
   times.map((ms) => {
@@ -81,7 +84,9 @@ const timeLabels = (plot, times, _axis, stepPx, stepMs) =>
  * @param {string} token
  */
 function fade(element, token) {
-  const [top, bottom] = [colour(element, token, 0.2), colour(element, token, 0.01)];
+  const top = colour(element, token, 0.2);
+  const bottom = colour(element, token, 0.01);
+
   return (/** @type {Plot} */ { ctx, bbox }) => {
     const gradient = ctx.createLinearGradient(0, bbox.top, 0, bbox.top + bbox.height);
     gradient.addColorStop(0, top);
@@ -96,6 +101,7 @@ function drawMarks({ ctx, bbox, valToPos }, marks, stroke) {
   ctx.strokeStyle = stroke;
   ctx.lineWidth = devicePixelRatio;
   ctx.setLineDash([3 * devicePixelRatio, 3 * devicePixelRatio]);
+
   ctx.beginPath();
   for (const x of marks.map((mark) => valToPos(Number(mark.timeMs), "x", true))) {
     if (x < bbox.left || x > bbox.left + bbox.width) continue;
@@ -103,6 +109,7 @@ function drawMarks({ ctx, bbox, valToPos }, marks, stroke) {
     ctx.lineTo(x, bbox.top + bbox.height);
   }
   ctx.stroke();
+
   ctx.restore();
 }
 
@@ -131,6 +138,7 @@ function plotOptions(uPlot, element, latest, onCursor) {
   const axis = { font, stroke: colour(element, "faint"), ticks: { show: false } };
   const markColour = colour(element, "warn");
   const { series } = latest.current;
+
   const select = (/** @type {Plot} */ plot) => {
     const { left, width, top, height } = plot.select;
     const at = (/** @type {number} */ x) => String(Math.round(plot.posToVal(x, "x")));
@@ -139,6 +147,7 @@ function plotOptions(uPlot, element, latest, onCursor) {
   };
   const valueLabels = (/** @type {Plot} */ _, /** @type {number[]} */ values) =>
     values.map((value) => latest.current.format(value));
+
   return {
     width: element.clientWidth,
     height: HEIGHT,
@@ -211,19 +220,23 @@ export function TimeChart({
   const [cursor, setCursor] = useState(/** @type {number | null} */ (null));
   const [isDark, setDark] = useState(darkScheme.matches);
   const [hasFailed, setFailed] = useState(false);
+
   const latest = useRef(/** @type {Drawn} */ ({}));
   latest.current = { timesMs, series, format, marks, onRange };
+
   useEffect(() => {
     const target = /** @type {HTMLElement} */ (element.current);
     const abort = new AbortController();
     /** @type {Plot | undefined} */
     let created;
+
     const resize = new ResizeObserver(() =>
       created?.setSize({ width: target.clientWidth, height: HEIGHT }),
     );
     darkScheme.addEventListener("change", () => setDark(darkScheme.matches), {
       signal: abort.signal,
     });
+
     const create = (/** @type {Window["uPlot"]} */ uPlot) => {
       if (abort.signal.aborted) return;
       created = new uPlot(plotOptions(uPlot, target, latest, setCursor), undefined, target);
@@ -231,6 +244,7 @@ export function TimeChart({
       setPlot(created);
     };
     loadLibrary().then(create, () => setFailed(true));
+
     return () => {
       abort.abort();
       resize.disconnect();
@@ -238,6 +252,7 @@ export function TimeChart({
       setPlot(null);
     };
   }, [series.length, theme.use(), zone.use(), isDark]);
+
   useEffect(() => {
     if (plot?.series.length !== series.length + 1) return;
     plot.setData([timesMs.map(Number), ...series.map(({ values }) => values)]);
@@ -249,6 +264,7 @@ export function TimeChart({
   const when = time ? `${time.date} ${time.clock} ${time.zone}` : zoneName();
   const text = (/** @type {ChartProps["series"][number]} */ { values }) =>
     values[index] == null ? null : format(values[index]);
+
   const keydown = (/** @type {KeyboardEvent} */ event) => {
     const next = { ArrowLeft: index - 1, ArrowRight: index + 1, Home: 0, End: last }[event.key];
     if (next === undefined || timesMs[next] === undefined) return;
@@ -256,23 +272,30 @@ export function TimeChart({
     plot?.setCursor({ left: plot.valToPos(Number(timesMs[next]), "x"), top: 0 });
     setCursor(next);
   };
+
+  const valueText = [when, ...series.map((one) => `${one.label} ${text(one) ?? "unknown"}`)];
+  const noData = isLoading ? html`<${Loading} lines=${3} />` : "No samples yet.";
+  const placeholder =
+    (last < 0 || hasFailed) &&
+    html`<div class="chart-empty">${hasFailed ? "Failed to load the chart." : noData}</div>`;
+
+  const seriesLegend = series.map(
+    (one, number) => html`<li>
+      <i style=${{ color: `var(--series-${number % 6})` }} />
+      ${one.label}<b>${text(one) ?? html`<${Unknown} />`}</b>
+    </li>`,
+  );
+  const markLabels = [...new Set(marks.map((mark) => mark.label))];
+
   return html`<figure class="chart card" aria-busy=${isLoading}>
     <figcaption><strong>${title}</strong><small>${when}</small></figcaption>
-    <div class="chart-plot" ref=${element} role="slider" tabindex="0" aria-label=${title} aria-valuemin="0"
-      aria-valuemax=${Math.max(0, last)} aria-valuenow=${Math.max(0, index)} onKeyDown=${keydown}
-      aria-valuetext=${[when, ...series.map((one) => `${one.label} ${text(one) ?? "unknown"}`)].join(", ")} />
-    ${
-      (last < 0 || hasFailed) &&
-      html`<div class="chart-empty">
-      ${hasFailed ? "Failed to load the chart." : isLoading ? html`<${Loading} lines=${3} />` : "No samples yet."}</div>`
-    }
+    <div class="chart-plot" ref=${element} role="slider" tabindex="0" aria-label=${title}
+      aria-valuemin="0" aria-valuemax=${Math.max(0, last)} aria-valuenow=${Math.max(0, index)}
+      onKeyDown=${keydown} aria-valuetext=${valueText.join(", ")} />
+    ${placeholder}
     <ul class="legend">
-      ${series.map(
-        (one, number) => html`<li>
-        <i style=${{ color: `var(--series-${number % 6})` }} />${one.label}<b>${text(one) ?? html`<${Unknown} />`}</b>
-      </li>`,
-      )}
-      ${[...new Set(marks.map((mark) => mark.label))].map((label) => html`<li><i class="mark" />${label}</li>`)}
+      ${seriesLegend}
+      ${markLabels.map((label) => html`<li><i class="mark" />${label}</li>`)}
     </ul>
   </figure>`;
 }

@@ -23,7 +23,9 @@ export function ClusterName() {
   const { node } = useSession();
   const name = clusterName(node);
   if (!name) return null;
+
   const hue = HUES[node.cluster_color] ?? (node.cluster_id && hueOf(node.cluster_id));
-  return html`<span class="cluster-name" style=${hue ? { "--hue": String(hue), "--chroma": "0.16" } : {}}
-    title=${node.cluster_id ? `${name} (cluster id ${node.cluster_id})` : name}>${name}</span>`;
+  const style = hue ? { "--hue": String(hue), "--chroma": "0.16" } : {};
+  const title = node.cluster_id ? `${name} (cluster id ${node.cluster_id})` : name;
+  return html`<span class="cluster-name" style=${style} title=${title}>${name}</span>`;
 }

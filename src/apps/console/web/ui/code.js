@@ -4,7 +4,8 @@ import { plural } from "../lib/format.js";
 import { h, html, useMemo } from "../lib/preact.js";
 
 /**
- * @typedef {{text: string, number?: number, change?: "ins" | "del"}} Line A deleted line has no number.
+ * A deleted line has no number.
+ * @typedef {{text: string, number?: number, change?: "ins" | "del"}} Line
  */
 
 /** Larger texts are compared only by their common start and end. */
@@ -22,10 +23,17 @@ function compare(oldLines, nextLines) {
   const [old, next] = [oldLines, nextLines].map((lines) =>
     lines.map((line) => line.replace(/,$/, "")),
   );
-  let [start, oldEnd, nextEnd] = [0, old.length, next.length];
+
+  // Only the lines between the common start and the common end need the quadratic comparison.
+  let start = 0;
+  let oldEnd = old.length;
+  let nextEnd = next.length;
   while (start < oldEnd && start < nextEnd && old[start] === next[start]) start++;
-  while (oldEnd > start && nextEnd > start && old[oldEnd - 1] === next[nextEnd - 1])
-    (oldEnd--, nextEnd--);
+  while (oldEnd > start && nextEnd > start && old[oldEnd - 1] === next[nextEnd - 1]) {
+    oldEnd--;
+    nextEnd--;
+  }
+
   const width = nextEnd - start + 1;
   const size = (oldEnd - start + 1) * width;
   // `common[at(i, j)]` is the length of the longest common subsequence of the lines from `i` and
@@ -41,6 +49,7 @@ function compare(oldLines, nextLines) {
           : Math.max(common[at(i + 1, j)], common[at(i, j + 1)]);
     }
   }
+
   /** @type {Line[]} */
   const lines = [];
   for (let i = 0, j = 0; i < old.length || j < next.length;) {
@@ -58,18 +67,24 @@ function compare(oldLines, nextLines) {
 }
 
 /** @param {{lines: Line[], label: string}} props */
-const Lines = ({ lines, label }) =>
-  html`<div class="code" role="group" aria-label=${label}>
-    ${lines.slice(0, LINES_MAX).map(
-      ({ text, number, change }) => html`<div class=${change} data-number=${number}>
-        ${h(change ?? "span", null, text)}</div>`,
-    )}
-    ${lines.length > LINES_MAX && html`<div><span>${plural(lines.length - LINES_MAX, "more line")}</span></div>`}
+function Lines({ lines, label }) {
+  const rows = lines.slice(0, LINES_MAX).map(({ text, number, change }) => {
+    const content = h(change ?? "span", null, text);
+    return html`<div class=${change} data-number=${number}>${content}</div>`;
+  });
+  const omitted = lines.length - LINES_MAX;
+
+  return html`<div class="code" role="group" aria-label=${label}>
+    ${rows}
+    ${omitted > 0 && html`<div><span>${plural(omitted, "more line")}</span></div>`}
   </div>`;
+}
 
 /** @param {{text: string, label: string}} props */
-export const Code = ({ text, label }) =>
-  html`<${Lines} label=${label} lines=${text.split("\n").map((text, index) => ({ text, number: index + 1 }))} />`;
+export function Code({ text, label }) {
+  const lines = text.split("\n").map((text, index) => ({ text, number: index + 1 }));
+  return html`<${Lines} label=${label} lines=${lines} />`;
+}
 
 /**
  * Shows the changed lines with a few lines around them.
@@ -83,10 +98,14 @@ export function Diff({ old, text, label }) {
         .slice(Math.max(0, index - CONTEXT_LINES), index + CONTEXT_LINES + 1)
         .some((line) => line.change),
     );
-    return all.flatMap((line, index) =>
-      isNearChange[index] ? line : isNearChange[index - 1] === false ? [] : { text: "⋯" },
-    );
+
+    return all.flatMap((line, index) => {
+      if (isNearChange[index]) return line;
+      // One ellipsis replaces each run of omitted lines.
+      return isNearChange[index - 1] === false ? [] : { text: "⋯" };
+    });
   }, [old, text]);
+
   if (old === text) return html`<p class="soft">The texts are equal.</p>`;
   return html`<${Lines} lines=${lines} label=${label} />`;
 }

@@ -10,7 +10,8 @@ import { Toasts } from "./toast.js";
  * A dialog that is open while it is rendered. Escape calls `onClose`.
  * @param {object} props
  * @param {string} props.label
- * @param {"sheet" | "panel" | "palette" | "drawer"} [props.kind] A click outside closes all but a sheet, which may hold input.
+ * @param {"sheet" | "panel" | "palette" | "drawer"} [props.kind]
+ *   A click outside closes all but a sheet, which may hold input.
  * @param {() => void} props.onClose
  * @param {Children} props.children
  */
@@ -22,11 +23,18 @@ export function Dialog({ label, kind = "sheet", onClose, children }) {
     // Closing the dialog before its removal returns the focus to the element that opened it.
     return () => dialog?.close();
   }, []);
-  const click = (/** @type {ClickEvent} */ event) =>
-    kind !== "sheet" && event.target === element.current && onClose();
-  const close = (/** @type {{target: Element}} */ event) => event.target.isConnected && onClose();
-  return html`<dialog ref=${element} class=${kind} aria-label=${label} onClose=${close} onClick=${click}>
-    ${children}${kind === "panel" && html`<${Toasts} />`}</dialog>`;
+
+  const click = (/** @type {ClickEvent} */ event) => {
+    if (kind !== "sheet" && event.target === element.current) onClose();
+  };
+  const close = (/** @type {{target: Element}} */ event) => {
+    if (event.target.isConnected) onClose();
+  };
+
+  return html`<dialog ref=${element} class=${kind} aria-label=${label} onClose=${close}
+    onClick=${click}>
+    ${children}${kind === "panel" && html`<${Toasts} />`}
+  </dialog>`;
 }
 
 /** Closes the dialog of an `Action`. */
@@ -40,7 +48,9 @@ export const closeAction = () => setQuery({ dialog: null });
 export function Action({ id, text, denied, children, ...rest }) {
   const reason = useSession().read_only_reason ?? denied;
   const isOpen = useRoute().query.dialog === id && !reason;
+  const open = () => setQuery({ dialog: id });
+
   return html`
-    <${Button} aria-haspopup="dialog" denied=${reason} onClick=${() => setQuery({ dialog: id })} ...${rest}>${text}<//>
+    <${Button} aria-haspopup="dialog" denied=${reason} onClick=${open} ...${rest}>${text}<//>
     ${isOpen && children}`;
 }

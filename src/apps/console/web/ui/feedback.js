@@ -5,7 +5,11 @@ import { Button } from "./button.js";
 import { Icon } from "./icon.js";
 
 /**
- * @param {{tone?: "info" | "good" | "warn" | "bad", title?: string, action?: Children, children?: Children}} props
+ * @param {object} props
+ * @param {"info" | "good" | "warn" | "bad"} [props.tone]
+ * @param {string} [props.title]
+ * @param {Children} [props.action]
+ * @param {Children} [props.children]
  */
 export const Notice = ({ tone = "info", title, action, children }) =>
   html`<div class="notice ${tone}" role=${tone === "bad" ? "alert" : "status"}>
@@ -21,11 +25,14 @@ export const Notice = ({ tone = "info", title, action, children }) =>
 export function Omissions({ omissions = [] }) {
   const messages = [...new Set(omissions.map((omission) => omission.message))];
   if (messages.length === 0) return null;
+
   const list = html`<ul>${messages.map((message) => html`<li>${message}</li>`)}</ul>`;
   const folded = html`<details><summary>${messages.length} reasons</summary>${list}</details>`;
-  return html`<${Notice} tone=${omissions.every((omission) => ["forbidden", "unsupported"].includes(omission.code)) ? "info" : "warn"}
-    title="Some figures are missing.">
-    ${messages.length === 1 ? messages[0] : messages.length <= 3 ? list : folded}
+  const reasons = messages.length <= 3 ? list : folded;
+  const isExpected = omissions.every(({ code }) => ["forbidden", "unsupported"].includes(code));
+
+  return html`<${Notice} tone=${isExpected ? "info" : "warn"} title="Some figures are missing.">
+    ${messages.length === 1 ? messages[0] : reasons}
   <//>`;
 }
 
@@ -75,8 +82,12 @@ export const Loading = ({ lines = 6 }) =>
 export function Loaded({ resource: { data, error, reload }, children }) {
   if (data === undefined)
     return error ? html`<${ErrorState} error=${error} onRetry=${reload} />` : html`<${Loading} />`;
+
+  const staleNotice =
+    error &&
+    html`<${Notice} tone="bad" title="These figures are out of date.">${error.message}<//>`;
   return html`
-    ${error && html`<${Notice} tone="bad" title="These figures are out of date.">${error.message}<//>`}
+    ${staleNotice}
     <${Omissions} omissions=${data.omissions} />
     ${children(data)}`;
 }
@@ -86,18 +97,21 @@ const components = new WeakMap();
 /**
  * Loads a module and renders its default export. An exception in it affects only this part of the
  * page.
- * @param {{load: import("../registry.js").Loader, props?: object | null}} props `load` must be the same function each time.
+ * @param {{load: import("../registry.js").Loader, props?: object | null}} props
+ *   `load` must be the same function each time.
  */
 export function Lazy({ load, props }) {
   const [, setModule] = useState({});
   const [loadError, setLoadError] = useState(null);
   const [renderError] = useErrorBoundary((error) => console.error(error));
+
   useEffect(() => {
     load().then((module) => {
       components.set(load, module.default);
       setModule(module);
     }, setLoadError);
   }, [load]);
+
   // Browsers remember a failed import until the page is reloaded.
   const error = loadError ?? renderError;
   if (error) return html`<${ErrorState} error=${error} onRetry=${() => location.reload()} />`;

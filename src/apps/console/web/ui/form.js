@@ -16,8 +16,10 @@ function Labelled({ tag: Tag, label, hint, isCode, children, ...rest }) {
   const id = useId();
   return html`<div class="field">
     <label for=${id}>${label}</label>
-    <${Tag} id=${id} class=${classes(isCode && "mono")} aria-describedby=${hint ? `${id}-hint` : undefined} ...${rest}>
-      ${children}<//>
+    <${Tag} id=${id} class=${classes(isCode && "mono")}
+      aria-describedby=${hint ? `${id}-hint` : undefined} ...${rest}>
+      ${children}
+    <//>
     ${hint && html`<p id="${id}-hint" class="hint">${hint}</p>`}
   </div>`;
 }
@@ -43,20 +45,23 @@ export const IntegerField = (props) =>
 export function TimeField({ label, defaultMs, ...rest }) {
   const name = zone.use() === "utc" ? zoneName() : Intl.DateTimeFormat().resolvedOptions().timeZone;
   const parts = defaultMs === undefined ? null : timeParts(defaultMs);
-  return html`<${Field} type="datetime-local" step="1" max="9999-12-30T00:00" label="${label} (${name})"
-    defaultValue=${parts ? `${parts.date}T${parts.clock}` : undefined} ...${rest} />`;
+  const defaultValue = parts ? `${parts.date}T${parts.clock}` : undefined;
+
+  return html`<${Field} type="datetime-local" step="1" max="9999-12-30T00:00"
+    label="${label} (${name})" defaultValue=${defaultValue} ...${rest} />`;
 }
 
 /**
- * @param {FieldProps & {options: {value: string, label: string}[], defaultValue?: string | null}} props
+ * @param {FieldProps & {options: {value: string, label: string}[], defaultValue?: string | null}}
+ *   props
  */
-export const Select = ({ options, defaultValue, ...rest }) =>
-  html`<${Labelled} tag="select" ...${rest}>
-    ${options.map(
-      ({ value, label }) => html`<option value=${value} defaultSelected=${value === defaultValue}>
-      ${label}</option>`,
-    )}
-  <//>`;
+export function Select({ options, defaultValue, ...rest }) {
+  const elements = options.map(
+    ({ value, label }) =>
+      html`<option value=${value} defaultSelected=${value === defaultValue}>${label}</option>`,
+  );
+  return html`<${Labelled} tag="select" ...${rest}>${elements}<//>`;
+}
 
 /** @param {{label: Children} & Attributes} props */
 export const Checkbox = ({ label, ...rest }) =>

@@ -17,7 +17,8 @@ import { Section } from "./page.js";
  * @property {string} title
  * @property {Lookup<Api.Metric, string>} metrics The label of each metric.
  * @property {(value: number) => string} [format]
- * @property {Lookup<Api.Metric, string>} [marks] The label of each metric that counts events, such as `group_rebalances`.
+ * @property {Lookup<Api.Metric, string>} [marks]
+ *   The label of each metric that counts events, such as `group_rebalances`.
  */
 
 const REFRESH_MS = 10_000;
@@ -39,6 +40,7 @@ function lines(series, metrics) {
   const own = series.filter(({ metric }) => metric in metrics);
   const hasBrokers = new Set(own.map(({ broker }) => broker)).size > 1;
   const hasLabels = Object.keys(metrics).length > 1;
+
   return own.map(({ metric, broker, directory, values }) => {
     const parts = [hasLabels && metrics[metric], hasBrokers && `Broker ${broker}`, directory];
     return { label: parts.filter(Boolean).join(" · ") || metrics[metric] || metric, values };
@@ -54,6 +56,7 @@ function lines(series, metrics) {
 function fromFirstValue(timesMs, series) {
   const first = timesMs.findIndex((_, step) => series.some(({ values }) => values[step] != null));
   if (first < 0) return { timesMs: [], series: [] };
+
   const start = Math.max(0, Math.min(first, timesMs.length - STEPS_MIN));
   return {
     timesMs: timesMs.slice(start),
@@ -82,7 +85,8 @@ function events(
  * @param {string} [props.title]
  * @param {string} [props.subject] The topic or group.
  * @param {number | string} [props.broker] Shows only this broker.
- * @param {boolean} [props.hidesOmissions] For a screen that already names the brokers without client data.
+ * @param {boolean} [props.hidesOmissions]
+ *   For a screen that already names the brokers without client data.
  */
 export function History({ charts, title = "History", subject, broker, hidesOmissions }) {
   const range = useRoute().query.range === "day" ? "day" : "hour";
@@ -95,6 +99,7 @@ export function History({ charts, title = "History", subject, broker, hidesOmiss
     { everyMs: REFRESH_MS },
   );
   const history = data ?? { series: [], times_ms: [] };
+
   const ranges = html`<${Segmented} label="Time range" options=${RANGES} value=${range}
     onChange=${(value) => setQuery({ range: value === "day" ? value : null })} />`;
   const drawn = charts.map(({ title, metrics, format, marks = {} }) => {
@@ -102,9 +107,11 @@ export function History({ charts, title = "History", subject, broker, hidesOmiss
     return html`<${TimeChart} key=${title} title=${title} format=${format} isLoading=${!data}
       timesMs=${timesMs} series=${series} marks=${events(history, marks)} />`;
   });
+
   const isAbsent = error && !data;
+  const errorTone = error?.code === "forbidden" ? "info" : "warn";
   return html`<${Section} title=${title} actions=${!isAbsent && ranges}>
-    ${error && html`<${Notice} tone=${error.code === "forbidden" ? "info" : "warn"}>${error.message}<//>`}
+    ${error && html`<${Notice} tone=${errorTone}>${error.message}<//>`}
     ${!hidesOmissions && html`<${Omissions} omissions=${data?.omissions} />`}
     ${!isAbsent && html`<div class="grid">${drawn}</div>`}
   <//>`;

@@ -11,7 +11,10 @@ import { Icon } from "./icon.js";
 
 /** @typedef {import("../lib/json.js").JsonNode} JsonNode */
 /**
- * @typedef {{actions: FieldAction[], selected: JsonNode | null, select: (node: JsonNode | null) => void}} Tree
+ * @typedef {object} Tree
+ * @property {FieldAction[]} actions
+ * @property {JsonNode | null} selected
+ * @property {(node: JsonNode | null) => void} select
  */
 /** @typedef {{node: JsonNode, path: JsonField["path"], tree: Tree}} NodeProps */
 /** @typedef {JsonNode & {path: (string | number)[]}} JsonField */
@@ -34,31 +37,46 @@ const OPEN_DEPTH_MAX = 4;
 function Text({ text, kind }) {
   const [length, setLength] = useState(TEXT_STEP);
   const readable = kind === "string" ? withCharacters : withSymbols;
-  return html`<span class="json-${kind}">${readable(text.slice(0, length))}</span>
-    ${
-      text.length > length &&
-      html`<button type="button" class="json-more" onClick=${() => setLength(length * 10)}>
+  const more =
+    text.length > length &&
+    html`<button type="button" class="json-more" onClick=${() => setLength(length * 10)}>
       Show more (${plural(text.length - length, "character")} left)
-    </button>`
-    }`;
+    </button>`;
+
+  return html`<span class="json-${kind}">${readable(text.slice(0, length))}</span>${more}`;
 }
 
 /** @param {NodeProps} props */
 function Entries({ node: { entries = [] }, path, tree }) {
   const [count, setCount] = useState(ENTRIES_STEP);
   const left = entries.length - count;
-  return html`<ul>
-    ${entries.slice(0, count).map(
-      ([key, child]) => html`<${Entry} node=${child} path=${[...path, key]}
-      tree=${tree} />`,
-    )}
-    ${
-      left > 0 &&
-      html`<li><button type="button" class="json-more" onClick=${() => setCount(count + ENTRIES_STEP)}>
-      Show more (${integer(left)} left)
-    </button></li>`
-    }
-  </ul>`;
+
+  const shown = entries
+    .slice(0, count)
+    .map(([key, child]) => html`<${Entry} node=${child} path=${[...path, key]} tree=${tree} />`);
+  const more =
+    left > 0 &&
+    html`<li>
+      <button type="button" class="json-more" onClick=${() => setCount(count + ENTRIES_STEP)}>
+        Show more (${integer(left)} left)
+      </button>
+    </li>`;
+
+  return html`<ul>${shown}${more}</ul>`;
+}
+
+/** @type {(field: JsonField, actions: FieldAction[]) => Children} */
+function fieldActions(field, actions) {
+  const offered = actions.filter((action) => action.when?.(field) ?? true);
+  const buttons = offered.map(
+    ({ icon, label, run }) =>
+      html`<${Button} icon=${icon} onClick=${() => run(field)}>${label}<//>`,
+  );
+
+  return html`<div class="json-actions row">
+    ${buttons}
+    <${CopyButton} text=${field.text} label="Copy the value" />
+  </div>`;
 }
 
 /** @param {NodeProps} props */
@@ -70,38 +88,27 @@ function Entry({ node, path, tree }) {
   const name = String(path.at(-1)).slice(0, TEXT_STEP) || '""';
   const field = { ...node, path };
   const isSelected = tree.selected === node;
-  const summary =
-    node.kind === "array"
-      ? `[${size ? plural(size, "item") : ""}]`
-      : `{${size ? plural(size, "field") : ""}}`;
+
+  const toggle =
+    size > 0 &&
+    html`<button type="button" class="json-toggle" aria-label="Contents of ${name}"
+      aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>
+      <${Icon} name=${isOpen ? "down" : "right"} />
+    </button>`;
+  const isArray = node.kind === "array";
+  const count = size ? plural(size, isArray ? "item" : "field") : "";
+  const value = node.entries
+    ? html`<span class="soft">${isArray ? `[${count}]` : `{${count}}`}</span>`
+    : html`<${Text} text=${node.text} kind=${node.kind} />`;
+
   return html`<li>
     <div class="json-line">
-      ${
-        size > 0 &&
-        html`<button type="button" class="json-toggle" aria-label="Contents of ${name}" aria-expanded=${isOpen}
-        onClick=${() => setOpen(!isOpen)}><${Icon} name=${isOpen ? "down" : "right"} /></button>`
-      }
+      ${toggle}
       <button type="button" class="json-key" aria-expanded=${isSelected}
         onClick=${() => tree.select(isSelected ? null : node)}>${name}</button>
-      ${
-        node.entries
-          ? html`<span class="soft">${summary}</span>`
-          : html`<${Text} text=${node.text}
-        kind=${node.kind} />`
-      }
+      ${value}
     </div>
-    ${
-      isSelected &&
-      html`<div class="json-actions row">
-      ${tree.actions
-        .filter((action) => action.when?.(field) ?? true)
-        .map(
-          ({ icon, label, run }) => html`
-        <${Button} icon=${icon} onClick=${() => run(field)}>${label}<//>`,
-        )}
-      <${CopyButton} text=${node.text} label="Copy the value" />
-    </div>`
-    }
+    ${isSelected && fieldActions(field, tree.actions)}
     ${size > 0 && isOpen && html`<${Entries} node=${node} path=${path} tree=${tree} />`}
   </li>`;
 }
@@ -113,11 +120,10 @@ function Entry({ node, path, tree }) {
 export function JsonTree({ text, label, actions = [] }) {
   const root = useMemo(() => parseJson(text), [text]);
   const [selected, select] = useState(/** @type {JsonNode | null} */ (null));
-  return html`<div class="json" role="group" aria-label=${label}>
-    ${
-      root?.entries?.length
-        ? html`<${Entries} key=${text} node=${root} path=${[]} tree=${{ actions, selected, select }} />`
-        : html`<${Text} key=${text} text=${text} kind=${root?.kind ?? "text"} />`
-    }
-  </div>`;
+
+  const tree = { actions, selected, select };
+  const content = root?.entries?.length
+    ? html`<${Entries} key=${text} node=${root} path=${[]} tree=${tree} />`
+    : html`<${Text} key=${text} text=${text} kind=${root?.kind ?? "text"} />`;
+  return html`<div class="json" role="group" aria-label=${label}>${content}</div>`;
 }

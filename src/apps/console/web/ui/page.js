@@ -21,14 +21,18 @@ import { Icon } from "./icon.js";
  */
 export function PageHeader({ title, crumbs, status, description, children }) {
   useTitle(title);
+
+  const links = crumbs?.map(
+    (crumb) => html`<a href=${crumb.href}>${crumb.label}</a><${Icon} name="right" />`,
+  );
+  const breadcrumb =
+    links &&
+    html`<nav class="crumbs" aria-label="Breadcrumb">
+      ${links}<span aria-current="page">${title}</span>
+    </nav>`;
+
   return html`<header class="page-header">
-    ${
-      crumbs &&
-      html`<nav class="crumbs" aria-label="Breadcrumb">
-      ${crumbs.map((crumb) => html`<a href=${crumb.href}>${crumb.label}</a><${Icon} name="right" />`)}
-      <span aria-current="page">${title}</span>
-    </nav>`
-    }
+    ${breadcrumb}
     <div class="page-title">
       <div class="row"><h1>${title}</h1>${status}</div>
       ${description && html`<p class="soft">${description}</p>`}
@@ -44,7 +48,8 @@ export function PageHeader({ title, crumbs, status, description, children }) {
 export const Stats = ({ children }) => html`<dl class="stats">${children}</dl>`;
 
 /**
- * @param {{label: Children, detail?: Children, action?: Children, tone?: Tone, children: Children}} props
+ * @param {{label: Children, detail?: Children, action?: Children, tone?: Tone, children: Children}}
+ *   props
  */
 export const Stat = ({ label, detail, action, tone, children }) =>
   html`<div class=${classes("stat", tone)}>
@@ -62,26 +67,22 @@ export function Tabs({ label, tabs, base, current, props }) {
   const session = useSession();
   const offered = tabs.filter((tab) => tab.when?.(session) ?? true);
   const active = current ? offered.find((tab) => tab.id === current) : offered[0];
+
   const nav = useRef(/** @type {HTMLElement | null} */ (null));
   useEffect(() => {
     const link = nav.current?.querySelector("[aria-current]");
     if (link instanceof HTMLElement) nav.current?.scrollTo(link.offsetLeft - 120, 0);
   }, [active]);
-  return html`
-    <nav class="tabs" aria-label=${label} ref=${nav}>
-      ${offered.map(
-        (
-          tab,
-        ) => html`<a href=${href([...base, tab.id])} aria-current=${tab === active ? "page" : undefined}>
-        ${tab.label}
-      </a>`,
-      )}
-    </nav>
-    ${
-      active
-        ? html`<${Lazy} key=${active.id} load=${active.load} props=${props} />`
-        : html`<${Empty} icon="search" title="Tab not found"><p>Choose one of the tabs above.</p><//>`
-    }`;
+
+  const links = offered.map((tab) => {
+    const ariaCurrent = tab === active ? "page" : undefined;
+    return html`<a href=${href([...base, tab.id])} aria-current=${ariaCurrent}>${tab.label}</a>`;
+  });
+  const content = active
+    ? html`<${Lazy} key=${active.id} load=${active.load} props=${props} />`
+    : html`<${Empty} icon="search" title="Tab not found"><p>Choose one of the tabs above.</p><//>`;
+
+  return html`<nav class="tabs" aria-label=${label} ref=${nav}>${links}</nav>${content}`;
 }
 
 /**
@@ -101,4 +102,6 @@ export const Section = ({ title, description, actions, children }) =>
  * @param {{items: Children[][]}} props
  */
 export const Facts = ({ items }) =>
-  html`<dl class="facts">${items.map(([name, value]) => html`<dt>${name}</dt><dd>${value}</dd>`)}</dl>`;
+  html`<dl class="facts">
+    ${items.map(([name, value]) => html`<dt>${name}</dt><dd>${value}</dd>`)}
+  </dl>`;

@@ -34,28 +34,31 @@ export function Palette({ entries, onClose }) {
   const [text, setText] = useState("");
   const [position, setPosition] = useState(0);
   const [isSubmitted, setSubmitted] = useState(false);
+
   const q = useDebounced(text.trim(), SEARCH_DELAY_MS);
   const { data, error, isLoading } = useApi(q ? "search" : null, { q });
   const subjects = useSubjects(q);
-  const results = [
-    ...entries
-      .filter(({ label }) => label?.toLowerCase().includes(text.trim().toLowerCase()))
-      .map(({ label, icon, path }) => ({
-        name: label,
-        detail: "Page",
-        icon,
-        link: href([path.split("/")[0]]),
-      })),
-    ...[...(q && data ? data.items : []), ...subjects.items]
-      .filter(({ kind }) => Object.hasOwn(searchKinds, kind))
-      .map((item) => ({
-        ...item,
-        icon: searchKinds[item.kind].icon,
-        link: searchKinds[item.kind].href(item.name, segments, item.detail),
-      })),
-  ];
+
+  const pages = entries
+    .filter(({ label }) => label?.toLowerCase().includes(text.trim().toLowerCase()))
+    .map(({ label, icon, path }) => ({
+      name: label,
+      detail: "Page",
+      icon,
+      link: href([path.split("/")[0]]),
+    }));
+  const matches = q && data ? data.items : [];
+  const names = [...matches, ...subjects.items]
+    .filter(({ kind }) => Object.hasOwn(searchKinds, kind))
+    .map((item) => ({
+      ...item,
+      icon: searchKinds[item.kind].icon,
+      link: searchKinds[item.kind].href(item.name, segments, item.detail),
+    }));
+  const results = [...pages, ...names];
   const isPending = isLoading || q !== text.trim() || (subjects.isLoading && results.length === 0);
   const active = Math.min(position, results.length - 1);
+
   const open = (/** @type {{link: string}} */ result) => {
     onClose();
     navigate(result.link);
@@ -64,12 +67,14 @@ export function Palette({ entries, onClose }) {
     () => void document.getElementById(`result-${active}`)?.scrollIntoView({ block: "nearest" }),
     [active],
   );
+
   // Enter waits for the results of the whole input.
   useEffect(() => {
     if (!isSubmitted || isPending) return;
     setSubmitted(false);
     if (results[active]) open(results[active]);
   }, [isSubmitted, isPending]);
+
   const keydown = (/** @type {KeyboardEvent} */ event) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     if (event.isComposing || !(step || event.key === "Enter")) return;
@@ -81,28 +86,28 @@ export function Palette({ entries, onClose }) {
     setText(event.currentTarget.value);
     setPosition(0);
   };
+
+  const options = results.map(
+    (result, index) => html`<li id="result-${index}" role="option" aria-selected=${index === active}
+      onPointerMove=${() => setPosition(index)} onClick=${() => open(result)}>
+      <${Icon} name=${result.icon} /><span>${result.name}</span><small>${result.detail}</small>
+    </li>`,
+  );
+
   return html`<${Dialog} kind="palette" label="Search" onClose=${onClose}>
     <div class="palette-input">
       ${isPending ? html`<span class="spinner" />` : html`<${Icon} name="search" />`}
-      <input role="combobox" aria-label="Search" placeholder="Search the cluster" aria-expanded=${results.length > 0}
-        aria-controls="results" aria-autocomplete="list"
-          aria-activedescendant=${active < 0 ? undefined : `result-${active}`}
-        autocomplete="off" autocapitalize="off" spellcheck=${false} value=${text} onInput=${input}
-          onKeyDown=${keydown} />
+      <input role="combobox" aria-label="Search" placeholder="Search the cluster"
+        aria-expanded=${results.length > 0} aria-controls="results" aria-autocomplete="list"
+        aria-activedescendant=${active < 0 ? undefined : `result-${active}`}
+        autocomplete="off" autocapitalize="off" spellcheck=${false} value=${text}
+        onInput=${input} onKeyDown=${keydown} />
       <${Button} kind="quiet" icon="close" label="Close" onClick=${onClose} />
     </div>
     ${error && html`<${Notice} tone="bad">${error.message}<//>`}
     <${Omissions} omissions=${data?.omissions} />
     <ul id="results" role="listbox" aria-label="Results" hidden=${results.length === 0}>
-      ${results.map(
-        (
-          result,
-          index,
-        ) => html`<li id="result-${index}" role="option" aria-selected=${index === active}
-        onPointerMove=${() => setPosition(index)} onClick=${() => open(result)}>
-        <${Icon} name=${result.icon} /><span>${result.name}</span><small>${result.detail}</small>
-      </li>`,
-      )}
+      ${options}
     </ul>
     <div class="palette-footer">
       <span role="status">${isPending || error ? "" : plural(results.length, "result")}</span>

@@ -22,8 +22,10 @@ import { Icon } from "./icon.js";
  * @property {boolean} [isOptional] Drops the column if the table is narrow.
  * @property {boolean} [isExtra] Drops the column unless the table is very wide.
  * @property {boolean} [isWide] Uses the whole width of a card.
- * @property {boolean} [isBesideName] In a card, puts the cell beside the heading. For at most one column.
- * @property {boolean} [isAction] A column of buttons: like `isBesideName`, and without a visible label.
+ * @property {boolean} [isBesideName]
+ *   In a card, puts the cell beside the heading. For at most one column.
+ * @property {boolean} [isAction]
+ *   A column of buttons: like `isBesideName`, and without a visible label.
  */
 
 const FILTER_DELAY_MS = 200;
@@ -44,6 +46,7 @@ export function useList({ sort, order = "asc", limit = 50, prefix = "" } = {}) {
     offset: /^\d{1,9}$/.test(offset) ? Number(offset) : 0,
     limit,
   });
+
   /**
    * Changes URL parameters of the list, and returns to the first page unless `changes` has an
    * offset.
@@ -52,6 +55,7 @@ export function useList({ sort, order = "asc", limit = 50, prefix = "" } = {}) {
     const entries = Object.entries({ offset: null, ...changes });
     setQuery(Object.fromEntries(entries.map(([key, value]) => [prefix + key, value || null])));
   };
+
   return { query, set };
 }
 
@@ -68,12 +72,15 @@ export function localPage({ query: { filter, sort, order, offset, limit } }, row
   const found = rows.filter(
     (row) => !filter || !text || text(row).toLowerCase().includes(filter.toLowerCase()),
   );
+
   const value = columns.find((column) => column.sort === sort)?.value;
   const compare = (/** @type {Numeric | null} */ a, /** @type {Numeric | null} */ b) => {
     if (a === null || b === null) return Number(a === null) - Number(b === null);
-    return (a < b ? -1 : a > b ? 1 : 0) * (order === "desc" ? -1 : 1);
+    const ascending = Number(a > b) - Number(a < b);
+    return order === "desc" ? -ascending : ascending;
   };
   if (value) found.sort((a, b) => compare(value(a), value(b)));
+
   return { items: found.slice(offset, offset + limit), total: found.length, offset };
 }
 
@@ -86,15 +93,18 @@ export function Filter({ list, label }) {
     () => setDraft((draft) => (draft?.trim() === (list.query.filter ?? "") ? draft : null)),
     [list.query.filter],
   );
+
   const input = (/** @type {FieldEvent} */ { currentTarget: { value } }) => {
     setDraft(value);
     clearTimeout(timer.current);
     timer.current = setTimeout(() => list.set({ filter: value.trim() }), FILTER_DELAY_MS);
   };
+
   return html`<div class="filter">
     <${Icon} name="search" />
-    <input type="search" aria-label=${label} placeholder=${label} autocomplete="off" autocapitalize="off"
-      spellcheck=${false} value=${draft ?? list.query.filter ?? ""} onInput=${input} />
+    <input type="search" aria-label=${label} placeholder=${label} autocomplete="off"
+      autocapitalize="off" spellcheck=${false} value=${draft ?? list.query.filter ?? ""}
+      onInput=${input} />
   </div>`;
 }
 
@@ -116,9 +126,11 @@ const direction = (/** @type {string} */ order) => (order === "desc" ? "descendi
 /** @param {{column: Column<never>, list?: List}} props */
 function Heading({ column, list }) {
   if (!column.sort || !list) {
-    return html`<th scope="col" class=${cellClass(column)}><span class=${classes(column.isAction && "sr-only")}>
-      ${column.label}</span></th>`;
+    return html`<th scope="col" class=${cellClass(column)}>
+      <span class=${classes(column.isAction && "sr-only")}>${column.label}</span>
+    </th>`;
   }
+
   const isSorted = list.query.sort === column.sort;
   const order = isSorted ? reverse(list.query.order) : firstOrder(column);
   return html`<th scope="col" class=${cellClass(column)}
@@ -136,14 +148,17 @@ function Heading({ column, list }) {
 function CardSort({ columns, list }) {
   const sortable = columns.filter((column) => column.sort);
   if (sortable.length < 2) return null;
+
   const { sort, order } = list.query;
   const change = (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
     list.set({ sort: value, order: firstOrder(sortable.find((column) => column.sort === value)) });
+
   return html`<div class="card-sort">
     <label>Sort by<select value=${sort} onChange=${change}>
       ${sortable.map((column) => html`<option value=${column.sort}>${column.label}</option>`)}
     </select></label>
-    <${Button} kind="quiet" icon=${direction(order)} label="Sort in ${direction(reverse(order))} order"
+    <${Button} kind="quiet" icon=${direction(order)}
+      label="Sort in ${direction(reverse(order))} order"
       onClick=${() => list.set({ order: reverse(order) })} />
   </div>`;
 }
@@ -155,10 +170,15 @@ function Pager({ page: { items, total, offset }, list, caption }) {
     list.set({ offset });
     event.currentTarget.closest(".table")?.scrollIntoView({ block: "start" });
   };
+
   return html`<nav class="pager" aria-label="Pages of ${caption}">
-    <span role="status">${integer(offset + 1)}–${integer(offset + items.length)} of ${integer(total)}</span>
-    <${Button} icon="left" label="Previous page" disabled=${offset === 0} onClick=${go(Math.max(0, offset - limit))} />
-    <${Button} icon="right" label="Next page" disabled=${offset + limit >= total} onClick=${go(offset + limit)} />
+    <span role="status">
+      ${integer(offset + 1)}–${integer(offset + items.length)} of ${integer(total)}
+    </span>
+    <${Button} icon="left" label="Previous page" disabled=${offset === 0}
+      onClick=${go(Math.max(0, offset - limit))} />
+    <${Button} icon="right" label="Next page" disabled=${offset + limit >= total}
+      onClick=${go(offset + limit)} />
   </nav>`;
 }
 
@@ -169,6 +189,7 @@ function NoRows({ page, list, empty }) {
       <${Button} onClick=${() => list?.set({})}>Go to the first page<//>
     <//>`;
   }
+
   if (!list?.query.filter) return empty ?? html`<${Empty} title="No entries" />`;
   return html`<${Empty} icon="search" title="No matches">
     <p>Nothing in this list matches “${list.query.filter}”.</p>
@@ -198,24 +219,26 @@ export function Table({ caption, columns, rowKey, rows = [], page, list, isLoadi
   page ??= { items: rows, total: rows.length, offset: 0 };
   if (page.items.length === 0)
     return html`<div class="table"><${NoRows} page=${page} list=${list} empty=${empty} /></div>`;
+
   const [first, ...others] = columns;
+  const headings = columns.map((column) => html`<${Heading} column=${column} list=${list} />`);
+  const body = page.items.map((row) => {
+    const heading = html`<th scope="row" class=${cellClass(first)}>${first.cell(row)}</th>`;
+    const cells = others.map(
+      (column) =>
+        html`<td class=${cellClass(column)} data-label=${column.label}>${column.cell(row)}</td>`,
+    );
+    return html`<tr key=${rowKey(row)}>${heading}${cells}</tr>`;
+  });
+  const hasPages = list && page.total > page.items.length;
+
   return html`<div class="table" aria-busy=${isLoading}>
     ${list && html`<${CardSort} columns=${columns} list=${list} />`}
     <table>
       <caption class="sr-only">${caption}</caption>
-      <thead><tr>${columns.map((column) => html`<${Heading} column=${column} list=${list} />`)}</tr></thead>
-      <tbody>
-        ${page.items.map(
-          (row) => html`<tr key=${rowKey(row)}>
-          <th scope="row" class=${cellClass(first)}>${first.cell(row)}</th>
-          ${others.map(
-            (column) => html`<td class=${cellClass(column)} data-label=${column.label}>
-            ${column.cell(row)}</td>`,
-          )}
-        </tr>`,
-        )}
-      </tbody>
+      <thead><tr>${headings}</tr></thead>
+      <tbody>${body}</tbody>
     </table>
-    ${list && page.total > page.items.length && html`<${Pager} page=${page} list=${list} caption=${caption} />`}
+    ${hasPages && html`<${Pager} page=${page} list=${list} caption=${caption} />`}
   </div>`;
 }

@@ -21,23 +21,21 @@ const dismiss = (/** @type {number} */ id) =>
  */
 export function toast(text, tone = "good") {
   const id = ++lastId;
-  toasts.set([
-    ...toasts
-      .get()
-      .filter((other) => other.text !== text)
-      .slice(-2),
-    { id, text, tone },
-  ]);
+  const others = toasts.get().filter((other) => other.text !== text);
+  toasts.set([...others.slice(-2), { id, text, tone }]);
+
   if (tone !== "bad") setTimeout(() => dismiss(id), VISIBLE_MS);
 }
 
-export const Toasts = () =>
-  html`<div class="toasts" role="status" aria-atomic="false">
-    ${toasts.use().map(
-      ({ id, text, tone }) => html`<div key=${id} class="toast ${tone}">
+export function Toasts() {
+  const messages = toasts.use().map(
+    ({ id, text, tone }) => html`<div key=${id} class="toast ${tone}">
       <${Icon} name=${tone} /><p>${text}</p>
-      <button class="button quiet square" aria-label="Dismiss" onClick=${() => dismiss(id)}><${Icon} name="close" />
-        </button>
+      <button class="button quiet square" aria-label="Dismiss" onClick=${() => dismiss(id)}>
+        <${Icon} name="close" />
+      </button>
     </div>`,
-    )}
-  </div>`;
+  );
+
+  return html`<div class="toasts" role="status" aria-atomic="false">${messages}</div>`;
+}

@@ -19,7 +19,8 @@ import { zone } from "../lib/store.js";
 export const Unknown = ({ reason }) => html`<span class="unknown" title=${reason}>unknown</span>`;
 
 /**
- * @type {(format: (value: Numeric) => string, title?: (value: Numeric) => string) => (props: {value: Value}) => Children}
+ * @type {(format: (value: Numeric) => string, title?: (value: Numeric) => string) =>
+ *   (props: {value: Value}) => Children}
  */
 const formatted =
   (format, title) =>
@@ -43,11 +44,14 @@ export const Duration = formatted(duration, (value) => `${integer(value)} ms`);
 export function Time({ ms, hasMillis }) {
   zone.use();
   if (ms == null) return html`<${Unknown} />`;
+
   const parts = timeParts(ms);
   if (!parts)
     return html`<span class="soft">${String(ms) === "-1" ? "no timestamp" : `${ms} ms`}</span>`;
+
   return html`<time datetime=${parts.iso} title=${parts.iso}>
-    <span class="date">${parts.date} </span>${parts.clock}${hasMillis && `.${parts.millis}`} <small>${parts.zone}</small>
+    <span class="date">${parts.date} </span>
+    ${parts.clock}${hasMillis && `.${parts.millis}`} <small>${parts.zone}</small>
   </time>`;
 }
 
@@ -58,7 +62,8 @@ export function Time({ ms, hasMillis }) {
 export function SettingValue({ name, value }) {
   if (!value) return html`<span class="soft">${value === null ? "not set" : "empty"}</span>`;
   const meaning = explainSetting(name, value);
-  return html`<code>${value}</code>${meaning && html`${" "}<span class="meaning">${meaning}</span>`}`;
+  const explanation = meaning && html`${" "}<span class="meaning">${meaning}</span>`;
+  return html`<code>${value}</code>${explanation}`;
 }
 
 /**
@@ -86,7 +91,8 @@ export const Status = ({ tone, children }) =>
  * A bar for usage or skew. The children state the value as text.
  * @param {object} props
  * @param {number | null} props.ratio From 0 to 1.
- * @param {number} [props.mark] Position of a reference line from 0 to 1, such as the mean or a limit.
+ * @param {number} [props.mark]
+ *   Position of a reference line from 0 to 1, such as the mean or a limit.
  * @param {Tone} [props.tone]
  * @param {Children} props.children
  */
@@ -103,25 +109,31 @@ export function Bar({ ratio, mark, tone, children }) {
 
 /**
  * A small trend line that starts at zero. A null value interrupts it.
- * @param {{values: Value[], label: string, tone?: Tone}} props `label` describes the trend to screen readers.
+ * @param {{values: Value[], label: string, tone?: Tone}} props
+ *   `label` describes the trend to screen readers.
  */
 export function Sparkline({ values, label, tone }) {
   const top =
     values.reduce((/** @type {number} */ top, value) => Math.max(top, Number(value ?? 0)), 0) || 1;
+
   /** @type {number[][][]} */
   const runs = [[]];
   values.forEach((value, index) => {
-    if (value == null) runs.push([]);
-    else
-      runs
-        .at(-1)
-        ?.push([(index / (values.length - 1 || 1)) * 100, 23 - (Number(value) / top) * 22]);
+    if (value == null) {
+      runs.push([]);
+      return;
+    }
+    const x = (index / (values.length - 1 || 1)) * 100;
+    const y = 23 - (Number(value) / top) * 22;
+    runs.at(-1)?.push([x, y]);
   });
+
   const drawn = runs.filter((run) => run.length);
   const line = drawn.map((run) => `M${run.join("L")}h0`).join("");
   const area = drawn.map((run) => `M${run[0][0]},24L${run.join("L")}V24z`).join("");
-  return html`<svg class=${classes("sparkline", tone)} viewBox="0 0 100 24" preserveAspectRatio="none" role="img"
-    aria-label=${label}>
+
+  return html`<svg class=${classes("sparkline", tone)} viewBox="0 0 100 24"
+    preserveAspectRatio="none" role="img" aria-label=${label}>
     <path class="area" d=${area} /><path d=${line} />
   </svg>`;
 }

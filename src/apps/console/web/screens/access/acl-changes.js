@@ -18,14 +18,15 @@ const PREFIX_HINT = "A name that ends with * is a prefix.";
  */
 function grant(type, text, ...operations) {
   const isPrefix = text.length > 1 && text.endsWith("*");
-  /** @type {[string, Api.PatternType]} */
-  const [name, pattern_type] = isPrefix ? [text.slice(0, -1), "prefixed"] : [text, "literal"];
+  const name = isPrefix ? text.slice(0, -1) : text;
+  const pattern_type = isPrefix ? "prefixed" : "literal";
   return { resource: { resource_type: type, name, pattern_type }, operations };
 }
 
 /** @type {(type: Api.ResourceType, text: string | undefined, operation: string) => Grant[]} */
 const optionalGrant = (type, text, operation) =>
   text?.trim() ? [grant(type, text.trim(), operation)] : [];
+
 /**
  * @param {string} text
  * @param {string} operation
@@ -39,38 +40,54 @@ const Topics = (props) =>
     hint="Separated by commas. ${PREFIX_HINT}" ...${props} />`;
 
 /** @param {{operations: string[], isChecked?: boolean}} props */
-const OperationChoice = ({ operations, isChecked }) =>
-  html`<div class="toolbar" role="group" aria-label="Operations">
-    ${operations.map(
-      (operation) => html`<${Checkbox} key=${operation} name="operations" value=${operation}
+function OperationChoice({ operations, isChecked }) {
+  const checkboxes = operations.map(
+    (operation) => html`<${Checkbox} key=${operation} name="operations" value=${operation}
       defaultChecked=${isChecked} label=${operationName(operation)} />`,
-    )}
-  </div>`;
+  );
+  return html`<div class="toolbar" role="group" aria-label="Operations">${checkboxes}</div>`;
+}
+
+const PERMISSIONS = [
+  { value: "allow", label: "Allow" },
+  { value: "deny", label: "Deny" },
+];
 
 /**
- * @param {{access: Api.AccessSummary, topic?: string, type: Api.ResourceType, onType: (type: Api.ResourceType) => void}} props
+ * @param {object} props
+ * @param {Api.AccessSummary} props.access
+ * @param {string} [props.topic]
+ * @param {Api.ResourceType} props.type
+ * @param {(type: Api.ResourceType) => void} props.onType
  */
-const CustomFields = ({ access, topic, type, onType }) => html`
-  <div class="pair">
-    <${Select} label="Permission" name="permission"
-      options=${[
-        { value: "allow", label: "Allow" },
-        { value: "deny", label: "Deny" },
-      ]} />
-    <${Select} label="Resource type" name="type" options=${typeOptions(access)} value=${type}
-      onInput=${(event) => onType(/** @type {Api.ResourceType} */ (event.currentTarget.value))} />
-  </div>
-  ${type !== "cluster" && html`<${Field} label="Name" name="name" required defaultValue=${topic} hint=${PREFIX_HINT} />`}
-  <${OperationChoice} operations=${[...(access.resource_types[type] ?? []), "all"]} />`;
+function CustomFields({ access, topic, type, onType }) {
+  const nameField =
+    type !== "cluster" &&
+    html`<${Field} label="Name" name="name" required defaultValue=${topic} hint=${PREFIX_HINT} />`;
+
+  return html`
+    <div class="pair">
+      <${Select} label="Permission" name="permission" options=${PERMISSIONS} />
+      <${Select} label="Resource type" name="type" options=${typeOptions(access)} value=${type}
+        onInput=${(event) => onType(/** @type {Api.ResourceType} */ (event.currentTarget.value))} />
+    </div>
+    ${nameField}
+    <${OperationChoice} operations=${[...(access.resource_types[type] ?? []), "all"]} />`;
+}
 
 /**
- * @type {Record<string, {label: string, Fields: typeof CustomFields, grants: (fields: Fields, form: FormData) => Grant[]}>}
+ * @type {Record<string, {
+ *   label: string,
+ *   Fields: typeof CustomFields,
+ *   grants: (fields: Fields, form: FormData) => Grant[],
+ * }>}
  */
 const PRESETS = {
   consumer: {
     label: "Consumer",
     Fields: ({ topic }) => html`<${Topics} defaultValue=${topic} />
-      <${Field} label="Group" name="group" placeholder="billing" hint="Empty for a consumer without a group." />`,
+      <${Field} label="Group" name="group" placeholder="billing"
+        hint="Empty for a consumer without a group." />`,
     grants: ({ topics, group }) => [
       ...topicGrants(topics, "consume"),
       ...optionalGrant("group", group, "consume"),
@@ -79,7 +96,8 @@ const PRESETS = {
   producer: {
     label: "Producer",
     Fields: ({ topic }) => html`<${Topics} defaultValue=${topic} />
-      <${Field} label="Transactional id" name="id" hint="Empty for a producer without transactions." />`,
+      <${Field} label="Transactional id" name="id"
+        hint="Empty for a producer without transactions." />`,
     grants: ({ topics, id }) => [
       ...topicGrants(topics, "produce"),
       ...optionalGrant("transactional_id", id, "produce"),
@@ -103,16 +121,11 @@ const PRESETS = {
   custom: {
     label: "Custom",
     Fields: CustomFields,
-    grants: ({ type, name = "" }, form) =>
-      form.has("operations")
-        ? [
-            grant(
-              /** @type {Api.ResourceType} */ (type),
-              name.trim(),
-              ...form.getAll("operations").map(String),
-            ),
-          ]
-        : [],
+    grants: ({ type, name = "" }, form) => {
+      if (!form.has("operations")) return [];
+      const operations = form.getAll("operations").map(String);
+      return [grant(/** @type {Api.ResourceType} */ (type), name.trim(), ...operations)];
+    },
   },
 };
 
@@ -121,20 +134,25 @@ export function CreateAcls({ access, principal = "", topic }) {
   const [preset, setPreset] = useState("consumer");
   const PresetFields = PRESETS[preset].Fields;
   const [type, setType] = useState(/** @type {Api.ResourceType} */ ("topic"));
+
   const change = (/** @type {Fields} */ fields, /** @type {FormData} */ form) => {
     const grants = PRESETS[preset].grants(fields, form);
     const { principal, host } = fields;
     const permission = /** @type {Api.Permission} */ (fields.permission ?? "allow");
     return grants.length ? { principal, permission, host: host.trim() || "*", grants } : null;
   };
+
   return html`<${ChangeDialog} name="create-acls" title="Create ACLs" change=${change}
     done=${({ principal }) => `Created ACLs for ${userName(principal)}.`}>
     <div class="pair">
-      <${Field} label="User" name="principal" required defaultValue=${userName(principal)} placeholder="alice, or * for all" />
-      <${Select} label="Preset" value=${preset} onInput=${(event) => setPreset(event.currentTarget.value)}
+      <${Field} label="User" name="principal" required defaultValue=${userName(principal)}
+        placeholder="alice, or * for all" />
+      <${Select} label="Preset" value=${preset}
+        onInput=${(event) => setPreset(event.currentTarget.value)}
         options=${Object.entries(PRESETS).map(([value, { label }]) => ({ value, label }))} />
     </div>
-    <${PresetFields} key=${preset} access=${access} topic=${topic} type=${type} onType=${setType} />
+    <${PresetFields} key=${preset} access=${access} topic=${topic} type=${type}
+      onType=${setType} />
     <details>
       <summary>Restrict to an address</summary>
       <${Field} label="Address or range" name="host" placeholder="10.1.0.0/16" />
@@ -150,6 +168,7 @@ export function Allow({ question }) {
   const { principal, operation, resource_type: type, resource: name = "", host } = question;
   const [scope, setScope] = useState(/** @type {string} */ (operation));
   const { data: answer } = useApi("acls/check", { ...question, host: host || null });
+
   // A client stops at its first denial, which is usually Describe. A role also covers its next
   // requests.
   const roles = [
@@ -166,6 +185,7 @@ export function Allow({ question }) {
     { value: operation, label: `Only ${operationName(operation)}` },
     ...roles.filter(({ value, fits }) => fits.includes(operation) && types[value].includes(type)),
   ];
+
   /** @type {(fields: Fields) => Api.Change<"create-acls">} */
   const change = ({ group, topics = "", from }) => ({
     principal,
@@ -177,20 +197,27 @@ export function Allow({ question }) {
       ...topicGrants(topics, "produce"),
     ],
   });
-  return html`<${ChangeDialog} name="create-acls" title="Allow a denied operation" submit="Allow" change=${change}
-    done="Created ACLs for ${userName(principal)}.">
+
+  const scopeField =
+    scopes.length > 1 &&
+    html`<${Select} label="Allow" options=${scopes} value=${scope}
+      onInput=${(event) => setScope(event.currentTarget.value)} />`;
+  const groupField =
+    scope === "consume" &&
+    type === "topic" &&
+    html`<${Field} label="Group" name="group" hint="Empty for a consumer without a group." />`;
+  const topicsField =
+    operation === "idempotent_write" &&
+    html`<${Topics} required=${false}
+      hint="The producer was refused before it named a topic. It also needs Write on its topics."
+    />`;
+
+  return html`<${ChangeDialog} name="create-acls" title="Allow a denied operation" submit="Allow"
+    change=${change} done="Created ACLs for ${userName(principal)}.">
     ${answer && html`<${Explanation} question=${question} answer=${answer} />`}
-    ${
-      scopes.length > 1 &&
-      html`<${Select} label="Allow" options=${scopes} value=${scope}
-      onInput=${(event) => setScope(event.currentTarget.value)} />`
-    }
-    ${scope === "consume" && type === "topic" && html`<${Field} label="Group" name="group" hint="Empty for a consumer without a group." />`}
-    ${
-      operation === "idempotent_write" &&
-      html`<${Topics} required=${false}
-      hint="The producer was refused before it named a topic. It also needs Write on its topics." />`
-    }
+    ${scopeField}
+    ${groupField}
+    ${topicsField}
     ${host && html`<${Checkbox} name="from" value=${host} label="Only from ${host}" />`}
   <//>`;
 }
@@ -204,6 +231,7 @@ export function DeleteAcls({ rule }) {
       : rule.operations;
     return operations.length ? { ...rule, operations } : null;
   };
+
   return html`<${ChangeDialog} name="delete-acls" title="Delete ACLs" change=${change}
     done="Deleted ACLs of ${userName(rule.principal)}.">
     ${hasChoice && html`<${OperationChoice} operations=${rule.operations} isChecked />`}

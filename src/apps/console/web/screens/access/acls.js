@@ -31,15 +31,19 @@ const ruleKey = (/** @type {Api.AclRule} */ { principal, permission, resource, h
 
 /**
  * Other props go to `Table`.
- * @param {{access: Api.AccessSummary} & Partial<import("../../ui/table.js").TableProps<Api.AclRule>>} props
+ * @param {{access: Api.AccessSummary} &
+ *   Partial<import("../../ui/table.js").TableProps<Api.AclRule>>} props
  */
 export function RuleTable({ access, ...rest }) {
   const remove = (/** @type {Api.AclRule} */ rule) => {
     const { resource_type, name } = rule.resource;
-    return html`<${Action} id="delete:${ruleKey(rule)}" kind="quiet" icon="trash" denied=${denied(access, "alter")}
+    return html`<${Action} id="delete:${ruleKey(rule)}" kind="quiet" icon="trash"
+      denied=${denied(access, "alter")}
       label="Delete ACLs of ${userName(rule.principal)} for ${resourceText(resource_type, name)}">
-      <${DeleteAcls} rule=${rule} /><//>`;
+      <${DeleteAcls} rule=${rule} />
+    <//>`;
   };
+
   /** @type {Column<Api.AclRule>[]} */
   const columns = [
     {
@@ -64,15 +68,18 @@ export function RuleTable({ access, ...rest }) {
 }
 
 /** @param {{access: Api.AccessSummary, isSelection?: boolean}} props */
-export const NoAcls = ({ access, isSelection }) =>
-  html`<${Empty} icon="access" title=${isSelection ? "No ACL applies" : "No ACLs yet"}>
-    <p>${
-      access.allows_without_acls
-        ? "A resource without any ACLs is open to all users, because allow.everyone.if.no.acl.found is true."
-        : "Without an ACL, only super users have access."
-    }</p>
-    ${!isSelection && html`<${Command} text="ottla acl allow alice consume topic:orders group:billing" />`}
+export function NoAcls({ access, isSelection }) {
+  const consequence = access.allows_without_acls
+    ? "A resource without any ACLs is open to all users, because " +
+      "allow.everyone.if.no.acl.found is true."
+    : "Without an ACL, only super users have access.";
+  const example = "ottla acl allow alice consume topic:orders group:billing";
+
+  return html`<${Empty} icon="access" title=${isSelection ? "No ACL applies" : "No ACLs yet"}>
+    <p>${consequence}</p>
+    ${!isSelection && html`<${Command} text=${example} />`}
   <//>`;
+}
 
 /** @param {Record<"principal" | "resource_type" | "resource", string | null>} props */
 function Selection({ principal, resource_type: type, resource }) {
@@ -83,9 +90,13 @@ function Selection({ principal, resource_type: type, resource }) {
     type &&
       (resource || type === "cluster" ? resourceText(type, resource ?? "") : `${words(type)}s`),
   ];
-  return html`<${Notice} action=${html`<${Button} kind="quiet" icon="close" label="Show all ACLs" onClick=${clear} />`}>
+  const showAll = html`
+    <${Button} kind="quiet" icon="close" label="Show all ACLs" onClick=${clear} />`;
+  const checkHref = href(["access", "check"], { principal, resource_type: type, resource });
+
+  return html`<${Notice} action=${showAll}>
     ACLs that apply to <strong>${subjects.filter(Boolean).join(" and ")}</strong>.${" "}
-    <a href=${href(["access", "check"], { principal, resource_type: type, resource })}>Check a permission</a>
+    <a href=${checkHref}>Check a permission</a>
   <//>`;
 }
 
@@ -99,12 +110,14 @@ export default function Acls({ access }) {
     resource: (resource_type !== "cluster" && resource) || null,
   };
   const isSelection = Boolean(principal || resource_type);
+
   const acls = useApi(
     access.has_authorizer ? "acls" : null,
     { ...list.query, ...selection },
     { everyMs: 10_000 },
   );
   if (!access.has_authorizer) return html`<${NoAuthorizer} />`;
+
   const question = /** @type {import("./parts.js").Question} */ ({
     principal,
     operation,
@@ -112,13 +125,17 @@ export default function Acls({ access }) {
     resource,
     host,
   });
+  const isAllowOpen = dialog === "allow" && principal && operation && resource_type;
+
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter ACLs" />
-      <${Action} id="create" kind="primary" icon="plus" text="Create ACLs" denied=${denied(access, "alter")}>
-        <${CreateAcls} access=${access} principal=${principal} /><//>
+      <${Action} id="create" kind="primary" icon="plus" text="Create ACLs"
+        denied=${denied(access, "alter")}>
+        <${CreateAcls} access=${access} principal=${principal} />
+      <//>
     </div>
-    ${dialog === "allow" && principal && operation && resource_type && html`<${Allow} question=${question} />`}
+    ${isAllowOpen && html`<${Allow} question=${question} />`}
     ${isSelection && html`<${Selection} ...${selection} />`}
     <${Loaded} resource=${acls}>${(page) => html`
       <${RuleTable} access=${access} list=${list} page=${page} isLoading=${acls.isLoading}

@@ -14,16 +14,20 @@ const REASONS = {
   not_allowed: "No ACL allows it.",
 };
 
+/** @param {Api.AclRule} rule */
+function ruleItem({ principal, permission, operations, resource, host }) {
+  const names = operations.map(operationName).join(", ");
+  return html`<li>
+    <${Principal} principal=${principal} />: ${permission} ${names} ·${" "}
+    <${Resource} pattern=${resource} />${host !== "*" && ` · from ${host}`}
+  </li>`;
+}
+
 /** @param {{rules: Api.AclRule[]}} props */
 const Rules = ({ rules }) =>
   rules.length > 0 &&
   html`<ul>
-    ${rules.slice(0, RULES_MAX).map(
-      ({ principal, permission, operations, resource, host }) => html`<li>
-      <${Principal} principal=${principal} />: ${permission} ${operations.map(operationName).join(", ")} ·${" "}
-      <${Resource} pattern=${resource} />${host !== "*" && ` · from ${host}`}
-    </li>`,
-    )}
+    ${rules.slice(0, RULES_MAX).map(ruleItem)}
     ${rules.length > RULES_MAX && html`<li>and ${rules.length - RULES_MAX} more</li>`}
   </ul>`;
 
@@ -33,11 +37,14 @@ export function Explanation({
   answer,
 }) {
   const { decision, is_allowed, acls, other_hosts } = answer;
-  const what = `${operationName(operation)} on ${resourceText(resource_type, resource)}${host ? ` from ${host}` : ""}`;
+  const origin = host ? ` from ${host}` : "";
+  const what = `${operationName(operation)} on ${resourceText(resource_type, resource)}${origin}`;
+  const isClosedByAcls = decision === "not_allowed" && acls.length > 0;
+
   return html`<${Notice} tone=${is_allowed ? "good" : "warn"}
     title="${userName(principal)} ${is_allowed ? "has" : "lacks"} the permission ${what}.">
     ${REASONS[decision]}
-    ${decision === "not_allowed" && acls.length > 0 && " The resource is not open to all users, because it has ACLs:"}
+    ${isClosedByAcls && " The resource is not open to all users, because it has ACLs:"}
     <${Rules} rules=${acls} />
     ${other_hosts.length > 0 && html`<p>For clients at other addresses, these ACLs apply too:</p>`}
     <${Rules} rules=${other_hosts} />

@@ -24,42 +24,65 @@ export function CheckForm({ access, topic }) {
       : "topic";
   /** @type {string[]} */
   const operations = access.resource_types[/** @type {Api.ResourceType} */ (type)] ?? [];
+  const resource = type === "cluster" ? "kafka-cluster" : (query.resource ?? "");
   const input = {
     principal: query.principal?.trim() ?? "",
     operation: operations.includes(query.operation) ? query.operation : operations[0],
     resource_type: type,
-    resource: topic ?? (type === "cluster" ? "kafka-cluster" : (query.resource ?? "")),
+    resource: topic ?? resource,
     host: query.host?.trim() || undefined,
   };
+
   /** @type {import("./parts.js").Question} */
   const question = JSON.parse(useDebounced(JSON.stringify(input), INPUT_DELAY_MS));
   const isComplete = question.principal && question.resource;
   const { data, error, isLoading } = useApi(isComplete ? "acls/check" : null, question);
   // An answer must never appear beside the words of another question.
   const answer = isComplete && !isLoading ? data : undefined;
+
   const bind = (/** @type {string} */ name, value = query[name] ?? "") => ({
     value,
     onInput: (/** @type {FieldEvent} */ event) =>
       setQuery({ [name]: event.currentTarget.value || null }),
   });
+  const typeField =
+    !topic &&
+    html`<${Select} label="Resource type" options=${typeOptions(access)}
+      ...${bind("resource_type", type)} />`;
+  const nameField =
+    !topic &&
+    type !== "cluster" &&
+    html`<${Field} label="Name" placeholder="orders" ...${bind("resource")} />`;
+
+  const andResource = !topic && " and a resource";
+  const prompt = html`<p class="soft">
+    Name a user${andResource} to see the authorizer's decision, and which ACLs cause it.
+  </p>`;
+  const allow =
+    answer?.decision === "not_allowed" &&
+    html`<div class="row">
+      <${Action} id="allow" icon="plus" text="Allow this" denied=${denied(access, "alter")}>
+        <${Allow} question=${question} />
+      <//>
+    </div>`;
+  const command =
+    answer &&
+    html`<div><p class="hint">Equivalent command</p><${Command} text=${answer.command} /></div>`;
+
   return html`<div class="card stack">
     <div class="fields inline">
       <${Field} label="User" placeholder="alice" ...${bind("principal")} />
       <${Select} label="Operation" ...${bind("operation", input.operation)}
         options=${operations.map((value) => ({ value, label: operationName(value) }))} />
-      ${!topic && html`<${Select} label="Resource type" options=${typeOptions(access)} ...${bind("resource_type", type)} />`}
-      ${!topic && type !== "cluster" && html`<${Field} label="Name" placeholder="orders" ...${bind("resource")} />`}
+      ${typeField}
+      ${nameField}
       <${Field} label="From address" placeholder="Optional" ...${bind("host")} />
     </div>
-    ${!isComplete && html`<p class="soft">Name a user${!topic && " and a resource"} to see the authorizer's decision, and which ACLs cause it.</p>`}
+    ${!isComplete && prompt}
     ${error && html`<${Notice} tone="bad">${error.message}<//>`}
     ${answer && html`<${Explanation} question=${question} answer=${answer} />`}
-    ${
-      answer?.decision === "not_allowed" &&
-      html`<div class="row"><${Action} id="allow" icon="plus" text="Allow this" denied=${denied(access, "alter")}>
-      <${Allow} question=${question} /><//></div>`
-    }
-    ${answer && html`<div><p class="hint">Equivalent command</p><${Command} text=${answer.command} /></div>`}
+    ${allow}
+    ${command}
   </div>`;
 }
 

@@ -7,7 +7,12 @@ import { Empty } from "../../ui/feedback.js";
 import { Badge } from "../../ui/value.js";
 
 /**
- * @typedef {{principal: string, operation: Api.Operation, resource_type: Api.ResourceType, resource: string, host?: string}} Question
+ * @typedef {object} Question
+ * @property {string} principal
+ * @property {Api.Operation} operation
+ * @property {Api.ResourceType} resource_type
+ * @property {string} resource
+ * @property {string} [host]
  */
 
 /** "alter_configs" becomes "AlterConfigs", as in Kafka's documentation. */
@@ -46,6 +51,7 @@ export function Resource({ pattern: { resource_type: type, name, pattern_type } 
   if (type === "cluster") return "Cluster";
   const isPrefix = pattern_type === "prefixed";
   if (name === "*" && !isPrefix) return `All ${words(type)}s`;
+
   /** @type {Lookup<Api.ResourceType, string[]>} */
   const screens = { topic: ["topics", name, "access"], group: ["groups", name] };
   const screen = screens[type];
@@ -63,16 +69,23 @@ export const Operations = ({ rule: { permission, operations } }) =>
     )}
   </span>`;
 
+const AUTHORIZER_ADVICE =
+  "This cluster has no authorizer, so it has no ACLs. To use them, add these settings to each " +
+  "node and restart it:";
+const AUTHORIZER_SETTINGS =
+  "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n" +
+  "super.users=User:admin";
+const SUPER_USERS_ADVICE =
+  "Super users may always do everything. List yourself and the principal of the brokers, " +
+  "separated by semicolons. On";
+
 export const NoAuthorizer = () =>
   html`<div class="table"><${Empty} icon="access" title="Every client may do everything">
-    <p>This cluster has no authorizer, so it has no ACLs. To use them, add these settings to each node and restart it:</p>
-    <${Command} text=${"authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:admin"} />
+    <p>${AUTHORIZER_ADVICE}</p>
+    <${Command} text=${AUTHORIZER_SETTINGS} />
+    <p>${SUPER_USERS_ADVICE}${" "}PLAINTEXT listeners, that is <code>User:ANONYMOUS</code>.</p>
     <p>
-      Super users may always do everything. List yourself and the principal of the brokers, separated by semicolons. On
-      ${" "}PLAINTEXT listeners, that is <code>User:ANONYMOUS</code>.
-    </p>
-    <p>
-      <a href=${href(["access", "users"])}>Users</a> and <a href=${href(["access", "quotas"])}>quotas</a> work without an
-      ${" "}authorizer.
+      <a href=${href(["access", "users"])}>Users</a>${" and "}
+      <a href=${href(["access", "quotas"])}>quotas</a> work without an${" "}authorizer.
     </p>
   <//></div>`;

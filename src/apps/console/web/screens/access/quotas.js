@@ -13,7 +13,8 @@ import { Filter, Table, useList } from "../../ui/table.js";
 import { capitalized, denied, userName } from "./parts.js";
 
 /**
- * @typedef {Record<string, string | null>} Entity Names by `user`, `client_id` and `ip`. Null is the default.
+ * Names by `user`, `client_id` and `ip`. Null is the default.
+ * @typedef {Record<string, string | null>} Entity
  */
 
 const INPUT_DELAY_MS = 200;
@@ -88,6 +89,7 @@ function SetQuota({ initial, isFixed }) {
   const [names, setNames] = useState(initial);
   // A field shows the current limit until the user edits it.
   const [edits, setEdits] = useState(/** @type {Record<string, string>} */ ({}));
+
   const kinds = scope.split(",");
   const entity = Object.fromEntries(kinds.map((kind) => [kind, names[kind] || null]));
   const query = JSON.stringify(Object.fromEntries(kinds.map((kind) => [kind, names[kind] ?? ""])));
@@ -96,6 +98,7 @@ function SetQuota({ initial, isFixed }) {
   const offered = Object.keys(LIMITS).filter(
     (name) => (name === "connection_creation_rate") === (scope === "ip"),
   );
+
   const change = () => {
     const parse = (/** @type {string} */ name) => parseLimit(name, edits[name]);
     const changed = offered.filter(
@@ -105,25 +108,27 @@ function SetQuota({ initial, isFixed }) {
       ? { entity, limits: Object.fromEntries(changed.map((name) => [name, parse(name)])) }
       : null;
   };
-  const nameField = (
-    /** @type {string} */ kind,
-  ) => html`<${Field} key=${kind} label=${KINDS[kind].label} value=${names[kind] ?? ""}
-    placeholder="All other ${KINDS[kind].many}"
-    onInput=${(event) => setNames({ ...names, [kind]: event.currentTarget.value })} />`;
-  const limitField = (
-    /** @type {string} */ name,
-  ) => html`<${Field} key=${name} label=${LIMITS[name].label} hint=${LIMITS[name].hint}
-    placeholder="Not set" value=${edits[name] ?? current[name] ?? ""}
-    onInput=${(event) => setEdits({ ...edits, [name]: event.currentTarget.value })} />`;
-  return html`<${ChangeDialog} name="edit-quota" title=${isFixed ? `Quota of ${entityText(entity)}` : "Set a quota"}
+
+  const nameField = (/** @type {string} */ kind) =>
+    html`<${Field} key=${kind} label=${KINDS[kind].label} value=${names[kind] ?? ""}
+      placeholder="All other ${KINDS[kind].many}"
+      onInput=${(event) => setNames({ ...names, [kind]: event.currentTarget.value })} />`;
+  const limitField = (/** @type {string} */ name) =>
+    html`<${Field} key=${name} label=${LIMITS[name].label} hint=${LIMITS[name].hint}
+      placeholder="Not set" value=${edits[name] ?? current[name] ?? ""}
+      onInput=${(event) => setEdits({ ...edits, [name]: event.currentTarget.value })} />`;
+  const entityFields =
+    !isFixed &&
+    html`
+      <${Select} label="Applies to" options=${SCOPES} value=${scope}
+        onInput=${(event) => setScope(event.currentTarget.value)} />
+      <div class="pair">${kinds.map(nameField)}</div>`;
+
+  return html`<${ChangeDialog} name="edit-quota"
+    title=${isFixed ? `Quota of ${entityText(entity)}` : "Set a quota"}
     submit="Apply" change=${change} done="Changed the quota of ${entityText(entity)}."
     onClose=${() => setQuery({ dialog: null, user: null, client_id: null })}>
-    ${
-      !isFixed &&
-      html`<${Select} label="Applies to" options=${SCOPES} value=${scope}
-        onInput=${(event) => setScope(event.currentTarget.value)} />
-      <div class="pair">${kinds.map(nameField)}</div>`
-    }
+    ${entityFields}
     <div class="pair">${offered.map(limitField)}</div>
   <//>`;
 }
@@ -133,21 +138,29 @@ function name({ entity }) {
   const { user, client_id } = entity;
   const text = capitalized(entityText(entity));
   if (!user && !client_id) return text;
-  return html`<a href=${href(["clients"], { principal: user && `User:${user}`, client_id })}>${text}</a>`;
+
+  const clientsHref = href(["clients"], { principal: user && `User:${user}`, client_id });
+  return html`<a href=${clientsHref}>${text}</a>`;
 }
 
 /** @type {(quota: Api.Quota, reason: string | null) => Children} */
 function actions({ entity, limits }, reason) {
-  const [key, text] = [JSON.stringify(entity), entityText(entity)];
+  const key = JSON.stringify(entity);
+  const text = entityText(entity);
   const removal = () => ({
     entity,
     limits: Object.fromEntries(Object.keys(limits).map((name) => [name, null])),
   });
+
   return html`
-    <${Action} id="edit:${key}" kind="quiet" icon="edit" label="Edit the quota of ${text}" denied=${reason}>
-      <${SetQuota} initial=${entity} isFixed /><//>
-    <${Action} id="remove:${key}" kind="quiet" icon="trash" label="Remove the quota of ${text}" denied=${reason}>
-      <${ChangeDialog} name="edit-quota" title="Remove quota" change=${removal} done="Removed the quota of ${text}." />
+    <${Action} id="edit:${key}" kind="quiet" icon="edit" label="Edit the quota of ${text}"
+      denied=${reason}>
+      <${SetQuota} initial=${entity} isFixed />
+    <//>
+    <${Action} id="remove:${key}" kind="quiet" icon="trash" label="Remove the quota of ${text}"
+      denied=${reason}>
+      <${ChangeDialog} name="edit-quota" title="Remove quota" change=${removal}
+        done="Removed the quota of ${text}." />
     <//>`;
 }
 
@@ -165,9 +178,14 @@ const columns = (quotas, reason) => [
   { label: "Actions", isAction: true, cell: (quota) => actions(quota, reason) },
 ];
 
+const PURPOSE =
+  "A quota limits the traffic of a user, a client id or an address. Each broker delays the " +
+  "clients that exceed it.";
+const SCOPE_HINT = "Each limit applies on each broker. The most specific quota of a client counts.";
+
 const NoQuotas = () =>
   html`<${Empty} icon="clock" title="No quotas">
-    <p>A quota limits the traffic of a user, a client id or an address. Each broker delays the clients that exceed it.</p>
+    <p>${PURPOSE}</p>
     <${Command} text="ottla quota set --user alice producer_byte_rate=10MiB" />
   <//>`;
 
@@ -178,6 +196,7 @@ export default function Quotas({ access }) {
   const quotas = useApi("quotas", list.query, { everyMs: 10_000 });
   const reason = denied(access, "alter_configs");
   const initial = { ...(user && { user: userName(user) }), ...(client_id && { client_id }) };
+
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter quotas" />
@@ -185,8 +204,9 @@ export default function Quotas({ access }) {
         <${SetQuota} initial=${initial} /><//>
     </div>
     <${Loaded} resource=${quotas}>${(page) => html`
-      <${Table} caption="Quotas" columns=${columns(page.items, reason)} rowKey=${({ entity }) => JSON.stringify(entity)}
-        list=${list} page=${page} isLoading=${quotas.isLoading} empty=${html`<${NoQuotas} />`} />
-      ${page.total > 0 && html`<p class="hint">Each limit applies on each broker. The most specific quota of a client counts.</p>`}`}
+      <${Table} caption="Quotas" columns=${columns(page.items, reason)}
+        rowKey=${({ entity }) => JSON.stringify(entity)} list=${list} page=${page}
+        isLoading=${quotas.isLoading} empty=${html`<${NoQuotas} />`} />
+      ${page.total > 0 && html`<p class="hint">${SCOPE_HINT}</p>`}`}
     <//>`;
 }

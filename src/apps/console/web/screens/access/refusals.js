@@ -15,8 +15,11 @@ export function AclRefusalTable({ list, topic }) {
     { ...list.query, topic, only_denials: "true" },
     { everyMs: 5000 },
   );
-  const empty = html`<${Empty} icon="good" title="No request has lacked a permission" level=${topic ? "3" : "2"}>
-    <p>Each broker remembers its last 1,000 refusals until it restarts.</p><//>`;
+  const empty = html`<${Empty} icon="good" title="No request has lacked a permission"
+    level=${topic ? "3" : "2"}>
+    <p>Each broker remembers its last 1,000 refusals until it restarts.</p>
+  <//>`;
+
   return html`<${Loaded} resource=${refusals}>${(page) => html`
     <${RefusalTable} list=${list} page=${page} empty=${empty} />`}
   <//>`;

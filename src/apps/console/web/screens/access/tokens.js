@@ -37,20 +37,23 @@ const COLUMNS = [
   {
     label: "Actions",
     isAction: true,
-    cell: ({
-      id,
-      may_expire,
-    }) => html`<${Action} id="expire:${id}" kind="quiet" icon="trash" label="Expire token ${id}"
-      denied=${!may_expire && "Only the owner and the renewers can expire a token."}>
-      <${ChangeDialog} name="expire-token" title="Expire token" change=${() => ({ token: id })} done="Expired token ${id}." />
-    <//>`,
+    cell: ({ id, may_expire }) => html`
+      <${Action} id="expire:${id}" kind="quiet" icon="trash" label="Expire token ${id}"
+        denied=${!may_expire && "Only the owner and the renewers can expire a token."}>
+        <${ChangeDialog} name="expire-token" title="Expire token" change=${() => ({ token: id })}
+          done="Expired token ${id}." />
+      <//>`,
   },
 ];
+
+const PURPOSE =
+  "A delegation token lets a process log in as its owner for a limited time, without the " +
+  "owner's password.";
 
 /** @param {{title: string, children: Children}} props */
 const NoTokens = ({ title, children }) =>
   html`<${Empty} icon="lock" title=${title}>
-    <p>A delegation token lets a process log in as its owner for a limited time, without the owner's password.</p>
+    <p>${PURPOSE}</p>
     <p>${children}</p>
   <//>`;
 
@@ -58,13 +61,18 @@ export default function Tokens() {
   const list = useList({ sort: "expires_ms" });
   const tokens = useApi("tokens", list.query, { everyMs: 10_000 });
   if (tokens.error?.code === "disabled") {
-    return html`<div class="table"><${NoTokens} title="Tokens are not available">${tokens.error.message}<//></div>`;
+    return html`<div class="table">
+      <${NoTokens} title="Tokens are not available">${tokens.error.message}<//>
+    </div>`;
   }
-  const empty = html`<${NoTokens} title="No tokens">Create one with <code>kafka-delegation-tokens.sh</code>.<//>`;
+
+  const empty = html`<${NoTokens} title="No tokens">
+    Create one with <code>kafka-delegation-tokens.sh</code>.
+  <//>`;
   return html`
     <div class="toolbar"><${Filter} list=${list} label="Filter tokens" /></div>
     <${Loaded} resource=${tokens}>${(page) => html`
-      <${Table} caption="Delegation tokens" columns=${COLUMNS} rowKey=${({ id }) => id} list=${list} page=${page}
-        isLoading=${tokens.isLoading} empty=${empty} />`}
+      <${Table} caption="Delegation tokens" columns=${COLUMNS} rowKey=${({ id }) => id}
+        list=${list} page=${page} isLoading=${tokens.isLoading} empty=${empty} />`}
     <//>`;
 }

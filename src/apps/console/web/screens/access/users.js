@@ -18,10 +18,12 @@ function SetPassword({ user }) {
     if (password !== repeated) throw new Error("The two passwords differ.");
     return { user: user ?? name.trim(), password };
   };
+  const done = (/** @type {{user: string}} */ applied) =>
+    user ? `Changed the password of ${user}.` : `Created user ${applied.user}.`;
   const secret = { type: "password", required: true, autocomplete: "new-password" };
+
   return html`<${ChangeDialog} name=${user ? "change-password" : "create-user"} change=${change}
-    title=${user ? "Change password" : "Create user"}
-    done=${(change) => (user ? `Changed the password of ${user}.` : `Created user ${change.user}.`)}>
+    title=${user ? "Change password" : "Create user"} done=${done}>
     ${!user && html`<${Field} label="Name" name="name" required placeholder="alice" />`}
     <div class="pair">
       <${Field} label="Password" name="password" ...${secret} />
@@ -34,7 +36,8 @@ function SetPassword({ user }) {
 function quotaLink({ principal }) {
   if (!principal.startsWith("User:") || principal === "User:*") return null;
   const user = userName(principal);
-  return html`<a href=${href(["access", "quotas"], { dialog: "set", user })} aria-label="Edit the quota of ${user}">Edit</a>`;
+  return html`<a href=${href(["access", "quotas"], { dialog: "set", user })}
+    aria-label="Edit the quota of ${user}">Edit</a>`;
 }
 
 /** @type {(reason: string | null) => Column<Api.UserRow>[]} */
@@ -60,26 +63,33 @@ const columns = (reason) => [
     label: "Actions",
     isAction: true,
     cell: ({ principal, mechanisms }) => {
+      if (mechanisms.length === 0) return false;
+
       const user = userName(principal);
-      return (
-        mechanisms.length > 0 &&
-        html`
-        <${Action} id="password:${user}" kind="quiet" icon="edit" label="Change the password of ${user}" denied=${reason}>
-          <${SetPassword} user=${user} /><//>
-        <${Action} id="delete:${user}" kind="quiet" icon="trash" label="Delete user ${user}" denied=${reason}>
-          <${ChangeDialog} name="delete-user" title="Delete user" change=${() => ({ user })} done="Deleted user ${user}." />
-        <//>`
-      );
+      return html`
+        <${Action} id="password:${user}" kind="quiet" icon="edit"
+          label="Change the password of ${user}" denied=${reason}>
+          <${SetPassword} user=${user} />
+        <//>
+        <${Action} id="delete:${user}" kind="quiet" icon="trash" label="Delete user ${user}"
+          denied=${reason}>
+          <${ChangeDialog} name="delete-user" title="Delete user" change=${() => ({ user })}
+            done="Deleted user ${user}." />
+        <//>`;
     },
   },
 ];
 
+const LOGIN_ADVICE =
+  "Users with a SCRAM password or with ACLs appear here. To log in with a password, a client " +
+  "needs a listener that";
+const OTHER_USERS_HINT =
+  "The console manages SCRAM passwords. Other users are listed because they have ACLs; they may " +
+  "log in";
+
 const NoUsers = () =>
   html`<${Empty} icon="user" title="No users yet">
-    <p>
-      Users with a SCRAM password or with ACLs appear here. To log in with a password, a client needs a listener that
-      ${" "}enables SCRAM-SHA-256 or SCRAM-SHA-512.
-    </p>
+    <p>${LOGIN_ADVICE}${" "}enables SCRAM-SHA-256 or SCRAM-SHA-512.</p>
     <${Command} text="ottla user create alice" />
   <//>`;
 
@@ -88,15 +98,17 @@ export default function Users({ access }) {
   const list = useList({ sort: "principal" });
   const users = useApi("users", list.query, { everyMs: 10_000 });
   const reason = denied(access, "alter");
+
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter users" />
-      <${Action} id="create" kind="primary" icon="plus" text="Create user" denied=${reason}><${SetPassword} /><//>
+      <${Action} id="create" kind="primary" icon="plus" text="Create user" denied=${reason}>
+        <${SetPassword} />
+      <//>
     </div>
     <${Loaded} resource=${users}>${(page) => html`
-      <${Table} caption="Users" columns=${columns(reason)} rowKey=${({ principal }) => principal} list=${list}
-        page=${page} isLoading=${users.isLoading} empty=${html`<${NoUsers} />`} />
-      <p class="hint">The console manages SCRAM passwords. Other users are listed because they have ACLs; they may log in
-        ${" "}with PLAIN, a certificate, Kerberos or OAuth.</p>`}
+      <${Table} caption="Users" columns=${columns(reason)} rowKey=${({ principal }) => principal}
+        list=${list} page=${page} isLoading=${users.isLoading} empty=${html`<${NoUsers} />`} />
+      <p class="hint">${OTHER_USERS_HINT}${" "}with PLAIN, a certificate, Kerberos or OAuth.</p>`}
     <//>`;
 }

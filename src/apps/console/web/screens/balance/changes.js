@@ -56,14 +56,18 @@ export function BalanceNow() {
       : /** @type {"all" | "leaders"} */ (fields.scope),
     rate_bytes_per_s: rateOf(fields),
   });
-  return html`<${ChangeDialog} name="balance" title="Balance the brokers" submit="Start" done="Requested the moves."
+  const brokersField =
+    scope === "fill" &&
+    html`<${Field} label="Brokers" name="brokers" required
+      pattern="[0-9]{1,9}([, ]+[0-9]{1,9})*[, ]*"
+      hint="Ids such as 7, 8. Replicas move only to these brokers." />`;
+
+  return html`<${ChangeDialog} name="balance" title="Balance the brokers" submit="Start"
+    done="Requested the moves."
     change=${(fields) => (fields.scope === "fill" && !fields.brokers ? null : change(fields))}>
-    <${Select} label="Goal" name="scope" options=${SCOPES} onInput=${(event) => setScope(event.currentTarget.value)} />
-    ${
-      scope === "fill" &&
-      html`<${Field} label="Brokers" name="brokers" required pattern="[0-9]{1,9}([, ]+[0-9]{1,9})*[, ]*"
-        hint="Ids such as 7, 8. Replicas move only to these brokers." />`
-    }
+    <${Select} label="Goal" name="scope" options=${SCOPES}
+      onInput=${(event) => setScope(event.currentTarget.value)} />
+    ${brokersField}
     ${scope !== "leaders" && html`<${RateField} />`}
   <//>`;
 }
@@ -75,23 +79,25 @@ export const Pause = ({ isPaused }) =>
     done="${isPaused ? "Paused" : "Resumed"} the balancer." />`;
 
 export const Stop = () =>
-  html`<${ChangeDialog} name="stop-balancer" title="Stop the balancer" submit="Stop" change=${() => ({})}
-    done="Stopped the balancer." />`;
+  html`<${ChangeDialog} name="stop-balancer" title="Stop the balancer" submit="Stop"
+    change=${() => ({})} done="Stopped the balancer." />`;
 
 /** @param {{enabled: string[]}} props */
-export const Automate = ({ enabled }) =>
-  html`<${ChangeDialog} name="automate-balancer" title="Automation" submit="Apply" done="Changed the automation."
+export function Automate({ enabled }) {
+  const checkboxes = Object.entries(KINDS).map(
+    ([kind, [name, effect]]) =>
+      html`<${Checkbox} name="kind" value=${kind} defaultChecked=${enabled.includes(kind)}
+        label=${html`<strong>${name}.</strong> ${effect}`} />`,
+  );
+
+  return html`<${ChangeDialog} name="automate-balancer" title="Automation" submit="Apply"
+    done="Changed the automation."
     change=${(_, form) => ({ kinds: form.getAll("kind").map(String) })}>
     <div class="choices" role="group" aria-label="Work that starts without a request">
-      ${Object.entries(KINDS).map(
-        ([
-          kind,
-          [name, effect],
-        ]) => html`<${Checkbox} name="kind" value=${kind} defaultChecked=${enabled.includes(kind)}
-          label=${html`<strong>${name}.</strong> ${effect}`} />`,
-      )}
+      ${checkboxes}
     </div>
   <//>`;
+}
 
 /** @param {{broker: number, path?: string}} props */
 export function Decommission({ broker, path }) {
@@ -101,8 +107,10 @@ export function Decommission({ broker, path }) {
     relaxes_racks: "relax" in fields,
     rate_bytes_per_s: rateOf(fields),
   });
-  return html`<${ChangeDialog} name="decommission" title="Decommission ${path ? "log directory" : "broker"}"
-    submit="Decommission" change=${change} done="Requested the decommission." onApplied=${showProgress}>
+
+  return html`<${ChangeDialog} name="decommission"
+    title="Decommission ${path ? "log directory" : "broker"}" submit="Decommission"
+    change=${change} done="Requested the decommission." onApplied=${showProgress}>
     <${RateField} />
     <${Checkbox} name="relax" label="Let replicas share a rack if no other rack has room" />
   <//>`;
@@ -110,8 +118,9 @@ export function Decommission({ broker, path }) {
 
 /** @param {{broker: number, path?: string}} props */
 export const CancelDecommission = ({ broker, path }) =>
-  html`<${ChangeDialog} name="cancel-decommission" title="Cancel the decommission" submit="Keep it in use"
-    change=${() => ({ broker, log_dir: path ?? null })} done="Cancelled the decommission." />`;
+  html`<${ChangeDialog} name="cancel-decommission" title="Cancel the decommission"
+    submit="Keep it in use" change=${() => ({ broker, log_dir: path ?? null })}
+    done="Cancelled the decommission." />`;
 
 /** @param {{broker: number}} props */
 export function BeginMaintenance({ broker }) {
@@ -124,11 +133,13 @@ export function BeginMaintenance({ broker }) {
       allows_unavailable: "allow" in fields,
     };
   };
-  return html`<${ChangeDialog} name="begin-maintenance" title="Begin maintenance" submit="Begin" change=${change}
-    done="Broker ${broker} can be stopped.">
+
+  return html`<${ChangeDialog} name="begin-maintenance" title="Begin maintenance" submit="Begin"
+    change=${change} done="Broker ${broker} can be stopped.">
     <${Field} label="Duration" name="duration" required defaultValue="1h"
       hint="Such as 30min or 8h. The maintenance then ends by itself." />
-    <${Checkbox} name="allow" label="Accept an interruption of partitions or a quorum with too few members" />
+    <${Checkbox} name="allow"
+      label="Accept an interruption of partitions or a quorum with too few members" />
   <//>`;
 }
 
@@ -144,8 +155,10 @@ export function SetReplicationFactor({ topic: { name, replication_factor: curren
     replication_factor: Number(fields.factor),
     rate_bytes_per_s: rateOf(fields),
   });
-  return html`<${ChangeDialog} name="set-replication-factor" title="Change the replication factor" submit="Apply"
-    change=${change} done="Requested the change of ${name}." onApplied=${showProgress}>
+
+  return html`<${ChangeDialog} name="set-replication-factor" title="Change the replication factor"
+    submit="Apply" change=${change} done="Requested the change of ${name}."
+    onApplied=${showProgress}>
     <${Field} label="Replication factor" name="factor" type="number" required min="1" max="32767"
       hint="Each partition has ${plural(current, "replica")}." />
     <${RateField} />

@@ -10,7 +10,8 @@ import { brokerHref, brokerLinks } from "../cluster/findings.js";
 
 /** @typedef {Column<Api.BrokerBalance>} BrokerColumn */
 /**
- * @typedef {Pick<Api.Move, "topic" | "partition" | "from" | "to"> & Partial<Api.Move>} AnyMove Running or planned.
+ * A running or a planned move.
+ * @typedef {Pick<Api.Move, "topic" | "partition" | "from" | "to"> & Partial<Api.Move>} AnyMove
  */
 
 const BROKERS_PER_PAGE = 15;
@@ -37,15 +38,23 @@ const CAUSES = {
 };
 
 const perSecond = (/** @type {number} */ value) => `${bytes(value)}/s`;
-const signed = (/** @type {number} */ value) =>
-  `${value >= 0.5 ? "+" : value <= -0.5 ? "−" : ""}${integer(Math.round(Math.abs(value)))}%`;
+
+function signed(/** @type {number} */ value) {
+  const magnitude = `${integer(Math.round(Math.abs(value)))}%`;
+  if (value >= 0.5) return `+${magnitude}`;
+  if (value <= -0.5) return `−${magnitude}`;
+  return magnitude;
+}
 
 /**
  * Shows a figure of a broker, and its value after the plan if that differs.
- * @type {(broker: Api.BrokerBalance, field: Exclude<keyof Api.Load, "deviation_of">, format: (value: number) => string) => Children}
+ * @param {Api.BrokerBalance} broker
+ * @param {Exclude<keyof Api.Load, "deviation_of">} field
+ * @param {(value: number) => string} format
  */
 function change({ before, after }, field, format) {
-  const [old, next] = [format(before[field]), format(after[field])];
+  const old = format(before[field]);
+  const next = format(after[field]);
   return old === next ? old : html`<span class="soft">${old} →</span> ${next}`;
 }
 
@@ -72,10 +81,16 @@ const figure = (label, field, format, options) => ({
  */
 function deviation(broker, tolerance) {
   if (broker.state !== "active") return NONE;
+
   const { deviation_percent: value, deviation_of: figure } = broker.before;
-  const [old, next] = [signed(value), signed(broker.after.deviation_percent)];
-  return html`<${Bar} ratio=${0.5 + value / 200} mark=${0.5} tone=${Math.round(Math.abs(value)) > tolerance ? "warn" : undefined}>
-    <span class="deviation">${old} ${figure === "clients" ? "client traffic" : figure}${old !== next && ` → ${next}`}</span><//>`;
+  const old = signed(value);
+  const next = signed(broker.after.deviation_percent);
+  const figureName = figure === "clients" ? "client traffic" : figure;
+  const tone = Math.round(Math.abs(value)) > tolerance ? "warn" : undefined;
+
+  return html`<${Bar} ratio=${0.5 + value / 200} mark=${0.5} tone=${tone}>
+    <span class="deviation">${old} ${figureName}${old !== next && ` → ${next}`}</span>
+  <//>`;
 }
 
 /** @returns {BrokerColumn[]} */
@@ -98,6 +113,7 @@ function brokerColumns(
     isNumeric: true,
     cell: ({ broker }) => (broker in throttles ? perSecond(throttles[broker]) : NONE),
   };
+
   return [
     {
       label: "Broker",
@@ -128,13 +144,19 @@ export function Brokers({ balance }) {
   const first = isLong
     ? { sort: "deviation_percent", order: /** @type {const} */ ("desc") }
     : { sort: "broker" };
-  const [list, columns] = [useList({ ...first, limit: BROKERS_PER_PAGE }), brokerColumns(balance)];
+  const list = useList({ ...first, limit: BROKERS_PER_PAGE });
+  const columns = brokerColumns(balance);
+  const searchText = (/** @type {Api.BrokerBalance} */ { broker, rack, state }) =>
+    `${broker} ${rack ?? ""} ${state}`;
+
   const meaning =
-    "The deviation names the figure that is farthest from the broker's share: −50% leaders means half as many leaders as its share.";
-  return html`<${Section} title="Brokers" description=${moves ? `Now, and after the remaining moves. ${meaning}` : meaning}
+    "The deviation names the figure that is farthest from the broker's share: −50% leaders means " +
+    "half as many leaders as its share.";
+  return html`<${Section} title="Brokers"
+    description=${moves ? `Now, and after the remaining moves. ${meaning}` : meaning}
     actions=${isLong && html`<${Filter} list=${list} label="Filter brokers" />`}>
-    <${Table} caption="Load of the brokers" columns=${columns} rowKey=${({ broker }) => broker} list=${list}
-      page=${localPage(list, brokers, columns, ({ broker, rack, state }) => `${broker} ${rack ?? ""} ${state}`)} />
+    <${Table} caption="Load of the brokers" columns=${columns} rowKey=${({ broker }) => broker}
+      list=${list} page=${localPage(list, brokers, columns, searchText)} />
   <//>`;
 }
 
@@ -190,29 +212,39 @@ const PLANNED_COLUMNS = [
 
 /**
  * @template {AnyMove} T
- * @param {{title: string, prefix: string, columns: Column<T>[], moves: {items: T[], total: number}}} props
+ * @param {object} props
+ * @param {string} props.title
+ * @param {string} props.prefix Prefix of the list's URL parameters.
+ * @param {Column<T>[]} props.columns
+ * @param {{items: T[], total: number}} props.moves
  */
 function Moves({ title, prefix, columns, moves: { items, total } }) {
   const list = useList({ prefix, limit: MOVES_PER_PAGE });
   const description =
     total > items.length &&
-    html`The first ${integer(items.length)} of ${integer(total)}. <code>ottla balance status -o json</code> lists all.`;
+    html`The first ${integer(items.length)} of ${integer(total)}${". "}
+      <code>ottla balance status -o json</code> lists all.`;
+
   // The list shrinks while its last page is open.
   const lastOffset = Math.floor((items.length - 1) / MOVES_PER_PAGE) * MOVES_PER_PAGE;
   const shown = {
     ...list,
     query: { ...list.query, offset: Math.min(list.query.offset, lastOffset) },
   };
+
   return html`<${Section} title=${title} description=${description}>
-    <${Table} caption=${title} columns=${columns} rowKey=${({ topic, partition }) => `${topic}-${partition}`}
+    <${Table} caption=${title} columns=${columns}
+      rowKey=${({ topic, partition }) => `${topic}-${partition}`}
       list=${shown} page=${localPage(shown, items, columns)} />
   <//>`;
 }
 
 /** @param {{moves: Api.Balance["running"]}} props */
 export const Running = ({ moves }) =>
-  html`<${Moves} title="Running moves" prefix="running_" columns=${RUNNING_COLUMNS} moves=${moves} />`;
+  html`<${Moves} title="Running moves" prefix="running_" columns=${RUNNING_COLUMNS}
+    moves=${moves} />`;
 
 /** @param {{moves: Api.Balance["planned"]}} props */
 export const Planned = ({ moves }) =>
-  html`<${Moves} title="Planned moves" prefix="planned_" columns=${PLANNED_COLUMNS} moves=${moves} />`;
+  html`<${Moves} title="Planned moves" prefix="planned_" columns=${PLANNED_COLUMNS}
+    moves=${moves} />`;

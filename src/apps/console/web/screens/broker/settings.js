@@ -30,16 +30,23 @@ const isDynamic = (/** @type {Api.BrokerSetting} */ { source }) =>
 function value(setting) {
   if (setting.is_sensitive)
     return html`<span class="soft">${setting.source === "default" ? "not set" : "hidden"}</span>`;
-  const hasDefault = isDynamic(setting) && setting.default !== null;
-  return html`<${SettingValue} name=${setting.name} value=${setting.value} />
-    ${hasDefault && html`<small>After a reset: <${SettingValue} name=${setting.name} value=${setting.default} /></small>`}`;
+
+  const afterReset =
+    isDynamic(setting) &&
+    setting.default !== null &&
+    html`<small>
+      After a reset: <${SettingValue} name=${setting.name} value=${setting.default} />
+    </small>`;
+  return html`<${SettingValue} name=${setting.name} value=${setting.value} />${afterReset}`;
 }
 
 /** @param {Api.BrokerSetting} setting */
 const source = (setting) =>
   setting.source === "default"
     ? html`<span class="soft">${SOURCES.default}</span>`
-    : html`<${Badge} tone=${isDynamic(setting) ? "info" : undefined}>${SOURCES[setting.source]}<//>`;
+    : html`<${Badge} tone=${isDynamic(setting) ? "info" : undefined}>
+        ${SOURCES[setting.source]}
+      <//>`;
 
 /** @param {{broker: number, setting: Api.BrokerSetting}} props */
 function EditSetting({ broker, setting }) {
@@ -49,6 +56,7 @@ function EditSetting({ broker, setting }) {
   const [wantsReset, setReset] = useState(false);
   const isSetInScope = setting.source === scope;
   const isReset = wantsReset && isSetInScope;
+
   // A sensitive value is unknown to the page, so an empty field leaves it unchanged.
   const current = setting.value ?? "";
   const change = (/** @type {Fields} */ { value }) => {
@@ -57,31 +65,35 @@ function EditSetting({ broker, setting }) {
       ? null
       : { broker: scope === "broker" ? broker : null, settings: { [name]: next } };
   };
+
   const scopes = [
     { value: "cluster", label: "All brokers" },
     { value: "broker", label: `Only broker ${broker}` },
   ];
+  const isOverridden = scope === "cluster" && setting.source === "broker";
+  const scopeField =
+    setting.scope === "cluster" &&
+    html`<${Select} label="Applies to" options=${scopes} value=${scope}
+      hint=${isOverridden && `Broker ${broker} keeps its own value.`}
+      onInput=${(event) => setScope(event.currentTarget.value)} />`;
+
   const field = { label: "Value", name: "value", defaultValue: current, disabled: isReset };
-  return html`<${ChangeDialog} name="edit-broker-settings" title="Edit ${name}" submit="Apply" change=${change}
-    done="Changed ${name}.">
+  const valueField =
+    setting.type === "boolean"
+      ? html`<${Select} ...${field} options=${BOOLEANS} />`
+      : html`<${Field} ...${field} isCode type=${setting.is_sensitive ? "password" : "text"}
+          hint=${settingHint(name)} onFocus=${(event) => event.currentTarget.select()} />`;
+  const resetField =
+    isSetInScope &&
+    html`<${Checkbox} label="Reset this setting" checked=${isReset}
+      onInput=${(event) => setReset(event.currentTarget.checked)} />`;
+
+  return html`<${ChangeDialog} name="edit-broker-settings" title="Edit ${name}" submit="Apply"
+    change=${change} done="Changed ${name}.">
     ${setting.doc && html`<p class="soft"><${Doc} text=${setting.doc} /></p>`}
-    ${
-      setting.type === "boolean"
-        ? html`<${Select} ...${field} options=${BOOLEANS} />`
-        : html`<${Field} ...${field} isCode type=${setting.is_sensitive ? "password" : "text"} hint=${settingHint(name)}
-          onFocus=${(event) => event.currentTarget.select()} />`
-    }
-    ${
-      setting.scope === "cluster" &&
-      html`<${Select} label="Applies to" options=${scopes} value=${scope}
-        hint=${scope === "cluster" && setting.source === "broker" && `Broker ${broker} keeps its own value.`}
-        onInput=${(event) => setScope(event.currentTarget.value)} />`
-    }
-    ${
-      isSetInScope &&
-      html`<${Checkbox} label="Reset this setting" checked=${isReset}
-        onInput=${(event) => setReset(event.currentTarget.checked)} />`
-    }
+    ${valueField}
+    ${scopeField}
+    ${resetField}
   <//>`;
 }
 
@@ -90,13 +102,16 @@ export default function Settings({ broker, denied }) {
   const list = useList();
   const { changed, editable } = useRoute().query;
   const resource = useApi("cluster/settings", { broker: broker.id });
+
   const edit = (/** @type {Api.BrokerSetting} */ setting) => {
     const isStatic = setting.scope === "none";
     const reason = isStatic
       ? `Change ${setting.name} in server.properties, and restart the broker.`
       : denied("alter_configs");
-    return html`<${Action} id="edit:${setting.name}" kind="quiet" icon=${isStatic ? "lock" : "edit"}
-      label="Edit ${setting.name}" denied=${reason}><${EditSetting} broker=${broker.id} setting=${setting} /><//>`;
+    return html`<${Action} id="edit:${setting.name}" kind="quiet"
+      icon=${isStatic ? "lock" : "edit"} label="Edit ${setting.name}" denied=${reason}>
+      <${EditSetting} broker=${broker.id} setting=${setting} />
+    <//>`;
   };
   /** @type {Column<Api.BrokerSetting>[]} */
   const columns = [
@@ -109,6 +124,7 @@ export default function Settings({ broker, denied }) {
     { label: "Source", isOptional: true, cell: source },
     { label: "Actions", isAction: true, cell: edit },
   ];
+
   const page = (/** @type {Api.BrokerSetting[]} */ settings) => {
     const wanted = settings.filter(
       ({ source, scope }) => (!changed || source !== "default") && (!editable || scope !== "none"),
@@ -118,6 +134,7 @@ export default function Settings({ broker, denied }) {
     );
     return localPage(list, rows, columns, ({ name, doc }) => `${name} ${doc ?? ""}`);
   };
+
   return html`
     <div class="toolbar">
       <${Filter} list=${list} label="Filter settings" />
@@ -127,7 +144,8 @@ export default function Settings({ broker, denied }) {
         onChange=${(event) => list.set({ editable: event.currentTarget.checked })} />
     </div>
     <${Loaded} resource=${resource}>${({ settings }) => html`
-      <${Table} caption="Settings" columns=${columns} rowKey=${({ name }) => name} list=${list} page=${page(settings)}
+      <${Table} caption="Settings" columns=${columns} rowKey=${({ name }) => name} list=${list}
+        page=${page(settings)}
         empty=${html`<${Empty} icon="settings" title="No setting passes these filters" />`} />`}
     <//>`;
 }

@@ -36,6 +36,8 @@ function diskState(/** @type {Disk} */ { state, isDraining }) {
   return html`<${Badge} tone="bad" title=${state}>Failed<//>`;
 }
 
+const NO_ESTIMATE = "An estimate needs 30 minutes of history in which the free space shrinks";
+
 /** @type {Column<Disk>[]} */
 const DISK_COLUMNS = [
   { label: "Log directory", cell: ({ path }) => html`<code>${path}</code>` },
@@ -52,9 +54,7 @@ const DISK_COLUMNS = [
     label: "Full in",
     isNumeric: true,
     cell: ({ full_in_ms: ms }) =>
-      ms === null
-        ? html`<span class="soft" title="An estimate needs 30 minutes of history in which the free space shrinks">–</span>`
-        : duration(ms),
+      ms === null ? html`<span class="soft" title=${NO_ESTIMATE}>–</span>` : duration(ms),
   },
 ];
 
@@ -64,13 +64,19 @@ function Disks({ disks, broker: { id, directives }, deniedBalancing: denied }) {
     ...disk,
     isDraining: directives?.draining_dirs.includes(disk.path),
   }));
+
   const action = (/** @type {Disk} */ { path, isDraining }) =>
     isDraining
-      ? html`<${Action} id="keep:${path}" kind="quiet" icon="close" label="Cancel the decommission of ${path}"
-          denied=${denied}><${CancelDecommission} broker=${id} path=${path} /><//>`
-      : html`<${Action} id="decommission:${path}" kind="quiet" icon="logout" label="Decommission ${path}"
-          denied=${denied}><${Decommission} broker=${id} path=${path} /><//>`;
+      ? html`<${Action} id="keep:${path}" kind="quiet" icon="close"
+          label="Cancel the decommission of ${path}" denied=${denied}>
+          <${CancelDecommission} broker=${id} path=${path} />
+        <//>`
+      : html`<${Action} id="decommission:${path}" kind="quiet" icon="logout"
+          label="Decommission ${path}" denied=${denied}>
+          <${Decommission} broker=${id} path=${path} />
+        <//>`;
   const actions = disks.length > 1 ? [{ label: "Actions", isAction: true, cell: action }] : [];
+
   return html`<${Table} caption="Disks" columns=${[...DISK_COLUMNS, ...actions]} rows=${rows}
     rowKey=${({ path }) => path} />`;
 }
@@ -92,7 +98,8 @@ const topicColumns = (/** @type {string} */ largestBytes) => [
 ];
 
 function validity(/** @type {Api.Certificate} */ certificate) {
-  const [leftMs, tone] = [certificateLeftMs(certificate), certificateTone(certificate)];
+  const leftMs = certificateLeftMs(certificate);
+  const tone = certificateTone(certificate);
   const text = leftMs > 0 ? `${duration(leftMs)} left` : "Expired";
   return tone ? html`<${Badge} tone=${tone}>${text}<//>` : html`<${Status} tone="good">${text}<//>`;
 }
@@ -105,26 +112,31 @@ const CERTIFICATE_COLUMNS = [
   { label: "Expires", cell: (certificate) => html`<${Time} ms=${certificate.expiry_ms} />` },
 ];
 
+/** @param {{topics: Api.TopicUsage[]}} props At least one topic, the largest first. */
+const LargestTopics = ({ topics }) =>
+  html`<${Section} title="Largest topics">
+    <${Table} caption="Largest topics" columns=${topicColumns(topics[0].bytes)} rows=${topics}
+      rowKey=${({ topic }) => topic} />
+  <//>`;
+
+/** @param {{certificates: Api.Certificate[]}} props */
+const Certificates = ({ certificates }) =>
+  html`<${Section} title="Certificates">
+    <${Table} caption="Certificates" columns=${CERTIFICATE_COLUMNS} rows=${certificates}
+      rowKey=${(row) => JSON.stringify(row)} />
+  <//>`;
+
 /** @param {Api.BrokerReport & {tab: import("../broker.js").TabProps}} props */
-const Report = ({ broker, product, disks, largest_topics: topics, certificates, tab }) => html`
-  ${disks && html`<${Disks} disks=${disks} ...${tab} />`}
-  ${product && html`<${History} broker=${broker} charts=${[...Object.values(CHARTS), DISK_CHART]} />`}
-  ${
-    topics &&
-    topics.length > 0 &&
-    html`<${Section} title="Largest topics">
-      <${Table} caption="Largest topics" columns=${topicColumns(topics[0].bytes)} rows=${topics}
-        rowKey=${({ topic }) => topic} />
-    <//>`
-  }
-  ${
-    certificates &&
-    certificates.length > 0 &&
-    html`<${Section} title="Certificates">
-      <${Table} caption="Certificates" columns=${CERTIFICATE_COLUMNS} rows=${certificates}
-        rowKey=${(row) => JSON.stringify(row)} />
-    <//>`
-  }`;
+function Report({ broker, product, disks, largest_topics: topics, certificates, tab }) {
+  const charts = [...Object.values(CHARTS), DISK_CHART];
+  const hasCertificates = certificates && certificates.length > 0;
+
+  return html`
+    ${disks && html`<${Disks} disks=${disks} ...${tab} />`}
+    ${product && html`<${History} broker=${broker} charts=${charts} />`}
+    ${topics && topics.length > 0 && html`<${LargestTopics} topics=${topics} />`}
+    ${hasCertificates && html`<${Certificates} certificates=${certificates} />`}`;
+}
 
 const FENCED = html`<div class="table"><${Empty} icon="cluster" title="This broker is not running">
   <p>Its disks and its history appear when it has started and the controller has unfenced it.</p>
@@ -137,7 +149,10 @@ export default function BrokerStatus(props) {
     ...(health.data ? healthFindings(health.data) : []),
     ...(reports.data ? reportFindings(reports.data) : []),
   ].filter(({ nodes }) => nodes.includes(broker.id));
+  const content = (/** @type {Api.Reports} */ { reports: [report] }) =>
+    report ? html`<${Report} ...${report} tab=${props} />` : FENCED;
+
   return html`
     ${problems.length > 0 && html`<${Problems} problems=${problems} />`}
-    <${Loaded} resource=${reports}>${({ reports: [report] }) => (report ? html`<${Report} ...${report} tab=${props} />` : FENCED)}<//>`;
+    <${Loaded} resource=${reports}>${content}<//>`;
 }

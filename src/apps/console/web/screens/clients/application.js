@@ -78,8 +78,10 @@ function Rows({ title, rows, columns, rowKey }) {
     prefix: `${title.toLowerCase()}_`,
   });
   if (rows.length === 0) return null;
+
   return html`<${Section} title=${title}>
-    <${Table} caption=${title} columns=${columns} rowKey=${rowKey} list=${list} page=${localPage(list, rows, columns)} />
+    <${Table} caption=${title} columns=${columns} rowKey=${rowKey} list=${list}
+      page=${localPage(list, rows, columns)} />
   <//>`;
 }
 
@@ -88,13 +90,24 @@ function Figures({ application, latencyMs }) {
   const total = (/** @type {(Api.Reads | Api.Writes)[]} */ rows) =>
     throughput(rows.reduce((sum, row) => sum + row.bytes_per_second, 0));
   const { writes, reads, throttle_ms: throttleMs } = application;
+
+  const latency =
+    latencyMs !== null &&
+    html`<${Stat} label="Produce latency" detail="Mean, in the broker">${duration(latencyMs)}<//>`;
+  const throttled =
+    throttleMs > 0 &&
+    html`<${Stat} label="Throttled" tone="warn" detail="In total, by quotas">
+      ${duration(throttleMs)}
+    <//>`;
+
   return html`<${Stats}>
     <${Stat} label="Writes" detail=${plural(writes.length, "topic")}>${total(writes)}<//>
     <${Stat} label="Reads" detail=${plural(reads.length, "topic")}>${total(reads)}<//>
     <${Stat} label="Open connections" detail="${integer(application.connections)} in total">
-      ${integer(application.open_connections)}<//>
-    ${latencyMs !== null && html`<${Stat} label="Produce latency" detail="Mean, in the broker">${duration(latencyMs)}<//>`}
-    ${throttleMs > 0 && html`<${Stat} label="Throttled" tone="warn" detail="In total, by quotas">${duration(throttleMs)}<//>`}
+      ${integer(application.open_connections)}
+    <//>
+    ${latency}
+    ${throttled}
   <//>`;
 }
 
@@ -106,6 +119,7 @@ function Identity({ application }) {
   const versions = Object.entries(application.oldest_versions).map(
     ([api, version]) => html`<span class="chip">${api} v${version}</span>`,
   );
+
   const items = [
     [
       "Principal",
@@ -124,16 +138,25 @@ function Identity({ application }) {
 }
 
 /** @param {Api.ApplicationDetails} props */
-const Details = ({ application, produce_latency_ms, refusals, collection }) => html`
-  <${Figures} application=${application} latencyMs=${produce_latency_ms} />
-  <${Hints} hints=${application.hints} />
-  ${refusals.length > 0 && html`<${Section} title="Refusals"><${RefusalTable} rows=${refusals} /><//>`}
-  <${Rows} title="Writes" columns=${WRITES} rows=${application.writes.map((writes) => ({ writes }))}
-    rowKey=${({ writes }) => String(writes.topic)} />
-  <${Rows} title="Reads" columns=${READS} rows=${application.reads} rowKey=${({ topic }) => String(topic)} />
-  <${Rows} title="Instances" columns=${INSTANCES} rows=${application.instances} rowKey=${JSON.stringify} />
-  <${Identity} application=${application} />
-  <${Telemetry} application=${application} collection=${collection} />`;
+function Details({ application, produce_latency_ms, refusals, collection }) {
+  const refusalSection =
+    refusals.length > 0 &&
+    html`<${Section} title="Refusals"><${RefusalTable} rows=${refusals} /><//>`;
+  const writeRows = application.writes.map((writes) => ({ writes }));
+
+  return html`
+    <${Figures} application=${application} latencyMs=${produce_latency_ms} />
+    <${Hints} hints=${application.hints} />
+    ${refusalSection}
+    <${Rows} title="Writes" columns=${WRITES} rows=${writeRows}
+      rowKey=${({ writes }) => String(writes.topic)} />
+    <${Rows} title="Reads" columns=${READS} rows=${application.reads}
+      rowKey=${({ topic }) => String(topic)} />
+    <${Rows} title="Instances" columns=${INSTANCES} rows=${application.instances}
+      rowKey=${JSON.stringify} />
+    <${Identity} application=${application} />
+    <${Telemetry} application=${application} collection=${collection} />`;
+}
 
 /** @param {{principal: string, clientId: string}} props */
 export default function Application({ principal, clientId }) {
@@ -142,7 +165,10 @@ export default function Application({ principal, clientId }) {
   const isConnected = Number(application?.open_connections) > 0;
   const status =
     application &&
-    html`<${Badge} tone=${isConnected ? "good" : undefined}>${isConnected ? "Connected" : "Not connected"}<//>`;
+    html`<${Badge} tone=${isConnected ? "good" : undefined}>
+      ${isConnected ? "Connected" : "Not connected"}
+    <//>`;
+
   // A quota applies to one exact client id, so an application with several is limited through its
   // user.
   const ids = new Set(application?.instances.map((instance) => instance.client_id));
@@ -151,9 +177,10 @@ export default function Application({ principal, clientId }) {
     user: principal.replace(/^User:/, ""),
     client_id: ids.size === 1 ? [...ids][0] : null,
   };
+
   return html`
-    <${PageHeader} title=${clientName(application?.client_id ?? clientId)} status=${status} description=${principal}
-      crumbs=${[{ label: "Clients", href: href(["clients"]) }]}>
+    <${PageHeader} title=${clientName(application?.client_id ?? clientId)} status=${status}
+      description=${principal} crumbs=${[{ label: "Clients", href: href(["clients"]) }]}>
       <a class="button" href=${href(["access", "acls"], { principal })}>Show permissions</a>
       <a class="button" href=${href(["access", "quotas"], quota)}>Set a quota</a>
     <//>

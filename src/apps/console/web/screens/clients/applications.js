@@ -23,9 +23,11 @@ function traffic(
   /** @type {string} */ tab,
 ) {
   if (topic_count === 0) return html`<${None} />`;
+
   const more = topic_count - topics.length;
-  return html`${commas(topics.map((topic) => html`<${TopicLink} topic=${topic} tab=${tab} />`))}
-    ${more > 0 && ` and ${more} more`}<small>${throughput(bytes_per_second)}</small>`;
+  const links = topics.map((topic) => html`<${TopicLink} topic=${topic} tab=${tab} />`);
+  return html`${commas(links)}${more > 0 && ` and ${more} more`}
+    <small>${throughput(bytes_per_second)}</small>`;
 }
 
 /**
@@ -34,7 +36,8 @@ function traffic(
  */
 const reads = (/** @type {Api.ApplicationRow} */ { client_id, reads }) =>
   client_id === "ottla-console" && reads.topic_count > 0
-    ? html`<span class="soft">for this console</span><small>${throughput(reads.bytes_per_second)}</small>`
+    ? html`<span class="soft">for this console</span>
+        <small>${throughput(reads.bytes_per_second)}</small>`
     : traffic(reads, "consumers");
 
 /** @type {Column<Api.ApplicationRow>[]} */
@@ -78,18 +81,24 @@ export default function Applications() {
     { ...list.query, principal: principal || null, client_id },
     { everyMs: 5000 },
   );
+
   /** @type {(name: string, label: string, value?: string) => Children} */
   const restriction = (name, label, value) =>
     value &&
-    html`<${Button} icon="close" title="Show all clients" onClick=${() => list.set({ [name]: null })}>
-      ${label} ${value}<//>`;
+    html`<${Button} icon="close" title="Show all clients"
+      onClick=${() => list.set({ [name]: null })}>
+      ${label} ${value}
+    <//>`;
+
   return html`
     <div class="toolbar">
       <${Filter} list=${list} label="Filter by client or topic" />
-      ${restriction("principal", "Principal", principal)}${restriction("client_id", "Client id", client_id)}
+      ${restriction("principal", "Principal", principal)}
+      ${restriction("client_id", "Client id", client_id)}
     </div>
     <${Loaded} resource=${clients}>${(page) => html`
-      <${Table} caption="Applications" columns=${COLUMNS} list=${list} page=${page} isLoading=${clients.isLoading}
-        rowKey=${(row) => JSON.stringify([row.principal, row.client_id])} empty=${html`<${NoClients} />`} />`}
+      <${Table} caption="Applications" columns=${COLUMNS} list=${list} page=${page}
+        isLoading=${clients.isLoading} empty=${html`<${NoClients} />`}
+        rowKey=${(row) => JSON.stringify([row.principal, row.client_id])} />`}
     <//>`;
 }

@@ -15,8 +15,10 @@ const HINTS = {
   constant_rebalances: "Constant rebalances",
 };
 
+const MINUTE_MS = 60_000;
+const HOUR_MS = 60 * MINUTE_MS;
 /** An error is a problem for this long. The order of the list uses the same period. */
-const RECENT_MS = 10 * 60_000;
+const RECENT_MS = 10 * MINUTE_MS;
 
 export const None = () => html`<span class="soft">none</span>`;
 
@@ -38,21 +40,24 @@ export const TopicLink = ({ topic, tab }) =>
     : html`<a href=${href(tab ? ["topics", topic, tab] : ["topics", topic])}>${topic}</a>`;
 
 /** The link to an application, above its principal. */
-export const application = (
+export function application(
   /** @type {Api.ApplicationRow | Api.Producer} */ { principal, client_id },
-) =>
-  html`${
+) {
+  const name =
     principal === null || client_id === null
       ? clientName(client_id)
-      : html`<a href=${href(["clients"], { principal, client_id })}>${clientName(client_id)}</a>`
-  }<small>${principal ?? "(other principals)"}</small>`;
+      : html`<a href=${href(["clients"], { principal, client_id })}>${clientName(client_id)}</a>`;
+  return html`${name}<small>${principal ?? "(other principals)"}</small>`;
+}
 
 /** The client libraries of an application, above the number of its instances. */
-export const software = (
-  /** @type {Api.ApplicationRow | Api.Producer} */ { software, instances },
-) =>
-  html`${software.length ? software.slice(0, 2).join(", ") : html`<${Unknown} reason="The client does not send it." />`}
-    ${software.length > 2 && ` and ${software.length - 2} more`}<small>${plural(instances, "instance")}</small>`;
+export function software(/** @type {Api.ApplicationRow | Api.Producer} */ { software, instances }) {
+  const names = software.length
+    ? software.slice(0, 2).join(", ")
+    : html`<${Unknown} reason="The client does not send it." />`;
+  const more = software.length > 2 && ` and ${software.length - 2} more`;
+  return html`${names}${more}<small>${plural(instances, "instance")}</small>`;
+}
 
 /**
  * The age of a time, with the time itself as the tooltip.
@@ -60,48 +65,62 @@ export const software = (
  */
 export function Ago({ ms }) {
   if (ms === null) return html`<${Unknown} />`;
-  const [age, iso] = [Date.now() - Number(ms), new Date(Number(ms)).toJSON()];
-  const unit = age < 36e5 ? 6e4 : 36e5;
+
+  const ageMs = Date.now() - Number(ms);
+  const iso = new Date(Number(ms)).toJSON();
+  const unitMs = ageMs < HOUR_MS ? MINUTE_MS : HOUR_MS;
   return html`<time datetime=${iso} title=${iso}>
-    ${age < 6e4 ? "just now" : `${duration(Math.floor(age / unit) * unit)} ago`}</time>`;
+    ${ageMs < MINUTE_MS ? "just now" : `${duration(Math.floor(ageMs / unitMs) * unitMs)} ago`}
+  </time>`;
+}
+
+/** Describes errors that are given as a total or by name. */
+function errorTexts(/** @type {number | Record<string, number>} */ errors) {
+  if (typeof errors !== "number") return errorCounts(errors);
+  return errors ? [plural(errors, "error")] : [];
+}
+
+/** Shows the number of retries, which are given as a total or by the name of the error. */
+function retryNote(/** @type {number | Record<string, number>} */ retries) {
+  const isTotal = typeof retries === "number";
+  const count = isTotal ? retries : Object.values(retries).reduce((a, b) => a + b, 0);
+  const reason = isTotal ? "Usual after a leader change" : errorCounts(retries).join(", ");
+  return (
+    count > 0 &&
+    html`<small title=${reason}>${compact(count)} ${count === 1 ? "retry" : "retries"}</small>`
+  );
 }
 
 /**
  * Badges for everything that is wrong with a client. Retries and earlier errors are grey.
- * @param {{row: Api.ApplicationRow | Api.Writes | Api.Reads, throttleMs?: number, hints?: Api.Hint[]}} props
+ * @param {object} props
+ * @param {Api.ApplicationRow | Api.Writes | Api.Reads} props.row
+ * @param {number} [props.throttleMs]
+ * @param {Api.Hint[]} [props.hints]
  */
 export function Problems({ row, throttleMs = 0, hints = [] }) {
   const isRecent = Date.now() - Number(row.last_error_ms) < RECENT_MS;
-  const counts =
-    typeof row.errors === "number"
-      ? row.errors
-        ? [plural(row.errors, "error")]
-        : []
-      : errorCounts(row.errors);
-  const retries =
-    typeof row.retries === "number"
-      ? row.retries
-      : Object.values(row.retries).reduce((a, b) => a + b, 0);
-  const reason =
-    typeof row.retries === "number"
-      ? "Usual after a leader change"
-      : errorCounts(row.retries).join(", ");
-  const kinds = new Map(hints.map((hint) => [hint.kind, hint.evidence]));
-  const badges = [
-    ...("is_refused" in row && row.is_refused ? [html`<${Badge} tone="bad">Refused<//>`] : []),
-    ...counts.map((text) =>
+  const evidenceByKind = new Map(hints.map((hint) => [hint.kind, hint.evidence]));
+
+  const badges = [];
+  if ("is_refused" in row && row.is_refused) badges.push(html`<${Badge} tone="bad">Refused<//>`);
+  for (const text of errorTexts(row.errors)) {
+    badges.push(
       isRecent ? html`<${Badge} tone="bad">${text}<//>` : html`<${Badge}>${text} earlier<//>`,
-    ),
-    ...(throttleMs
-      ? [html`<${Badge} tone="warn" title="For ${duration(throttleMs)} in total">Throttled<//>`]
-      : []),
-    ...[...kinds].map(
-      ([kind, evidence]) =>
-        html`<${Badge} tone="warn" title=${evidence}>${HINTS[kind] ?? kind}<//>`,
-    ),
-  ];
-  return html`${badges.length ? html`<span class="chips">${badges}</span>` : html`<${Status} tone="good">None<//>`}
-    ${retries > 0 && html`<small title=${reason}>${compact(retries)} ${retries === 1 ? "retry" : "retries"}</small>`}`;
+    );
+  }
+  if (throttleMs) {
+    const title = `For ${duration(throttleMs)} in total`;
+    badges.push(html`<${Badge} tone="warn" title=${title}>Throttled<//>`);
+  }
+  for (const [kind, evidence] of evidenceByKind) {
+    badges.push(html`<${Badge} tone="warn" title=${evidence}>${HINTS[kind] ?? kind}<//>`);
+  }
+
+  const summary = badges.length
+    ? html`<span class="chips">${badges}</span>`
+    : html`<${Status} tone="good">None<//>`;
+  return html`${summary}${retryNote(row.retries)}`;
 }
 
 const errorCounts = (/** @type {Record<string, number>} */ errors) =>
@@ -110,12 +129,10 @@ const errorCounts = (/** @type {Record<string, number>} */ errors) =>
 /** @param {{hints: Api.Hint[], prefix?: string}} props */
 export const Hints = ({ hints, prefix = "" }) =>
   hints.map(
-    ({
-      kind,
-      evidence,
-      advice,
-    }) => html`<${Notice} tone="warn" title="${prefix}${HINTS[kind] ?? kind}:">
-      ${evidence}. ${advice}<//>`,
+    ({ kind, evidence, advice }) =>
+      html`<${Notice} tone="warn" title="${prefix}${HINTS[kind] ?? kind}:">
+        ${evidence}. ${advice}
+      <//>`,
   );
 
 const rate = (/** @type {number} */ perSecond) =>
@@ -127,14 +144,12 @@ function settings(
   /** @type {Api.Writes} */ { acks, compression, is_transactional, is_idempotent },
 ) {
   if (acks.length === 0) return html`<${Unknown} reason="No batch was written." />`;
+
+  const levels = acks.map((value) => (value < 0 ? "all" : value));
   const codecs = compression.map((codec) => (codec === "none" ? "uncompressed" : codec));
-  const guarantee = is_transactional
-    ? "transactional"
-    : is_idempotent
-      ? "idempotent"
-      : "not idempotent";
-  return html`acks=${acks.map((value) => (value < 0 ? "all" : value)).join("/")}, ${codecs.join("/")}
-    <small>${guarantee}</small>`;
+  const idempotence = is_idempotent ? "idempotent" : "not idempotent";
+  return html`acks=${levels.join("/")}, ${codecs.join("/")}
+    <small>${is_transactional ? "transactional" : idempotence}</small>`;
 }
 
 function batches(/** @type {Api.Writes} */ { batches, records, bytes: size, duplicates }) {

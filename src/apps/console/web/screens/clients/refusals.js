@@ -53,6 +53,7 @@ function Remedy({ refusal: { cause, client, is_allowed_now } }) {
   /** @type {(text: string, segments: string[], query?: Query) => Children} */
   const link = (text, segments, query) =>
     html`<a class="button" href=${href(segments, query)}>${text}</a>`;
+
   if (is_allowed_now) return html`<${Badge} tone="good">Allowed now<//>`;
   if (cause.kind === "acl" && client.principal && !isReadOnly) {
     return link("Allow", ["access", "acls"], {
@@ -81,12 +82,17 @@ const COLUMNS = [
   {
     label: "Cause",
     isWide: true,
-    cell: ({ cause }) => html`${explain(cause)[0]}<small>${explain(cause)[1]}</small>`,
+    cell: ({ cause }) => {
+      const [heading, details] = explain(cause);
+      return html`${heading}<small>${details}</small>`;
+    },
   },
   {
     label: "From",
     cell: ({ client, brokers }) => html`${client.host}
-      <small>${client.listener}, ${brokers.length > 1 ? "brokers" : "broker"} ${brokers.join(", ")}</small>`,
+      <small>
+        ${client.listener}, ${brokers.length > 1 ? "brokers" : "broker"} ${brokers.join(", ")}
+      </small>`,
   },
   {
     label: "Count",
@@ -108,12 +114,16 @@ const COLUMNS = [
  * @param {Partial<import("../../ui/table.js").TableProps<Api.RefusalRow>>} props
  */
 export const RefusalTable = (props) =>
-  html`<${Table} caption="Refusals" columns=${COLUMNS} rowKey=${({ client, cause }) => JSON.stringify([client, cause])}
-    ...${props} />`;
+  html`<${Table} caption="Refusals" columns=${COLUMNS}
+    rowKey=${({ client, cause }) => JSON.stringify([client, cause])} ...${props} />`;
+
+const PURPOSE =
+  "Failed logins and TLS handshakes, denied and throttled requests, and oversized records appear " +
+  "here.";
 
 const NoRefusals = () =>
   html`<${Empty} icon="good" title="No client has been refused">
-    <p>Failed logins and TLS handshakes, denied and throttled requests, and oversized records appear here.</p>
+    <p>${PURPOSE}</p>
   <//>`;
 
 export default function Refusals() {
@@ -122,6 +132,7 @@ export default function Refusals() {
   return html`
     <div class="toolbar"><${Filter} list=${list} label="Filter refusals" /></div>
     <${Loaded} resource=${refusals}>${(page) => html`
-      <${RefusalTable} list=${list} page=${page} isLoading=${refusals.isLoading} empty=${html`<${NoRefusals} />`} />`}
+      <${RefusalTable} list=${list} page=${page} isLoading=${refusals.isLoading}
+        empty=${html`<${NoRefusals} />`} />`}
     <//>`;
 }

@@ -36,14 +36,12 @@ function facts(/** @type {Api.Telemetry["metrics"]} */ metrics) {
   return Object.entries(METRICS).flatMap(([name, [label, format]]) => {
     const find = (/** @type {string} */ suffix) =>
       metrics[`producer.${name}${suffix}`] ?? metrics[`consumer.${name}${suffix}`];
-    const [value, max] = [find(".avg") ?? find(".total") ?? find(""), find(".max")];
+    const value = find(".avg") ?? find(".total") ?? find("");
     if (value === undefined) return [];
-    return [
-      [
-        label,
-        html`${format(value)} ${max !== undefined && html`<span class="meaning">max. ${format(max)}</span>`}`,
-      ],
-    ];
+
+    const max = find(".max");
+    const maxNote = max !== undefined && html`<span class="meaning">max. ${format(max)}</span>`;
+    return [[label, html`${format(value)} ${maxNote}`]];
   });
 }
 
@@ -51,7 +49,8 @@ function facts(/** @type {Api.Telemetry["metrics"]} */ metrics) {
 const Instance = ({ client_id, instance_id, pushed_ms, metrics }) =>
   html`<div class="card stack">
     <div class="row spread">
-      <h3 title="Instance ${instance_id}">${clientName(client_id)}</h3><small><${Ago} ms=${pushed_ms} /></small>
+      <h3 title="Instance ${instance_id}">${clientName(client_id)}</h3>
+      <small><${Ago} ms=${pushed_ms} /></small>
     </div>
     <${Facts} items=${facts(metrics)} />
   </div>`;
@@ -63,8 +62,12 @@ function state(
   const isSupported = "GetTelemetrySubscriptions" in oldest_versions;
   const unsupported =
     "This client sends no telemetry. It needs the Java client 3.7 or librdkafka 2.5, or newer.";
-  if (until_ms === null)
-    return telemetry.length ? null : (denied ?? (isSupported ? "Not collected yet." : unsupported));
+
+  if (until_ms === null) {
+    if (telemetry.length) return null;
+    return denied ?? (isSupported ? "Not collected yet." : unsupported);
+  }
+
   const waiting = isSupported ? "The first metrics can take 5 minutes." : unsupported;
   return html`Collecting until <${Time} ms=${until_ms} />. ${telemetry.length === 0 && waiting}`;
 }
@@ -75,16 +78,21 @@ export function Telemetry({ application, collection }) {
     application.client_id === null ? null : { client_id: application.client_id };
   const action =
     collection.until_ms === null
-      ? html`<${Action} id="collect" icon="play" text="Collect for 15 minutes" denied=${collection.denied}>
+      ? html`<${Action} id="collect" icon="play" text="Collect for 15 minutes"
+          denied=${collection.denied}>
           <${ChangeDialog} name="collect-telemetry" title="Collect telemetry" change=${change}
-            done="Collecting for 15 minutes." /><//>`
+            done="Collecting for 15 minutes." />
+        <//>`
       : html`<${Action} id="stop" icon="pause" text="Stop collecting" denied=${collection.denied}>
           <${ChangeDialog} name="stop-telemetry" title="Stop collecting" change=${change}
-            done="Stopped collecting." /><//>`;
+            done="Stopped collecting." />
+        <//>`;
+
   const text = state(application, collection);
+  const instances = application.telemetry.map(Instance);
   return html`<${Section} title="Telemetry" actions=${action}
     description="Queue times, retries and latencies as the client measures them (KIP-714).">
     ${text && html`<${Notice}>${text}<//>`}
-    ${application.telemetry.length > 0 && html`<div class="grid">${application.telemetry.map(Instance)}</div>`}
+    ${instances.length > 0 && html`<div class="grid">${instances}</div>`}
   <//>`;
 }

@@ -31,7 +31,10 @@ function safeToStop(/** @type {Api.Broker} */ broker, /** @type {Resource<Api.He
 }
 
 /**
- * @type {(cluster: Api.Brokers, reports: Resource<Api.Reports>, health: Resource<Api.Health>) => Column<Api.Broker>[]}
+ * @param {Api.Brokers} cluster
+ * @param {Resource<Api.Reports>} reports
+ * @param {Resource<Api.Health>} health
+ * @returns {Column<Api.Broker>[]}
  */
 function columns({ controller }, reports, health) {
   /**
@@ -42,6 +45,7 @@ function columns({ controller }, reports, health) {
     const report = reports.data?.reports.find((report) => report.broker === broker.id);
     return (report && show(report)) || html`<${Pending} resource=${reports} />`;
   };
+
   const size = (/** @type {Api.BrokerReport} */ { disks }) =>
     disks &&
     html`<${Bytes} value=${disks.reduce((sum, disk) => sum + BigInt(disk.used_bytes), 0n)} />`;
@@ -50,7 +54,9 @@ function columns({ controller }, reports, health) {
     return disk && html`<${DiskBar} disk=${disk} />`;
   };
   const name = (/** @type {Api.Broker} */ { id }) =>
-    html`<a href=${brokerHref(id)}>Broker ${id}</a>${id === controller && html`${" "}<${Badge}>controller<//>`}`;
+    html`<a href=${brokerHref(id)}>Broker ${id}</a>
+      ${id === controller && html`${" "}<${Badge}>controller<//>`}`;
+
   return [
     { label: "Broker", cell: name },
     {
@@ -79,11 +85,13 @@ function columns({ controller }, reports, health) {
 
 /** @param {{cluster: Api.Brokers}} props */
 function Overview({ cluster }) {
-  const [reports, health] = [useReports(), useHealth()];
+  const reports = useReports();
+  const health = useHealth();
   const problems = [
     ...(health.data ? healthFindings(health.data) : []),
     ...(reports.data ? reportFindings(reports.data) : []),
   ];
+
   return html`
     <${Table} caption="Brokers" columns=${columns(cluster, reports, health)} rows=${cluster.brokers}
       rowKey=${({ id }) => id} />
@@ -94,5 +102,7 @@ function Overview({ cluster }) {
 
 /** @param {import("./summary.js").TabProps} props */
 export default function Brokers({ cluster }) {
-  return html`<${Loaded} resource=${cluster}>${(data) => html`<${Overview} cluster=${data} />`}<//>`;
+  return html`<${Loaded} resource=${cluster}>
+    ${(data) => html`<${Overview} cluster=${data} />`}
+  <//>`;
 }

@@ -42,7 +42,10 @@ const COLUMNS = [
 
 export default function Features() {
   return html`<${Loaded} resource=${useApi("cluster/features")}>${({ features }) => html`
-    <p class="soft">A level can be raised with <code>kafka-features</code> once all nodes support it.</p>
-    <${Table} caption="Features" columns=${COLUMNS} rows=${features} rowKey=${({ name }) => name} />`}
+    <p class="soft">
+      A level can be raised with <code>kafka-features</code> once all nodes support it.
+    </p>
+    <${Table} caption="Features" columns=${COLUMNS} rows=${features}
+      rowKey=${({ name }) => name} />`}
   <//>`;
 }

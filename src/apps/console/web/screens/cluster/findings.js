@@ -57,8 +57,10 @@ const NODE_KINDS = {
 const link = (/** @type {string} */ topic) =>
   href(["topics", topic, "partitions"], { problems: true });
 
-const partitionsTitle = (/** @type {Api.ProblemRow} */ { kind, partitions }) =>
-  `${plural(partitions, "partition")} ${partitions === 1 ? "is" : "are"} ${PARTITION_KINDS[kind][1]}`;
+function partitionsTitle(/** @type {Api.ProblemRow} */ { kind, partitions }) {
+  const [, state] = PARTITION_KINDS[kind];
+  return `${plural(partitions, "partition")} ${partitions === 1 ? "is" : "are"} ${state}`;
+}
 
 const topicLinks = (/** @type {Api.ProblemRow} */ { topics, more_topics: more }) => [
   ...listed(topics.map((topic) => html`<a href=${link(topic)}>${topic}</a>`)),
@@ -117,7 +119,9 @@ export const diskUsage = (/** @type {Api.Directory} */ { free_bytes: free, total
 export function diskTone(/** @type {Api.Directory} */ disk) {
   const exceeds = (/** @type {typeof DISK_LIMITS.bad} */ { usage, leftMs }) =>
     (diskUsage(disk) ?? 0) >= usage || Number(disk.full_in_ms ?? Infinity) < leftMs;
-  return exceeds(DISK_LIMITS.bad) ? "bad" : exceeds(DISK_LIMITS.warn) ? "warn" : undefined;
+  if (exceeds(DISK_LIMITS.bad)) return "bad";
+  if (exceeds(DISK_LIMITS.warn)) return "warn";
+  return undefined;
 }
 
 /** @returns {Api.Directory | undefined} */
@@ -132,11 +136,9 @@ export const certificateLeftMs = (/** @type {Api.Certificate} */ { expiry_ms: ex
 /** @returns {"bad" | "warn" | undefined} */
 export function certificateTone(/** @type {Api.Certificate} */ certificate) {
   const leftMs = certificateLeftMs(certificate);
-  return leftMs < CERTIFICATE_LIMITS_MS.bad
-    ? "bad"
-    : leftMs < CERTIFICATE_LIMITS_MS.warn
-      ? "warn"
-      : undefined;
+  if (leftMs < CERTIFICATE_LIMITS_MS.bad) return "bad";
+  if (leftMs < CERTIFICATE_LIMITS_MS.warn) return "warn";
+  return undefined;
 }
 
 /**
@@ -156,19 +158,23 @@ function ofDisks(reports) {
   const remaining = new Set(
     reports.flatMap(({ broker, disks }) => (disks ?? []).map((disk) => ({ broker, disk }))),
   );
+
   const findings = [];
   for (const { broker, disk } of remaining) {
     const tone = diskTone(disk);
     if (!tone || disk.free_bytes === null || disk.total_bytes === null) continue;
+
     const alike = [...remaining].filter((other) => isAlike(disk, other.disk));
     for (const other of alike) remaining.delete(other);
     const nodes = [...new Set(alike.map((other) => other.broker))];
+
     const owner = nodes.length === 1 ? `broker ${broker}` : `brokers ${nodes.join(", ")}`;
     const state = disk.full_in_ms === null ? "is low" : `runs out in ${duration(disk.full_in_ms)}`;
     const trend =
       disk.full_in_ms === null ? "" : " The estimate follows the trend of the last 24 hours.";
     const others = alike.length > 1 ? `, like ${plural(alike.length - 1, "other path")}` : "";
-    const cause = `${disk.path} has ${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)} available${others}.${trend}`;
+    const space = `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)}`;
+    const cause = `${disk.path} has ${space} available${others}.${trend}`;
     const title = `Disk space ${state} on ${owner}`;
     findings.push({ tone, title, cause, nodes, href: brokerHref(broker), area: "Broker" });
   }
@@ -188,13 +194,18 @@ function ofCertificates(reports) {
     );
     return first ? { broker, first, key: `${first.expiry_ms} ${first.subject}` } : [];
   });
+
   return earliest.flatMap(({ broker, first, key }) => {
     const nodes = earliest.filter((other) => other.key === key).map((other) => other.broker);
-    const [tone, leftMs] = [certificateTone(first), certificateLeftMs(first)];
+    const tone = certificateTone(first);
+    const leftMs = certificateLeftMs(first);
     if (!tone || broker !== nodes[0]) return [];
+
     const owner = nodes.length === 1 ? `broker ${broker}` : `brokers ${nodes.join(", ")}`;
-    const title = `A certificate of ${owner} ${leftMs > 0 ? `expires in ${duration(leftMs)}` : "has expired"}`;
-    const cause = `${first.subject} on listener ${first.listener}. The broker reloads a replaced key store.`;
+    const state = leftMs > 0 ? `expires in ${duration(leftMs)}` : "has expired";
+    const title = `A certificate of ${owner} ${state}`;
+    const certificate = `${first.subject} on listener ${first.listener}`;
+    const cause = `${certificate}. The broker reloads a replaced key store.`;
     return { tone, title, cause, nodes, href: brokerHref(broker), area: "Broker" };
   });
 }

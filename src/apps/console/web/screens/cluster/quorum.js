@@ -61,16 +61,17 @@ function describe(
   const voters = members.filter(({ role }) => role !== "observer").length;
   const majority =
     voters === 1 ? "the only voter" : `${Math.floor(voters / 2) + 1} of the ${voters} voters`;
-  return `Changes of the metadata need ${majority}. Leader epoch ${epoch}, high watermark ${integer(highWatermark)}.`;
+  const position = `Leader epoch ${epoch}, high watermark ${integer(highWatermark)}`;
+  return `Changes of the metadata need ${majority}. ${position}.`;
 }
 
 /** @param {import("./summary.js").TabProps} props */
 export default function Quorum({ cluster }) {
-  return html`<${Loaded} resource=${useApi("cluster/quorum", {}, { everyMs: 5000 })}>${(
-    quorum,
-  ) => html`
+  const resource = useApi("cluster/quorum", {}, { everyMs: 5000 });
+
+  return html`<${Loaded} resource=${resource}>${(quorum) => html`
     <p class="soft">${describe(quorum)}</p>
-    <${Table} caption="Members of the quorum" columns=${columns(cluster.data?.brokers ?? [])} rows=${quorum.members}
-      rowKey=${({ id, directory }) => `${id} ${directory}`} />`}
+    <${Table} caption="Members of the quorum" columns=${columns(cluster.data?.brokers ?? [])}
+      rows=${quorum.members} rowKey=${({ id, directory }) => `${id} ${directory}`} />`}
   <//>`;
 }

@@ -22,7 +22,8 @@ function progress(/** @type {Api.Reassignment} */ { size_bytes: size, copied_byt
 
 /** @param {{topic: string | null}} props */
 const Cancel = ({ topic }) =>
-  html`<${ChangeDialog} name="cancel-reassignment" title=${topic ? `Cancel the moves of ${topic}` : "Cancel all moves"}
+  html`<${ChangeDialog} name="cancel-reassignment"
+    title=${topic ? `Cancel the moves of ${topic}` : "Cancel all moves"}
     submit="Stop moving" change=${() => ({ topic })} done="Cancelled the moves." />`;
 
 /** @returns {Column<Api.Reassignment>[]} */
@@ -39,11 +40,11 @@ const columns = (/** @type {Denial} */ denied) => [
   {
     label: "Actions",
     isAction: true,
-    cell: ({
-      topic,
-      partition,
-    }) => html`<${Action} id="cancel:${topic}-${partition}" kind="quiet" icon="close"
-      label="Cancel the moves of ${topic}" denied=${denied}><${Cancel} topic=${topic} /><//>`,
+    cell: ({ topic, partition }) =>
+      html`<${Action} id="cancel:${topic}-${partition}" kind="quiet" icon="close"
+        label="Cancel the moves of ${topic}" denied=${denied}>
+        <${Cancel} topic=${topic} />
+      <//>`,
   },
 ];
 
@@ -54,18 +55,20 @@ const NONE = html`<${Empty} icon="good" title="No partition is being moved">
 /** @param {import("./summary.js").TabProps} props */
 export default function Reassignments({ denied }) {
   const list = useList();
+  const resource = useApi("cluster/reassignments", {}, { everyMs: 3000 });
+
   const all = columns(denied("alter"));
-  return html`<${Loaded} resource=${useApi("cluster/reassignments", {}, { everyMs: 3000 })}>${({
-    moves,
-  }) => html`
-    ${
-      moves.length > 0 &&
-      html`<div class="toolbar spread">
-        <${Filter} list=${list} label="Filter by topic" />
-        <${Action} id="cancel" icon="close" text="Cancel all" denied=${denied("alter")}><${Cancel} topic=${null} /><//>
-      </div>`
-    }
-    <${Table} caption="Reassignments" columns=${all} rowKey=${({ topic, partition }) => `${topic}-${partition}`}
+  const toolbar = html`<div class="toolbar spread">
+    <${Filter} list=${list} label="Filter by topic" />
+    <${Action} id="cancel" icon="close" text="Cancel all" denied=${denied("alter")}>
+      <${Cancel} topic=${null} />
+    <//>
+  </div>`;
+
+  return html`<${Loaded} resource=${resource}>${({ moves }) => html`
+    ${moves.length > 0 && toolbar}
+    <${Table} caption="Reassignments" columns=${all}
+      rowKey=${({ topic, partition }) => `${topic}-${partition}`}
       list=${list} page=${localPage(list, moves, all, ({ topic }) => topic)} empty=${NONE} />`}
   <//>`;
 }

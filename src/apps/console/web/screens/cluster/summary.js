@@ -9,8 +9,10 @@ import { diskTone, diskUsage } from "./findings.js";
 /**
  * @typedef {object} TabProps
  * @property {Resource<Api.Brokers>} cluster
- * @property {(operation: string) => string | null} denied Why the user may not perform an operation on the cluster.
- * @property {string | null} deniedBalancing Why the user may not control the balancer or begin a maintenance.
+ * @property {(operation: string) => string | null} denied
+ *   Why the user may not perform an operation on the cluster.
+ * @property {string | null} deniedBalancing
+ *   Why the user may not control the balancer or begin a maintenance.
  */
 
 /** @type {Record<string, string>} */
@@ -53,15 +55,15 @@ export const productName = (/** @type {Api.BrokerReport | undefined} */ report) 
 const isRestarting = (/** @type {number} */ id, /** @type {Api.Health | undefined} */ health) =>
   health?.problems.some(({ kind, nodes }) => kind === "restarting" && nodes.includes(id));
 
+const isUnresponsive = (/** @type {number} */ id, /** @type {Api.Health | undefined} */ health) =>
+  health?.problems.some(({ kind, nodes }) => kind === "unresponsive" && nodes.includes(id));
+
 /** @param {{broker: Api.Broker, health?: Api.Health}} props */
 export function BrokerState({ broker, health }) {
   if (isRestarting(broker.id, health)) return html`<${Badge} tone="info">Restarting<//>`;
   if (broker.state === "fenced") return html`<${Badge} tone="bad">Fenced<//>`;
   if (broker.state === "stopping") return html`<${Badge} tone="warn">Stopping<//>`;
-  if (
-    health?.problems.some(({ kind, nodes }) => kind === "unresponsive" && nodes.includes(broker.id))
-  )
-    return html`<${Badge} tone="bad">No response<//>`;
+  if (isUnresponsive(broker.id, health)) return html`<${Badge} tone="bad">No response<//>`;
   if (broker.out_of_sync) return html`<${Badge} tone="warn">${broker.out_of_sync} out of sync<//>`;
   if (broker.directives?.is_draining) return html`<${Badge} tone="info">Decommissioning<//>`;
   if (broker.directives?.maintenance_until_ms) return html`<${Badge} tone="info">Maintenance<//>`;
@@ -77,15 +79,15 @@ export function stopVerdict(
   /** @type {Api.Health} */ { required_nodes: required, unchecked, problems },
 ) {
   const reason = required.find((node) => node.id === id)?.reason;
-  if (reason)
+  if (reason) {
     return { answer: "No", tone: "warn", reason: `${reason[0].toUpperCase()}${reason.slice(1)}.` };
+  }
   if (unchecked.length) return { answer: "Unknown", reason: `Not checked: ${unchecked[0]}.` };
-  if (problems.length)
-    return {
-      answer: "Not now",
-      tone: "warn",
-      reason: `The cluster has ${plural(problems.length, "problem")}.`,
-    };
+  if (problems.length) {
+    const count = plural(problems.length, "problem");
+    return { answer: "Not now", tone: "warn", reason: `The cluster has ${count}.` };
+  }
+
   return { answer: "Yes", tone: "good", reason: "All partitions and the quorum remain available." };
 }
 

@@ -19,9 +19,11 @@ const topicLink = (/** @type {Api.Partition} */ { topic, partition }) =>
   html`<a href=${href(["topics", topic])}>${topic}-${partition}</a>`;
 
 function partitions(/** @type {Api.TransactionRow} */ { partitions }) {
-  const more = partitions.length - PARTITIONS_SHOWN_MAX;
   if (partitions.length === 0) return html`<span class="soft">–</span>`;
-  return html`${listed(partitions.slice(0, PARTITIONS_SHOWN_MAX).map(topicLink))}${more > 0 && ` and ${more} more`}`;
+
+  const links = partitions.slice(0, PARTITIONS_SHOWN_MAX).map(topicLink);
+  const more = partitions.length - PARTITIONS_SHOWN_MAX;
+  return html`${listed(links)}${more > 0 && ` and ${more} more`}`;
 }
 
 function state(/** @type {Api.TransactionRow} */ { state, open_for_ms: ms }) {
@@ -34,8 +36,8 @@ function state(/** @type {Api.TransactionRow} */ { state, open_for_ms: ms }) {
 const abort = (/** @type {Api.TransactionRow} */ { transactional_id: id, may_abort: mayAbort }) =>
   html`<${Action} id="abort:${id}" kind="quiet" text="Abort" label="Abort the transaction of ${id}"
     denied=${!mayAbort && `You lack the permission Write on transactional id ${id}.`}>
-    <${ChangeDialog} name="abort-transaction" title="Abort transaction" change=${() => ({ transactional_id: id })}
-      done="Aborted the transaction of ${id}." />
+    <${ChangeDialog} name="abort-transaction" title="Abort transaction"
+      change=${() => ({ transactional_id: id })} done="Aborted the transaction of ${id}." />
   <//>`;
 
 /** @type {Column<Api.TransactionRow>[]} */
@@ -67,6 +69,16 @@ const OPEN_COLUMNS = [
 const hangingKey = (/** @type {Api.HangingTransaction} */ row) =>
   `${row.topic}-${row.partition}@${row.start_offset}`;
 
+/** @type {(row: Api.HangingTransaction, denied: Denial) => Children} */
+function abortHanging(row, denied) {
+  const { topic, partition, start_offset } = row;
+  return html`<${Action} id="abort-hanging:${hangingKey(row)}" kind="quiet" text="Abort"
+    denied=${denied} label="Abort the transaction in ${topic}-${partition}">
+    <${ChangeDialog} name="abort-hanging-transaction" title="Abort hanging transaction"
+      done="Aborted the transaction." change=${() => ({ topic, partition, start_offset })} />
+  <//>`;
+}
+
 /** @returns {Column<Api.HangingTransaction>[]} */
 const hangingColumns = (/** @type {Denial} */ denied) => [
   { label: "Partition", cell: topicLink },
@@ -77,34 +89,28 @@ const hangingColumns = (/** @type {Denial} */ denied) => [
   },
   { label: "Producer", cell: (row) => row.producer_id },
   { label: "Last record", isWide: true, cell: (row) => html`<${Time} ms=${row.last_record_ms} />` },
-  {
-    label: "Actions",
-    isAction: true,
-    cell: (
-      row,
-    ) => html`<${Action} id="abort-hanging:${hangingKey(row)}" kind="quiet" text="Abort" denied=${denied}
-      label="Abort the transaction in ${row.topic}-${row.partition}">
-      <${ChangeDialog} name="abort-hanging-transaction" title="Abort hanging transaction" done="Aborted the transaction."
-        change=${() => ({ topic: row.topic, partition: row.partition, start_offset: row.start_offset })} />
-    <//>`,
-  },
+  { label: "Actions", isAction: true, cell: (row) => abortHanging(row, denied) },
 ];
 
 function Open() {
   const list = useList();
-  const empty = (
-    /** @type {boolean} */ isComplete,
-  ) => html`<${Empty} icon=${isComplete ? "good" : "search"} level="3"
-    title=${isComplete ? "No transaction is open" : "The responding brokers have no open transaction"}>
-    <p>This list covers the transactional ids that you may describe.</p>
-  <//>`;
-  return html`<${Section} title="Open transactions" actions=${html`<${Filter} list=${list} label="Filter by id" />`}
+  const resource = useApi("cluster/transactions", {}, { everyMs: 5000 });
+
+  const empty = (/** @type {boolean} */ isComplete) => {
+    const title = isComplete
+      ? "No transaction is open"
+      : "The responding brokers have no open transaction";
+    return html`<${Empty} icon=${isComplete ? "good" : "search"} level="3" title=${title}>
+      <p>This list covers the transactional ids that you may describe.</p>
+    <//>`;
+  };
+
+  return html`<${Section} title="Open transactions"
+    actions=${html`<${Filter} list=${list} label="Filter by id" />`}
     description="Consumers with read_committed wait at the first record of an open transaction.">
-    <${Loaded} resource=${useApi("cluster/transactions", {}, { everyMs: 5000 })}>${({
-      transactions,
-      omissions,
-    }) => html`
-      <${Table} caption="Open transactions" columns=${OPEN_COLUMNS} rowKey=${(row) => row.transactional_id} list=${list}
+    <${Loaded} resource=${resource}>${({ transactions, omissions }) => html`
+      <${Table} caption="Open transactions" columns=${OPEN_COLUMNS}
+        rowKey=${(row) => row.transactional_id} list=${list}
         page=${localPage(list, transactions, OPEN_COLUMNS, (row) => row.transactional_id)}
         empty=${empty(omissions.length === 0)} />`}
     <//>
@@ -113,20 +119,26 @@ function Open() {
 
 /** @param {{denied: Denial}} props */
 function Hanging({ denied }) {
+  const resource = useApi("cluster/transactions/hanging", {}, { everyMs: 60_000 });
+
   const content = (
     /** @type {Api.Output<"cluster/transactions/hanging">} */ { transactions, omissions },
   ) => {
-    if (transactions.length === 0)
-      return (
-        omissions.length === 0 &&
-        html`<${Notice} tone="good">No transaction hangs in the topics that you may read.<//>`
-      );
-    return html`<${Table} caption="Hanging transactions" columns=${hangingColumns(denied)} rows=${transactions}
-      rowKey=${hangingKey} />`;
+    if (transactions.length > 0) {
+      return html`<${Table} caption="Hanging transactions" columns=${hangingColumns(denied)}
+        rows=${transactions} rowKey=${hangingKey} />`;
+    }
+    return (
+      omissions.length === 0 &&
+      html`<${Notice} tone="good">No transaction hangs in the topics that you may read.<//>`
+    );
   };
-  return html`<${Section} title="Hanging transactions"
-    description="Open in a partition for more than 15 minutes, but unknown to their coordinator. Only an abort ends them.">
-    <${Loaded} resource=${useApi("cluster/transactions/hanging", {}, { everyMs: 60_000 })}>${content}<//>
+  const description =
+    "Open in a partition for more than 15 minutes, but unknown to their coordinator. Only an " +
+    "abort ends them.";
+
+  return html`<${Section} title="Hanging transactions" description=${description}>
+    <${Loaded} resource=${resource}>${content}<//>
   <//>`;
 }
 

@@ -17,6 +17,7 @@ function credentials(mechanism, isJava) {
   if (mechanism === "OAUTHBEARER")
     return ["# Add the token endpoint, client id and secret of your identity provider."];
   if (!isJava) return ["sasl.username=USER", "sasl.password=PASSWORD"];
+
   const module = mechanism === "PLAIN" ? "plain.PlainLoginModule" : "scram.ScramLoginModule";
   return [`sasl.jaas.config=${SECURITY}.${module} required username="USER" password="PASSWORD";`];
 }
@@ -32,14 +33,13 @@ function configuration(
   const lines = [`bootstrap.servers=${servers.join()}`, `security.protocol=${protocol}`];
   if (mechanism) lines.push(`sasl.mechanism=${mechanism}`, ...credentials(mechanism, isJava));
   if (protocol.endsWith("SSL")) {
-    lines.push(
-      ...(isJava
-        ? ["ssl.truststore.type=PEM", "ssl.truststore.location=CA_FILE"]
-        : ["ssl.ca.location=CA_FILE"]),
-    );
+    if (isJava) lines.push("ssl.truststore.type=PEM", "ssl.truststore.location=CA_FILE");
+    else lines.push("ssl.ca.location=CA_FILE");
   }
-  if (protocol === "SSL")
+  if (protocol === "SSL") {
     lines.push("# Add the client's certificate and key if the listener requires them.");
+  }
+
   return lines.join("\n");
 }
 
@@ -50,21 +50,31 @@ export function Connection({ listeners }) {
   const mechanisms = listener.sasl_mechanisms;
   const mechanism = mechanisms.find((name) => name === query.mechanism) ?? mechanisms[0];
   const client = query.client === "librdkafka" ? "librdkafka" : "java";
+
   /** @type {(label: string, values: string[], current: string) => Children} */
   const choice = (label, values, current) =>
     values.length > 1 &&
-    html`<${Segmented} label=${label} options=${values.map((value) => ({ value, label: value }))} value=${current}
+    html`<${Segmented} label=${label} value=${current}
+      options=${values.map((value) => ({ value, label: value }))}
       onChange=${(value) => setQuery({ [label.toLowerCase()]: value })} />`;
   const names = listeners.map(({ name }) => name);
-  const isSecured = listener.security_protocol !== "PLAINTEXT";
+  const clientChoice =
+    listener.security_protocol !== "PLAINTEXT" &&
+    html`<${Segmented} label="Client" options=${CLIENTS} value=${client}
+      onChange=${(client) => setQuery({ client })} />`;
+  const choices = html`<div class="row wrapping">
+    ${clientChoice}
+    ${choice("Mechanism", mechanisms, mechanism)}
+    ${choice("Listener", names, listener.name)}
+  </div>`;
+
   const text = configuration(listener, mechanism, client === "java");
   const placeholders = text.match(/(?<=[="])(USER|PASSWORD|CA_FILE)\b/g);
-  const choices = html`<div class="row wrapping">
-    ${isSecured && html`<${Segmented} label="Client" options=${CLIENTS} value=${client} onChange=${(client) => setQuery({ client })} />`}
-    ${choice("Mechanism", mechanisms, mechanism)}${choice("Listener", names, listener.name)}
-  </div>`;
-  return html`<${Section} title="Connect a client" actions=${choices}
-    description=${placeholders ? `Replace ${new Intl.ListFormat("en").format(placeholders)}.` : "Add these settings to a Kafka client."}>
+  const description = placeholders
+    ? `Replace ${new Intl.ListFormat("en").format(placeholders)}.`
+    : "Add these settings to a Kafka client.";
+
+  return html`<${Section} title="Connect a client" actions=${choices} description=${description}>
     <${Command} text=${text} label="Copy the configuration" />
   <//>`;
 }

@@ -61,13 +61,15 @@ function transactionFindings(/** @type {Api.GroupSummary[]} */ groups) {
       ...diagnosis.transaction,
     };
   });
+
   return [...new Set(waits.map(({ key }) => key))].map((key) => {
     const same = waits.filter((wait) => wait.key === key);
     const names = same.map(({ name }) => name).join(", ");
+    const [{ partition, first_offset: offset }] = same;
     return {
       tone: "bad",
-      title: `A transaction hangs in ${same[0].partition}`,
-      cause: `It starts at offset ${same[0].first_offset}, and blocks ${plural(same.length, "group")}: ${names}.`,
+      title: `A transaction hangs in ${partition}`,
+      cause: `It starts at offset ${offset}, and blocks ${plural(same.length, "group")}: ${names}.`,
       href: href(["cluster", "transactions"]),
       area: "Transactions",
     };
@@ -77,11 +79,11 @@ function transactionFindings(/** @type {Api.GroupSummary[]} */ groups) {
 export function groupFindings(/** @type {Api.Output<"groups">} */ { items }) {
   const problems = items.flatMap(({ name, lag, has_compacted_lag: isCompacted, diagnosis }) => {
     if (!diagnosis || !isProblem(diagnosis)) return [];
+
     const [tone, state] = VERDICTS[diagnosis.verdict];
-    const amount =
-      lag === null
-        ? ""
-        : ` Lag: ${isCompacted ? "up to " : ""}${compact(lag)} ${lag === "1" ? "record" : "records"}.`;
+    const bound = isCompacted ? "up to " : "";
+    const unit = lag === "1" ? "record" : "records";
+    const amount = lag === null ? "" : ` Lag: ${bound}${compact(lag)} ${unit}.`;
     const cause = capitalized(diagnosis.explanation) + amount;
     return {
       tone,
@@ -91,6 +93,7 @@ export function groupFindings(/** @type {Api.Output<"groups">} */ { items }) {
       area: "Group",
     };
   });
+
   return limited(
     [...transactionFindings(items), ...problems],
     "More groups are behind",
@@ -126,8 +129,10 @@ function refusalCause(/** @type {Api.RefusalRow} */ { client, cause }) {
     }
     case "tls":
       return `The TLS handshake fails: ${cause.reason}`;
-    case "sasl":
-      return `The login fails on listener ${client.listener}: ${cause.reason.replace(/^(authentication failed: )+/i, "")}`;
+    case "sasl": {
+      const reason = cause.reason.replace(/^(authentication failed: )+/i, "");
+      return `The login fails on listener ${client.listener}: ${reason}`;
+    }
     case "connection_limit":
       return `A connection limit is reached: ${cause.reason}`;
     case "record_too_large":
@@ -154,6 +159,7 @@ export function refusalFindings(/** @type {Api.Output<"refusals">} */ { items })
   const nameOf = (/** @type {Api.RefusalRow} */ { client }) =>
     client.client_id || client.principal || client.host;
   const names = [...new Set(current.map(nameOf))].sort();
+
   const problems = names.map((name) => {
     const [row] = current.filter((row) => nameOf(row) === name);
     return {
@@ -165,5 +171,6 @@ export function refusalFindings(/** @type {Api.Output<"refusals">} */ { items })
       area: "Refusals",
     };
   });
+
   return limited(problems, "More clients are refused", href(["clients", "refusals"]), "Refusals");
 }
