@@ -85,6 +85,7 @@ fn describe(client: &mut Client) -> Result<usize, i16> {
         .with_operation(ANY)
         .with_permission_type(ANY);
     let described = client.call(3, &all);
+
     match described.error_code {
         0 => Ok(described
             .resources
@@ -104,11 +105,14 @@ fn describe(client: &mut Client) -> Result<usize, i16> {
 #[test]
 fn without_an_authorizer_there_are_no_acls_to_see_or_change() {
     let node = Node::start();
+
     for address in [node.address(), node.controller_address()] {
         let mut client = Client::connect(address);
         assert_eq!(describe(&mut client), Err(SECURITY_DISABLED));
+
         let acls = vec![acl(TOPIC, "t", LITERAL, READ, ALLOW); 2];
         assert_eq!(create(&mut client, acls), [SECURITY_DISABLED; 2]);
+
         for version in 1..=3 {
             let filters = vec![filter(None); 3];
             let deleted = client.call(version, &DeleteAclsRequest::default().with_filters(filters));
@@ -125,6 +129,7 @@ fn without_an_authorizer_there_are_no_acls_to_see_or_change() {
 fn acls_are_made_found_and_deleted() {
     let node = Node::start_with(&[AUTHORIZER, ("super.users", "User:admin;User:ANONYMOUS")]);
     let mut client = node.client();
+
     let wanted = vec![
         acl(TOPIC, "t", LITERAL, READ, ALLOW),
         acl(TOPIC, "t", LITERAL, READ, ALLOW),
@@ -133,6 +138,7 @@ fn acls_are_made_found_and_deleted() {
     ];
     assert_eq!(create(&mut client, wanted), [0, 0, 0, INVALID_REQUEST]);
     assert_eq!(describe(&mut client), Ok(2));
+
     let filters = vec![filter(Some("t")), filter(Some("u"))];
     let deleted = client.call(3, &DeleteAclsRequest::default().with_filters(filters));
     let counts = deleted
@@ -141,6 +147,7 @@ fn acls_are_made_found_and_deleted() {
         .map(|result| (result.error_code, result.matching_acls.len()));
     assert!(counts.eq([(0, 2), (0, 0)]));
     assert_eq!(describe(&mut client), Ok(0));
+
     // A request with an invalid resource type closes the connection, as in Kafka.
     let unknown = acl(TOPIC, "t", LITERAL, 0, ALLOW);
     client.send(
@@ -171,6 +178,7 @@ fn acls_decide_from_the_first_request_on() {
     let node = first.copy(&[AUTHORIZER], Environment::default());
     let mut client = node.client();
     assert_eq!(topics(&mut client, None), [("seen".to_owned(), 0)]);
+
     let asked = ["seen", "hidden", "nowhere", "secret", "sense"];
     let returned = topics(&mut client, Some(&asked));
     // `sense` does not exist. The client may describe it but not create it, so the response is
@@ -180,14 +188,17 @@ fn acls_decide_from_the_first_request_on() {
         _ => (name.to_owned(), TOPIC_AUTHORIZATION_FAILED),
     });
     assert_eq!(returned, expected);
+
     assert_eq!(create_topic(&mut client, "made"), 0);
     assert_eq!(
         create_topic(&mut client, "other"),
         TOPIC_AUTHORIZATION_FAILED
     );
+
     assert_eq!(describe(&mut client), Err(CLUSTER_AUTHORIZATION_FAILED));
     let acls = vec![acl(TOPIC, "*", LITERAL, READ, ALLOW)];
     assert_eq!(create(&mut client, acls), [CLUSTER_AUTHORIZATION_FAILED]);
+
     // A client without write permission on any topic cannot get a producer id.
     let id = client.call(
         5,
@@ -200,11 +211,14 @@ fn acls_decide_from_the_first_request_on() {
 fn resources_without_acls_can_be_open_to_everyone() {
     let node = Node::start_with(&[AUTHORIZER, ("allow.everyone.if.no.acl.found", "true")]);
     let mut client = node.client();
+
     assert_eq!(create_topic(&mut client, "t"), 0);
     let acls = vec![acl(TOPIC, "t", LITERAL, WRITE, ALLOW)];
     assert_eq!(create(&mut client, acls), [0]);
+
     assert_eq!(create_topic(&mut client, "u"), 0);
     assert_eq!(describe(&mut client), Ok(1));
+
     let acls = vec![acl(CLUSTER, "kafka-cluster", LITERAL, CREATE, DENY)];
     assert_eq!(create(&mut client, acls), [0]);
     assert_eq!(describe(&mut client), Err(CLUSTER_AUTHORIZATION_FAILED));
@@ -228,8 +242,10 @@ fn topics(client: &mut Client, names: Option<&[&str]>) -> Vec<(String, i16)> {
         names.iter().map(topic).collect()
     });
     let metadata = client.call(12, &MetadataRequest::default().with_topics(named));
-    let topics = metadata.topics.into_iter();
-    let mut topics: Vec<(String, i16)> = topics
+
+    let mut topics: Vec<(String, i16)> = metadata
+        .topics
+        .into_iter()
         .map(|topic| (topic.name.unwrap_or_default().to_string(), topic.error_code))
         .collect();
     topics.sort();

@@ -20,10 +20,12 @@ use crate::node::Node;
 use crate::records::{Topic, batch, create_topic, fetch_request, produce_request};
 use crate::sasl;
 
+// Codes of an ACL permission and two ACL operations in the Kafka protocol.
 const ALLOW: i8 = 3;
 const DESCRIBE: i8 = 8;
 const CLUSTER_ACTION: i8 = 9;
 
+/// Sends the private request with this body, and returns the report or the error code.
 fn send(client: &mut Client, body: &[u8]) -> Result<Report, i16> {
     let correlation_id = client.send_body(KEY, 0, 1, body);
     let mut frame = client.receive_frame().expect("the broker responds");
@@ -77,6 +79,7 @@ fn produce(client: &mut Client, topic: &Topic, values: &[&str]) -> i16 {
     response.responses[0].partition_responses[0].error_code
 }
 
+/// Repeats `attempt` until it returns a value.
 fn eventually<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {
@@ -92,6 +95,7 @@ fn eventually<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
 fn producers_and_consumers_are_listed_but_followers_are_not() {
     let node = Node::start_with(&[("message.max.bytes", "1000")]);
     let topic = create_topic(&mut node.client(), "orders");
+
     let mut producer = connect(&node, "shop-1");
     assert_eq!(produce(&mut producer, &topic, &["a", "b"]), 0);
     assert_eq!(produce(&mut connect(&node, "shop-2"), &topic, &["c"]), 0);
@@ -100,6 +104,7 @@ fn producers_and_consumers_are_listed_but_followers_are_not() {
         produce(&mut producer, &topic, &[&large]),
         ErrorCode::MessageTooLarge.code()
     );
+
     connect(&node, "billing").call(12, &fetch_request(&topic, 12, 0, 0));
     connect(&node, "follower").call(
         12,
@@ -116,6 +121,7 @@ fn producers_and_consumers_are_listed_but_followers_are_not() {
         ),
         (2, 2, 9)
     );
+
     let writes = &shop.writes[0];
     assert_eq!(
         (writes.topic.as_deref(), writes.replicas),
@@ -130,9 +136,11 @@ fn producers_and_consumers_are_listed_but_followers_are_not() {
         (2, 3, 1)
     );
     assert!(writes.acks.contains(&1) && writes.compression.contains("none"));
+
     let reads = &application(&report, "billing").unwrap().reads[0];
     assert_eq!((reads.bytes, reads.lag_max), (writes.bytes, Some(3)));
     assert!(application(&report, "follower").is_none());
+
     assert_eq!(
         report.refusals[0].cause,
         Cause::RecordTooLarge {
@@ -156,8 +164,10 @@ fn traffic_is_reported_for_the_partitions_that_have_any() {
     let node = Node::start();
     let mut client = node.client();
     let [small, large, _] = ["small", "large", "idle"].map(|name| create_topic(&mut client, name));
+
     assert_eq!(produce(&mut client, &small, &[&"x".repeat(10_000)]), 0);
     assert_eq!(produce(&mut client, &large, &[&"x".repeat(900_000)]), 0);
+
     let report = report(&node);
     let topics: Vec<&str> = report
         .traffic
@@ -185,10 +195,12 @@ fn rebalances_have_a_reason() {
         .with_protocol_type(StrBytes::from_static_str("consumer"))
         .with_protocols(vec![protocol]);
     let find = FindCoordinatorRequest::default().with_key(group);
+
     eventually(|| {
         member.call(2, &find);
         (member.call(3, &join).error_code == 0).then_some(())
     });
+
     // The sampler may be moving the rebalance from the coordinator to the table.
     let report = eventually(|| Some(report(&node)).filter(|report| !report.rebalances.is_empty()));
     assert!(
@@ -213,18 +225,16 @@ fn reports_name_only_topics_that_the_client_may_describe() {
     sasl::authenticate(&mut alice, 2, "\0alice\0secret");
     let public = create_topic(&mut alice, "public");
     let hidden = create_topic(&mut alice, "hidden");
-    assert_eq!(
-        (
-            produce(&mut alice, &public, &["a"]),
-            produce(&mut alice, &hidden, &[&"a".repeat(10_000)])
-        ),
-        (0, 0)
-    );
+
+    assert_eq!(produce(&mut alice, &public, &["a"]), 0);
+    assert_eq!(produce(&mut alice, &hidden, &[&"a".repeat(10_000)]), 0);
+
     let mut guest = connect(&node, "guest");
     assert_eq!(
         produce(&mut guest, &hidden, &["a"]),
         ErrorCode::TopicAuthorizationFailed.code()
     );
+
     let all = Query {
         series: vec![bytes_in("public"), bytes_in("hidden")],
         ..everything()
@@ -234,6 +244,7 @@ fn reports_name_only_topics_that_the_client_may_describe() {
         Err(ErrorCode::ClusterAuthorizationFailed.code())
     );
 
+    // With Describe on the cluster, the guest gets a report without the hidden topic.
     let describe = vec![
         acl(TOPIC, "public", LITERAL, DESCRIBE, ALLOW),
         acl(CLUSTER, "kafka-cluster", LITERAL, DESCRIBE, ALLOW),
@@ -245,6 +256,7 @@ fn reports_name_only_topics_that_the_client_may_describe() {
         text.contains("public") && !text.contains("hidden"),
         "{text}"
     );
+
     let of_hidden = Query {
         topic: Some("hidden".to_owned()),
         ..everything()
@@ -256,6 +268,7 @@ fn reports_name_only_topics_that_the_client_may_describe() {
             .is_empty()
     );
 
+    // With ClusterAction, the guest gets the complete report, like another node.
     let as_node = vec![acl(
         CLUSTER,
         "kafka-cluster",
@@ -264,6 +277,7 @@ fn reports_name_only_topics_that_the_client_may_describe() {
         ALLOW,
     )];
     assert_eq!(acls::create(&mut alice, as_node), [0]);
+
     let complete = eventually(|| {
         query(&mut guest, &of_hidden)
             .ok()
@@ -289,6 +303,7 @@ fn failed_logins_and_wrong_protocols_are_refusals() {
             0
         );
     }
+
     let refusals = report(&node).refusals;
     assert!(
         matches!(refusals[0].cause, Cause::Sasl { .. }),
@@ -308,6 +323,7 @@ fn failed_logins_and_wrong_protocols_are_refusals() {
     unauthenticated.send_body(KEY, 0, 1, b"{}");
     assert!(unauthenticated.is_closed());
 
+    // The start of a TLS handshake, sent to a plaintext listener.
     node.client().send_bytes(&[0x16, 3, 1, 0, 100, 1, 0, 0]);
     eventually(|| {
         report(&node)
@@ -324,6 +340,7 @@ fn hostile_client_ids_and_queries_are_bounded() {
         let client_id = format!("{number}{}", "\u{1}€".repeat(2000));
         connect(&node, client_id.leak()).call(12, &MetadataRequest::default());
     }
+
     let applications = report(&node).applications;
     assert_eq!(applications.len(), 1001);
     assert_eq!(
@@ -339,6 +356,7 @@ fn hostile_client_ids_and_queries_are_bounded() {
     for body in ["", "{", nested.as_str()] {
         assert_eq!(send(&mut client, body.as_bytes()), invalid);
     }
+
     let many = Query {
         series: vec![bytes_in("t"); Query::SERIES_MAX + 1],
         ..Query::default()
@@ -373,6 +391,7 @@ fn pushed_metrics_are_kept_only_if_telemetry_is_enabled() {
         let mut client = connect(&node, "shop");
         let apis = client.call(0, &ApiVersionsRequest::default()).api_keys;
         assert_eq!(apis.iter().any(|api| api.api_key == 72), is_enabled);
+
         let subscription = client.call(0, &GetTelemetrySubscriptionsRequest::default());
         let push = PushTelemetryRequest::default()
             .with_client_instance_id(subscription.client_instance_id)
@@ -381,6 +400,7 @@ fn pushed_metrics_are_kept_only_if_telemetry_is_enabled() {
                 "../../src/core/activity/testdata/push.otlp"
             )));
         assert_eq!(client.call(0, &push).error_code, 0);
+
         let report = report(&node);
         let telemetry = application(&report, "shop").unwrap().telemetry.first();
         let retries = telemetry.map(|instance| instance.metrics["producer.record.retry.total"]);

@@ -12,6 +12,7 @@ fn hosts(node: &Node) -> Option<Vec<String>> {
         .client()
         .call(1, &DescribeClusterRequest::default())
         .brokers;
+
     let hosts: Vec<_> = metadata
         .iter()
         .map(|broker| broker.host.to_string())
@@ -31,6 +32,7 @@ fn only_a_single_node_on_all_interfaces_answers_with_the_address_of_the_connecti
         let listeners = format!("{listener},CONTROLLER://{at}");
         let first = controller_with(&at, "broker,controller", &[("listeners", &listeners)]);
         assert_eq!(hosts(&first).unwrap(), [alone]);
+
         let second = join_with(&at, "2", &[("listeners", &listener)]);
         let has_both = |node| hosts(node).is_some_and(|hosts| hosts.len() == 2);
         until("both brokers are listed", || {

@@ -17,9 +17,11 @@ fn request() -> ApiVersionsRequest {
 fn every_version_advertises_the_implemented_apis() {
     let node = Node::start();
     let mut client = node.client();
+
     for version in 0..=4 {
         let response = client.call(version, &request());
         assert_eq!(response.error_code, 0);
+
         let advertised: Vec<(i16, i16)> = response
             .api_keys
             .iter()
@@ -29,7 +31,7 @@ fn every_version_advertises_the_implemented_apis() {
             ApiKey::GetTelemetrySubscriptions as i16,
             ApiKey::PushTelemetry as i16,
         ];
-        let works: Vec<(i16, i16)> = rows()
+        let implemented: Vec<(i16, i16)> = rows()
             .iter()
             .filter(|row| {
                 matches!(row.scope, Scope::Broker | Scope::Both) && !telemetry.contains(&row.key)
@@ -39,7 +41,8 @@ fn every_version_advertises_the_implemented_apis() {
                     .map(|versions| (row.key, *versions.end()))
             })
             .collect();
-        assert_eq!(advertised, works, "version {version}");
+        assert_eq!(advertised, implemented, "version {version}");
+
         let min_of_produce = response
             .api_keys
             .iter()
@@ -50,6 +53,7 @@ fn every_version_advertises_the_implemented_apis() {
             Some(0),
             "librdkafka asks for Produce 0 before it compresses"
         );
+
         let finalized = response
             .finalized_features
             .iter()
@@ -68,12 +72,15 @@ fn a_version_from_the_future_gets_a_response_in_version_0() {
         let mut client = node.client();
         let correlation_id = client.send_body(18, version, 2, b"whatever comes then");
         let response = client.receive_frame().unwrap();
+
+        // UNSUPPORTED_VERSION (35), and one API: ApiVersions (18) in the versions 0 to 5.
         let expected = [
             &correlation_id.to_be_bytes()[..],
             &[0, 35, 0, 0, 0, 1, 0, 18, 0, 0, 0, 5],
         ]
         .concat();
         assert_eq!(response, expected);
+
         // After the error, the connection can still be used.
         assert_eq!(client.call(4, &request()).error_code, 0);
     }
@@ -87,12 +94,13 @@ fn unsupported_apis_close_the_connection() {
         client.send_body(key, version, header_version, &[]);
         assert!(client.is_closed(), "key {key}, version {version}");
     };
-    closes(999, 0, 1);
-    closes(-1, 0, 1);
-    closes(4, 0, 1);
-    closes(52, 0, 2);
-    closes(2, 0, 1);
-    closes(3, 99, 2);
+
+    closes(999, 0, 1); // An unknown key.
+    closes(-1, 0, 1); // A negative key.
+    closes(4, 0, 1); // LeaderAndIsr, which KRaft does not use.
+    closes(52, 0, 2); // Vote, which only controllers serve.
+    closes(2, 0, 1); // A removed version of ListOffsets.
+    closes(3, 99, 2); // A future version of Metadata.
 }
 
 #[test]
@@ -115,6 +123,7 @@ fn responses_have_request_order() {
             _ => (false, client.send(12, &MetadataRequest::default())),
         })
         .collect();
+
     for (is_versions, correlation_id) in sent {
         if is_versions {
             client.receive::<ApiVersionsRequest>(4, correlation_id);

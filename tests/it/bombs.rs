@@ -42,6 +42,7 @@ fn decompression_bombs_do_not_delay_others() {
     node.restart_on(1, BLOCKING_THREADS);
     let topic = create_topic(&mut node.client(), "bombs");
     let request = produce_request(&topic, VERSION, 1, long_bomb());
+
     let is_beside = (0..ATTEMPTS).any(|_| get_responses_before(&node, &request));
     assert!(is_beside, "nobody was answered before the bomb was checked");
 }
@@ -52,6 +53,7 @@ fn many_decompression_bombs_do_not_use_all_threads() {
     node.restart_on(2, BLOCKING_THREADS);
     let topic = create_topic(&mut node.client(), "bombs");
     let request = produce_request(&topic, VERSION, 1, long_bomb());
+
     let is_beside = (0..ATTEMPTS).any(|_| get_responses_beside(&node, &request));
     assert!(
         is_beside,
@@ -67,6 +69,7 @@ fn decompression_counts_towards_the_request_quota() {
     let topic = create_topic(&mut node.client(), "bombs");
     set_request_quota(&node);
     let request = produce_request(&topic, VERSION, 1, bomb(RECORDS_ABOVE_QUOTA));
+
     let count = thread::available_parallelism().unwrap().get() + 4;
     let mut bombers: Vec<_> = (0..count).map(|_| node.client()).collect();
     let mut sent = Vec::new();
@@ -74,6 +77,7 @@ fn decompression_counts_towards_the_request_quota() {
         bomber.client_id = format!("bomber-{index}").leak();
         sent.push(bomber.send(VERSION, &request));
     }
+
     for (bomber, sent) in bombers.iter_mut().zip(sent) {
         let response = bomber.receive::<ProduceRequest>(VERSION, sent);
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
@@ -95,6 +99,7 @@ fn a_lookup_by_timestamp_counts_towards_the_request_quota() {
         &produce_request(&topic, VERSION, 1, bomb(RECORDS_ABOVE_QUOTA)),
     );
     set_request_quota(&node);
+
     let last = RECORDS_ABOVE_QUOTA as i64 - 1;
     let wanted = ListOffsetsTopic::default()
         .with_name(topic.name)
@@ -105,6 +110,7 @@ fn a_lookup_by_timestamp_counts_towards_the_request_quota() {
             .with_replica_id((-1).into())
             .with_topics(vec![wanted]),
     );
+
     assert_eq!(response.topics[0].partitions[0].offset, last);
     assert!(response.throttle_time_ms > 0);
 }
@@ -125,11 +131,13 @@ fn set_request_quota(node: &Node) {
 fn get_responses_beside(node: &Node, bomb: &ProduceRequest) -> bool {
     let mut other = node.client();
     other.call(VERSION, &MetadataRequest::default());
+
     let mut bombers: Vec<_> = (0..CROWD).map(|_| node.client()).collect();
     let sent: Vec<i32> = bombers
         .iter_mut()
         .map(|bomber| bomber.send(VERSION, bomb))
         .collect();
+
     let checked = AtomicUsize::new(0);
     thread::scope(|scope| {
         for (bomber, sent) in bombers.iter_mut().zip(sent) {
@@ -140,6 +148,7 @@ fn get_responses_beside(node: &Node, bomb: &ProduceRequest) -> bool {
                 assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
             });
         }
+
         thread::sleep(ARRIVED);
         for _ in 0..QUESTIONS {
             other.call(VERSION, &MetadataRequest::default());
@@ -153,6 +162,7 @@ fn get_responses_before(node: &Node, bomb: &ProduceRequest) -> bool {
     let mut bomber = node.client();
     let mut other = node.client();
     other.call(VERSION, &MetadataRequest::default());
+
     let is_over = AtomicBool::new(false);
     let sent = bomber.send(VERSION, bomb);
     thread::scope(|scope| {
@@ -162,6 +172,7 @@ fn get_responses_before(node: &Node, bomb: &ProduceRequest) -> bool {
             let code = response.responses[0].partition_responses[0].error_code;
             assert_eq!(code, 0, "a bomb within the limits is a batch");
         });
+
         thread::sleep(ARRIVED);
         for _ in 0..QUESTIONS {
             other.call(VERSION, &MetadataRequest::default());
@@ -184,6 +195,7 @@ fn long_bomb() -> Bytes {
     }
 }
 
+/// Returns a gzip batch of records that consist of zeros. Their timestamps equal their offsets.
 fn bomb(records: usize) -> Bytes {
     let mut builder = BatchBuilder::new(BatchOptions {
         codec: Codec::Gzip,

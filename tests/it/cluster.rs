@@ -55,10 +55,12 @@ pub fn free_address() -> String {
     address
 }
 
+/// Starts node 1 with these `process.roles` and its controller listener at the address `at`.
 fn controller(at: &str, roles: &str) -> Node {
     controller_with(at, roles, &[])
 }
 
+/// Like [`controller`], with additional settings.
 pub fn controller_with(at: &str, roles: &str, settings: &[(&str, &str)]) -> Node {
     let listeners = match roles {
         "controller" => format!("CONTROLLER://{at}"),
@@ -68,10 +70,12 @@ pub fn controller_with(at: &str, roles: &str, settings: &[(&str, &str)]) -> Node
     Node::start_with(&[&INTERNAL[..], &own, settings].concat())
 }
 
+/// Starts a broker that joins the controller at the address `at`.
 fn join(at: &str, id: &str) -> Node {
     join_with(at, id, &[])
 }
 
+/// Like [`join`], with additional settings.
 pub fn join_with(at: &str, id: &str, settings: &[(&str, &str)]) -> Node {
     let own = [
         ("process.roles", "broker"),
@@ -83,6 +87,7 @@ pub fn join_with(at: &str, id: &str, settings: &[(&str, &str)]) -> Node {
     Node::start_with(&[&INTERNAL[..], &own, settings].concat())
 }
 
+/// Polls `done` until it returns true. `what` names the condition in the message of a timeout.
 pub fn until(what: &str, mut done: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT * 3;
     while !done() {
@@ -114,6 +119,7 @@ pub fn create_with(client: &mut Client, name: &str, replicas: &[i32], in_sync_mi
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(5000);
+
     let response = client.call(7, &request);
     let created = &response.topics[0];
     assert_eq!(created.error_code, 0, "{:?}", created.error_message);
@@ -128,12 +134,14 @@ pub fn state(node: &Node, topic: &Topic) -> Option<(i32, Vec<i32>)> {
     let wanted = MetadataRequestTopic::default().with_name(Some(topic.name.clone()));
     let request = MetadataRequest::default().with_topics(Some(vec![wanted]));
     let response = node.client().call(12, &request);
+
     let partition = response.topics[0].partitions.first()?;
     let mut isr: Vec<i32> = partition.isr_nodes.iter().map(|id| id.0).collect();
     isr.sort_unstable();
     Some((partition.leader_id.0, isr))
 }
 
+/// Waits until each of the nodes reports this leader and this ISR, which must be sorted.
 pub fn wait_until_led(nodes: &[&Node], topic: &Topic, leader: i32, isr: &[i32]) {
     let wanted = Some((leader, isr.to_vec()));
     let deadline = Instant::now() + TIMEOUT * 3;
@@ -170,6 +178,7 @@ pub fn write(node: &Node, topic: &Topic, value: &str) {
     assert_eq!(code, 0, "{value}");
 }
 
+/// Returns the values of one fetch from offset 0.
 pub fn read(node: &Node, topic: &Topic) -> Vec<String> {
     let response = node.client().call(13, &fetch_request(topic, 13, 0, 100));
     values(&response.responses[0].partitions[0])
@@ -180,15 +189,18 @@ fn replicated_records_survive_the_loss_of_either_broker() {
     let at = free_address();
     let mut first = controller(&at, "broker,controller");
     let mut second = join(&at, "2");
+
     // Create one topic through a broker that forwards the request, and one through the node with
     // the active controller.
     let ours = create(&mut second.client(), "ours", &[1, 2]);
     let theirs = create(&mut first.client(), "theirs", &[2, 1]);
+
     for round in 0..3 {
         wait_until_led(&[&first, &second], &ours, 1, &[1, 2]);
         wait_until_led(&[&first, &second], &theirs, 2, &[1, 2]);
         write(&first, &ours, &format!("a{round}"));
         write(&second, &theirs, &format!("b{round}"));
+
         match round {
             0 => second.restart(),
             1 => first.restart(),
@@ -202,6 +214,7 @@ fn replicated_records_survive_the_loss_of_either_broker() {
             prefer(&first);
         }
     }
+
     assert_eq!(read(&first, &ours), ["a0", "a1", "a2"]);
     assert_eq!(read(&second, &theirs), ["b0", "b1", "b2"]);
 }
@@ -221,6 +234,7 @@ fn records_for_idle_partitions_are_replicated_without_a_timeout() {
     for topic in &topics {
         wait_until_led(&[&first, &second], topic, 1, &[1, 2]);
     }
+
     // A partition is idle after two responses without its records.
     for topic in topics.iter().cycle().take(9) {
         for value in ["x", "y", "z"] {
@@ -230,6 +244,7 @@ fn records_for_idle_partitions_are_replicated_without_a_timeout() {
     assert_eq!(read(&first, &topics[2]).len(), 9);
 }
 
+/// Elects the preferred leader of every partition.
 fn prefer(node: &Node) {
     let request = kafka_protocol::messages::ElectLeadersRequest::default()
         .with_election_type(0)
@@ -262,20 +277,24 @@ fn producers_get_metadata_with_a_broker_that_has_just_ended() {
     let mut second = join(&at, "2");
     let topic = create_with(&mut second.client(), "moved", &[2, 1], 1);
     wait_until_led(&[&first, &second], &topic, 2, &[1, 2]);
+
     // The first broker detects the kill only if it has fetched from the second.
     write(&second, &topic, "replicated");
     second.kill();
     wait_until_led(&[&first], &topic, 1, &[1]);
+
     let mut client = first.client();
     let admin = MetadataRequest::default().with_topics(Some(Vec::new()));
     let named = MetadataRequestTopic::default().with_name(Some(topic.name.clone()));
     let producer = MetadataRequest::default().with_topics(Some(vec![named]));
     let consumer = producer.clone().with_allow_auto_topic_creation(false);
+
     until("the broker is listed", || {
         listed(&mut client, &producer) == [1, 2]
     });
     assert_eq!(listed(&mut client, &consumer), [1]);
     assert_eq!(listed(&mut client, &admin), [1]);
+
     clock.advance(2_000);
     assert_eq!(listed(&mut client, &producer), [1]);
 }
@@ -287,17 +306,21 @@ fn the_only_controller_serves_other_brokers_while_its_own_logs_are_recovered() {
     let second = join(&at, "2");
     let own = create(&mut first.client(), "own", &[1]);
     write(&first, &own, "kept");
+
     let partition = first.data().join("own-0");
     first.close();
+
     // Simulate a crash in the middle of an append, so that recovery has to truncate the log.
     std::fs::remove_file(first.data().join(".kafka_cleanshutdown")).unwrap();
     let segment = partition.join("00000000000000000000.log");
     let mut bytes = std::fs::read(&segment).unwrap();
     bytes.extend(b"torn");
     std::fs::write(&segment, bytes).unwrap();
+
     let freezer = Arc::new(Freezer::default());
     freezer.freeze(&partition, ALL);
     let thaw = Thaw(freezer.clone());
+
     std::thread::scope(|scope| {
         // Drop the guard before the scope ends, so that the disk thaws even if the test fails.
         let thaw = thaw;
@@ -313,6 +336,7 @@ fn the_only_controller_serves_other_brokers_while_its_own_logs_are_recovered() {
         assert!(!restart.is_finished());
         drop(thaw);
     });
+
     assert_eq!(read(&first, &own), ["kept"]);
 }
 
@@ -322,27 +346,33 @@ fn a_controller_alone_has_brokers_and_no_partitions() {
     let mut alone = controller(&at, "controller");
     let second = join(&at, "2");
     let third = join(&at, "3");
+
     let topic = create(&mut second.client(), "under-a-controller", &[2, 3]);
     wait_until_led(&[&second, &third], &topic, 2, &[2, 3]);
     write(&second, &topic, "one");
+
     alone.restart();
     write(&second, &topic, "two");
     let later = create(&mut third.client(), "later", &[3, 2]);
     wait_until_led(&[&second, &third], &later, 3, &[2, 3]);
     assert_eq!(read(&second, &topic), ["one", "two"]);
+
     let observers = observers(&mut Client::connect(alone.controller_address()));
     assert_eq!(observers, [2, 3]);
+
     let partitions = std::fs::read_dir(alone.data()).unwrap().flatten();
     let mut partitions = partitions.filter(|entry| entry.path().is_dir());
     assert!(partitions.all(|entry| entry.file_name() == "__cluster_metadata-0"));
     drop((second, third));
 }
 
+/// Returns the ids of the observers of the metadata log.
 fn observers(client: &mut Client) -> Vec<i32> {
     let partition = quorum::PartitionData::default().with_partition_index(0);
     let topic = quorum::TopicData::default()
         .with_topic_name(METADATA)
         .with_partitions(vec![partition]);
+
     let response = client.call(
         2,
         &DescribeQuorumRequest::default().with_topics(vec![topic]),
@@ -379,6 +409,7 @@ fn metadata_fetches_return_the_leader() {
     let node = Node::start();
     let address = node.controller_address();
     let mut client = Client::connect(address);
+
     for (epoch, expected) in [
         (0, ErrorCode::FencedLeaderEpoch),
         (1, ErrorCode::None),
@@ -387,6 +418,7 @@ fn metadata_fetches_return_the_leader() {
         let response = client.call(17, &follow(epoch, 0));
         let partition = &response.responses[0].partitions[0];
         assert_eq!(partition.error_code, expected.code());
+
         let leader = &partition.current_leader;
         assert_eq!((leader.leader_id.0, leader.leader_epoch), (1, 1));
         let endpoint = &response.node_endpoints[0];
@@ -394,12 +426,14 @@ fn metadata_fetches_return_the_leader() {
             (endpoint.node_id.0, endpoint.port),
             (1, i32::from(address.port()))
         );
+
         let has_records = partition
             .records
             .as_ref()
             .is_some_and(|records| !records.is_empty());
         assert_eq!(has_records, expected == ErrorCode::None);
     }
+
     let of_others = follow(1, 0).with_cluster_id(Some(StrBytes::from_static_str("another")));
     let refused = client.call(17, &of_others);
     assert_eq!(refused.error_code, ErrorCode::InconsistentClusterId.code());
@@ -410,6 +444,7 @@ fn metadata_fetches_return_the_leader() {
 fn foreign_claims_of_leadership_are_rejected() {
     let node = Node::start();
     let mut client = Client::connect(node.controller_address());
+
     for (epoch, expected) in [(0, ErrorCode::FencedLeaderEpoch), (9, ErrorCode::None)] {
         let partition = vote_request::PartitionData::default()
             .with_replica_id(BrokerId(9))
@@ -425,6 +460,7 @@ fn foreign_claims_of_leadership_are_rejected() {
         );
         assert_eq!((partition.leader_id.0, partition.leader_epoch), (1, 1));
     }
+
     let partition = begin_quorum_epoch_request::PartitionData::default()
         .with_leader_id(BrokerId(9))
         .with_leader_epoch(9);
@@ -437,13 +473,9 @@ fn foreign_claims_of_leadership_are_rejected() {
     );
     let code = response.topics[0].partitions[0].error_code;
     assert_eq!(code, ErrorCode::InconsistentVoterSet.code());
-    assert!(
-        node.client()
-            .call(12, &MetadataRequest::default())
-            .brokers
-            .len()
-            == 1
-    );
+
+    let metadata = node.client().call(12, &MetadataRequest::default());
+    assert_eq!(metadata.brokers.len(), 1);
 }
 
 #[test]
@@ -455,6 +487,7 @@ fn registrations_that_cannot_be() {
             .with_broker_id(BrokerId(id))
             .with_cluster_id(cluster_id)
     };
+
     for (request, expected) in [
         (
             registration(1, CLUSTER_ID),
@@ -477,6 +510,7 @@ fn a_broker_that_is_replaced_during_its_start_does_not_hang() {
     let at = free_address();
     let controller = controller(&at, "controller");
     let mut broker = join(&at, "2");
+
     let features = ottla_metadata::features::SUPPORTED.iter().map(|feature| {
         Feature::default()
             .with_name(feature.name.into())
@@ -494,9 +528,11 @@ fn a_broker_that_is_replaced_during_its_start_does_not_hang() {
             .call(4, &request.clone().with_incarnation_id(Uuid::new_v4()))
             .error_code
     };
+
     for _ in 0..10 {
         broker.close();
         until("the session has ended", || register() == 0);
+
         let start = std::thread::spawn(move || (broker.try_start(), broker));
         let deadline = Instant::now() + TIMEOUT * 3;
         while !start.is_finished() {
@@ -506,6 +542,7 @@ fn a_broker_that_is_replaced_during_its_start_does_not_hang() {
             );
             register();
         }
+
         let result;
         (result, broker) = start.join().unwrap();
         if let Err(error) = result {
@@ -526,6 +563,7 @@ fn envelopes_that_cannot_be_opened() {
         |key: u8, version: u8| Bytes::from(vec![0, key, 0, version, 0, 0, 0, 1, 0xff, 0xff, 0]);
     let anonymous = Bytes::from_static(b"\0\0\x05User\x0aANONYMOUS\0\0");
     let localhost = Bytes::from_static(&[127, 0, 0, 1]);
+
     for (request, principal, address, expected) in [
         (
             inner(55, 99),
@@ -579,6 +617,7 @@ fn create_for(client: &mut Client, principal: &'static [u8], name: &'static str)
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(5000);
+
     let header = RequestHeader::default()
         .with_request_api_key(CreateTopicsRequest::KEY)
         .with_request_api_version(VERSION)
@@ -586,23 +625,19 @@ fn create_for(client: &mut Client, principal: &'static [u8], name: &'static str)
     let mut inner = BytesMut::new();
     header.encode(&mut inner, 2).unwrap();
     request.encode(&mut inner, VERSION).unwrap();
+
     let envelope = EnvelopeRequest::default()
         .with_request_data(inner.freeze())
         .with_request_principal(Some(Bytes::from_static(principal)))
         .with_client_host_address(Bytes::from_static(&[10, 0, 0, 9]));
     let sealed = client.call(0, &envelope);
     assert_eq!(sealed.error_code, 0);
+
     let mut response = sealed.response_data.unwrap();
-    assert_eq!(
-        ResponseHeader::decode(&mut response, 1)
-            .unwrap()
-            .correlation_id,
-        77
-    );
-    CreateTopicsResponse::decode(&mut response, VERSION)
-        .unwrap()
-        .topics[0]
-        .error_code
+    let header = ResponseHeader::decode(&mut response, 1).unwrap();
+    assert_eq!(header.correlation_id, 77);
+    let created = CreateTopicsResponse::decode(&mut response, VERSION).unwrap();
+    created.topics[0].error_code
 }
 
 #[test]
@@ -615,6 +650,7 @@ fn forwarded_requests_are_authorized_for_the_client() {
         ("super.users", "User:ANONYMOUS;User:alice"),
     ]);
     let mut client = Client::connect(node.controller_address());
+
     let refused = ErrorCode::TopicAuthorizationFailed.code();
     assert_eq!(
         create_for(&mut client, b"\0\0\x05User\x04bob\0\0", "of-bob"),

@@ -49,6 +49,7 @@ impl Running {
         Self::begin(ottla(folder, arguments))
     }
 
+    /// Runs the command and reads its banner, whose last line starts with "stop".
     fn begin(mut command: Command) -> Self {
         let child = command
             .stdout(Stdio::piped())
@@ -61,6 +62,7 @@ impl Running {
             stdout,
             banner: Vec::new(),
         };
+
         while !running
             .banner
             .last()
@@ -75,6 +77,7 @@ impl Running {
         running
     }
 
+    /// Reads standard error until the process closes it.
     fn complaint(&mut self) -> String {
         let mut why = String::new();
         let stderr = self.child.stderr.as_mut().expect("a pipe");
@@ -94,11 +97,8 @@ impl Running {
         let peak = status
             .lines()
             .find_map(|line| line.strip_prefix("VmHWM:")?.strip_suffix("kB"));
-        peak.expect("a peak")
-            .trim()
-            .parse::<usize>()
-            .expect("a number")
-            << 10
+        let peak_kib: usize = peak.expect("a peak").trim().parse().expect("a number");
+        peak_kib << 10
     }
 
     pub fn client(&self) -> Client {
@@ -150,6 +150,7 @@ fn folder() -> TempDir {
 fn a_node_without_a_file_formats_itself_and_stops_cleanly() {
     let folder = folder();
     let marker = folder.path().join("ottla-data/.kafka_cleanshutdown");
+
     for signal in [Signal::SIGTERM, Signal::SIGINT] {
         let running = Running::start(folder.path(), &FREE_PORTS);
         assert!(
@@ -160,10 +161,12 @@ fn a_node_without_a_file_formats_itself_and_stops_cleanly() {
         assert!(!marker.exists(), "the marker is taken away first");
         let metadata = running.client().call(12, &MetadataRequest::default());
         assert_eq!(metadata.brokers.len(), 1);
+
         running.signal(signal);
         assert_eq!(running.wait(), (Some(0), String::new()));
         assert!(marker.exists());
     }
+
     let info = run(folder.path(), &["info"]);
     assert!(info.status.success());
     assert!(
@@ -185,6 +188,7 @@ fn only_a_debug_build_calls_itself_one() {
             "{output}"
         );
     }
+
     // The packaging scripts parse this line.
     let plain = text(&run(folder.path(), &["--version"]).stdout);
     assert_eq!(plain, format!("ottla {}\n", env!("CARGO_PKG_VERSION")));
@@ -200,9 +204,11 @@ fn a_node_that_was_started_with_nohup_ignores_sighup() {
         .env_remove("OTTLA_LOG")
         .env_remove("RUST_LOG");
     let mut running = Running::begin(command);
+
     running.signal(Signal::SIGHUP);
     running.client().call(12, &MetadataRequest::default());
     running.signal(Signal::SIGTERM);
+
     let log = running.complaint();
     assert!(!log.contains("SIGHUP"), "{log}");
     assert_eq!(running.wait().0, Some(0));
@@ -212,12 +218,14 @@ fn a_node_that_was_started_with_nohup_ignores_sighup() {
 fn duplicate_signals_are_ignored() {
     let folder = folder();
     let running = Running::start(folder.path(), &FREE_PORTS);
+
     // Send the signal several times: a supervisor may send it to the process and then to its
     // process group.
     for _ in 0..3 {
         running.signal(Signal::SIGTERM);
         std::thread::sleep(Duration::from_millis(5));
     }
+
     assert_eq!(running.wait().0, Some(0));
     assert!(
         folder
@@ -236,11 +244,13 @@ fn a_node_starts_although_its_output_is_on_a_full_disk() {
         .stdout(full.expect("a device"))
         .stderr(Stdio::piped());
     let mut child = command.spawn().expect("the binary runs");
+
     let mut log = BufReader::new(child.stderr.take().expect("a pipe")).lines();
     let is_warning = |line: std::io::Result<String>| {
         line.is_ok_and(|line| line.contains("failed to print the addresses"))
     };
     assert!(log.any(is_warning), "the node ended");
+
     let pid = Pid::from_raw(i32::try_from(child.id()).expect("a pid"));
     kill(pid, Signal::SIGTERM).expect("it runs");
     assert_eq!(child.wait().expect("it ends").code(), Some(0));
@@ -251,7 +261,9 @@ fn the_request_logger_of_kafka_logs_requests() {
     let folder = folder();
     let mut running = Running::start(folder.path(), &FREE_PORTS);
     let mut client = running.client();
+    // This request is not logged, because the logger is still off.
     client.call(12, &MetadataRequest::default());
+
     let level = AlterableConfig::default()
         .with_name("kafka.request.logger".into())
         .with_value(Some("DEBUG".into()));
@@ -261,9 +273,11 @@ fn the_request_logger_of_kafka_logs_requests() {
         .with_configs(vec![level]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![logger]);
     assert_eq!(client.call(1, &request).responses[0].error_code, 0);
+
     client.call(11, &MetadataRequest::default());
     drop(client);
     running.signal(Signal::SIGTERM);
+
     let log = running.complaint();
     let requests: Vec<&str> = log
         .lines()
@@ -297,12 +311,14 @@ fn container_variables_configure_the_node() {
         ("KAFKA_CONTROLLER_QUORUM_VOTERS", "7@127.0.0.1:9093"),
         ("KAFKA_LOG_DIRS", &data),
     ]);
+
     let running = Running::begin(command);
     assert!(
         running.banner[0].contains("node 7 of cluster told-by-a-variable"),
         "{:?}",
         running.banner
     );
+
     running.signal(Signal::SIGTERM);
     assert_eq!(running.wait().0, Some(0));
 }
@@ -323,10 +339,13 @@ fn the_variable_of_the_image_implies_container_unless_a_file_is_given() {
         ]);
         command.output().expect("the binary runs")
     };
+
     let why = text(&in_image(&["--override", "num.io.threads=none"]).stderr);
     assert!(why.contains("Invalid value variable"), "{why}");
+
     let why = text(&in_image(&["server.properties"]).stderr);
     assert!(why.contains("Invalid value file"), "{why}");
+
     assert!(in_image(&["version"]).status.success());
 }
 
@@ -341,6 +360,7 @@ fn a_directory_with_foreign_content_is_formatted_by_its_operator() {
         data.display()
     );
     std::fs::write(folder.path().join("server.properties"), file).expect("written");
+
     // The directory contains unknown data, so a start must not format it.
     std::fs::create_dir_all(data.join("photographs")).expect("created");
     let refused = run(folder.path(), &["serve", "server.properties"]);
@@ -350,6 +370,7 @@ fn a_directory_with_foreign_content_is_formatted_by_its_operator() {
         "{}",
         text(&refused.stderr)
     );
+
     std::fs::remove_dir(data.join("photographs")).expect("removed");
     let id = text(&run(folder.path(), &["random-uuid"]).stdout)
         .trim()
@@ -367,9 +388,11 @@ fn a_directory_with_foreign_content_is_formatted_by_its_operator() {
         "Formatting dynamic metadata voter directory {} with metadata.version 4.4-IV2.",
         data.display()
     )));
+
     let again = run(folder.path(), &format);
     assert_eq!(again.status.code(), Some(1));
     assert!(text(&again.stderr).contains("is already formatted. Use --ignore-formatted"));
+
     let running = Running::start(
         folder.path(),
         &["serve", "server.properties", "--log-format", "json"],
@@ -379,6 +402,7 @@ fn a_directory_with_foreign_content_is_formatted_by_its_operator() {
         "{:?}",
         running.banner
     );
+
     running.signal(Signal::SIGTERM);
     assert_eq!(running.wait().0, Some(0));
 }
@@ -391,6 +415,7 @@ fn an_invalid_file_stops_the_start_with_every_problem_and_its_line() {
         "process.roles=broker\nnum.partitions=none\nlog.roll.ms=0\n",
     )
     .expect("written");
+
     let refused = run(folder.path(), &["bad.properties"]);
     assert_eq!(refused.status.code(), Some(1));
     let why = text(&refused.stderr);
@@ -410,6 +435,7 @@ fn a_port_in_use_is_refused_before_anything_is_written() {
     let taken = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("an address").port();
     let listeners = format!("listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:0");
+
     let refused = run(folder.path(), &["--override", &listeners]);
     assert_eq!(refused.status.code(), Some(1));
     let why = text(&refused.stderr);
@@ -425,8 +451,10 @@ fn a_file_with_single_settings_starts_the_default_node() {
     let folder = folder();
     let file = "\u{feff}log.retention.hours=48\nlisteners=PLAINTEXT://127.0.0.1:0\n";
     std::fs::write(folder.path().join("server.properties"), file).expect("written");
+
     let mut running = Running::start(folder.path(), &["--config", "server.properties"]);
     assert!(folder.path().join("ottla-data/meta.properties").exists());
+
     let pid = Pid::from_raw(i32::try_from(running.child.id()).expect("a pid"));
     kill(pid, Signal::SIGTERM).expect("it runs");
     let log = running.complaint();
@@ -440,6 +468,7 @@ fn a_file_with_single_settings_starts_the_default_node() {
 fn a_directory_belongs_to_one_process() {
     let folder = folder();
     let running = Running::start(folder.path(), &FREE_PORTS);
+
     let second = run(folder.path(), &FREE_PORTS);
     assert_eq!(second.status.code(), Some(1));
     assert!(
@@ -450,6 +479,7 @@ fn a_directory_belongs_to_one_process() {
         "{}",
         text(&second.stderr)
     );
+
     running.signal(Signal::SIGTERM);
     assert_eq!(running.wait().0, Some(0));
 }
@@ -465,6 +495,7 @@ fn nodes_can_be_stopped_during_startup() {
          controller.quorum.bootstrap.servers={address}\nlog.dirs=data\n"
     );
     std::fs::write(folder.path().join("server.properties"), file).expect("written");
+
     let format = [
         "format",
         "-c",
@@ -473,20 +504,24 @@ fn nodes_can_be_stopped_during_startup() {
         "it-cluster-0000000000w",
     ];
     assert!(run(folder.path(), &format).status.success());
+
     let mut command = ottla(folder.path(), &["serve", "server.properties"]);
     let child = command
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn();
     let child = child.expect("the binary runs");
+
     controller.set_nonblocking(true).expect("a socket");
     until("the node connects to the controller", || {
         controller.accept().is_ok()
     });
     drop(controller);
+
     let pid = Pid::from_raw(i32::try_from(child.id()).expect("a pid"));
     kill(pid, Signal::SIGTERM).expect("it runs");
     let ended = child.wait_with_output().expect("it ends");
+
     let said = text(&ended.stderr);
     assert!(
         said.contains("received SIGTERM before the node was ready"),

@@ -69,6 +69,7 @@ fn try_create(client: &mut Client, name: &str) -> i16 {
     client.call(7, &request).topics[0].error_code
 }
 
+/// Describes all keys of a resource, with their synonyms.
 fn describe(client: &mut Client, kind: i8, name: &str) -> DescribeConfigsResult {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
@@ -90,6 +91,8 @@ fn value(client: &mut Client, kind: i8, name: &str, key: &str) -> DescribeConfig
         .expect("the key is shown")
 }
 
+/// Sends an IncrementalAlterConfigs request with changes of the form (key, operation, value).
+/// Returns the error code and the message.
 fn alter(
     client: &mut Client,
     kind: i8,
@@ -110,6 +113,7 @@ fn alter(
     let request = IncrementalAlterConfigsRequest::default()
         .with_resources(vec![resource])
         .with_validate_only(validate_only);
+
     let response = client.call(1, &request).responses.remove(0);
     (
         response.error_code,
@@ -125,16 +129,19 @@ fn topic_configs_are_set_and_removed() {
     let mut node = Node::start();
     let mut client = node.client();
     create(&mut client, "t");
+
     alter_well(&mut client, "t", ("retention.ms", SET, "1000"));
     let retention = value(&mut client, TOPIC, "t", "retention.ms");
     assert_eq!(
         (retention.value.as_deref(), retention.config_source),
         (Some("1000"), DYNAMIC_TOPIC)
     );
+
     node.restart();
     let mut client = node.client();
     let kept = value(&mut client, TOPIC, "t", "retention.ms");
     assert_eq!(kept.value, retention.value);
+
     alter_well(&mut client, "t", ("retention.ms", DELETE, ""));
     let retention = value(&mut client, TOPIC, "t", "retention.ms");
     assert_eq!(
@@ -149,6 +156,7 @@ fn lists_are_edited_and_validating_changes_nothing() {
     let mut client = node.client();
     create(&mut client, "t");
     let policy = |client: &mut Client| value(client, TOPIC, "t", "cleanup.policy");
+
     alter_well(&mut client, "t", ("cleanup.policy", APPEND, "compact"));
     assert_eq!(policy(&mut client).value.as_deref(), Some("delete,compact"));
     let levels = policy(&mut client).synonyms;
@@ -163,13 +171,16 @@ fn lists_are_edited_and_validating_changes_nothing() {
             (DEFAULT, "log.cleanup.policy")
         ]
     );
+
     let subtract = ("cleanup.policy", SUBTRACT, "delete");
     assert_eq!(alter(&mut client, TOPIC, "t", &[subtract], true).0, 0);
     assert_eq!(policy(&mut client).value.as_deref(), Some("delete,compact"));
+
     alter_well(&mut client, "t", subtract);
     assert_eq!(policy(&mut client).value.as_deref(), Some("compact"));
 }
 
+/// Changes a key of a topic, and asserts that the change succeeds.
 fn alter_well(client: &mut Client, topic: &str, change: (&str, i8, &str)) {
     assert_eq!(
         alter(client, TOPIC, topic, &[change], false),
@@ -189,6 +200,7 @@ fn the_older_request_replaces_everything() {
         &[("retention.ms", SET, "1000")],
         false,
     );
+
     let key = WholeKey::default()
         .with_name(text("segment.ms"))
         .with_value(Some(text("5000")));
@@ -201,6 +213,7 @@ fn the_older_request_replaces_everything() {
         &AlterConfigsRequest::default().with_resources(vec![resource]),
     );
     assert_eq!(response.responses[0].error_code, 0);
+
     assert_eq!(
         value(&mut client, TOPIC, "t", "segment.ms")
             .value
@@ -276,6 +289,7 @@ fn refusals_are_kafkas() {
     let node = Node::start();
     let mut client = node.client();
     create(&mut client, "t");
+
     for row in REFUSALS.lines() {
         let mut words = row.split_whitespace();
         let mut word = || words.next().unwrap();
@@ -283,6 +297,7 @@ fn refusals_are_kafkas() {
         let name = word();
         let key = word();
         let code = word();
+
         let response = alter(
             &mut client,
             kind.parse().unwrap(),
@@ -295,6 +310,7 @@ fn refusals_are_kafkas() {
             (code.parse().unwrap(), words.collect::<Vec<_>>().join(" "))
         );
     }
+
     let unnamed = alter(&mut client, TOPIC, "", &[("retention.ms", SET, "1")], false);
     assert_eq!(
         unnamed,
@@ -303,11 +319,13 @@ fn refusals_are_kafkas() {
             "Default topic resources are not allowed.".to_owned()
         )
     );
+
     let unknown = alter(&mut client, TOPIC, "t", &[("retention.ms", 7, "1")], false);
     assert_eq!(
         unknown,
         (INVALID_REQUEST, "Unknown operations type 7".to_owned())
     );
+
     let twice = [("retention.ms", SET, "1"), ("retention.ms", SET, "2")];
     let response = alter(&mut client, TOPIC, "t", &twice, false);
     assert_eq!(
@@ -317,6 +335,7 @@ fn refusals_are_kafkas() {
             "Error due to duplicate config keys".to_owned()
         )
     );
+
     let kept = value(&mut client, TOPIC, "t", "retention.ms");
     assert_eq!(kept.config_source, DEFAULT, "nothing was changed");
 }
@@ -326,17 +345,9 @@ fn topic_configs_override_cluster_defaults() {
     let mut node = Node::start();
     let mut client = node.client();
     create(&mut client, "t");
-    assert_eq!(
-        alter(
-            &mut client,
-            BROKER,
-            "",
-            &[("log.retention.ms", SET, "5000")],
-            false
-        )
-        .0,
-        0
-    );
+    let default = ("log.retention.ms", SET, "5000");
+    assert_eq!(alter(&mut client, BROKER, "", &[default], false).0, 0);
+
     node.restart();
     let mut client = node.client();
     let retention = value(&mut client, TOPIC, "t", "retention.ms");
@@ -344,6 +355,7 @@ fn topic_configs_override_cluster_defaults() {
         (retention.value.as_deref(), retention.config_source),
         (Some("5000"), DYNAMIC_DEFAULT_BROKER)
     );
+
     let levels = describe(&mut client, BROKER_LOGGER, "1");
     assert!(
         levels
@@ -357,6 +369,7 @@ fn topic_configs_override_cluster_defaults() {
 fn describing_unknown_resources() {
     let node = Node::start();
     let mut client = node.client();
+
     for (kind, name, code) in [
         (TOPIC, "none", UNKNOWN_TOPIC_OR_PARTITION),
         (BROKER, "7", INVALID_REQUEST),
@@ -371,6 +384,7 @@ fn describing_unknown_resources() {
             "{kind} {name}"
         );
     }
+
     assert_eq!(
         describe(&mut client, GROUP, "nobody").configs.len(),
         21,
@@ -397,19 +411,20 @@ fn resources_that_have_configurations_are_listed() {
         &[("share.isolation.level", SET, "read_committed")],
         false,
     );
+
     let list = |client: &mut Client, version: i16, kinds: Vec<i8>| {
         let response = client.call(
             version,
             &ListConfigResourcesRequest::default().with_resource_types(kinds),
         );
-        let names = response.config_resources.into_iter();
-        (
-            response.error_code,
-            names
-                .map(|r| (r.resource_type, r.resource_name.to_string()))
-                .collect::<Vec<_>>(),
-        )
+        let resources: Vec<_> = response
+            .config_resources
+            .into_iter()
+            .map(|resource| (resource.resource_type, resource.resource_name.to_string()))
+            .collect();
+        (response.error_code, resources)
     };
+
     let (code, all) = list(&mut client, 1, Vec::new());
     assert_eq!(code, 0);
     for (kind, name) in [
@@ -424,6 +439,7 @@ fn resources_that_have_configurations_are_listed() {
             "{kind} {name} in {all:?}"
         );
     }
+
     assert_eq!(
         list(&mut client, 0, Vec::new()),
         (0, vec![(CLIENT_METRICS, "m".to_owned())])
@@ -435,48 +451,26 @@ fn resources_that_have_configurations_are_listed() {
 fn limits_on_connections_change_while_the_node_runs() {
     let mut node = Node::start();
     let mut client = node.client();
-    assert_eq!(
-        alter(
-            &mut client,
-            BROKER,
-            "",
-            &[("max.connections", SET, "2")],
-            false
-        )
-        .0,
-        0
-    );
+    let set_limit = |client: &mut Client, limit: &str| {
+        let change = ("max.connections", SET, limit);
+        assert_eq!(alter(client, BROKER, "", &[change], false).0, 0);
+    };
+    set_limit(&mut client, "2");
+
     let mut second = node.client();
     assert_eq!(describe(&mut second, BROKER, "1").error_code, 0);
     let mut third = node.client();
     let third = thread::spawn(move || (describe(&mut third, BROKER, "1").error_code, third));
     thread::sleep(Duration::from_millis(300));
     assert!(!third.is_finished(), "a third waits for a place");
-    assert_eq!(
-        alter(
-            &mut client,
-            BROKER,
-            "",
-            &[("max.connections", SET, "3")],
-            false
-        )
-        .0,
-        0
-    );
+
+    set_limit(&mut client, "3");
     let (code, third) = third.join().unwrap();
     assert_eq!(code, 0);
-    assert_eq!(
-        alter(
-            &mut client,
-            BROKER,
-            "",
-            &[("max.connections", SET, "2")],
-            false
-        )
-        .0,
-        0
-    );
+
+    set_limit(&mut client, "2");
     assert!(second.is_closed(), "it has been silent longest");
+
     drop((client, third));
     node.restart();
     let mut client = node.client();
@@ -510,12 +504,14 @@ fn cordoned_log_dirs_get_no_new_partitions() {
         );
         assert_eq!(response, (0, String::new()));
     };
+
     cordon(&mut client, SET, &names[0]);
     for number in 0..4 {
         let name = format!("t{number}");
         create(&mut client, &name);
         assert!(dirs[1].join(format!("{name}-0")).exists(), "{name}");
     }
+
     cordon(&mut client, SET, "*");
     let mut more = (4..).map(|number| format!("t{number}"));
     let mut until = |wanted: i16| {
@@ -549,11 +545,14 @@ fn internal_segment_bytes_overrides_the_segment_size() {
     let node = Node::start_with(&[("log.dirs", &folder.path().display().to_string())]);
     let client = &mut node.client();
     let topic = create_topic(client, "t");
+
     let change = ("internal.segment.bytes", SET, "100");
     assert_eq!(alter(client, TOPIC, "t", &[change], false).0, 0);
+
     for value in ["a", "b"] {
         client.call(12, &produce_request(&topic, 12, -1, batch(&[value])));
     }
+
     assert!(folder.path().join("t-0/00000000000000000001.log").exists());
 }
 
@@ -585,6 +584,7 @@ fn keys_of_the_balancer_are_validated_and_shown_on_request() {
             alter(&mut client, BROKER, "1", &[(OWNS, SET, "true")], true).0,
             0
         );
+
         for name in ["", "1"] {
             assert_eq!(named_rate(&mut client, name), Some(("5".to_owned(), 3)));
             let listed = describe(&mut client, BROKER, name).configs;
@@ -609,6 +609,7 @@ fn alter_configs_changes_no_key_of_the_balancer() {
     let node = Node::start();
     let client = &mut node.client();
     assert_eq!(alter(client, BROKER, "", &[(RATE, SET, "5")], false).0, 0);
+
     let codes =
         [&[][..], &[(RATE, "5")], &[(RATE, "6")]].map(|values| replace_defaults(client, values));
     assert_eq!(codes, [0, 0, INVALID_CONFIG]);
@@ -642,6 +643,8 @@ fn keys_of_the_balancer_need_alter_on_the_cluster() {
         alter(&mut first.client(), BROKER, "", &[(RATE, SET, "5")], false).0,
         0
     );
+
+    // Allow every operation on the cluster except Alter.
     let rules = [(ALL, acls::ALLOW), (ALTER, DENY)];
     let rules = rules.map(|(operation, permission)| {
         acl(CLUSTER, "kafka-cluster", LITERAL, operation, permission)
@@ -650,6 +653,7 @@ fn keys_of_the_balancer_need_alter_on_the_cluster() {
     until("the second broker has the key", || {
         named_rate(&mut second.client(), "").is_some()
     });
+
     for address in [
         first.address(),
         first.controller_address(),
@@ -662,6 +666,8 @@ fn keys_of_the_balancer_need_alter_on_the_cluster() {
             replace_defaults(client, &[(RATE, "6")]),
         ];
         assert_eq!(codes, [CLUSTER_AUTHORIZATION_FAILED; 3]);
+
+        // Requests that do not change the key need no such permission.
         assert_eq!(
             replace_defaults(client, &[(RATE, "5"), ("log.retention.ms", "9")]),
             0

@@ -29,6 +29,7 @@ fn topics_that_cannot_be_made_are_refused_one_by_one() {
     let request = MetadataRequest::default()
         .with_topics(Some(topics.collect()))
         .with_allow_auto_topic_creation(true);
+
     let returned = node.client().call(12, &request).topics;
     assert_eq!(returned.len(), CROWD);
     let refused = ErrorCode::UnknownTopicOrPartition.code();
@@ -50,6 +51,7 @@ fn replicas_are_moved_topic_by_topic() {
         .with_topics(topics.collect());
     // Duplicate topics are merged into the first entry of the response.
     let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![dir.clone(), dir]);
+
     let results = node.client().call(2, &request).results;
     assert_eq!(results.len(), CROWD / 2);
     assert!(results.iter().all(|topic| topic.partitions.len() == 2));
@@ -61,12 +63,14 @@ fn replicas_are_moved_topic_by_topic() {
 fn described_settings_are_limited() {
     const BROKER: i8 = 4;
     const TIMES: usize = 5000;
+
     let node = Node::start();
     let broker = DescribeConfigsResource::default()
         .with_resource_type(BROKER)
         .with_resource_name(StrBytes::from_static_str("1"))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![broker; TIMES]);
+
     let results = node.client().call(4, &request).results;
     let described = results
         .iter()
@@ -76,6 +80,7 @@ fn described_settings_are_limited() {
         results.len() == TIMES && (10..TIMES).contains(&described),
         "{described}"
     );
+
     let refused = ErrorCode::PolicyViolation.code();
     let mut others = results[described..].iter();
     assert!(others.all(|result| result.error_code == refused && result.configs.is_empty()));

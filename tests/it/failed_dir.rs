@@ -43,6 +43,7 @@ impl Faults for Disks {
     }
 }
 
+/// Two brokers. The second has two log directories, either of which can fail.
 struct Story {
     second: Node,
     first: Node,
@@ -68,6 +69,7 @@ impl Story {
         ];
         let first =
             Node::start_formatted(&[&own[..], &INTERNAL[1..], &CALM[..1]].concat(), features);
+
         let folder = tempfile::tempdir().unwrap();
         let dirs = ["a", "b"].map(|name| folder.path().join(name).to_string_lossy().into_owned());
         let own = [("log.dirs", &*dirs.join(","))];
@@ -77,6 +79,8 @@ impl Story {
             faults: Some(disks.clone()),
             ..Environment::default()
         });
+
+        // The broker chooses the directory of a partition, so create topics until each has one.
         let mut kept = None;
         let mut lost = None;
         for number in 0.. {
@@ -84,6 +88,7 @@ impl Story {
             let topic = create_with(&mut second.client(), &name, &[2, 1], 1);
             wait_until_led(&[&first, &second], &topic, 2, &[1, 2]);
             write(&second, &topic, "before");
+
             if lies_in(&second, 0, &topic) {
                 kept = Some(topic)
             } else {
@@ -93,6 +98,7 @@ impl Story {
                 break;
             }
         }
+
         Self {
             second,
             first,
@@ -104,6 +110,7 @@ impl Story {
     }
 }
 
+/// Returns whether the partition of the topic is in the log directory with the index `dir`.
 fn lies_in(node: &Node, dir: usize, topic: &Topic) -> bool {
     node.log_dirs()[dir]
         .join(format!("{}-0", &*topic.name))
@@ -115,6 +122,7 @@ fn partitions_of_a_failed_directory_get_new_leaders() {
     let mut story = Story::begin();
     let first = &story.first;
     let second = &story.second;
+
     *story.disks.0.lock() = Some(second.log_dirs()[1].clone());
     let response = second.client().call(
         12,
@@ -122,8 +130,10 @@ fn partitions_of_a_failed_directory_get_new_leaders() {
     );
     let code = response.responses[0].partition_responses[0].error_code;
     assert_eq!(code, ErrorCode::KafkaStorageError.code());
+
     write(first, &story.lost, "after");
     wait_until_led(&[first, second], &story.lost, 1, &[1]);
+
     write(second, &story.kept, "after");
     wait_until_led(&[first, second], &story.kept, 2, &[1, 2]);
     assert_eq!(read(second, &story.kept), ["before", "after"]);
@@ -144,6 +154,7 @@ fn a_dir_that_fails_after_an_upgrade_is_noticed_without_a_restart() {
     let story = Story::begin_with(&calm, &[("metadata.version", 16)]);
     let first = &story.first;
     let second = &story.second;
+
     let update = FeatureUpdateKey::default()
         .with_feature(StrBytes::from_static_str("metadata.version"))
         .with_max_version_level(17)
@@ -152,9 +163,11 @@ fn a_dir_that_fails_after_an_upgrade_is_noticed_without_a_restart() {
         .with_feature_updates(vec![update])
         .with_timeout_ms(5000);
     assert_eq!(first.client().call(2, &request).error_code, 0);
+
     *story.disks.0.lock() = Some(second.log_dirs()[1].clone());
     let request = produce_request(&story.lost, 12, -1, batch(&["nowhere"]));
     second.client().call(12, &request);
+
     wait_until_led(&[first, second], &story.lost, 1, &[1]);
     wait_until_led(&[first, second], &story.kept, 2, &[1, 2]);
 }
@@ -164,12 +177,14 @@ fn a_broker_starts_without_a_dir_that_has_failed() {
     let mut story = Story::begin();
     let dir = story.second.log_dirs()[1].clone();
     let aside = dir.with_file_name("aside");
+
     story.second.restart_after(|_| {
         std::fs::rename(&dir, &aside).unwrap();
         // Replace the log directory by a regular file, so that the node cannot create anything in
         // it.
         std::fs::write(&dir, "").unwrap();
     });
+
     let first = &story.first;
     let second = &story.second;
     wait_until_led(&[first, second], &story.lost, 1, &[1]);
@@ -193,10 +208,12 @@ fn a_broker_stops_when_the_dir_of_its_metadata_fails() {
     let mut story = Story::begin();
     let first = &story.first;
     let second = &story.second;
+
     *story.disks.0.lock() = Some(second.log_dirs()[0].clone());
     let request = produce_request(&story.kept, 12, -1, batch(&["nowhere"]));
     second.client().call(12, &request);
     until("the broker gives up", || second.has_failed());
+
     story.second.close();
     for topic in [&story.kept, &story.lost] {
         wait_until_led(&[first], topic, 1, &[1]);
@@ -215,12 +232,14 @@ fn partitions_without_other_replicas_wait_for_their_disk() {
         faults: Some(disks.clone()),
         ..Environment::default()
     });
+
     let topics = ["one", "two", "three"].map(|name| create_with(&mut node.client(), name, &[1], 1));
-    topics
-        .iter()
-        .for_each(|topic| write(&node, topic, "before"));
+    for topic in &topics {
+        write(&node, topic, "before");
+    }
     let (kept, lost): (Vec<_>, Vec<_>) = topics.iter().partition(|topic| lies_in(&node, 0, topic));
     assert!(!kept.is_empty() && !lost.is_empty());
+
     *disks.0.lock() = Some(node.log_dirs()[1].clone());
     let nowhere = produce_request(lost[0], 12, -1, batch(&["nowhere"]));
     node.client().call(12, &nowhere);
@@ -266,16 +285,20 @@ fn a_broker_is_fenced_while_it_cannot_write_its_metadata_log() {
         faults: Some(disk.clone()),
         ..Environment::default()
     });
+
     let topic = create(&mut first.client(), "led-by-second", &[2]);
     let is_led_by = |id| state(&first, &topic).is_some_and(|(leader, _)| leader == id);
     until("the second broker leads", || is_led_by(2));
+
     disk.0.store(true, Ordering::SeqCst);
     create(&mut first.client(), "other", &[1]);
     until("the second broker is fenced", || is_led_by(-1));
+
     // The broker has not learned that it is fenced, so it must not acknowledge records.
     let mut client = second.client();
     client.send(12, &produce_request(&topic, 12, 1, batch(&["lost"])));
     assert!(client.is_closed());
+
     disk.0.store(false, Ordering::SeqCst);
     until("the second broker leads again", || is_led_by(2));
 }
@@ -289,10 +312,12 @@ fn an_eligible_replica_whose_log_is_missing_is_not_elected() {
     let topic = create(&mut first.client(), "orders", &[2, 3]);
     wait_until_led(&[&first, &second], &topic, 2, &[2, 3]);
     write(&first, &topic, "acknowledged");
+
     first.close();
     second.close();
     first.restart_after(|dir| std::fs::remove_dir_all(dir.join("orders-0")).unwrap());
     second.restart();
+
     wait_until_led(&[&first, &second], &topic, 3, &[2, 3]);
     until("the record is committed", || {
         read(&second, &topic) == ["acknowledged"]

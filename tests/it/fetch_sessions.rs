@@ -26,6 +26,7 @@ fn open_session(client: &mut Client) -> i32 {
         .with_timeout_ms(5000);
     let created = &client.call(7, &request).topics[0];
     assert_eq!(created.error_code, 0, "{:?}", created.error_message);
+
     let partition = |index| {
         FetchPartition::default()
             .with_partition(index)
@@ -56,10 +57,12 @@ fn pipelined_fetches_wait_one_after_the_other() {
     let node = Node::start();
     let mut client = node.client();
     let session_id = open_session(&mut client);
+
     let sent: Vec<i32> = client.together(|client| {
         let send = |epoch| client.send(VERSION, &poll(session_id, epoch, 1));
         (1..=POLLS).map(send).collect()
     });
+
     // The broker must process the fetches one after another; otherwise the earlier ones would fail
     // with an old session epoch.
     for correlation_id in sent {
@@ -74,9 +77,11 @@ fn the_next_fetch_of_a_session_completes_the_waiting_one() {
     let mut first = node.client();
     let mut second = node.client();
     let session_id = open_session(&mut first);
+
     let waiting = first.send(VERSION, &poll(session_id, 1, FOREVER_MS));
     // The request with epoch 2 is rejected until the node has started the fetch with epoch 1.
     while second.call(VERSION, &poll(session_id, 2, 0)).error_code != 0 {}
+
     let ended = first.receive::<FetchRequest>(VERSION, waiting);
     assert_eq!(ended.error_code, ErrorCode::InvalidFetchSessionEpoch.code());
 }

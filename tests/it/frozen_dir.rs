@@ -66,6 +66,7 @@ impl Faults for Freezer {
                 |(dir, ops): &(PathBuf, &[DiskOp])| path.starts_with(dir) && ops.contains(&op);
             frozen.as_ref().is_some_and(hit)
         };
+
         if hangs(&frozen) {
             *self.hanging.lock() += 1;
         }
@@ -124,12 +125,14 @@ fn a_deletion_that_waits_for_a_disk_blocks_no_other_topic() {
     let mut client = node.client();
     let mut admin = node.client();
     let deleted = &topics.frozen[0];
+
     freezer.freeze(
         &node.log_dirs()[1].join(format!("{}-0", deleted.name.as_str())),
         &[DiskOp::Write],
     );
     let _producer = Hanging::start(&node, 0, &topics.frozen);
     until("the append hangs", || freezer.hanging() > 0);
+
     admin.send(
         5,
         &DeleteTopicsRequest::default().with_topic_names(vec![deleted.name.clone()]),
@@ -138,6 +141,7 @@ fn a_deletion_that_waits_for_a_disk_blocks_no_other_topic() {
         let response = client.call(VERSION, &fetch_request(deleted, VERSION, 1, 0));
         response.responses[0].partitions[0].error_code != 0
     });
+
     produce(&mut client, &topics.running[0], "second");
 }
 
@@ -153,19 +157,23 @@ pub fn start(folder: &Path, settings: &[(&str, &str)]) -> (Node, Arc<Freezer>) {
     (node, freezer)
 }
 
+/// Runs the scenario of this module, in which the operations `ops` hang in the second directory.
 fn check(ops: &'static [DiskOp], settings: &[(&str, &str)]) {
     let folder = tempfile::tempdir().unwrap();
     let (node, freezer) = start(folder.path(), settings);
     let _thaw = Thaw(freezer.clone());
     let topics = Topics::create(&node);
+
     freezer.freeze(&node.log_dirs()[1], ops);
     let producers: Vec<Hanging> = (0..PRODUCERS)
         .map(|number| Hanging::start(&node, number, &topics.frozen))
         .collect();
+
     let mut others = ask_for_everything(&node, &topics.frozen[0]);
     let slowest = notice_nothing(&node, &topics);
     assert!(freezer.hanging() > 0, "the disk was asked for nothing");
     println!("slowest answer beside a disk that hangs: {slowest:?}");
+
     freezer.thaw();
     let mut expected: HashMap<usize, Vec<Vec<String>>> = HashMap::new();
     for producer in producers {
@@ -177,6 +185,8 @@ fn check(ops: &'static [DiskOp], settings: &[(&str, &str)]) {
     for other in &mut others {
         other.receive_frame().expect("an answer");
     }
+
+    // Each record is in the log once, and the records of each producer are in order.
     for (topic, lists) in expected {
         let found = records(&mut node.client(), &topics.frozen[topic]);
         assert_eq!(found.len(), lists.iter().map(Vec::len).sum::<usize>());
@@ -211,6 +221,7 @@ impl Topics {
                 break;
             }
         }
+
         // Write to each topic once, so that its files and leader epochs exist before the disk
         // hangs.
         for topic in running.iter().chain(&frozen) {
@@ -235,11 +246,14 @@ impl Hanging {
         let sent: Vec<_> = (0..REQUESTS_EACH)
             .map(|i| format!("{number}-{i}"))
             .collect();
-        let ids = sent.iter().map(|value| {
-            let request = produce_request(&topics[topic], VERSION, -1, batch(&[value]));
-            client.send(VERSION, &request)
-        });
-        let ids = ids.collect();
+        let ids = sent
+            .iter()
+            .map(|value| {
+                let request = produce_request(&topics[topic], VERSION, -1, batch(&[value]));
+                client.send(VERSION, &request)
+            })
+            .collect();
+
         Self {
             client,
             topic,
@@ -292,6 +306,7 @@ fn notice_nothing(node: &Node, topics: &Topics) -> Duration {
         let topic = &topics.running[round % TOPICS_EACH];
         let offset = 1 + (round / TOPICS_EACH) as i64;
         let value = format!("{round}");
+
         let waiting = consumer.send(VERSION, &fetch_request(topic, VERSION, offset, 15_000));
         let produced = timed(&mut client, |client| produce(client, topic, &value));
         let heard = timed(&mut consumer, |consumer| {
@@ -301,9 +316,11 @@ fn notice_nothing(node: &Node, topics: &Topics) -> Duration {
                 [value.as_str()]
             );
         });
+
         let asked = timed(&mut client, |client| {
             client.call(9, &MetadataRequest::default().with_topics(None));
         });
+
         // On a new connection, send a fetch for the working disk, then a produce request for the
         // frozen one. The fetch must still be answered in time.
         let connected = timed(&mut node.client(), |client| {
@@ -314,6 +331,7 @@ fn notice_nothing(node: &Node, topics: &Topics) -> Duration {
             );
             client.receive::<FetchRequest>(VERSION, first);
         });
+
         for took in [produced, heard, asked, connected] {
             slowest = slowest.max(took);
         }
@@ -329,6 +347,7 @@ fn produce(client: &mut Client, topic: &Topic, value: &str) {
     assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
 }
 
+/// Returns how long `act` takes, and asserts that this is less than [`SOON`].
 fn timed(client: &mut Client, act: impl FnOnce(&mut Client)) -> Duration {
     let started_at = Instant::now();
     act(client);
@@ -349,6 +368,7 @@ fn records(client: &mut Client, topic: &Topic) -> Vec<String> {
             found.retain(|value| value != "first" && value != "x");
             return found;
         }
+
         offset += read.len() as i64;
         found.extend(read);
     }

@@ -75,15 +75,13 @@ impl Pair {
         let mut isr = replicas.to_vec();
         isr.sort_unstable();
         self.wait_until_led(&topic, replicas[0], &isr);
-        write(
-            if replicas[0] == 1 {
-                &self.first
-            } else {
-                &self.second
-            },
-            &topic,
-            "before",
-        );
+
+        let leader = if replicas[0] == 1 {
+            &self.first
+        } else {
+            &self.second
+        };
+        write(leader, &topic, "before");
         topic
     }
 
@@ -110,6 +108,7 @@ fn a_leader_with_a_full_disk_is_replaced_unless_it_is_the_last_replica() {
     let pair = Pair::start();
     let alone = pair.topic("orders-alone", &[2]);
     let topic = pair.topic("orders", &[2, 1]);
+
     pair.fail(FULL);
     pair.assert_second_rejects(&alone);
     pair.assert_second_rejects(&topic);
@@ -120,6 +119,8 @@ fn a_leader_with_a_full_disk_is_replaced_unless_it_is_the_last_replica() {
     pair.fail(None);
     pair.wait_until_led(&topic, 1, &[1, 2]);
     write(&pair.second, &alone, "after");
+
+    // The second broker has caught up, so it can take over with all records.
     let Pair {
         mut first, second, ..
     } = pair;
@@ -134,9 +135,11 @@ fn a_leader_with_a_full_disk_is_replaced_unless_it_is_the_last_replica() {
 fn a_follower_with_a_full_disk_does_not_delay_writes() {
     let pair = Pair::start();
     let topic = pair.topic("orders", &[1, 2]);
+
     pair.fail(FULL);
     write(&pair.first, &topic, "during");
     pair.wait_until_led(&topic, 1, &[1]);
+
     pair.fail(None);
     pair.wait_until_led(&topic, 1, &[1, 2]);
 }
@@ -148,12 +151,14 @@ fn records_are_deleted_on_a_follower_with_a_full_disk() {
     pair.fail(FULL);
     write(&pair.first, &topic, "during");
     pair.wait_until_led(&topic, 1, &[1]);
+
     let deleted = DeleteRecordsTopic::default()
         .with_name(TopicName("orders".into()))
         .with_partitions(vec![DeleteRecordsPartition::default().with_offset(1)]);
     let request = DeleteRecordsRequest::default().with_topics(vec![deleted]);
     let response = pair.first.client().call(2, &request);
     assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
+
     until("the follower has deleted the record", || {
         let samples = metrics(&pair.second);
         samples[r#"kafka_log_log_logstartoffset{topic="orders",partition="0"}"#] == 1.0
@@ -163,10 +168,12 @@ fn records_are_deleted_on_a_follower_with_a_full_disk() {
 #[test]
 fn a_leader_that_cannot_create_its_log_is_replaced() {
     let pair = Pair::start();
+
     pair.fail(Some((DiskOp::Create, Errno::EMFILE)));
     let topic = create_with(&mut pair.first.client(), "orders", &[2, 1], 1);
     pair.wait_until_led(&topic, 1, &[1]);
     write(&pair.first, &topic, "during");
+
     pair.fail(None);
     pair.wait_until_led(&topic, 1, &[1, 2]);
 }

@@ -33,6 +33,7 @@ fn bodies_of_rubbish_are_refused_by_every_version_of_every_api() {
     let served = rows()
         .iter()
         .filter_map(|row| row.supported_versions().map(|versions| (row.key, versions)));
+
     for (key, versions) in served {
         for version in versions {
             let huge_counts = [0x7f, 0xff, 0xff, 0xff].repeat(16);
@@ -51,6 +52,7 @@ fn bodies_of_rubbish_are_refused_by_every_version_of_every_api() {
             }
         }
     }
+
     assert_alive(&node);
 }
 
@@ -67,6 +69,7 @@ fn ottla_header_version(key: i16, version: i16) -> i16 {
 fn trailing_bytes_are_ignored() {
     let node = Node::start();
     let mut client = node.client();
+
     client.send_body(3, 1, 1, &[0xff, 0xff, 0xff, 0xff, 0]);
     assert!(client.receive_frame().is_some());
     assert_alive(&node);
@@ -75,19 +78,24 @@ fn trailing_bytes_are_ignored() {
 #[test]
 fn invalid_frame_sizes_close_the_connection() {
     let node = Node::start();
+    // The last size is one byte above the default of `socket.request.max.bytes`.
     for size in [-1, i32::MIN, i32::MAX, 104_857_601] {
         let mut client = node.client();
         client.send_bytes(&size.to_be_bytes());
         assert!(client.is_closed(), "size {size}");
     }
+
     let mut client = node.client();
     client.send_bytes(b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n");
     assert!(client.is_closed());
+
+    // Frames that end before their request header does.
     for frame in [&b""[..], &[0; 7], &[0, 3, 0, 1, 0, 0, 0, 1, 0x7f, 0xff]] {
         let mut client = node.client();
         client.send_frame(frame);
         assert!(client.is_closed(), "{frame:?}");
     }
+
     assert_alive(&node);
 }
 
@@ -97,12 +105,14 @@ fn announced_sizes_allocate_no_memory() {
     let node = Node::start();
     assert_alive(&node);
     let before = resident_bytes();
+
     let mut clients: Vec<Client> = (0..200).map(|_| node.client()).collect();
     for client in &mut clients {
         client.send_bytes(&(100u32 << 20).to_be_bytes());
         client.send_bytes(&[0; 1024]);
     }
     assert_alive(&node);
+
     let grown = resident_bytes().saturating_sub(before);
     // The announced frame sizes add up to 20 GB, but the broker must not allocate this memory in
     // advance. The limit has a margin for other tests in the same process.
@@ -115,11 +125,8 @@ fn resident_bytes() -> usize {
         .lines()
         .find_map(|line| line.strip_prefix("VmRSS:"))
         .unwrap();
-    line.trim()
-        .trim_end_matches(" kB")
-        .parse::<usize>()
-        .unwrap()
-        << 10
+    let resident_kib: usize = line.trim().trim_end_matches(" kB").parse().unwrap();
+    resident_kib << 10
 }
 
 #[test]
@@ -129,6 +136,7 @@ fn noise_on_many_connections_leaves_the_broker_unharmed() {
         let mut client = node.client();
         let len = 50 + (seed as usize * 37) % 2000;
         let mut bytes = noise(seed + 1, len);
+
         if seed % 2 == 0 {
             // Set a valid frame size and API key, so that the broker decodes the random bytes
             // instead of rejecting the frame at once.
@@ -141,5 +149,6 @@ fn noise_on_many_connections_leaves_the_broker_unharmed() {
             client.send_bytes(&bytes);
         }
     }
+
     assert_alive(&node);
 }

@@ -109,6 +109,7 @@ fn retries_succeed_after_a_roll_and_a_crash() {
         let mut node = Node::start_with(&settings);
         let topic = create_topic(&mut node.client(), "orders");
         let _unanswered = producer.leave_batches_unanswered(&node, &topic);
+
         let large = produce_request(&topic, VERSION, 1, batch(&[&"x".repeat(600_000)]));
         for _ in 0..2 {
             assert_eq!(write(&mut node.client(), &large).0, 0);
@@ -135,6 +136,7 @@ fn a_producer_appends_one_batch_while_a_follower_is_stalled() {
     let mut follower = join_with(&at, "2", &settings);
     let topic = create(&mut leader.client(), "orders", &[1, 2]);
     wait_until_led(&[&leader, &follower], &topic, 1, &[1, 2]);
+
     let mut client = leader.client();
     assert_eq!(
         write(&mut client, &Producer::Idempotent.request(&topic, 0)),
@@ -152,6 +154,7 @@ fn a_producer_appends_one_batch_while_a_follower_is_stalled() {
     });
     until("a batch is appended", || log_bytes() > batch_bytes);
 
+    // Offset 2 shows that only one of the batches in flight was appended.
     let other = produce_request(&topic, VERSION, 1, batch(&["other"]));
     assert_eq!(write(&mut leader.client(), &other), (0, 2));
 }

@@ -29,6 +29,7 @@ fn write_invalid_record(node: &Node, topic: &'static str) {
         record.key = Some(Bytes::from_static(&[0, 0]))
     });
     let request = produce_request(&topic, 12, -1, batch);
+
     let mut client = node.client();
     client.client_id = "__admin_client";
     until("the record is written", || {
@@ -51,6 +52,7 @@ fn init_producer(node: &Node, id: &'static str) -> (i64, i16) {
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(TransactionalId(StrBytes::from_static_str(id))))
         .with_transaction_timeout_ms(60_000);
+
     let mut response = InitProducerIdResponse::default();
     until("the producer is initialized", || {
         response = node.client().call(4, &request);
@@ -63,9 +65,11 @@ fn init_producer(node: &Node, id: &'static str) -> (i64, i16) {
 fn transactional_ids_before_and_after_an_invalid_record_are_loaded() {
     let mut node = Node::start_with(&SETTINGS);
     create_internal_topic(&node, 1, "before".to_owned());
+
     let (before, _) = init_producer(&node, "before");
     write_invalid_record(&node, "__transaction_state");
     let (after, _) = init_producer(&node, "after");
+
     node.restart();
     assert_eq!(init_producer(&node, "before"), (before, 1));
     assert_eq!(init_producer(&node, "after"), (after, 1));
@@ -81,9 +85,11 @@ fn offsets_before_and_after_an_invalid_record_are_loaded() {
             commit_offset(&mut node.client(), 8, group, "t", offset) == 0
         })
     };
+
     commit("before", 1);
     write_invalid_record(&node, "__consumer_offsets");
     commit("after", 2);
+
     node.restart();
     for (group, offset) in [("before", 1), ("after", 2)] {
         until(group, || {
@@ -101,8 +107,10 @@ fn the_share_coordinator_is_loaded_after_an_invalid_record() {
         2,
         format!("g:{}:0", ottla_base::ids::uuid_to_string(topic.id)),
     );
+
     write_invalid_record(&node, "__share_group_state");
     node.restart();
+
     let topic = ReadStateSummaryData::default()
         .with_topic_id(topic.id)
         .with_partitions(vec![PartitionData::default()]);

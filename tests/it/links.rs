@@ -29,6 +29,7 @@ pub struct Caller {
 }
 
 impl Caller {
+    /// Creates a caller that connects to `listener` of the node under the name `host`.
     pub fn new(
         node: &Node,
         listener: &str,
@@ -47,6 +48,7 @@ impl Caller {
         let link = load(&[&own, given].concat()).controller_link();
         let link = link.unwrap_or_else(|error| panic!("{error}"));
         let security = Arc::new(Security::open(link).unwrap());
+
         let address = Address {
             host: host.to_owned(),
             port: node.address_of(listener).port(),
@@ -122,10 +124,13 @@ fn tls_needs_trust_on_both_sides() {
         ];
         Caller::new(&node, listener, host, "SSL", &[&trust, more].concat()).ask()
     };
+
     assert_eq!(ask("SSL", "localhost", &trusted, &[]), Ok(()));
     assert_refused(ask("SSL", "127.0.0.1", &trusted, &[]), "not valid for name");
+
     let unnamed = [("ssl.endpoint.identification.algorithm", "")];
     assert_eq!(ask("SSL", "127.0.0.1", &trusted, &unnamed), Ok(()));
+
     assert_refused(
         ask("SSL", "localhost", &strange, &[]),
         "(listener LINK): invalid peer certificate",
@@ -135,21 +140,19 @@ fn tls_needs_trust_on_both_sides() {
         "TLS handshake with localhost",
     );
 
-    let shown = |pem: &str| {
-        let pem = pem.to_owned();
-        let ask = &ask;
-        let trusted = &trusted;
-        move || {
-            let own = [
-                ("ssl.keystore.type", "PEM"),
-                ("ssl.keystore.key", pem.as_str()),
-                ("ssl.keystore.certificate.chain", &pem),
-            ];
-            ask("MUTUAL", "localhost", trusted, &own)
-        }
+    let ask_with_certificate = |pem: &str| {
+        let keystore = [
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.keystore.key", pem),
+            ("ssl.keystore.certificate.chain", pem),
+        ];
+        ask("MUTUAL", "localhost", &trusted, &keystore)
     };
-    assert_eq!(shown(&authority.sign("ottla").pem)(), Ok(()));
-    assert_refused(shown(&stranger.sign("ottla").pem)(), "fatal alert");
+    assert_eq!(ask_with_certificate(&authority.sign("ottla").pem), Ok(()));
+    assert_refused(
+        ask_with_certificate(&stranger.sign("ottla").pem),
+        "fatal alert",
+    );
     assert_refused(ask("MUTUAL", "localhost", &trusted, &[]), "fatal alert");
 }
 
@@ -264,6 +267,7 @@ fn nodes_log_in_with_every_mechanism() {
     for (mechanism, password) in LOGINS {
         let known = caller(&node, mechanism, password);
         assert_eq!((known.ask(), known.ask()), (Ok(()), Ok(())), "{mechanism}");
+
         let wrong = caller(&node, mechanism, "a guess");
         let said = format!(
             "rejected {mechanism} authentication (listener LINK): SASL_AUTHENTICATION_FAILED"
@@ -272,6 +276,7 @@ fn nodes_log_in_with_every_mechanism() {
         for _ in 0..4 {
             assert_refused(wrong.ask(), &said);
         }
+
         // The backoff doubles with each failed attempt.
         let pauses = Duration::from_millis(50 + 100 + 200);
         assert!(began.elapsed() >= pauses, "{:?}", began.elapsed());

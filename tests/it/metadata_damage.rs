@@ -27,8 +27,9 @@ pub fn damage(path: &Path, text: &str) {
     let bytes = fs::read(path).unwrap();
     let position = bytes
         .windows(text.len())
-        .position(|found| found == text.as_bytes());
-    let position = position.unwrap();
+        .position(|window| window == text.as_bytes())
+        .unwrap();
+
     fs::set_permissions(path, fs::Permissions::from_mode(0o600)).unwrap();
     let file = fs::OpenOptions::new().write(true).open(path).unwrap();
     std::os::unix::fs::FileExt::write_all_at(&file, &[bytes[position] ^ 1], position as u64)
@@ -46,6 +47,7 @@ fn create_with_record(node: &Node, name: &str, id: i32) -> Topic {
 fn each_node_restores_its_files_in_a_rolling_restart() {
     let mut nodes = start_three_with(&[NO_AUTO_CREATION]);
     let topic = create_with_record(&nodes[0], "damaged-record", 1);
+
     for node in &mut nodes {
         until("the node has the topic", || state(node, &topic).is_some());
         let dir = log_dir(node);
@@ -58,6 +60,7 @@ fn each_node_restores_its_files_in_a_rolling_restart() {
         });
         wait_until_all_keep_up(node);
     }
+
     wait_until_led(&[&nodes[0], &nodes[1], &nodes[2]], &topic, 1, &[1]);
     assert_eq!(read(&nodes[0], &topic), ["kept"]);
 }
@@ -68,6 +71,7 @@ fn commit_without_the_third() -> (Vec<Node>, Topic) {
         ("controller.quorum.election.timeout.ms", "300"),
         NO_AUTO_CREATION,
     ]);
+
     nodes[2].close();
     until("a leader is elected", || {
         (1..=2).contains(&quorum(&nodes[0]).leader_id.0)
@@ -82,6 +86,7 @@ fn commit_without_the_third() -> (Vec<Node>, Topic) {
 fn a_damaged_voter_does_not_elect_a_leader_that_lacks_its_records() {
     let (mut nodes, topic) = commit_without_the_third();
     damage(&log_dir(&nodes[1]).join(SEGMENT), "on-two-voters");
+
     let (intact, others) = nodes.split_at_mut(1);
     std::thread::scope(|scope| {
         scope.spawn(|| start_together(others));
@@ -89,6 +94,7 @@ fn a_damaged_voter_does_not_elect_a_leader_that_lacks_its_records() {
         std::thread::sleep(std::time::Duration::from_secs(4));
         intact[0].try_start().unwrap();
     });
+
     wait_until_led(&[&nodes[0], &nodes[1], &nodes[2]], &topic, 1, &[1]);
     assert_eq!(read(&nodes[0], &topic), ["kept"]);
 }
@@ -100,6 +106,7 @@ fn a_damaged_majority_continues_once_the_loss_is_accepted() {
         damage(&log_dir(node).join(SEGMENT), "on-two-voters");
         manual::accept_loss(node.config()).unwrap();
     }
+
     start_together(&mut nodes);
     wait_until_all_keep_up(&nodes[0]);
     assert_eq!(state(&nodes[0], &topic), None);
@@ -128,12 +135,14 @@ fn a_broker_fetches_its_damaged_log_again() {
     let _controller = controller_with(&at, "controller", &[]);
     let mut broker = join_with(&at, "2", &[]);
     let topic = create_with_record(&broker, "damaged-record", 2);
+
     let dir = log_dir(&broker);
     broker.restart_after(|_| {
         damage(&dir.join(SEGMENT), "damaged-record");
         fs::remove_file(dir.join("quorum-state.copy")).unwrap();
         fs::write(dir.join("quorum-state"), [0xff; 20]).unwrap();
     });
+
     wait_until_led(&[&broker], &topic, 2, &[2]);
     assert_eq!(read(&broker, &topic), ["kept"]);
 }
@@ -144,13 +153,18 @@ fn the_active_controller_replaces_damage_that_a_follower_needs() {
     let mut controller = controller_with(&at, "broker,controller", &[]);
     let topic = create_with_record(&controller, "damaged-record", 1);
     let dir = log_dir(&controller);
+
+    // The first broker needs a damaged segment.
     damage(&dir.join(SEGMENT), "damaged-record");
     let first = join_with(&at, "2", &[]);
     wait_until_led(&[&first], &topic, 1, &[1]);
+
+    // The second broker needs a damaged snapshot.
     let (_, snapshot) = list_snapshots(&dir).unwrap().pop().unwrap();
     damage(&snapshot, "damaged-record");
     let second = join_with(&at, "3", &[]);
     wait_until_led(&[&second], &topic, 1, &[1]);
+
     controller.restart();
     wait_until_led(&[&controller], &topic, 1, &[1]);
     assert_eq!(read(&controller, &topic), ["kept"]);

@@ -34,6 +34,7 @@ fn the_coordinator_reports_the_lag_of_partitions_on_other_brokers() {
     let first = controller_with(&at, "broker,controller", &ONE_COORDINATOR);
     create_topic(&mut first.client(), "local");
     commit(&mut first.client(), "local", 0);
+
     let mut second = join_with(&at, "2", &[]);
     let topic = create_with(&mut first.client(), "remote", &[2], 1);
     wait_until_led(&[&first, &second], &topic, 2, &[2]);
@@ -41,6 +42,7 @@ fn the_coordinator_reports_the_lag_of_partitions_on_other_brokers() {
         write(&second, &topic, value);
     }
     commit(&mut first.client(), "remote", 1);
+
     let lags = || {
         let samples = metrics(&first);
         [
@@ -63,15 +65,14 @@ fn the_coordinator_reports_the_lag_of_partitions_on_other_brokers() {
 fn the_requests_of_nodes_count_as_exempt_time() {
     let node = Node::start_with(&[HERE, ("quota.window.size.seconds", "60")]);
     let mut client = node.client();
-    assert_eq!(
-        quotas::set(
-            &mut client,
-            &[("user", None)],
-            "request_percentage",
-            Some(100.0)
-        ),
-        0
+    let code = quotas::set(
+        &mut client,
+        &[("user", None)],
+        "request_percentage",
+        Some(100.0),
     );
+    assert_eq!(code, 0);
+
     let exempt_time = || metrics(&node)["kafka_server_request_exempt_request_time"];
     assert_eq!(exempt_time(), 0.0);
     client.call(1, &WriteTxnMarkersRequest::default());
@@ -82,10 +83,12 @@ fn the_requests_of_nodes_count_as_exempt_time() {
 fn a_negative_offset_has_no_lag() {
     let node = Node::start_with(&ONE_COORDINATOR);
     let mut client = node.client();
+
     for (topic, offset) in [("reset", -1), ("read", 0)] {
         create_topic(&mut client, topic);
         commit(&mut client, topic, offset);
     }
+
     let lag = |topic: &str| {
         let name =
             format!(r#"kafka_consumergroup_lag_sum{{consumergroup="readers",topic="{topic}"}}"#);
@@ -100,6 +103,7 @@ fn errors_are_counted_by_request_and_code() {
     let node = Node::start_with(&ONE_COORDINATOR);
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
+
     // There is no coordinator yet. Version 1 returns the error for each partition, and version 2
     // for the group.
     let partitions = OffsetFetchRequestTopic::default().with_partition_indexes(vec![0, 1]);
@@ -109,28 +113,34 @@ fn errors_are_counted_by_request_and_code() {
     for version in [1, 2] {
         client.call(version, &offsets);
     }
+
     commit(&mut client, "t", 0);
     for acks in [1, 5, 5] {
         client.call(12, &produce_request(&topic, 12, acks, batch(&["a"])));
     }
+
     client.call(13, &fetch_request(&topic, 13, 99, 0));
+
     let heartbeat =
         HeartbeatRequest::default().with_group_id(GroupId(StrBytes::from_static_str("readers")));
     client.call(
         4,
         &heartbeat.with_member_id(StrBytes::from_static_str("unknown")),
     );
+
     let unknown = MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(7));
     client.call(
         12,
         &MetadataRequest::default().with_topics(Some(vec![unknown])),
     );
+
     // A response of 100 KB.
     let groups = (0..1000).map(|number| GroupId(format!("{number:0100}").into()));
     client.call(
         2,
         &DeleteGroupsRequest::default().with_groups_names(groups.collect()),
     );
+
     let samples = metrics(&node);
     let count = |request: &str, error: &str| {
         let name = format!(
@@ -156,16 +166,16 @@ fn throttled_requests_are_counted() {
     let node = Node::start_with(&[HERE, ("quota.window.num", "61")]);
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
-    assert_eq!(
-        quotas::set(
-            &mut client,
-            &[("user", None)],
-            "producer_byte_rate",
-            Some(1000.0)
-        ),
-        0
+    let code = quotas::set(
+        &mut client,
+        &[("user", None)],
+        "producer_byte_rate",
+        Some(1000.0),
     );
+    assert_eq!(code, 0);
+
     let throttle_ms = quotas::produce(&mut client, &topic, 100_000);
+
     let samples = metrics(&node);
     assert_eq!(
         samples[r#"ottla_throttled_requests_total{request="Produce"}"#],
@@ -173,6 +183,7 @@ fn throttled_requests_are_counted() {
     );
     let seconds = samples[r#"ottla_throttle_time_seconds_total{request="Produce"}"#];
     assert_eq!(seconds, f64::from(throttle_ms) / 1000.0);
+
     let of_quota =
         |name| samples[&format!(r#"kafka_server_produce_{name}{{user="ANONYMOUS",client_id=""}}"#)];
     assert!(of_quota("byte_rate") > 0.0);
@@ -183,11 +194,14 @@ fn throttled_requests_are_counted() {
 fn failed_logins_are_counted_by_listener() {
     let address = free_address();
     let node = sasl::start(&[("ottla.metrics.listeners", &address)]);
+
     assert_ne!(sasl::handshake(&mut sasl::connect(&node), 1, "GSSAPI"), 0);
+
     let mut client = sasl::connect(&node);
     assert_eq!(sasl::handshake(&mut client, 1, "PLAIN"), 0);
     let wrong = SaslAuthenticateRequest::default().with_auth_bytes("\0alice\0wrong".into());
     assert_ne!(client.call(2, &wrong).error_code, 0);
+
     assert_eq!(failed_authentications(&address, "SAFE"), 2.0);
     assert_eq!(failed_authentications(&address, "PLAINTEXT"), 0.0);
 }
@@ -203,15 +217,19 @@ fn reauthentications_and_expired_sessions_are_counted() {
         assert_eq!(sasl::handshake(client, 1, "PLAIN"), 0);
         sasl::authenticate(client, 2, format!("\0alice\0{password}"));
     };
+
     let mut clients = ["secret", "secret", "wrong"].map(|second_password| {
         let mut client = sasl::connect(&node);
         log_in(&mut client, "secret");
         log_in(&mut client, second_password);
         client
     });
+
+    // The sessions expire after 1 ms.
     std::thread::sleep(std::time::Duration::from_millis(2));
     clients[0].send(12, &MetadataRequest::default());
     assert!(clients[0].is_closed());
+
     let samples = metrics_at(address.parse().unwrap());
     for (name, count) in [
         ("successful_authentication_total", 3.0),
@@ -230,6 +248,7 @@ fn invalid_records_are_counted_by_reason() {
     let node = Node::start_with(&[HERE, ("log.cleanup.policy", "compact")]);
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
+
     let without_keys = batch(&["a", "b"]);
     let mut corrupt = without_keys.to_vec();
     *corrupt.last_mut().unwrap() ^= 1;
@@ -237,6 +256,7 @@ fn invalid_records_are_counted_by_reason() {
     for records in [without_keys, corrupt.into(), wrong_offsets] {
         client.call(12, &produce_request(&topic, 12, 1, records));
     }
+
     let samples = metrics(&node);
     let counts = [
         "nokeycompactedtopic",
@@ -255,14 +275,13 @@ fn producer_ids_and_late_transactions_are_counted() {
         ("transaction.partition.verification.enable", "false"),
     ]);
     let mut client = node.client();
+
     for (name, timestamp_ms) in [("late", 1), ("without-timestamp", -1)] {
         const TRANSACTIONAL: i16 = 0x10;
         let records = changed_batch(|header| {
-            (
-                header.producer_id,
-                header.producer_epoch,
-                header.base_sequence,
-            ) = (7, 0, 0);
+            header.producer_id = 7;
+            header.producer_epoch = 0;
+            header.base_sequence = 0;
             header.base_timestamp = timestamp_ms;
             header.attributes |= TRANSACTIONAL;
         });
@@ -273,6 +292,7 @@ fn producer_ids_and_late_transactions_are_counted() {
         );
         assert_eq!(response.responses[0].partition_responses[0].error_code, 0);
     }
+
     let samples = metrics(&node);
     assert_eq!(samples["kafka_server_replicamanager_produceridcount"], 2.0);
     assert_eq!(
@@ -294,7 +314,8 @@ fn changed_batch(change: impl FnOnce(&mut BatchHeader)) -> bytes::Bytes {
 }
 
 fn failed_authentications(address: &str, listener: &str) -> f64 {
-    metrics_at(address.parse().unwrap())[&format!(
+    let samples = metrics_at(address.parse().unwrap());
+    samples[&format!(
         r#"kafka_server_socket_server_metrics_failed_authentication_total{{listener="{listener}"}}"#
     )]
 }
@@ -307,11 +328,13 @@ fn tls_listeners_report_failed_handshakes_and_the_expiry_of_certificates() {
     std::fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let address = free_address();
     let node = authority.node(&keystore, &[("ottla.metrics.listeners", &address)]);
+
     let mut without_tls = Client::connect(node.address_of("SSL"));
     without_tls.send(0, &ApiVersionsRequest::default());
     until("the handshake has failed", || {
         failed_authentications(&address, "SSL") == 1.0
     });
+
     let series = r#"ottla_certificate_expiry_time_seconds{listener="SSL",subject="CN=broker"}"#;
     let expiry = metrics_at(address.parse().unwrap())[series];
     // The default of rcgen is 1 January 4096.
@@ -329,6 +352,7 @@ fn the_metrics_listener_serves_nothing_else() {
             path,
         )
     };
+
     assert!(
         get("/metrics")
             .body
@@ -375,6 +399,7 @@ fn a_rule_file_is_reloaded_and_rejected_if_it_requires_authentication() {
         ("ottla.metrics.exporter.file", file.path().to_str().unwrap()),
     ]);
     let get = |path| get_as(address.parse().unwrap(), "localhost", path);
+
     assert_eq!(
         [
             get("/metrics").status,
@@ -382,6 +407,7 @@ fn a_rule_file_is_reloaded_and_rejected_if_it_requires_authentication() {
         ],
         [500, 500]
     );
+
     for (name, served) in [
         ("first", "first"),
         ("second", "second"),
@@ -405,12 +431,14 @@ fn waiting_fetches_and_closed_connections_are_counted() {
     let node = Node::start_with(&[HERE]);
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
+
     client.send(12, &fetch_request(&topic, 12, 0, 600_000).with_min_bytes(1));
     let waiting =
         r#"kafka_server_delayedoperationpurgatory_numdelayedoperations{delayedOperation="Fetch"}"#;
     let closed =
         r#"kafka_server_socket_server_metrics_connection_close_total{listener="PLAINTEXT"}"#;
     until("the fetch waits", || metrics(&node)[waiting] == 1.0);
+
     let before = metrics(&node)[closed];
     write(&node, &topic, "a");
     until("the fetch has ended", || {

@@ -50,6 +50,7 @@ fn set_config(node: &Node, (kind, resource): (i8, &str), name: &str, value: &str
         .with_resource_type(kind)
         .with_resource_name(StrBytes::from_string(resource.to_owned()))
         .with_configs(vec![config]);
+
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     let response = &node.client().call(1, &request).responses[0];
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
@@ -82,6 +83,7 @@ fn start_move(node: &Node, topic: &Topic, rate: usize) {
         "leader.replication.throttled.replicas",
         "0:1",
     );
+
     let directive = Directive::Move(MoveDirective {
         partition: TopicIdPartition {
             topic_id: topic.id,
@@ -101,31 +103,25 @@ fn the_source_responds_as_soon_as_the_rate_permits() {
     let (source, mut destination) = start();
     let topic = create(&source, "t");
     destination.close();
+
     start_move(&source, &topic, 2 * BATCH_BYTES);
     until("broker 2 is a replica", || {
         let request = fetch_request(&topic, 12, 0, 0).with_replica_id(BrokerId(2));
-        source
-            .client()
-            .call(12, &request.with_max_bytes(1))
-            .responses[0]
-            .partitions[0]
-            .error_code
-            == 0
+        let response = source.client().call(12, &request.with_max_bytes(1));
+        response.responses[0].partitions[0].error_code == 0
     });
+
     let mut client = source.client();
     let started_at = Instant::now();
     // The throttle permits a burst of two batches.
     for offset in 0..5 {
         let request = fetch_request(&topic, 12, offset, 600_000).with_replica_id(BrokerId(2));
         let response = client.call(12, &request.with_max_bytes(1));
-        assert!(
-            response.responses[0].partitions[0]
-                .records
-                .as_ref()
-                .unwrap()
-                .len()
-                > BATCH_BYTES
-        );
+        let records = response.responses[0].partitions[0]
+            .records
+            .as_ref()
+            .unwrap();
+        assert!(records.len() > BATCH_BYTES);
     }
     assert!(started_at.elapsed() > Duration::from_millis(800));
 }

@@ -21,10 +21,13 @@ const DATA: &str = "data";
 /// A voter waits for a leader without a time limit, so the test must set one.
 const START_MAX: Duration = Duration::from_secs(120);
 
+/// A node with its own runtime and temporary folder. Dropping it closes the node.
 pub struct Node {
     runtime: Runtime,
+    /// `None` while the node is stopped.
     broker: Option<Broker>,
     config: Arc<BrokerConfig>,
+    /// The clock and the disk faults for the next start.
     surroundings: Environment,
     folder: TempDir,
 }
@@ -53,9 +56,11 @@ impl Node {
         // The nodes of parallel tests share this process, and can exceed the common soft limit of
         // 1,024 open files.
         ottla_base::platform::raise_open_file_limit().unwrap();
+
         let folder = tempfile::tempdir().unwrap();
         let config = config(folder.path(), settings);
         format_dirs(&config, features, may_vote);
+
         let mut node = Self {
             runtime: threads().unwrap(),
             broker: None,
@@ -72,6 +77,7 @@ impl Node {
     pub fn copy(&self, settings: &[(&str, &str)], surroundings: Environment) -> Self {
         let folder = tempfile::tempdir().unwrap();
         copy_dir(&self.folder.path().join(DATA), &folder.path().join(DATA));
+
         let mut node = Self {
             runtime: threads().unwrap(),
             broker: None,
@@ -242,6 +248,7 @@ pub fn many_descriptors() -> MutexGuard<'static, ()> {
     TURN.lock()
 }
 
+/// Returns the configuration of a node with its data in `folder`. `settings` override the defaults.
 fn config(folder: &Path, settings: &[(&str, &str)]) -> Arc<BrokerConfig> {
     let data = folder.join(DATA).to_string_lossy().into_owned();
     let own = [
@@ -262,14 +269,15 @@ fn config(folder: &Path, settings: &[(&str, &str)]) -> Arc<BrokerConfig> {
 /// Returns the configuration for these keys of `server.properties`. The key `KAFKA_OPTS` sets the
 /// environment variable of this name.
 pub fn load(settings: &[(&str, &str)]) -> BrokerConfig {
-    let settings = settings.iter();
-    let settings = settings.map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-    let (variables, overrides): (Vec<_>, Vec<_>) =
-        settings.partition(|(key, _)| key == "KAFKA_OPTS");
+    let (variables, overrides): (Vec<_>, Vec<_>) = settings
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
+        .partition(|(key, _)| key == "KAFKA_OPTS");
     let variable = |name: &str| {
         let found = variables.iter().find(|(key, _)| key == name);
         found.map(|(_, value)| value.clone())
     };
+
     let config = BrokerConfig::load(&Source {
         file: None,
         overrides: &overrides,
@@ -281,8 +289,9 @@ pub fn load(settings: &[(&str, &str)]) -> BrokerConfig {
 fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
-        let from = entry.as_ref().unwrap().path();
-        let to = to.join(entry.unwrap().file_name());
+        let entry = entry.unwrap();
+        let from = entry.path();
+        let to = to.join(entry.file_name());
         if from.is_dir() {
             copy_dir(&from, &to)
         } else {
@@ -301,10 +310,12 @@ fn format_dirs(config: &BrokerConfig, features: &[(&str, i16)], may_vote: bool) 
         port: 9093,
         directory_id: Uuid::nil(),
     });
+
     let mut log_dirs: Vec<PathBuf> = config.log_dirs.clone();
     log_dirs.push(config.metadata_log_dir.clone());
     log_dirs.sort();
     log_dirs.dedup();
+
     let formatted = format(&FormatOptions {
         cluster_id: "it-cluster-0000000000w".to_owned(),
         node_id: config.node_id,
@@ -326,6 +337,7 @@ fn format_dirs(config: &BrokerConfig, features: &[(&str, i16)], may_vote: bool) 
 fn a_panic_in_a_background_task_is_a_fatal_error() {
     let node = Node::start();
     assert!(!node.has_failed());
+
     let task = ottla_tasks::critical("test", async { panic!("on purpose") });
     let ended: Result<(), _> = node.runtime.block_on(node.runtime.spawn(task));
     assert!(ended.is_err());

@@ -35,12 +35,14 @@ fn an_unregistered_leader_without_a_listener_host_announces_its_address_as_a_vot
         ("controller.quorum.voters", &voters),
     ];
     let _controller = Node::start_formatted(&settings, &[("metadata.version", 14)]);
+
     let partition = FetchPartition::default()
         .with_current_leader_epoch(0)
         .with_last_fetched_epoch(0);
     let topic = FetchTopic::default()
         .with_topic_id(METADATA_TOPIC_ID)
         .with_partitions(vec![partition]);
+
     let mut client = Client::connect(format!("127.0.0.1:{port}").parse().unwrap());
     let response = client.call(17, &FetchRequest::default().with_topics(vec![topic]));
     assert_eq!(&*response.node_endpoints[0].host, "localhost");
@@ -54,6 +56,7 @@ fn brokers_reach_a_static_voter_whose_advertised_address_is_unreachable() {
     let unreachable = ("advertised.listeners", "CONTROLLER://127.0.0.1:1");
     let _controller = controller_with(&at, "controller", &[voters, unreachable]);
     let broker = join_with("", "2", &[voters]);
+
     let topic = create(&mut broker.client(), "t", &[2]);
     wait_until_led(&[&broker], &topic, 2, &[2]);
 }
@@ -70,10 +73,12 @@ fn a_follower_catches_up_with_a_response_above_100_mib() {
     let leader = controller_with(&at, "broker,controller", &settings);
     let mut follower = join_with(&at, "2", &settings);
     let topic = create_with(&mut leader.client(), "t", &[1, 2], 1);
+
     follower.close();
     wait_until_led(&[&leader], &topic, 1, &[1]);
     let value = "x".repeat(1_000_000);
     (0..106).for_each(|_| write(&leader, &topic, &value));
+
     follower.restart();
     wait_until_led(&[&leader], &topic, 1, &[1, 2]);
 }
@@ -89,6 +94,7 @@ fn alter(node: &Node, id: &'static str, key: String, value: String) {
         .with_resource_name(StrBytes::from_static_str(id))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+
     until("the store is accepted", || {
         node.client().call(1, &request).responses[0].error_code == 0
     });
@@ -106,6 +112,7 @@ fn nodes_move_to_another_certificate_authority_with_dynamic_settings() {
     };
     let keystore = file("old", old.sign("node").pem);
     let truststore = file("old-ca", old.pem());
+
     let at = format!("localhost:{}", free_port());
     let listeners = "PLAINTEXT://127.0.0.1:0,TLS://localhost:0";
     let settings = [
@@ -124,6 +131,8 @@ fn nodes_move_to_another_certificate_authority_with_dynamic_settings() {
     let with = |listeners| [&settings[..], &[("listeners", listeners)]].concat();
     let first = controller_with(&at, "broker,controller", &with(combined.as_str()));
     let mut second = join_with(&at, "2", &with(listeners));
+
+    // Trust both authorities, replace the certificate, and then trust only the new authority.
     let steps = [
         ("truststore", file("both-ca", old.pem() + &new.pem())),
         ("keystore", file("new", new.sign("node").pem)),
@@ -136,6 +145,7 @@ fn nodes_move_to_another_certificate_authority_with_dynamic_settings() {
             alter(&second, "2", key, path.clone());
         }
     }
+
     // When both nodes know this topic, they have all changes in their logs.
     let before = create(&mut first.client(), "before", &[1]);
     wait_until_led(&[&first, &second], &before, 1, &[1]);
@@ -171,6 +181,7 @@ fn a_node_starts_with_the_stores_of_its_file_if_a_dynamic_one_is_missing() {
         ("ssl.keystore.type", "PEM"),
         ("ssl.keystore.location", &of_file),
     ]);
+
     let key = "listener.name.ssl.ssl.keystore.location";
     alter(&node, "1", key.to_owned(), dynamic.clone());
     node.restart_after(|_| fs::remove_file(&dynamic).unwrap());
@@ -195,6 +206,7 @@ fn the_only_broker_starts_without_an_oauth_identity() {
             module,
         ),
     ];
+
     let broker = join_with(&at, "2", &settings);
     assert_eq!(
         crate::sasl::handshake(&mut broker.client(), 1, "OAUTHBEARER"),

@@ -44,6 +44,7 @@ impl Signer {
     }
 
     pub fn keys(&self) -> String {
+        // The public key is an uncompressed point: a tag byte, then x and y with 32 bytes each.
         let point = self.pair.public_key().as_ref();
         let part = |bytes: &[u8]| BASE64.encode(bytes);
         let key = json!({
@@ -68,6 +69,7 @@ impl Signer {
         for (claim, value) in others.as_object().into_iter().flatten() {
             claims[claim] = value.clone();
         }
+
         let part = |json: &Value| BASE64.encode(json.to_string());
         let signed = format!(
             "{}.{}",
@@ -98,6 +100,7 @@ impl Provider {
             signer: Arc::new(Mutex::new(Signer::new("first"))),
             tokens_given: Arc::default(),
         };
+
         let signer = provider.signer.clone();
         let tokens_given = provider.tokens_given.clone();
         thread::spawn(move || {
@@ -116,6 +119,7 @@ impl Provider {
         self.signer.lock().token(subject, lifetime_s, others)
     }
 
+    /// Returns the `KAFKA_OPTS` that allow the URLs of this provider.
     fn java(&self) -> String {
         let allowed = ["keys", "token", "nowhere"]
             .map(|path| self.url(path))
@@ -137,6 +141,7 @@ impl Provider {
     }
 }
 
+/// Reads one HTTP request and writes the response of the [`Provider`].
 fn respond(stream: TcpStream, signer: &Signer, tokens_given: &AtomicUsize) {
     let mut reader = BufReader::new(stream);
     let mut head = String::new();
@@ -149,6 +154,7 @@ fn respond(stream: TcpStream, signer: &Signer, tokens_given: &AtomicUsize) {
     }
     let mut form = vec![0; size];
     reader.read_exact(&mut form).unwrap();
+
     // Base64 of "id:secret", in lower case.
     let knows_secret = head
         .to_lowercase()
@@ -166,6 +172,7 @@ fn respond(stream: TcpStream, signer: &Signer, tokens_given: &AtomicUsize) {
         "/token" => ("401 Unauthorized", "{}".to_owned()),
         _ => ("404 Not Found", String::new()),
     };
+
     let length = body.len();
     write!(
         reader.get_mut(),
@@ -200,6 +207,7 @@ fn connect(node: &Node) -> Client {
     client
 }
 
+/// Returns the first client message of OAUTHBEARER (RFC 7628), with one extension.
 fn message(token: &str) -> String {
     format!("n,,\u{1}auth=Bearer {token}\u{1}traceId=1 2\u{1}\u{1}")
 }
@@ -213,12 +221,14 @@ fn assert_token_refused(node: &Node, token: &str) {
         (response.error_code, &response.auth_bytes[..]),
         (0, INVALID.as_bytes())
     );
+
     let end = authenticate(&mut client, 2, "\u{1}");
     assert_eq!(end.error_code, ErrorCode::SaslAuthenticationFailed.code());
     assert_eq!(end.error_message.as_deref(), Some(INVALID));
     assert!(client.is_closed());
 }
 
+/// Returns whether a login with this token succeeds.
 fn is_taken(node: &Node, token: &str) -> bool {
     let mut client = connect(node);
     let response = authenticate(&mut client, 2, message(token));
@@ -230,6 +240,7 @@ fn connections_end_with_their_token() {
     let provider = Provider::start();
     let node = provider.node(&[]);
     let alice = provider.token("alice", 60, &Value::Null);
+
     let mut client = connect(&node);
     let response = authenticate(&mut client, 2, message(&alice));
     assert!(response.error_code == 0 && response.auth_bytes.is_empty());
@@ -251,6 +262,7 @@ fn connections_end_with_their_token() {
     let expected = "Cannot change principals during re-authentication from User.alice: User.bob";
     assert_eq!(response.error_message.as_deref(), Some(expected));
 
+    // After version 0 of the handshake, the token is sent without a request header.
     let mut client = Client::connect(node.address_of("SAFE"));
     assert_eq!(handshake(&mut client, 0, "OAUTHBEARER"), 0);
     client.send_frame(message(&alice).as_bytes());
@@ -272,6 +284,7 @@ fn invalid_tokens_get_no_details() {
     ] {
         assert_token_refused(&node, &token);
     }
+
     let alice = provider.token("alice", 60, &Value::Null);
     let failed = "Authentication failed during authentication due to invalid credentials with \
                   SASL mechanism OAUTHBEARER";
@@ -297,9 +310,11 @@ fn keys_that_a_token_names_are_looked_for() {
     let provider = Provider::start();
     let node = provider.node(&[]);
     assert!(is_taken(&node, &provider.token("alice", 60, &Value::Null)));
+
     *provider.signer.lock() = Signer::new("second");
     let token = provider.token("alice", 60, &Value::Null);
     assert_token_refused(&node, &token);
+
     let end = Instant::now() + TIMEOUT;
     while !is_taken(&node, &token) {
         assert!(Instant::now() < end, "the new keys are not found");
@@ -324,11 +339,14 @@ fn verification_keys_can_be_in_a_file() {
         ("sasl.oauthbearer.expected.audience", "kafka"),
         ("KAFKA_OPTS", &java),
     ]);
+
     assert!(is_taken(&node, &signer.token("alice", 60, &Value::Null)));
+
     let next = Signer::new("a longer id");
     assert_token_refused(&node, &next.token("alice", 60, &Value::Null));
     fs::write(&path, next.keys()).unwrap();
     assert!(is_taken(&node, &next.token("alice", 60, &Value::Null)));
+
     // A file without valid keys is ignored; the previous keys remain.
     fs::write(&path, "").unwrap();
     assert!(is_taken(&node, &next.token("alice", 60, &Value::Null)));
@@ -377,6 +395,7 @@ fn this_node_gets_a_token_for_its_secret_and_keeps_it() {
         )
         .ask()
     };
+
     assert_eq!(ask("token", "secret"), Ok(()));
     assert_eq!(provider.tokens_given.load(Ordering::Relaxed), 1);
     assert_refused(ask("token", "guess"), "it answers 401 Unauthorized");
@@ -388,16 +407,10 @@ fn unsigned_tokens_are_accepted_without_a_provider() {
     let scope = "unsecuredValidatorRequiredScope=\"write\"";
     let login = format!("{MODULE} {scope};");
     let node = start(&[("listener.name.safe.oauthbearer.sasl.jaas.config", &login)]);
+
     let named = "unsecuredLoginStringClaim_sub=\"node\"";
-    assert_eq!(
-        caller(
-            &node,
-            &format!("{named} unsecuredLoginStringClaim_scope=\"write\""),
-            &[]
-        )
-        .ask(),
-        Ok(())
-    );
+    let scoped = format!("{named} unsecuredLoginStringClaim_scope=\"write\"");
+    assert_eq!(caller(&node, &scoped, &[]).ask(), Ok(()));
     assert_refused(
         caller(&node, named, &[]).ask(),
         "SASL_AUTHENTICATION_FAILED: {\"status\":\"insufficient_scope\", \"scope\":\"[write]\"}",

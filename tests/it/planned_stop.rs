@@ -35,6 +35,7 @@ fn producers_get_metadata_with_a_broker_that_has_just_stopped() {
     let third = join_with(&at, "3", &[]);
     let topic = create(&mut first.client(), "moved", &[2, 3]);
     wait_until_led(&[&first, &second, &third], &topic, 2, &[2, 3]);
+
     second.close();
     let mut client = first.client();
     let named = MetadataRequestTopic::default().with_name(Some(topic.name.clone()));
@@ -44,6 +45,7 @@ fn producers_get_metadata_with_a_broker_that_has_just_stopped() {
         listed(&mut client, &consumer) == [1, 3]
     });
     assert_eq!(listed(&mut client, &producer), [1, 2, 3]);
+
     clock.advance(2_000);
     assert_eq!(listed(&mut client, &producer), [1, 3]);
 }
@@ -58,6 +60,7 @@ fn a_stopping_leader_keeps_its_connections_open_for_its_clients() {
     let topic = create(&mut first.client(), "moved", &[2, 1]);
     wait_until_led(&[&first, &second], &topic, 2, &[1, 2]);
     write(&second, &topic, "before");
+
     let mut connection = TcpStream::connect(second.address()).unwrap();
     let start = Instant::now();
     std::thread::scope(|scope| {
@@ -81,6 +84,7 @@ fn the_first_rejection_of_a_former_leader_names_the_new_leader() {
     });
     let topic = create(&mut first.client(), "moved", &[2, 1]);
     wait_until_led(&[&first, &second], &topic, 2, &[1, 2]);
+
     freezer.freeze(&second.data().join("moved-0"), &[DiskOp::Rename]);
     let _thaw = Thaw(freezer.clone());
     let partition = ReassignablePartition::default().with_replicas(Some(vec![BrokerId(1)]));
@@ -90,6 +94,7 @@ fn the_first_rejection_of_a_former_leader_names_the_new_leader() {
     let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![moved]);
     assert_eq!(first.client().call(0, &request).error_code, 0);
     until("the deletion hangs", || freezer.hanging() > 0);
+
     let response = second
         .client()
         .call(12, &produce_request(&topic, 12, -1, batch(&["late"])));
@@ -104,6 +109,8 @@ fn the_expected_replicas_of_a_reassignment_reach_the_controller() {
     let first = controller_with(&at, "broker,controller", &[]);
     let second = join_with(&at, "2", &[]);
     let topic = create(&mut first.client(), "moved", &[2, 1]);
+
+    // The private tagged field holds the expected replicas, as 32-bit broker ids.
     let reassign = |expected: &'static [u8]| {
         let partition = ReassignablePartition::default()
             .with_replicas(Some(vec![BrokerId(1), BrokerId(2)]))
@@ -114,8 +121,11 @@ fn the_expected_replicas_of_a_reassignment_reach_the_controller() {
         let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
         second.client().call(0, &request).responses[0].partitions[0].error_code
     };
+
     let conflict = ErrorCode::InvalidUpdateVersion.code();
+    // The field is truncated.
     assert_eq!(reassign(&[0, 0, 0, 2, 0]), conflict);
+    // The replicas are [2, 1] as expected, but only until the reassignment.
     assert_eq!(reassign(&[0, 0, 0, 2, 0, 0, 0, 1]), 0);
     assert_eq!(reassign(&[0, 0, 0, 2, 0, 0, 0, 1]), conflict);
 }

@@ -63,6 +63,7 @@ fn pass_on(node: &Node) -> i16 {
     client.call(0, &request).error_code
 }
 
+/// Waits until all three voters are less than ten records behind the high watermark.
 pub fn wait_until_all_keep_up(node: &Node) {
     until("every voter has the log", || {
         let described = quorum(node);
@@ -79,6 +80,7 @@ fn start_three() -> Vec<Node> {
     start_three_with(&[])
 }
 
+/// Starts three nodes that are both brokers and voters, in the order of [`IDS`].
 pub fn start_three_with(settings: &[(&str, &str)]) -> Vec<Node> {
     let at = IDS.map(|_| free_address());
     let voters: Vec<String> = IDS
@@ -87,18 +89,20 @@ pub fn start_three_with(settings: &[(&str, &str)]) -> Vec<Node> {
         .map(|(id, at)| format!("{id}@{at}"))
         .collect();
     let voters = voters.join(",");
+
     // A start completes only when a majority of the nodes is running, so start them in parallel.
     let nodes: Vec<Node> = std::thread::scope(|scope| {
-        let starts = IDS
+        let starts: Vec<_> = IDS
             .iter()
             .zip(&at)
-            .map(|(id, at)| scope.spawn(|| start(*id, at, &voters, settings)));
-        let starts: Vec<_> = starts.collect();
+            .map(|(id, at)| scope.spawn(|| start(*id, at, &voters, settings)))
+            .collect();
         starts
             .into_iter()
             .map(|start| start.join().unwrap())
             .collect()
     });
+
     wait_until_all_keep_up(&nodes[0]);
     nodes
 }
@@ -115,9 +119,11 @@ fn three_nodes_elect_another_when_the_disk_of_their_leader_hangs() {
     }
     let _thaw = Thaw(freezer.clone());
     wait_until_all_keep_up(&nodes[0]);
+
     let before = quorum(&nodes[0]);
     let leader = IDS.iter().position(|id| *id == before.leader_id.0).unwrap();
     let others: Vec<usize> = (0..3).filter(|index| *index != leader).collect();
+
     // Only fsync hangs: the process still responds to requests, but its writes do not become
     // durable.
     freezer.freeze(&nodes[leader].data(), &[DiskOp::Sync, DiskOp::SyncDir]);
@@ -127,6 +133,7 @@ fn three_nodes_elect_another_when_the_disk_of_their_leader_hangs() {
             && now.leader_id != before.leader_id
             && now.leader_epoch > before.leader_epoch
     });
+
     let ids: Vec<i32> = others.iter().map(|index| IDS[*index]).collect();
     let topic = create(&mut nodes[others[0]].client(), "without-the-leader", &ids);
     wait_until_led(
@@ -136,6 +143,7 @@ fn three_nodes_elect_another_when_the_disk_of_their_leader_hangs() {
         &ids,
     );
     assert_eq!(pass_on(&nodes[leader]), ErrorCode::NotController.code());
+
     freezer.thaw();
     // Wait until the old leader follows the new one and has replicated its records.
     wait_until_led(&[&nodes[leader]], &topic, ids[0], &ids);
@@ -154,6 +162,7 @@ fn three_nodes_elect_another_when_their_leader_stops() {
             "another leadership each time"
         );
         epoch = described.leader_epoch;
+
         let leader = IDS
             .iter()
             .position(|id| *id == described.leader_id.0)
@@ -162,6 +171,7 @@ fn three_nodes_elect_another_when_their_leader_stops() {
         until("who does not lead sends brokers on", || {
             ErrorCode::NotController.code() == pass_on(&nodes[others[0]])
         });
+
         nodes[leader].close();
         let ids: Vec<i32> = others.iter().map(|index| IDS[*index]).collect();
         let topic = create(&mut nodes[others[0]].client(), names[round], &ids);
@@ -173,6 +183,7 @@ fn three_nodes_elect_another_when_their_leader_stops() {
         );
         write(&nodes[others[0]], &topic, names[round]);
         assert_eq!(read(&nodes[others[0]], &topic), [names[round]]);
+
         nodes[leader].restart();
         // Wait until the restarted node has replicated the metadata of the topic that was created
         // while it was down.
@@ -183,11 +194,11 @@ fn three_nodes_elect_another_when_their_leader_stops() {
 
 /// Returns the number of RegisterController records in the metadata log of a node.
 fn registrations(node: &Node) -> usize {
-    let log = std::fs::read(
-        node.data()
-            .join("__cluster_metadata-0/00000000000000000000.log"),
-    )
-    .unwrap();
+    let segment = node
+        .data()
+        .join("__cluster_metadata-0/00000000000000000000.log");
+    let log = std::fs::read(segment).unwrap();
+
     let mut rest = &log[..];
     let mut count = 0;
     while let Ok(Some((header, entries))) = decode_first(rest) {
@@ -205,6 +216,7 @@ fn each_controller_process_registers_once() {
     until("all controllers are registered", || {
         registrations(&nodes[0]) >= 3
     });
+
     // Standby controllers check their registration every second. The leader appends two NoOpRecords
     // per second.
     let end = quorum(&nodes[0]).high_watermark;
@@ -222,6 +234,7 @@ fn a_voter_with_a_new_disk_is_described_by_its_latest_fetch() {
         .position(|id| *id == quorum(&nodes[0]).leader_id.0)
         .unwrap();
     let follower = (leader + 1) % 3;
+
     // The leader sorts its followers by their random directory ids.
     for _ in 0..3 {
         nodes[follower].replace_disk();
@@ -244,8 +257,10 @@ fn a_new_leader_loads_its_logs_with_all_committed_metadata() {
         wait_until_led(&[node], topic, id, &[id]);
         write(node, topic, "old");
     }
+
     nodes.iter_mut().for_each(Node::close);
     start_together(&mut nodes);
+
     for ((node, topic), id) in nodes.iter().zip(&topics).zip(IDS) {
         wait_until_led(&[node], topic, id, &[id]);
         assert_eq!(read(node, topic), ["old"]);
@@ -259,12 +274,14 @@ fn lose_two_disks(settings: &[(&str, &str)]) -> (Vec<Node>, Topic) {
     let topic = create(&mut nodes[2].client(), "kept", &[3]);
     wait_until_led(&[&nodes[2]], &topic, 3, &[3]);
     write(&nodes[2], &topic, "old");
+
     nodes[2].close();
     nodes[0].replace_disk();
     nodes[1].replace_disk();
     (nodes, topic)
 }
 
+/// Starts closed nodes in parallel, because a start completes only when the quorum has a leader.
 pub fn start_together(nodes: &mut [Node]) {
     std::thread::scope(|scope| {
         for node in nodes {
@@ -280,12 +297,14 @@ fn voters_with_new_disks_wait_for_the_voter_that_has_the_metadata() {
         ("ottla.first.election.requires.all.voters", "true"),
         ("controller.quorum.election.timeout.ms", "300"),
     ]);
+
     let (new, intact) = nodes.split_at_mut(2);
     std::thread::scope(|scope| {
         scope.spawn(|| start_together(new));
         std::thread::sleep(std::time::Duration::from_secs(2));
         intact[0].try_start().unwrap();
     });
+
     wait_until_led(&[&nodes[0], &nodes[2]], &topic, 3, &[3]);
     assert_eq!(read(&nodes[2], &topic), ["old"]);
 }
@@ -294,6 +313,7 @@ fn voters_with_new_disks_wait_for_the_voter_that_has_the_metadata() {
 fn a_voter_keeps_its_data_if_the_majority_has_started_a_new_log() {
     let (mut nodes, topic) = lose_two_disks(&[NO_CONTROLLED_SHUTDOWN]);
     start_together(&mut nodes[..2]);
+
     // The new log must have the higher epoch. Otherwise the third node may win an election, and the
     // others stop.
     let epoch_of = |node: &Node| {
@@ -304,8 +324,10 @@ fn a_voter_keeps_its_data_if_the_majority_has_started_a_new_log() {
         nodes[..2].iter_mut().for_each(Node::close);
         start_together(&mut nodes[..2]);
     }
+
     let refusal = nodes[2].try_start().unwrap_err();
     assert!(refusal.contains("the controller stopped"), "{refusal}");
+
     // A single voter with a new disk can only elect the third node.
     nodes[0].replace_disk();
     nodes[1].replace_disk();
@@ -327,10 +349,12 @@ fn brokers_keep_their_data_if_the_controller_has_a_new_disk() {
     let topic = create(&mut stopped.client(), "kept", &[2]);
     wait_until_led(&[&stopped], &topic, 2, &[2]);
     stopped.close();
+
     let end = quorum(&running).high_watermark;
     controller.replace_disk();
     controller.try_start().unwrap();
     until("the running broker stops", || running.has_failed());
+
     // The new log has the same epoch and is longer, so the Fetch request of the broker shows no
     // divergence.
     let new = join_with(&at, "4", &[]);

@@ -51,6 +51,7 @@ pub fn set(
     let entry = EntryData::default()
         .with_entity(entity.collect())
         .with_ops(vec![op]);
+
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
     client.call(1, &request).entries[0].error_code
 }
@@ -85,15 +86,10 @@ fn throttled_producers_get_their_response_immediately() {
     let mut node = Node::start_with(&WINDOWS);
     let mut admin = node.client();
     let topic = create_topic(&mut admin, "t");
-    assert_eq!(
-        set(
-            &mut admin,
-            &[("client-id", Some("it"))],
-            "producer_byte_rate",
-            Some(10_000.0)
-        ),
-        0
-    );
+    let client_id = [("client-id", Some("it"))];
+    let code = set(&mut admin, &client_id, "producer_byte_rate", Some(10_000.0));
+    assert_eq!(code, 0);
+
     let mut client = node.client();
     assert_eq!(produce(&mut client, &topic, 5000), 0);
     let asked = Instant::now();
@@ -104,6 +100,7 @@ fn throttled_producers_get_their_response_immediately() {
         "the answer does not wait"
     );
     assert!(is_heard_after(&mut client, 1000));
+
     // Requests without a response are throttled too.
     client.send(
         11,
@@ -111,20 +108,14 @@ fn throttled_producers_get_their_response_immediately() {
     );
     assert!(is_heard_after(&mut client, 500));
 
+    // The quota survives a restart.
     drop((admin, client));
     node.restart();
     let mut client = node.client();
     assert!(produce(&mut client, &topic, 15_000) > 0);
+
     let mut admin = node.client();
-    assert_eq!(
-        set(
-            &mut admin,
-            &[("client-id", Some("it"))],
-            "producer_byte_rate",
-            None
-        ),
-        0
-    );
+    assert_eq!(set(&mut admin, &client_id, "producer_byte_rate", None), 0);
     assert_eq!(produce(&mut client, &topic, 100_000), 0);
 }
 
@@ -136,15 +127,14 @@ fn a_consumer_that_had_too_much_is_sent_nothing_until_its_time_is_over() {
     for _ in 0..4 {
         produce(&mut client, &topic, 3000);
     }
-    assert_eq!(
-        set(
-            &mut client,
-            &[("user", None)],
-            "consumer_byte_rate",
-            Some(7000.0)
-        ),
-        0
+    let code = set(
+        &mut client,
+        &[("user", None)],
+        "consumer_byte_rate",
+        Some(7000.0),
     );
+    assert_eq!(code, 0);
+
     // The response is limited to the burst that the quota allows, which is two batches here.
     let (first, throttle_ms) = fetch(&mut client, &topic);
     assert!((6000..=7000).contains(&first.len()), "{}", first.len());
@@ -152,12 +142,14 @@ fn a_consumer_that_had_too_much_is_sent_nothing_until_its_time_is_over() {
         throttle_ms < 20,
         "only the other fields exceed it: {throttle_ms}"
     );
+
     let (nothing, throttle_ms) = fetch(&mut client, &topic);
     assert!(nothing.is_empty() && throttle_ms > 100, "{throttle_ms}");
     let until = Instant::now() + Duration::from_secs(20);
     while fetch(&mut client, &topic).0.is_empty() {
         assert!(Instant::now() < until, "nothing is ever sent again");
     }
+
     // A batch larger than the quota of a whole window must still be returned; otherwise the
     // consumer could never pass it.
     let large = create_topic(&mut client, "large");
@@ -176,20 +168,16 @@ fn a_consumer_that_had_too_much_is_sent_nothing_until_its_time_is_over() {
 fn request_quotas_include_thread_time() {
     let node = Node::start_with(&WINDOWS);
     let mut client = node.client();
-    assert_eq!(
-        set(
-            &mut client,
-            &[("user", Some("ANONYMOUS"))],
-            "request_percentage",
-            Some(0.0001)
-        ),
-        0
-    );
+    let user = [("user", Some("ANONYMOUS"))];
+    let code = set(&mut client, &user, "request_percentage", Some(0.0001));
+    assert_eq!(code, 0);
+
     let response = client.call(1, &DescribeClusterRequest::default());
     assert_eq!(response.throttle_time_ms, 1000);
     assert!(is_heard_after(&mut client, 900));
 }
 
+/// Creates a topic, and returns the error code and the throttle time.
 fn create(client: &mut Client, version: i16, name: &str, partitions: i32) -> (i16, i32) {
     let topic = CreatableTopic::default()
         .with_name(TopicName(text(name)))
@@ -218,6 +206,7 @@ fn forwarded_requests_are_throttled() {
         let response = client.call(1, &DescribeClusterRequest::default());
         response.throttle_time_ms > 0
     });
+
     let (code, throttle_ms) = create(&mut client, 6, "t", 1);
     assert!(code == 0 && throttle_ms > 0, "{code} {throttle_ms}");
 }
@@ -233,11 +222,13 @@ fn clients_that_the_controller_throttles_are_muted_by_their_broker() {
         set(&mut client, &user, "controller_mutation_rate", Some(10.0)),
         0
     );
+
     let mut topics = 0;
     until("the controller has the quota", || {
         topics += 1;
         create(&mut client, 6, &format!("t{topics}"), 30).0 == THROTTLING_QUOTA_EXCEEDED
     });
+
     // The broker reads the next request only after the throttle time, when the quota allows it.
     assert_eq!(create(&mut client, 6, "last", 1).0, 0);
 }
@@ -246,21 +237,18 @@ fn clients_that_the_controller_throttles_are_muted_by_their_broker() {
 fn topics_over_the_quota_are_refused_or_waited_for() {
     let node = Node::start_with(&WINDOWS);
     let mut client = node.client();
-    assert_eq!(
-        set(
-            &mut client,
-            &[("user", None)],
-            "controller_mutation_rate",
-            Some(10.0)
-        ),
-        0
-    );
+    let user = [("user", None)];
+    let code = set(&mut client, &user, "controller_mutation_rate", Some(10.0));
+    assert_eq!(code, 0);
+
     assert_eq!(create(&mut client, 6, "a", 30), (0, 0));
     let (code, throttle_ms) = create(&mut client, 6, "b", 1);
     assert_eq!(code, THROTTLING_QUOTA_EXCEEDED);
     assert!((500..=2000).contains(&throttle_ms), "{throttle_ms}");
+
     // The broker reads the next request only after the throttle time, when the quota allows it.
     assert_eq!(create(&mut client, 6, "b", 1).0, 0);
+
     // Older versions of CreateTopics do not support THROTTLING_QUOTA_EXCEEDED, so the topic is
     // created and the client is throttled afterwards.
     let (code, throttle_ms) = create(&mut client, 5, "c", 15);
@@ -276,11 +264,13 @@ fn an_address_that_connects_too_often_is_cut_off_after_a_while() {
         set(&mut client, &ip, "connection_creation_rate", Some(2.0)),
         0
     );
+
     let mut others: Vec<Client> = (0..4).map(|_| node.client()).collect();
     let connected = Instant::now();
     assert!(others.last_mut().unwrap().is_closed());
     assert!(connected.elapsed() > Duration::from_millis(100));
     assert!(!is_heard_after(&mut others[0], 5000));
+
     assert_eq!(set(&mut client, &ip, "connection_creation_rate", None), 0);
     for _ in 0..10 {
         assert!(!is_heard_after(&mut node.client(), 5000));
@@ -297,6 +287,7 @@ fn connections_beyond_the_delayed_closes_are_also_refused() {
         set(&mut admin, &ip, "connection_creation_rate", Some(1.0)),
         0
     );
+
     let started = Instant::now();
     let mut clients: Vec<Client> = (0..200).map(|_| node.client()).collect();
     for client in &mut clients {
@@ -304,13 +295,10 @@ fn connections_beyond_the_delayed_closes_are_also_refused() {
     }
     let served = clients.iter_mut().filter_map(Client::receive_frame).count() as u64;
     assert!(served <= 2 * (started.elapsed().as_secs() + 2), "{served}");
+
     assert_eq!(set(&mut admin, &ip, "connection_creation_rate", None), 0);
-    assert_eq!(
-        node.client()
-            .call(2, &ApiVersionsRequest::default())
-            .error_code,
-        0
-    );
+    let response = node.client().call(2, &ApiVersionsRequest::default());
+    assert_eq!(response.error_code, 0);
 }
 
 #[test]
@@ -337,6 +325,8 @@ fn denied_requests_of_the_apis_between_nodes_are_throttled() {
         ),
         0
     );
+
+    // With an ACL on the cluster, other principals lose their access to it.
     let acl = AclCreation::default()
         .with_resource_type(CLUSTER)
         .with_resource_name(text("kafka-cluster"))
@@ -348,6 +338,7 @@ fn denied_requests_of_the_apis_between_nodes_are_throttled() {
         .client()
         .call(3, &CreateAclsRequest::default().with_creations(vec![acl]));
     assert_eq!(created.results[0].error_code, 0);
+
     let mut client = node.client();
     let started = Instant::now();
     for _ in 0..2 {
@@ -361,15 +352,14 @@ fn responses_without_records_count_towards_the_byte_rate() {
     let node = Node::start_with(&WINDOWS);
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
-    assert_eq!(
-        set(
-            &mut client,
-            &[("user", None)],
-            "consumer_byte_rate",
-            Some(1.0)
-        ),
-        0
+    let code = set(
+        &mut client,
+        &[("user", None)],
+        "consumer_byte_rate",
+        Some(1.0),
     );
+    assert_eq!(code, 0);
+
     assert!(fetch(&mut client, &topic).1 > 0);
 }
 
@@ -377,6 +367,7 @@ fn responses_without_records_count_towards_the_byte_rate() {
 fn quotas_are_described_as_they_were_set() {
     let node = Node::start();
     let mut client = node.client();
+
     let entity = [("user", Some("alice")), ("client-id", None)];
     assert_eq!(
         set(&mut client, &entity, "request_percentage", Some(12.5)),
@@ -395,12 +386,14 @@ fn quotas_are_described_as_they_were_set() {
         ),
         INVALID_REQUEST
     );
+
     let all = client.call(1, &DescribeClientQuotasRequest::default());
     let [entry] = all.entries.as_deref().unwrap() else {
         panic!()
     };
-    let parts = entry.entity.iter();
-    let parts: Vec<_> = parts
+    let parts: Vec<_> = entry
+        .entity
+        .iter()
         .map(|part| (&*part.entity_type, part.entity_name.as_deref()))
         .collect();
     assert_eq!(parts, [("client-id", None), ("user", Some("alice"))]);

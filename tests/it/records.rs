@@ -24,6 +24,7 @@ use uuid::Uuid;
 
 use crate::node::Node;
 
+/// First version of Produce and Fetch that identifies topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
 pub struct Topic {
@@ -40,6 +41,7 @@ pub fn create_topic(client: &mut Client, name: &str) -> Topic {
     let request = CreateTopicsRequest::default()
         .with_topics(vec![topic])
         .with_timeout_ms(5000);
+
     let response = client.call(7, &request);
     let created = &response.topics[0];
     assert_eq!(created.error_code, 0, "{:?}", created.error_message);
@@ -77,6 +79,7 @@ pub fn batch_of(values: &[&str], change: impl Fn(&mut Record)) -> Bytes {
         record
     };
     let records: Vec<Record> = (0..).zip(values).map(record).collect();
+
     let options = RecordEncodeOptions {
         version: 2,
         compression: Compression::None,
@@ -95,6 +98,7 @@ pub fn produce_request(topic: &Topic, version: i16, acks: i16, records: Bytes) -
         TOPIC_IDS_FROM.. => data.with_topic_id(topic.id),
         _ => data.with_name(topic.name.clone()),
     };
+
     ProduceRequest::default()
         .with_acks(acks)
         .with_timeout_ms(5000)
@@ -121,6 +125,7 @@ pub fn fetch_request(topic: &Topic, version: i16, offset: i64, max_wait_ms: i32)
         TOPIC_IDS_FROM.. => topics.with_topic_id(topic.id),
         _ => topics.with_topic(topic.name.clone()),
     };
+
     let request = FetchRequest::default()
         .with_max_wait_ms(max_wait_ms)
         .with_min_bytes(1)
@@ -140,6 +145,7 @@ fn fetch(client: &mut Client, topic: &Topic, version: i16, offset: i64) -> Parti
     response.responses[0].partitions[0].clone()
 }
 
+/// Decodes the record values of a fetched partition.
 pub fn values(partition: &PartitionData) -> Vec<String> {
     let mut records = partition.records.clone().unwrap_or_default();
     let batches = RecordBatchDecoder::decode_all(&mut records).unwrap();
@@ -172,6 +178,7 @@ fn every_version_of_produce_and_fetch_handles_the_same_records() {
     let node = Node::start();
     let mut client = node.client();
     let topic = create_topic(&mut client, "versions");
+
     let mut expected = Vec::new();
     for version in 3..=13 {
         let base_offset = expected.len() as i64;
@@ -185,6 +192,7 @@ fn every_version_of_produce_and_fetch_handles_the_same_records() {
         );
         expected.extend([first, second]);
     }
+
     for version in 4..=18 {
         let partition = fetch(&mut client, &topic, version, 0);
         assert_eq!(
@@ -194,6 +202,7 @@ fn every_version_of_produce_and_fetch_handles_the_same_records() {
         );
         assert_eq!(values(&partition), expected, "fetch {version}");
     }
+
     for version in 1..=10 {
         assert_eq!(
             end_offset(&mut client, &topic, version),
@@ -207,6 +216,7 @@ fn every_version_of_produce_and_fetch_handles_the_same_records() {
 fn pipelined_requests_see_earlier_effects() {
     let node = Node::start();
     let mut client = node.client();
+
     let name = TopicName(StrBytes::from_static_str("in-a-row"));
     let topic = CreatableTopic::default()
         .with_name(name.clone())
@@ -221,6 +231,7 @@ fn pipelined_requests_see_earlier_effects() {
         name,
         id: Uuid::nil(),
     };
+
     let [created, described, produced, listed] = client.together(|client| {
         [
             client.send(7, &create),
@@ -229,21 +240,19 @@ fn pipelined_requests_see_earlier_effects() {
             client.send(7, &end_offset_request(&topic)),
         ]
     });
-    assert_eq!(
-        client.receive::<CreateTopicsRequest>(7, created).topics[0].error_code,
-        0
-    );
-    assert_eq!(
-        client.receive::<MetadataRequest>(9, described).topics[0].error_code,
-        0
-    );
-    let partition =
-        &client.receive::<ProduceRequest>(9, produced).responses[0].partition_responses[0];
+
+    let response = client.receive::<CreateTopicsRequest>(7, created);
+    assert_eq!(response.topics[0].error_code, 0);
+
+    let response = client.receive::<MetadataRequest>(9, described);
+    assert_eq!(response.topics[0].error_code, 0);
+
+    let response = client.receive::<ProduceRequest>(9, produced);
+    let partition = &response.responses[0].partition_responses[0];
     assert_eq!((partition.error_code, partition.base_offset), (0, 0));
-    assert_eq!(
-        client.receive::<ListOffsetsRequest>(7, listed).topics[0].partitions[0].offset,
-        1
-    );
+
+    let response = client.receive::<ListOffsetsRequest>(7, listed);
+    assert_eq!(response.topics[0].partitions[0].offset, 1);
 }
 
 #[test]
@@ -251,9 +260,11 @@ fn a_partition_that_is_named_twice_has_one_response() {
     let node = Node::start();
     let mut client = node.client();
     let topic = create_topic(&mut client, "twice");
+
     let mut request = end_offset_request(&topic);
     let asked = request.topics[0].partitions[0].clone();
     request.topics[0].partitions.push(asked);
+
     let response = client.call(7, &request);
     let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
     let errors: Vec<i16> = partitions.map(|partition| partition.error_code).collect();
@@ -362,6 +373,7 @@ fn records_outlive_a_restart() {
     for round in 0..3 {
         let response = produce(&mut node.client(), &topic, 12, &["one", "two"]);
         assert_eq!((response.error_code, response.base_offset), (0, round * 2));
+
         node.restart();
         let partition = fetch(&mut node.client(), &topic, 13, 0);
         assert_eq!(
@@ -379,10 +391,12 @@ fn records_outlive_a_restart() {
 fn fetches_wait_for_new_records() {
     let node = Node::start();
     let topic = create_topic(&mut node.client(), "awaited");
+
     let mut consumer = node.client();
     let waiting = consumer.send(16, &fetch_request(&topic, 16, 0, 15_000));
     let response = produce(&mut node.client(), &topic, 9, &["there"]);
     assert_eq!(response.error_code, 0);
+
     let response = consumer.receive::<FetchRequest>(16, waiting);
     assert_eq!(values(&response.responses[0].partitions[0]), ["there"]);
 }
@@ -392,9 +406,11 @@ fn fetches_do_not_delay_later_requests() {
     let node = Node::start();
     let mut client = node.client();
     let topic = create_topic(&mut client, "empty");
+
     // Longer than the client waits for a response.
     let fetching = client.send(16, &fetch_request(&topic, 16, 0, 600_000));
     let describing = client.send(9, &MetadataRequest::default());
+
     let response = client.receive::<FetchRequest>(16, fetching);
     assert_eq!(response.responses[0].partitions[0].error_code, 0);
     client.receive::<MetadataRequest>(9, describing);
@@ -405,12 +421,14 @@ fn a_produce_without_acks_is_appended_without_a_response() {
     let node = Node::start();
     let mut client = node.client();
     let topic = create_topic(&mut client, "silent");
+
     for i in 0..10 {
         client.send(9, &produce_request(&topic, 9, 0, batch(&[&format!("{i}")])));
     }
     // There are no responses with acks=0, so the next response belongs to this request, which is
     // processed after the ten Produce requests.
     assert_eq!(end_offset(&mut client, &topic, 7), 10);
+
     // With acks=0, the broker can report an error only by closing the connection.
     let nowhere = Topic {
         name: TopicName(StrBytes::from_static_str("nowhere")),

@@ -45,6 +45,7 @@ fn create_topic(client: &mut Client, name: &str, configs: &[(&str, &str)]) {
     assert_eq!(client.call(7, &request).topics[0].error_code, 0);
 }
 
+/// Returns a batch with one record for each age. A negative age gives a timestamp in the future.
 fn batch(codec: Codec, ages_ms: &[i64], key: Option<&[u8]>) -> Bytes {
     let now_ms = SystemClock.now_ms();
     let mut builder = BatchBuilder::new(BatchOptions {
@@ -85,6 +86,7 @@ fn produce(
         .with_acks(acks)
         .with_timeout_ms(5000)
         .with_topic_data(vec![topic]);
+
     let response = client.call(version, &request);
     let partition = &response.responses[0].partition_responses[0];
     if partition.error_code != 0 {
@@ -116,13 +118,19 @@ fn batches_are_refused_for_kafkas_reasons() {
         ("message.timestamp.before.max.ms", "1000"),
     ];
     create_topic(client, "narrow", &narrow);
+
     let good = batch(Codec::None, &[0, 0], None);
+    // Byte 17 of a batch belongs to its checksum, and byte 16 is its magic value.
     let mut flipped = good.to_vec();
     flipped[17] ^= 1;
     let mut old_magic = good.to_vec();
     old_magic[16] = 1;
     let twice: Bytes = [good.as_ref(), good.as_ref()].concat().into();
     let hour = -3_600_000;
+
+    // (topic, records, expected error code, expected indexes of the invalid records). The attribute
+    // bits are 0x07 for the codec, 0x08 for LogAppendTime, 0x10 for transactional and 0x20 for
+    // control.
     #[rustfmt::skip]
     let cases: Vec<(&str, Bytes, i16, Vec<i32>)> = vec![
         ("plain", good.clone(), 0, vec![]),
@@ -157,10 +165,12 @@ fn batches_are_refused_for_kafkas_reasons() {
             "case {i}, topic {topic}"
         );
     }
+
     assert_eq!(
         produce(client, 9, "plain", 2, good).0,
         ErrorCode::InvalidRequiredAcks.code()
     );
+
     let zstd = batch(Codec::Zstd, &[0], None);
     assert_eq!(
         produce(client, 5, "plain", 1, zstd.clone()).0,
@@ -175,6 +185,7 @@ fn wrong_sequences_are_rejected() {
     let client = &mut node.client();
     create_topic(client, "steps", &[]);
     let good = batch(Codec::None, &[0], None);
+
     // (epoch, sequence, expected error code), sent in this order.
     for (epoch, sequence, code) in [
         (0, 0, 0),
@@ -188,8 +199,10 @@ fn wrong_sequences_are_rejected() {
         (1, 1, 0),
         (1, 0, 0),
     ] {
-        let step = changed(&good, |h| {
-            (h.producer_id, h.producer_epoch, h.base_sequence) = (77, epoch, sequence)
+        let step = changed(&good, |header| {
+            header.producer_id = 77;
+            header.producer_epoch = epoch;
+            header.base_sequence = sequence;
         });
         assert_eq!(
             produce(client, 9, "steps", -1, step).0,
@@ -208,6 +221,7 @@ fn fetches_are_refused_for_kafkas_reasons() {
         produce(client, 9, "read", -1, batch(Codec::None, &[0, 0], None)).0,
         0
     );
+
     // (partition, offset, current leader epoch, last fetched epoch, expected error code).
     for (partition, offset, leader_epoch, last_epoch, code) in [
         (0, 0, -1, -1, 0),
@@ -235,6 +249,7 @@ fn fetches_are_refused_for_kafkas_reasons() {
             .with_session_epoch(-1)
             .with_max_bytes(1 << 20)
             .with_topics(vec![topic]);
+
         let response = client.call(12, &request);
         let result = &response.responses[0].partitions[0];
         assert_eq!(
@@ -257,6 +272,8 @@ fn records_are_deleted_and_offsets_follow() {
             0
         );
     }
+
+    // (topic, partition, offset, expected error code and low watermark).
     for (topic, partition, offset, expected) in [
         ("trimmed", 0, -5, (1, -1)),
         ("trimmed", 0, 99, (1, -1)),
@@ -275,6 +292,7 @@ fn records_are_deleted_and_offsets_follow() {
         let request = DeleteRecordsRequest::default()
             .with_timeout_ms(5000)
             .with_topics(vec![topics]);
+
         let response = client.call(2, &request);
         let result = &response.topics[0].partitions[0];
         assert_eq!(
@@ -283,6 +301,7 @@ fn records_are_deleted_and_offsets_follow() {
             "{topic} {partition} {offset}"
         );
     }
+
     // (timestamp, version, expected error code and offset).
     for (timestamp, version, expected) in [
         (-2, 1, (0, 3)),
@@ -303,6 +322,7 @@ fn records_are_deleted_and_offsets_follow() {
         let request = ListOffsetsRequest::default()
             .with_replica_id(BrokerId(-1))
             .with_topics(vec![topics]);
+
         let response = client.call(version, &request);
         let result = &response.topics[0].partitions[0];
         assert_eq!(

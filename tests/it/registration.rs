@@ -24,9 +24,11 @@ fn unregistered_running_brokers_return_after_a_restart() {
     let topic = create_with(&mut second.client(), "t", &[2, 1], 1);
     wait_until_led(&[&first, &second], &topic, 2, &[1, 2]);
     write(&second, &topic, "before");
+
     unregister(&first, 2);
     wait_until_led(&[&first], &topic, 1, &[1]);
     assert!(!second.has_failed());
+
     second.restart();
     wait_until_led(&[&first, &second], &topic, 1, &[1, 2]);
     write(&first, &topic, "after");
@@ -38,8 +40,10 @@ fn nodes_that_unregister_themselves_keep_their_records() {
     let mut node = Node::start_with(&[("broker.heartbeat.interval.ms", "100")]);
     let topic = create_with(&mut node.client(), "t", &[1], 1);
     write(&node, &topic, "before");
+
     unregister(&node, 1);
     node.restart();
+
     write(&node, &topic, "after");
     assert_eq!(read(&node, &topic), ["before", "after"]);
 }
@@ -52,6 +56,7 @@ fn of_two_processes_with_one_id_one_stops() {
     // another process can register with the same id.
     let silent = join_with(&at, "2", &[("broker.heartbeat.interval.ms", "6000")]);
     let other = join_with(&at, "2", &[("broker.heartbeat.interval.ms", "300")]);
+
     until("one of the two stops", || {
         silent.has_failed() || other.has_failed()
     });

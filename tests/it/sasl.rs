@@ -69,6 +69,7 @@ pub fn is_served(client: &mut Client) -> bool {
 #[test]
 fn a_password_opens_the_connection() {
     let node = start(&[]);
+
     for version in 0..=2 {
         let mut client = connect(&node);
         assert!(!client.call(3, &versions()).api_keys.is_empty());
@@ -76,12 +77,14 @@ fn a_password_opens_the_connection() {
         let response = authenticate(&mut client, version, "\0alice\0secret");
         assert_eq!((response.error_code, response.session_lifetime_ms), (0, 0));
         assert!(is_served(&mut client));
+
         // The session does not expire, so re-authentication is rejected.
         let illegal = ErrorCode::IllegalSaslState.code();
         assert_eq!(handshake(&mut client, 1, "PLAIN"), illegal);
         assert_eq!(authenticate(&mut client, version, "").error_code, illegal);
         assert!(is_served(&mut client));
     }
+
     let mut controller = Client::connect(node.controller_address());
     assert_eq!(handshake(&mut controller, 1, "PLAIN"), 0);
     assert_eq!(authenticate(&mut controller, 2, "\0bob\0b").error_code, 0);
@@ -132,6 +135,7 @@ fn failed_logins_are_delayed_and_closed() {
     ] {
         let mut client = connect(&node);
         assert_eq!(handshake(&mut client, 1, mechanism), 0);
+
         let started_at = Instant::now();
         let response = authenticate(&mut client, 2, token);
         assert!(started_at.elapsed() >= Duration::from_millis(300));
@@ -142,6 +146,7 @@ fn failed_logins_are_delayed_and_closed() {
         assert_eq!(response.error_message.as_deref(), Some(message));
         assert!(client.is_closed());
     }
+
     let mut client = connect(&node);
     let code = ErrorCode::UnsupportedSaslMechanism.code();
     assert_eq!(handshake(&mut client, 1, "GSSAPI"), code);
@@ -164,6 +169,7 @@ fn gssapi_requires_a_ticket() {
     ]
     .concat();
     std::fs::write(&keytab, file).unwrap();
+
     let login = format!(
         "com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true storeKey=true \
          keyTab=\"{}\" principal=\"kafka/host@R\";",
@@ -174,6 +180,7 @@ fn gssapi_requires_a_ticket() {
         ("listener.name.safe.gssapi.sasl.jaas.config", &login),
         ("sasl.kerberos.service.name", "kafka"),
     ]);
+
     let message = "Authentication failed during authentication due to invalid credentials with \
                    SASL mechanism GSSAPI";
     for token in [
@@ -242,6 +249,8 @@ fn frames_are_short_until_the_login() {
         authenticate(&mut client, 2, "\0alice\0secret").error_code,
         0
     );
+
+    // After the login, a frame may exceed `sasl.server.max.receive.size`.
     let padding = vec![0; 5000];
     client.send_body(3, 1, 1, &[&[0xff; 4], &padding[..]].concat());
     assert!(client.receive_frame().is_some());
@@ -283,20 +292,22 @@ pub fn scram_extended(
         Mechanism::Sha512 => "SCRAM-SHA-512",
     };
     assert_eq!(handshake(client, 1, name), 0);
+
     let bare = format!("n={user},r=abc{extensions}");
     let first = authenticate(client, 2, format!("n,,{bare}"));
     if first.error_code != 0 {
         return (1, first);
     }
+
+    // The challenge is "r=<nonce>,s=<salt>,i=<iterations>".
     let challenge = String::from_utf8(first.auth_bytes.to_vec()).unwrap();
     let mut parts = challenge.split(',').map(|part| &part[2..]);
     let nonce = parts.next().unwrap();
     let salt = BASE64.decode(parts.next().unwrap()).unwrap();
-    let salted = mechanism.salted_password(
-        password.as_bytes(),
-        &salt,
-        parts.next().unwrap().parse().unwrap(),
-    );
+    let iterations = parts.next().unwrap().parse().unwrap();
+    let salted = mechanism.salted_password(password.as_bytes(), &salt, iterations);
+
+    // Compute the client proof of RFC 5802. "biws" is the header "n,," in Base64.
     let client_key = mechanism.hmac(&salted, b"Client Key");
     let last = format!("c=biws,r={nonce}");
     let signature = mechanism.hmac(
@@ -308,10 +319,9 @@ pub fn scram_extended(
         .zip(signature)
         .map(|(a, b)| a ^ b)
         .collect();
-    (
-        2,
-        authenticate(client, 2, format!("{last},p={}", BASE64.encode(proof))),
-    )
+
+    let response = authenticate(client, 2, format!("{last},p={}", BASE64.encode(proof)));
+    (2, response)
 }
 
 #[test]
@@ -322,12 +332,14 @@ fn users_of_the_cluster_log_in_by_scram() {
         assert_eq!(set_password(admin, "alice", mechanism, "open"), 0);
     }
     assert_eq!(set_password(admin, "bob", Mechanism::Sha256, "sesame"), 0);
+
     node.restart();
     for mechanism in [Mechanism::Sha256, Mechanism::Sha512] {
         let client = &mut connect(&node);
         assert_eq!(scram(client, "alice", mechanism, "open").1.error_code, 0);
         assert!(is_served(client));
     }
+
     // The number of steps and the error message must not reveal whether the user exists or has
     // credentials for this mechanism.
     let refused = |user: &str, mechanism| {
@@ -340,6 +352,7 @@ fn users_of_the_cluster_log_in_by_scram() {
         assert!(client.is_closed());
         (steps, response.error_message)
     };
+
     let known = refused("alice", Mechanism::Sha512);
     assert_eq!(known.0, 2);
     assert_eq!(refused("mallory", Mechanism::Sha512), known);
@@ -353,6 +366,7 @@ fn credentials_are_described_without_their_keys_and_removed() {
     assert_eq!(set_password(client, "alice", Mechanism::Sha256, "open"), 0);
     assert_eq!(set_password(client, "alice", Mechanism::Sha512, "open"), 0);
     assert_eq!(set_password(client, "bob", Mechanism::Sha512, "sesame"), 0);
+
     let text = |text: &str| StrBytes::from_string(text.to_owned());
     let describe = |client: &mut Client, users: &[&str]| {
         let users = users
@@ -360,16 +374,20 @@ fn credentials_are_described_without_their_keys_and_removed() {
             .map(|user| UserName::default().with_name(text(user)));
         let request =
             DescribeUserScramCredentialsRequest::default().with_users(Some(users.collect()));
-        let results = client.call(0, &request).results.into_iter();
-        let seen = results.map(|result| {
-            let infos = result.credential_infos.iter();
-            let infos: Vec<_> = infos
-                .map(|info| (info.mechanism, info.iterations))
-                .collect();
-            (result.user.to_string(), result.error_code, infos)
-        });
-        seen.collect::<Vec<_>>()
+        let results = client.call(0, &request).results;
+        results
+            .into_iter()
+            .map(|result| {
+                let infos: Vec<_> = result
+                    .credential_infos
+                    .iter()
+                    .map(|info| (info.mechanism, info.iterations))
+                    .collect();
+                (result.user.to_string(), result.error_code, infos)
+            })
+            .collect::<Vec<_>>()
     };
+
     let alice = ("alice".to_owned(), 0, vec![(1, 4096), (2, 4096)]);
     let bob = ("bob".to_owned(), 0, vec![(2, 4096)]);
     assert_eq!(describe(client, &[]), [alice.clone(), bob.clone()]);
@@ -381,6 +399,7 @@ fn credentials_are_described_without_their_keys_and_removed() {
         vec![],
     );
     assert_eq!(describe(client, &["bob", "bob"]), [twice]);
+
     let deletion = ScramCredentialDeletion::default()
         .with_name(text("alice"))
         .with_mechanism(1);
@@ -409,9 +428,11 @@ fn a_login_runs_out_and_is_renewed() {
         );
         client
     };
+
     let failed = ErrorCode::SaslAuthenticationFailed.code();
     let [mut renewed, mut forgotten, mut switched, mut other] =
         std::array::from_fn(|_| log_in("\0alice\0secret"));
+
     std::thread::sleep(Duration::from_millis(1800));
     assert!(is_served(&mut forgotten));
     assert_eq!(handshake(&mut renewed, 1, "PLAIN"), 0);
@@ -424,15 +445,19 @@ fn a_login_runs_out_and_is_renewed() {
         handshake(&mut renewed, 1, "PLAIN"),
         ErrorCode::IllegalSaslState.code()
     );
+
+    // After 3.6 s, only the renewed session is still valid.
     std::thread::sleep(Duration::from_millis(1800));
     assert!(is_served(&mut renewed));
     forgotten.send(12, &MetadataRequest::default());
     assert!(forgotten.is_closed());
+
     // An expired session can still be renewed, but only with the same mechanism. With another one,
     // the broker closes the connection without a response.
     assert_eq!(handshake(&mut switched, 1, "SCRAM-SHA-256"), 0);
     switched.send(2, &SaslAuthenticateRequest::default());
     assert!(switched.is_closed());
+
     assert_eq!(handshake(&mut other, 1, "PLAIN"), 0);
     let response = authenticate(&mut other, 2, "\0bob\0b");
     assert_eq!(response.error_code, failed);
@@ -456,10 +481,12 @@ fn acls_apply_to_the_authenticated_user() {
         assert_eq!(authenticate(&mut client, 2, token).error_code, 0);
         client
     };
+
     let mut alice = log_in("\0alice\0secret");
     let mut bob = log_in("\0bob\0b");
     let denied = ErrorCode::ClusterAuthorizationFailed.code();
     let describe = DescribeUserScramCredentialsRequest::default();
+
     for client in [&mut bob, &mut node.client()] {
         assert_eq!(
             set_password(client, "carol", Mechanism::Sha256, "open"),
@@ -473,6 +500,7 @@ fn acls_apply_to_the_authenticated_user() {
             denied
         );
     }
+
     assert_eq!(
         set_password(&mut alice, "carol", Mechanism::Sha256, "open"),
         0

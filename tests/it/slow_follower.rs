@@ -36,5 +36,6 @@ fn unread_responses_delay_no_write() {
         client.send(13, &as_follower(&topic, 600_000));
     });
     assert!(!client.is_closed(), "the first response has begun");
+
     write(&leader, &topic, "committed");
 }

@@ -29,19 +29,22 @@ impl Proxy {
             has_heartbeat: Arc::default(),
             forwards_heartbeats: Arc::default(),
         };
+
         let has_heartbeat = proxy.has_heartbeat.clone();
         let forwards = proxy.forwards_heartbeats.clone();
         thread::spawn(move || {
             for client in listener.incoming() {
                 // The controller is not listening yet, or the client has closed the connection. In
                 // both cases, the client will connect again.
-                let Ok((client, server)) =
-                    client.and_then(|client| Ok((client, TcpStream::connect(&controller)?)))
-                else {
+                let Ok(client) = client else { continue };
+                let Ok(server) = TcpStream::connect(&controller) else {
                     continue;
                 };
-                let responses = (server.try_clone().unwrap(), client.try_clone().unwrap());
-                thread::spawn(move || copy_responses(responses.0, responses.1));
+
+                let from_server = server.try_clone().unwrap();
+                let to_client = client.try_clone().unwrap();
+                thread::spawn(move || copy_responses(from_server, to_client));
+
                 let has_heartbeat = has_heartbeat.clone();
                 let forwards = forwards.clone();
                 thread::spawn(move || forward(client, server, &has_heartbeat, &forwards));
@@ -56,6 +59,7 @@ fn copy_responses(mut server: TcpStream, mut client: TcpStream) {
     let _ = client.shutdown(std::net::Shutdown::Both);
 }
 
+/// Copies requests to the controller. A heartbeat waits until `forwards_heartbeats` is set.
 fn forward(
     mut client: TcpStream,
     mut server: TcpStream,
@@ -67,6 +71,7 @@ fn forward(
         client.read_exact(&mut size)?;
         let mut frame = vec![0; u32::from_be_bytes(size) as usize];
         client.read_exact(&mut frame)?;
+
         if frame[..2] == BrokerHeartbeatRequest::KEY.to_be_bytes() {
             has_heartbeat.send_replace(true);
             wait_until_set(forwards_heartbeats);
@@ -89,6 +94,7 @@ fn a_broker_opens_its_port_once_it_is_unfenced() {
     let proxy = Proxy::start(at.clone());
     let advertised = format!("CONTROLLER://{}", proxy.address);
     let controller = controller_with(&at, "controller", &[("advertised.listeners", &advertised)]);
+
     let address: SocketAddr = free_address().parse().unwrap();
     let (close, closed) = mpsc::channel::<()>();
     let broker = thread::spawn({
@@ -99,6 +105,7 @@ fn a_broker_opens_its_port_once_it_is_unfenced() {
             let _ = closed.recv();
         }
     });
+
     wait_until_set(&proxy.has_heartbeat);
     let refused = TcpStream::connect(address)
         .map(drop)
@@ -108,6 +115,7 @@ fn a_broker_opens_its_port_once_it_is_unfenced() {
         Err(ErrorKind::ConnectionRefused),
         "the broker is fenced"
     );
+
     proxy.forwards_heartbeats.send_replace(true);
     until("the port is open", || TcpStream::connect(address).is_ok());
     let brokers = Client::connect(address)
@@ -115,6 +123,7 @@ fn a_broker_opens_its_port_once_it_is_unfenced() {
         .brokers;
     let brokers: Vec<i32> = brokers.iter().map(|broker| broker.node_id.0).collect();
     assert_eq!(brokers, [2]);
+
     drop(close);
     broker.join().unwrap();
     drop(controller);

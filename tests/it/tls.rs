@@ -34,6 +34,7 @@ const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorize
 /// Certificate authority for the broker and the clients of a test.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
 
+/// A signed certificate with its private key.
 pub struct Owned {
     certificate: CertificateDer<'static>,
     key: KeyPair,
@@ -62,6 +63,7 @@ impl Authority {
             .distinguished_name
             .push(DnType::CommonName, owner);
         parameters.serial_number = Some(serial_number(owner));
+
         let key = KeyPair::generate().unwrap();
         let certificate = parameters.signed_by(&key, &self.0).unwrap();
         Owned {
@@ -104,6 +106,7 @@ impl Authority {
             .with_safe_default_protocol_versions()
             .unwrap()
             .with_root_certificates(roots);
+
         Arc::new(match own {
             None => config.with_no_client_auth(),
             Some(own) => {
@@ -148,6 +151,7 @@ fn requests_get_responses_on_every_listener_with_tls() {
     let keystore = folder.path().join("broker.pem");
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(&keystore, &[]);
+
     let mut client = connect(&node, "SSL", authority.client(None));
     let topic = create_topic(&mut client, "safe");
     let value = "x".repeat(300_000);
@@ -160,6 +164,7 @@ fn requests_get_responses_on_every_listener_with_tls() {
         .clone()
         .unwrap_or_default();
     assert!(records.len() > 900_000, "{} bytes", records.len());
+
     // Clients compare the certificate with the host name, so the advertised listener must contain
     // the host name and not an IP address.
     let metadata = client.call(12, &MetadataRequest::default());
@@ -176,6 +181,7 @@ fn requests_get_responses_on_every_listener_with_tls() {
         &SaslHandshakeRequest::default().with_mechanism(mechanism),
     );
     assert_eq!(handshake.error_code, 0);
+
     let mut controller = connect(&node, "CONTROLLER", authority.client(None));
     let request = DescribeClusterRequest::default().with_endpoint_type(2);
     assert_eq!(controller.call(1, &request).error_code, 0);
@@ -196,6 +202,7 @@ fn a_client_certificate_makes_the_principal() {
         ),
     ];
     let node = authority.node(&keystore, &rules);
+
     let sees_acls = |own: Option<&Owned>| {
         const ANY: i8 = 1;
         let request = DescribeAclsRequest::default()
@@ -209,6 +216,7 @@ fn a_client_certificate_makes_the_principal() {
         let mut client = connect(&node, "SSL", authority.client(own));
         client.call(3, &request).error_code
     };
+
     let refused = ErrorCode::ClusterAuthorizationFailed.code();
     assert_eq!(sees_acls(Some(&authority.sign("admin"))), 0);
     assert_eq!(sees_acls(Some(&authority.sign("bob"))), refused);
@@ -236,11 +244,8 @@ fn a_key_store_is_exchanged_while_clients_are_served() {
         message.contains("CN=broker") && message.contains("CN=somebody else"),
         "{message}"
     );
-    assert!(
-        alter(&folder.path().join("none.pem"))
-            .1
-            .contains("cannot read")
-    );
+    let (_, message) = alter(&folder.path().join("none.pem"));
+    assert!(message.contains("cannot read"));
 
     // Replace the file with a certificate from another CA. The CA that a client has to trust shows
     // which certificate is in use.
@@ -252,6 +257,7 @@ fn a_key_store_is_exchanged_while_clients_are_served() {
         assert!(Instant::now() < end, "the new certificate is never shown");
         std::thread::sleep(Duration::from_millis(20));
     }
+
     assert!(is_served(&mut before), "connections outlive it");
 }
 
@@ -368,6 +374,7 @@ fn set_dynamic(node: &Node, key: &'static str, value: &str) -> (i16, String) {
         .with_resource_name(StrBytes::from_static_str("1"))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+
     let response = node.client().call(1, &request).responses.remove(0);
     (
         response.error_code,
@@ -392,6 +399,7 @@ fn without_a_trust_store_the_authorities_of_the_system_are_trusted() {
     std::fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(&keystore, &[("ssl.client.auth", "none")]);
     let brokers = format!("localhost:{}", node.address_of("SSL").port());
+
     for (installed, is_trusted) in [(authority.pem(), true), (Authority::new().pem(), false)] {
         std::fs::write(&roots, installed).unwrap();
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_ottla"));

@@ -31,6 +31,7 @@ fn log_in(node: &Node, message: &str) -> Client {
     client
 }
 
+/// Creates a token that bob may renew.
 fn create(client: &mut Client, version: i16, lifetime_ms: i64) -> CreateDelegationTokenResponse {
     let bob = CreatableRenewers::default()
         .with_principal_type(USER)
@@ -41,22 +42,24 @@ fn create(client: &mut Client, version: i16, lifetime_ms: i64) -> CreateDelegati
     client.call(version, &request)
 }
 
+/// Logs in with a token, and returns the last response.
 fn by_token(
     client: &mut Client,
     token: &CreateDelegationTokenResponse,
     mechanism: Mechanism,
 ) -> SaslAuthenticateResponse {
     let secret = BASE64.encode(&token.hmac);
-    scram_extended(
+    let (_, response) = scram_extended(
         client,
         &token.token_id,
         mechanism,
         &secret,
         ",tokenauth=true",
-    )
-    .1
+    );
+    response
 }
 
+/// Returns the error code, and the id and the HMAC of each token.
 fn describe(client: &mut Client, owners: Option<&[&'static str]>) -> (i16, Vec<(StrBytes, Bytes)>) {
     let owner = |name: &&'static str| {
         DescribeDelegationTokenOwner::default()
@@ -64,6 +67,7 @@ fn describe(client: &mut Client, owners: Option<&[&'static str]>) -> (i16, Vec<(
             .with_principal_name(StrBytes::from_static_str(name))
     };
     let owners = owners.map(|owners| owners.iter().map(owner).collect());
+
     let response = client.call(
         3,
         &DescribeDelegationTokenRequest::default().with_owners(owners),
@@ -75,6 +79,7 @@ fn describe(client: &mut Client, owners: Option<&[&'static str]>) -> (i16, Vec<(
     (response.error_code, tokens.collect())
 }
 
+/// Returns the error code and the new expiry time.
 fn renew(client: &mut Client, secret: &Bytes, period_ms: i64) -> (i16, i64) {
     let request = RenewDelegationTokenRequest::default()
         .with_hmac(secret.clone())
@@ -97,6 +102,7 @@ fn token_logins_cannot_create_tokens() {
     let token = create(alice, 3, -1);
     assert_eq!((token.error_code, &*token.principal_name), (0, "alice"));
     assert_eq!(create(alice, 1, -1).error_code, 0);
+
     node.restart();
     let not_allowed = ErrorCode::DelegationTokenRequestNotAllowed.code();
     for mechanism in [Mechanism::Sha256, Mechanism::Sha512] {
@@ -106,6 +112,7 @@ fn token_logins_cannot_create_tokens() {
         // The session lasts until the token expires.
         assert!((1..=86_400_000).contains(&response.session_lifetime_ms));
         assert!(is_served(client));
+
         let refused = create(client, 3, -1);
         assert_eq!(
             (
@@ -134,6 +141,7 @@ fn token_logins_cannot_create_tokens() {
             .clone()
             .with_token_id(StrBytes::from_static_str("alice")),
     );
+
     let alice = &mut log_in(&node, "\0alice\0secret");
     assert_eq!(expire(alice, &token.hmac, -1), 0);
     refused(&token);
@@ -153,6 +161,7 @@ fn tokens_are_visible_to_owners_and_renewers() {
     let bob = &mut log_in(&node, "\0bob\0b");
     let token = create(alice, 3, -1);
     let own = create(bob, 3, -1);
+
     let of = |token: &CreateDelegationTokenResponse| (token.token_id.clone(), token.hmac.clone());
     assert_eq!(describe(alice, None), (0, vec![of(&token)]));
     assert_eq!(describe(bob, None).1.len(), 2);
@@ -169,6 +178,7 @@ fn tokens_are_visible_to_owners_and_renewers() {
         expire(alice, &unknown, -1),
         ErrorCode::DelegationTokenNotFound.code()
     );
+
     // Creating a token for another user requires a permission.
     let request = CreateDelegationTokenRequest::default()
         .with_owner_principal_type(Some(USER))
@@ -186,16 +196,18 @@ fn a_token_that_is_over_opens_nothing() {
     // Long enough for a login on a busy machine.
     let lifetime_ms = 8000;
     let token = create(alice, 3, lifetime_ms);
+
     let client = &mut connect(&node);
     assert_eq!(by_token(client, &token, Mechanism::Sha512).error_code, 0);
     assert!(is_served(client));
+
     std::thread::sleep(Duration::from_millis(lifetime_ms.unsigned_abs() + 100));
     client.send(12, &MetadataRequest::default());
     assert!(client.is_closed());
+
     let gone = || {
-        describe(&mut log_in(&node, "\0alice\0secret"), None)
-            .1
-            .is_empty()
+        let (_, tokens) = describe(&mut log_in(&node, "\0alice\0secret"), None);
+        tokens.is_empty()
     };
     for _ in 0..100 {
         if gone() {
@@ -210,6 +222,7 @@ fn a_token_that_is_over_opens_nothing() {
 fn without_a_key_there_are_none() {
     let node = start(&[]);
     let alice = &mut log_in(&node, "\0alice\0secret");
+
     let disabled = ErrorCode::DelegationTokenAuthDisabled.code();
     assert_eq!(create(alice, 3, -1).error_code, disabled);
     assert_eq!(renew(alice, &Bytes::new(), -1), (disabled, 0));

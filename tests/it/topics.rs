@@ -110,13 +110,16 @@ fn more_auto_creations_than_the_limit_succeed_after_retries() {
     let mut controller = controller_with(&at, "controller", &[]);
     let broker = join_with(&at, "2", &[]);
     let client = &mut broker.client();
+
     let mut missing = Vec::from_iter(0..260);
     let mut count_missing = || {
         missing.retain(|number| describe(client, &format!("t{number}"), true).error_code != 0);
         missing.len()
     };
+
     controller.close();
     assert_eq!(count_missing(), 260);
+
     controller.try_start().unwrap();
     until("all topics exist", || count_missing() == 0);
 }
@@ -128,6 +131,7 @@ fn metadata_version_0_omits_offline_replicas() {
     let mut follower = join_with(&at, "2", &[]);
     cluster::create(&mut leader.client(), "t", &[1, 2]);
     follower.close();
+
     let replicas = |version| {
         let topic = MetadataRequestTopic::default().with_name(Some(name("t")));
         let response = leader.client().call(
@@ -137,6 +141,7 @@ fn metadata_version_0_omits_offline_replicas() {
         let partition = &response.topics[0].partitions[0];
         (partition.error_code, partition.replica_nodes.len())
     };
+
     let unavailable = ottla_base::ErrorCode::ReplicaNotAvailable.code();
     until("the follower is offline", || {
         replicas(0) == (unavailable, 1)
@@ -150,6 +155,7 @@ fn a_log_directory_can_be_selected_before_the_topic_exists() {
     let dirs = ["a", "b"].map(|name| folder.path().join(name).display().to_string());
     let node = Node::start_with(&[("log.dirs", &dirs.join(","))]);
     let client = &mut node.client();
+
     let topic = AlterReplicaLogDirTopic::default()
         .with_name(name("t"))
         .with_partitions(vec![0]);
@@ -164,6 +170,7 @@ fn a_log_directory_can_be_selected_before_the_topic_exists() {
         response.results[0].partitions[0].error_code,
         UNKNOWN_TOPIC_OR_PARTITION
     );
+
     create(client, vec![wanted("t", 1)], false);
     assert!(folder.path().join("b/t-0").exists());
 }
@@ -178,6 +185,7 @@ fn metadata_requests_create_internal_topics_as_coordinators_do() {
         ("share.coordinator.state.topic.num.partitions", "4"),
     ]);
     let client = &mut node.client();
+
     for (topic, partitions) in [
         ("__consumer_offsets", 2),
         ("__transaction_state", 3),
@@ -187,6 +195,7 @@ fn metadata_requests_create_internal_topics_as_coordinators_do() {
             describe(client, topic, false).error_code,
             UNKNOWN_TOPIC_OR_PARTITION
         );
+
         let created = auto_create(client, topic);
         assert_eq!(
             (created.error_code, created.partitions.len()),
@@ -224,6 +233,7 @@ fn a_topic_survives_a_restart_with_a_new_leader_epoch() {
             .iter()
             .all(|p| p.leader_id.0 == 1 && p.leader_epoch == 0)
     );
+
     node.restart();
     let after = describe(&mut node.client(), "t", false);
     assert_eq!(after.topic_id, before.topic_id);
@@ -241,11 +251,13 @@ fn a_topic_survives_a_restart_with_a_new_leader_epoch() {
 fn topics_are_made_or_refused_one_by_one() {
     let node = Node::start();
     let client = &mut node.client();
+
     assert_eq!(create(client, vec![wanted("dry", 1)], true), vec![0]);
     assert_eq!(
         describe(client, "dry", false).error_code,
         UNKNOWN_TOPIC_OR_PARTITION
     );
+
     let assigned = |replicas: Vec<i32>| {
         let replicas = replicas.into_iter().map(BrokerId).collect();
         let assignment = CreatableReplicaAssignment::default().with_broker_ids(replicas);
@@ -271,10 +283,12 @@ fn topics_are_made_or_refused_one_by_one() {
         INVALID_REQUEST,
     ];
     assert_eq!(create(client, topics, false), refused);
+
     assert_eq!(
         create(client, vec![wanted("a", 1), assigned(vec![1])], false),
         vec![TOPIC_ALREADY_EXISTS, 0]
     );
+
     let mut odd = wanted("g", 1);
     odd.configs.push(
         kafka_protocol::messages::create_topics_request::CreatableTopicConfig::default()
@@ -288,16 +302,19 @@ fn topics_are_made_or_refused_one_by_one() {
 fn auto_creation_requires_the_create_permission() {
     let node = Node::start();
     let client = &mut node.client();
+
     assert_eq!(
         describe(client, "asked", false).error_code,
         UNKNOWN_TOPIC_OR_PARTITION
     );
     let made = auto_create(client, "asked");
     assert_eq!((made.error_code, made.partitions.len()), (0, 1));
+
     assert_eq!(
         describe(client, "not a name", true).error_code,
         INVALID_TOPIC_EXCEPTION
     );
+
     let careful = Node::start_with(&[("auto.create.topics.enable", "false")]);
     let refused = describe(&mut careful.client(), "asked", true);
     assert_eq!(refused.error_code, UNKNOWN_TOPIC_OR_PARTITION);
@@ -308,13 +325,9 @@ fn create_topics_reports_a_setting_in_hours_as_static() {
     const STATIC_BROKER_CONFIG: i8 = 4;
     let node = Node::start_with(&[("log.roll.hours", "2")]);
     let request = CreateTopicsRequest::default().with_topics(vec![wanted("t", 1)]);
-    let configs = node
-        .client()
-        .call(7, &request)
-        .topics
-        .remove(0)
-        .configs
-        .unwrap();
+
+    let created = node.client().call(7, &request).topics.remove(0);
+    let configs = created.configs.unwrap();
     let segment_ms = configs
         .iter()
         .find(|config| config.name.as_str() == "segment.ms");
@@ -326,6 +339,7 @@ fn topics_grow_and_go() {
     let mut node = Node::start();
     let client = &mut node.client();
     create(client, vec![wanted("t", 1)], false);
+
     let grow = |client: &mut Client, topic: &str, count: i32| {
         let topic = CreatePartitionsTopic::default()
             .with_name(name(topic))
@@ -341,6 +355,7 @@ fn topics_grow_and_go() {
     assert_eq!(grow(client, "t", 4), 0);
     let grown = describe(client, "t", false);
     assert_eq!(grown.partitions.len(), 4);
+
     let delete = |client: &mut Client, state: DeleteTopicState| {
         let request = DeleteTopicsRequest::default()
             .with_topics(vec![state])
@@ -354,10 +369,12 @@ fn topics_grow_and_go() {
     assert_eq!(delete(client, by_id), UNKNOWN_TOPIC_ID);
     let by_name = DeleteTopicState::default().with_name(Some(name("t")));
     assert_eq!(delete(client, by_name.clone()), UNKNOWN_TOPIC_OR_PARTITION);
+
     // The name can be reused at once, and the new topic has another id.
     assert_eq!(create(client, vec![wanted("t", 1)], false), vec![0]);
     assert_ne!(describe(client, "t", false).topic_id, grown.topic_id);
     assert_eq!(delete(client, by_name), 0);
+
     node.restart();
     assert_eq!(
         describe(&mut node.client(), "t", false).error_code,
@@ -370,6 +387,7 @@ fn leaders_and_replicas_of_one_node() {
     let node = Node::start();
     let client = &mut node.client();
     create(client, vec![wanted("t", 1)], false);
+
     let elect = |client: &mut Client, topic: &str| {
         let partitions = TopicPartitions::default()
             .with_topic(name(topic))
@@ -381,6 +399,7 @@ fn leaders_and_replicas_of_one_node() {
     };
     assert_eq!(elect(client, "t"), ELECTION_NOT_NEEDED);
     assert_eq!(elect(client, "u"), UNKNOWN_TOPIC_OR_PARTITION);
+
     let reassign = |client: &mut Client, replicas: Option<Vec<i32>>| {
         let replicas = replicas.map(|ids| ids.into_iter().map(BrokerId).collect());
         let partition = ReassignablePartition::default()
@@ -397,6 +416,7 @@ fn leaders_and_replicas_of_one_node() {
     assert_eq!(reassign(client, Some(vec![1])), 0);
     assert_eq!(reassign(client, Some(vec![2])), INVALID_REPLICA_ASSIGNMENT);
     assert_eq!(reassign(client, None), NO_REASSIGNMENT_IN_PROGRESS);
+
     let all = ListPartitionReassignmentsRequest::default().with_timeout_ms(TIMEOUT_MS);
     assert!(client.call(0, &all.with_topics(None)).topics.is_empty());
 }
@@ -409,7 +429,9 @@ fn elect_leaders_version_0_returns_an_error_of_the_request_for_each_partition() 
         .with_partitions((0..10_001).collect());
     let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![too_many]));
     let client = &mut node.client();
+
     assert_eq!(client.call(1, &request).error_code, POLICY_VIOLATION);
+
     let response = client.call(0, &request);
     let results = &response.replica_election_results[0].partition_result;
     assert_eq!(results.len(), 10_001);
@@ -433,6 +455,7 @@ fn the_quorum_consists_of_this_node() {
             &DescribeQuorumRequest::default().with_topics(vec![topic]),
         )
     };
+
     for epoch in 1..=2 {
         let response = ask(&mut node.client(), "__cluster_metadata");
         let partition = &response.topics[0].partitions[0];
@@ -446,6 +469,7 @@ fn the_quorum_consists_of_this_node() {
         assert_eq!(response.nodes[0].listeners[0].name.as_str(), "CONTROLLER");
         node.restart();
     }
+
     let other = ask(&mut node.client(), "t");
     assert_eq!(
         other.topics[0].partitions[0].error_code,
@@ -468,6 +492,7 @@ fn features_change_and_stay_changed() {
             .with_timeout_ms(TIMEOUT_MS);
         client.call(2, &request).error_code
     };
+
     let client = &mut node.client();
     assert_eq!(
         update(client, "transaction.version", 1, UPGRADE),
@@ -482,12 +507,14 @@ fn features_change_and_stay_changed() {
         update(client, "metadata.version", 29, SAFE_DOWNGRADE),
         INVALID_UPDATE_VERSION
     );
+
     node.restart();
     // Setting a feature to its current level succeeds without a change.
     assert_eq!(
         update(&mut node.client(), "transaction.version", 1, UPGRADE),
         0
     );
+
     let unknown = UnregisterBrokerRequest::default().with_broker_id(BrokerId(9));
     assert_eq!(
         node.client().call(0, &unknown).error_code,
