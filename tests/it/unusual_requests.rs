@@ -37,6 +37,7 @@ fn create(client: &mut Client, names: &[&str]) -> Vec<Uuid> {
         .with_topics(names.iter().map(topic).collect())
         .with_timeout_ms(10_000);
     let created = client.call(7, &request).topics;
+
     let id = |text: &&str| {
         let topic = created
             .iter()
@@ -53,6 +54,7 @@ fn metadata_of_a_topic_that_is_named_twice() {
     let node = Node::start();
     let client = &mut node.client();
     let id = create(client, &["a", "b"])[0];
+
     let asked =
         ["b", "a", "b"].map(|text| MetadataRequestTopic::default().with_name(Some(name(text))));
     for version in 0..=13 {
@@ -64,6 +66,7 @@ fn metadata_of_a_topic_that_is_named_twice() {
             .collect();
         assert_eq!(names, ["b", "a"], "version {version}");
     }
+
     // This case was not sent to Apache Kafka.
     let renamed = asked.map(|topic| topic.with_topic_id(id));
     let request = MetadataRequest::default().with_topics(Some(renamed.into()));
@@ -72,6 +75,7 @@ fn metadata_of_a_topic_that_is_named_twice() {
         1,
         "one id with several names"
     );
+
     // Metadata requests have topic ids since version 10, but can look up topics by id only since
     // version 12.
     let by_id = MetadataRequestTopic::default()
@@ -98,6 +102,7 @@ fn the_metadata_log_is_no_topic_to_be_made() {
         .with_topics(Some(topics.to_vec()))
         .with_allow_auto_topic_creation(true);
     let client = &mut node.client();
+
     // Both topics would be created by the same command.
     until("the other topic", || {
         let topics = client.call(12, &request).topics;
@@ -120,6 +125,7 @@ fn topics_that_are_to_be_deleted_twice_stay() {
     let node = Node::start();
     let client = &mut node.client();
     let ids = create(client, &["twice", "both", "once"]);
+
     let by_name = |text: &str| DeleteTopicState::default().with_name(Some(name(text)));
     let by_id = |id: Uuid| {
         DeleteTopicState::default()
@@ -140,9 +146,11 @@ fn topics_that_are_to_be_deleted_twice_stay() {
         .with_topics(asked)
         .with_timeout_ms(10_000);
     let results = client.call(6, &request).responses;
+
     let codes: Vec<i16> = results.iter().map(|result| result.error_code).collect();
     let invalid = ErrorCode::InvalidRequest.code();
     assert_eq!(codes, [invalid, invalid, invalid, 0]);
+
     let all = client
         .call(12, &MetadataRequest::default().with_topics(None))
         .topics;
@@ -166,15 +174,15 @@ fn page(client: &mut Client, topics: &[&str], limit: i32, from: Option<(&str, i3
         .with_response_partition_limit(limit)
         .with_cursor(cursor);
     let response = client.call(0, &request);
+
     let topics = response
         .topics
         .iter()
         .map(|topic| (topic.name.as_ref().unwrap().to_string(), topic.error_code));
-    let next = response.next_cursor;
-    (
-        topics.collect(),
-        next.map(|cursor| (cursor.topic_name.to_string(), cursor.partition_index)),
-    )
+    let next = response
+        .next_cursor
+        .map(|cursor| (cursor.topic_name.to_string(), cursor.partition_index));
+    (topics.collect(), next)
 }
 
 #[test]
@@ -182,6 +190,7 @@ fn cursors_that_lead_nowhere() {
     let node = Node::start();
     let client = &mut node.client();
     create(client, &["a", "z"]);
+
     let topic = |text: &str, error: ErrorCode| (text.to_owned(), error.code());
     let refused = vec![
         topic("z", ErrorCode::InvalidRequest),
@@ -194,14 +203,17 @@ fn cursors_that_lead_nowhere() {
             "{from:?}"
         );
     }
+
     // If no topics are named in the request, the cursor need not refer to an existing topic.
     let z = vec![topic("z", ErrorCode::None)];
     assert_eq!(page(client, &[], 2000, Some(("m", 0))), (z, None));
+
     // If a page is full, its cursor refers to the next requested topic, even if that topic does not
     // exist.
     let first = vec![topic("a", ErrorCode::None)];
     let next = Some(("nowhere".to_owned(), 0));
     assert_eq!(page(client, &["z", "nowhere", "a"], 3, None), (first, next));
+
     let rest = vec![
         topic("nowhere", ErrorCode::UnknownTopicOrPartition),
         topic("z", ErrorCode::None),
@@ -224,6 +236,7 @@ fn the_metadata_log_is_described_alone_or_not_at_all() {
         &[(log, &[0]), ("other", &[0])],
         &[(log, &[1])],
     ];
+
     for (case, asked) in cases.into_iter().enumerate() {
         let partition = |index: &i32| PartitionData::default().with_partition_index(*index);
         let topics = asked.iter().map(|(topic, partitions)| {
@@ -233,6 +246,8 @@ fn the_metadata_log_is_described_alone_or_not_at_all() {
         });
         let request = DescribeQuorumRequest::default().with_topics(topics.collect());
         let response = client.call(2, &request);
+
+        // Only the first case names nothing but the one partition of the metadata log.
         let wanted = match case {
             0 => ErrorCode::None,
             _ => ErrorCode::UnknownTopicOrPartition,
@@ -272,6 +287,7 @@ fn kinds_and_names_that_do_not_exist() {
         let code = client.call(2, &request).error_code;
         assert_eq!(code, ErrorCode::InvalidUpdateVersion.code());
     }
+
     for (topic, error) in [
         ("no name", ErrorCode::InvalidTopicException),
         ("", ErrorCode::InvalidTopicException),

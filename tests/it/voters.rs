@@ -18,33 +18,33 @@ use crate::metadata_damage::{SEGMENT, damage, log_dir};
 use crate::node::Node;
 use crate::quorum::{quorum, start_together};
 
-/// Returns the settings of a node that is both controller and broker, with the setting `known` for
-/// the addresses of the other controllers.
+/// Returns the settings of a node that is both controller and broker. `controllers` is the setting
+/// with the addresses of the controllers.
 fn settings<'a>(
     id: &'a str,
     listeners: &'a str,
-    known: (&'a str, &'a str),
+    controllers: (&'a str, &'a str),
 ) -> Vec<(&'a str, &'a str)> {
-    let own = [
+    let node = [
         ("process.roles", "broker,controller"),
         ("node.id", id),
         ("listeners", listeners),
-        known,
+        controllers,
     ];
-    [&INTERNAL[..], &own].concat()
+    [&INTERNAL[..], &node].concat()
 }
 
 fn listeners(at: &str) -> String {
     format!("PLAINTEXT://127.0.0.1:0,CONTROLLER://{at}")
 }
 
-/// Starts a node that is not a voter and follows the controller at `known`.
-fn join(id: i32, at: &str, known: &str, joins_by_itself: &str) -> Node {
+/// Starts a node that is not a voter and follows the controller at `bootstrap`.
+fn join(id: i32, at: &str, bootstrap: &str, auto_join: &str) -> Node {
     let id = id.to_string();
     let listeners = listeners(at);
-    let known = ("controller.quorum.bootstrap.servers", known);
-    let mut settings = settings(&id, &listeners, known);
-    settings.push(("controller.quorum.auto.join.enable", joins_by_itself));
+    let controllers = ("controller.quorum.bootstrap.servers", bootstrap);
+    let mut settings = settings(&id, &listeners, controllers);
+    settings.push(("controller.quorum.auto.join.enable", auto_join));
     Node::start_without_vote(&settings)
 }
 
@@ -92,6 +92,7 @@ fn add(through: &Node, id: i32, at: &str) -> i16 {
         .with_voter_id(id)
         .with_voter_directory_id(directory_id(through, id))
         .with_listeners(vec![listener]);
+
     again("a voter is added", || {
         through.client().call(0, &request).error_code
     })
@@ -137,6 +138,7 @@ fn one_node_grows_to_three_and_shrinks_to_another_one() {
     let third = join(3, &at[2], &at[0], "false");
     assert_eq!(add(&second, 3, &at[2]), 0, "any broker passes it on");
     wait_for_voters(&third, &[1, 2, 3]);
+
     let shared = create(&mut first.client(), "shared", &[1, 2, 3]);
     wait_until_led(&[&first, &second, &third], &shared, 1, &[1, 2, 3]);
     write(&first, &shared, "b");
@@ -158,6 +160,7 @@ fn one_node_grows_to_three_and_shrinks_to_another_one() {
     };
     wait_for_voters(&left, &[left_id]);
     gone.close();
+
     let last = create(&mut left.client(), "last", &[left_id]);
     write(&left, &last, "c");
     left.restart();
@@ -175,6 +178,7 @@ fn a_voter_that_gives_up_the_records_of_the_other_voters_does_not_elect_itself()
     let first = Node::start_with(&settings("1", &own, known));
     let topic = create(&mut first.client(), "before-the-second-voter", &[1]);
     write(&first, &topic, "kept");
+
     let second = join(2, &at[1], &at[0], "false");
     assert_eq!(add(&first, 2, &at[1]), 0);
     let mut nodes = [second, first];
@@ -193,6 +197,7 @@ fn a_voter_that_gives_up_the_records_of_the_other_voters_does_not_elect_itself()
     for _ in 0..2 {
         manual::accept_loss(first.config()).unwrap();
     }
+
     first.try_start().unwrap();
     wait_for_voters(first, &[1]);
 }
@@ -207,6 +212,7 @@ fn a_quorum_of_settings_is_upgraded_and_joined() {
     let mut first_settings = settings("1", &own, ("controller.quorum.voters", &voters));
     first_settings.push(NO_CONTROLLED_SHUTDOWN);
     let mut first = Node::start_with(&first_settings);
+
     let upgrade = |validate_only| {
         let update = FeatureUpdateKey::default()
             .with_feature(StrBytes::from_static_str("kraft.version"))
@@ -219,6 +225,7 @@ fn a_quorum_of_settings_is_upgraded_and_joined() {
         let response = first.client().call(2, &request);
         (response.error_code, response.error_message)
     };
+
     assert_eq!(upgrade(true), (0, None));
     let why = "who votes by a setting is known without a directory";
     assert_eq!(remove(&first, 1), ErrorCode::InvalidRequest.code(), "{why}");
@@ -227,6 +234,7 @@ fn a_quorum_of_settings_is_upgraded_and_joined() {
 
     let mut second = join(2, &at[1], &at[0], "true");
     wait_for_voters(&first, &[1, 2]);
+
     // After a restart, both nodes read the voters from their own log.
     second.close();
     first.close();
@@ -242,9 +250,11 @@ fn a_quorum_of_settings_is_upgraded_and_joined() {
     wait_until_led(&[&first, &second], &both, 1, &[1, 2]);
     assert_eq!(remove(&first, 2), 0);
     wait_for_voters(&first, &[1]);
+
     // A controller would request to join within `controller.quorum.fetch.timeout.ms`.
     std::thread::sleep(std::time::Duration::from_secs(5));
     assert_eq!(ids(&quorum(&first).current_voters), [1]);
+
     second.restart();
     wait_for_voters(&first, &[1, 2]);
 }

@@ -44,6 +44,7 @@ impl Folder {
         let folder = Self::new("log.dirs=a");
         let data = folder.path("a").display().to_string();
         let mut node = crate::node::Node::start_with(&[("log.dirs", &data)]);
+
         let mut client = node.client();
         let topic = crate::records::create_topic(&mut client, "t");
         let batch = crate::records::batch(&["a"]);
@@ -71,22 +72,13 @@ impl Folder {
     }
 
     fn replace(&self, name: &str, from: &str, to: &str) {
-        self.write(
-            name,
-            fs::read_to_string(self.path(name))
-                .unwrap()
-                .replace(from, to),
-        );
+        let text = fs::read_to_string(self.path(name)).unwrap();
+        self.write(name, text.replace(from, to));
     }
 
     fn format(&self, options: &[&str]) {
-        let (passed, output) = self.run(
-            &[
-                &["format", "-c", FILE, "-t", "it-cluster-0000000000w"],
-                options,
-            ]
-            .concat(),
-        );
+        let command = ["format", "-c", FILE, "-t", "it-cluster-0000000000w"];
+        let (passed, output) = self.run(&[&command, options].concat());
         assert!(passed, "{output}");
     }
 
@@ -103,9 +95,11 @@ impl Folder {
             .stderr(Stdio::piped())
             .spawn();
         let mut child = Process(Some(child.unwrap()));
+
         until("the program ends", || {
             child.0.as_mut().unwrap().try_wait().unwrap().is_some()
         });
+
         let output = child.0.take().unwrap().wait_with_output().unwrap();
         let text = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
         (output.status.success(), text)
@@ -120,6 +114,7 @@ impl Folder {
             files(self.0.path()) == before,
             "{reason}: check has changed a file"
         );
+
         let (started, error) = self.run(&[FILE]);
         assert!(!started && error.contains(reason), "{reason}: {error}");
         assert!(
@@ -141,6 +136,7 @@ impl Drop for Process {
     }
 }
 
+/// Returns the content of each file below `dir`. Directories are included, with empty content.
 fn files(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut found = BTreeMap::new();
     for path in fs::read_dir(dir)
@@ -185,6 +181,7 @@ fn refused_settings_are_reported() {
     let kerberos = "com.sun.security.auth.module.Krb5LoginModule required \
                     useKeyTab=true storeKey=true \
                     keyTab=\"missing.keytab\" principal=\"kafka/localhost@EXAMPLE.ORG\";";
+
     for (settings, reason) in [
         ("num.partitions=many".to_owned(), "Invalid value many"),
         (
@@ -243,6 +240,7 @@ fn directories_that_a_start_does_not_format_are_reported() {
     for settings in [broker, THREE_VOTERS] {
         Folder::new(settings).assert_refused("ottla format");
     }
+
     let folder = Folder::new("");
     folder.write("a/notes.txt", "");
     folder.assert_refused("No `meta.properties` found");
@@ -300,6 +298,7 @@ fn refused_directories_are_reported() {
             "directory.id of this node",
         ),
     ];
+
     for (change, reason) in cases {
         let folder = Folder::formatted();
         change(&folder);
@@ -323,6 +322,7 @@ fn refused_logs_are_reported() {
     let folder = Folder::used();
     let (passed, report) = folder.run(&["check", FILE]);
     assert!(passed && report.contains("no problems found"), "{report}");
+
     let topic_id = fs::read(folder.path("a/t-0/partition.metadata")).unwrap();
     folder.write(
         "a/t-0/partition.metadata",
@@ -334,17 +334,14 @@ fn refused_logs_are_reported() {
     folder.set("log.dirs=a,b");
     folder.format(&["--ignore-formatted", "--no-initial-controllers"]);
     folder.write("b/t-0/partition.metadata", &topic_id);
+
     let (passed, report) = folder.run(&["check", FILE]);
     assert!(
         !passed && report.contains("t-0 exists in two log directories"),
         "{report}"
     );
-    assert!(
-        folder
-            .run(&[FILE])
-            .1
-            .contains("t-0 exists in two log directories")
-    );
+    let (_, error) = folder.run(&[FILE]);
+    assert!(error.contains("t-0 exists in two log directories"));
 }
 
 #[test]
@@ -389,17 +386,18 @@ fn refusals_for_damaged_metadata_print_the_command_that_solves_them() {
             "it-cluster-0000000000w",
         ),
     ];
+
     for (change, option, value) in cases {
         let folder = Folder::used();
         change(&folder);
+
         let command = format!("repair-metadata --config {FILE} {option}");
         folder.assert_refused(&format!("ottla {command}"));
-        let (passed, output) = folder.run(
-            &format!("{command} {value}")
-                .split_whitespace()
-                .collect::<Vec<_>>(),
-        );
+
+        let repair = format!("{command} {value}");
+        let (passed, output) = folder.run(&repair.split_whitespace().collect::<Vec<_>>());
         assert!(passed, "{option}: {output}");
+
         let (passed, report) = folder.run(&["check", FILE]);
         assert!(passed, "{option}: {report}");
     }
@@ -410,6 +408,7 @@ fn a_loss_of_metadata_needs_a_confirmation() {
     let folder = Folder::used();
     truncate_metadata_log(&folder);
     let before = files(&folder.path(METADATA_LOG));
+
     let (passed, output) = folder.run(&["repair-metadata", "-c", FILE, "--accept-loss"]);
     assert!(
         !passed && output.contains("-stray") && output.contains("--yes"),
@@ -423,8 +422,10 @@ fn a_mistyped_cluster_id_is_reported_with_its_file() {
     let folder = Folder::formatted();
     folder.set("log.dirs=a");
     folder.write("a/meta.properties", [0xff; 20]);
+
     let repair = |id| folder.run(&["repair-metadata", "-c", FILE, "--cluster-id", id]);
     assert!(repair("foo").0);
+
     let (passed, output) = repair("it-cluster-0000000000w");
     let advice =
         "a/meta.properties is not damaged, and has the cluster id foo. If that id was mistyped";
@@ -435,6 +436,7 @@ fn a_mistyped_cluster_id_is_reported_with_its_file() {
 fn a_format_before_each_start_refuses_a_damaged_file() {
     let folder = Folder::used();
     folder.replace("a/meta.properties", "version=1", "version=3");
+
     let before = files(folder.0.path());
     let command =
         format!("format -c {FILE} -t it-cluster-0000000000w --standalone --ignore-formatted");
@@ -451,6 +453,7 @@ fn a_deleted_meta_properties_is_restored_by_the_printed_command() {
     let folder = Folder::used();
     fs::remove_file(folder.path("a/meta.properties")).unwrap();
     folder.assert_refused("cp a/meta.properties.copy a/meta.properties");
+
     fs::copy(
         folder.path("a/meta.properties.copy"),
         folder.path("a/meta.properties"),
@@ -477,6 +480,7 @@ fn a_damaged_meta_properties_is_restored_by_the_printed_command() {
         let before = files(&folder.path(METADATA_LOG));
         folder.assert_refused("cp a/meta.properties.copy a/meta.properties");
         assert!(files(&folder.path(METADATA_LOG)) == before, "{to}");
+
         let copy = fs::read(folder.path("a/meta.properties.copy")).unwrap();
         folder.write("a/meta.properties", copy);
         let (passed, report) = folder.run(&["check", FILE]);
@@ -494,6 +498,7 @@ fn replicas_of_tiered_topics_are_refused_before_anything_is_written() {
     let folder = Folder::new("log.dirs=tiered/data");
     extract(&golden("tiered.tar.gz"), folder.0.path());
     let before = files(folder.0.path());
+
     folder.assert_refused("tiered storage is not configured: t.");
 
     // The offsets 0 to 5 are only in remote storage. A start would move the log start offset and
@@ -505,12 +510,8 @@ fn replicas_of_tiered_topics_are_refused_before_anything_is_written() {
     assert_eq!(read("log-start-offset-checkpoint"), "0\n1\nt 0 0\n");
     assert_eq!(read("t-0/leader-epoch-checkpoint"), "0\n1\n0 0\n");
 
-    assert!(
-        folder
-            .run(&["info", "-c", FILE])
-            .1
-            .contains("tiered storage is not configured: t.")
-    );
+    let (_, info) = folder.run(&["info", "-c", FILE]);
+    assert!(info.contains("tiered storage is not configured: t."));
     assert!(files(folder.0.path()) == before);
 }
 
@@ -519,6 +520,7 @@ fn unsigned_tokens_are_a_warning() {
     let folder = Folder::formatted();
     folder.set(&oauth(""));
     let (passed, report) = folder.run(&["check", FILE]);
+
     let warning = report
         .lines()
         .find(|line| line.contains("accepts unsigned"));
@@ -560,6 +562,7 @@ fn settings_that_keep_a_secured_cluster_from_forming_are_reported() {
     folder.format(&["--add-scram", "SCRAM-SHA-512=[name=broker,password=hush]"]);
     let (passed, report) = folder.run(&["check", FILE]);
     assert!(passed && report.contains("no problems found"), "{report}");
+
     for (from, to, expected) in [
         (
             "mechanisms=PLAIN",
@@ -610,6 +613,7 @@ fn a_new_broker_reports_what_its_file_shows() {
         secured()
     );
     let folder = Folder::new(&complete);
+
     let scram = "SCRAM-SHA-512=[name=broker,password=hush]";
     let (passed, output) = folder.run(&[
         "format",
@@ -624,6 +628,7 @@ fn a_new_broker_reports_what_its_file_shows() {
         passed && output.contains("--add-scram has no effect"),
         "{output}"
     );
+
     for (from, to, problems, expected) in [
         (
             "password=hush;",

@@ -80,6 +80,7 @@ fn a_data_directory_with_an_invalid_meta_properties_is_offline() {
         client.call(13, &produce_request(&topic, 13, -1, batch(&["a"])));
     }
     node.close();
+
     let in_b = ["t-0", "u-0"]
         .into_iter()
         .find(|name| folder.path("b").join(name).exists())

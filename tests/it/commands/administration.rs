@@ -40,11 +40,13 @@ fn health_depends_on_the_replicas_of_each_partition() {
         let topic = create_with(&mut nodes[1].client(), name, replicas, 2);
         wait_until_led(&[&nodes[1]], &topic, 2, replicas);
     }
+
     let info: Value = serde_json::from_str(&ottla.ok("cluster info -o json")).expect("JSON");
     assert_eq!(
         info["cluster_id"],
         console::json(&nodes[1], "session")["node"]["cluster_id"]
     );
+
     ottla.ok("cluster health --wait 50s");
     ottla.ok("cluster health --can-stop 4");
     ottla.fails(
@@ -63,18 +65,21 @@ fn health_depends_on_the_replicas_of_each_partition() {
         1,
         "replicas of 1 topic, such as four",
     );
+
     let mut waiting = ottla.spawn("cluster health --can-stop 4 --wait");
     let mut lines = BufReader::with_capacity(1, waiting.0.stderr.as_mut().expect("a pipe")).lines();
     let mut line = || lines.next().expect("a line").expect("text");
     assert!(line().starts_with("waiting:"));
     assert!(line().starts_with("  Broker 5 is fenced"));
     assert_eq!(line(), "    1 partition under-replicated: four-0");
+
     nodes[4].restart();
     let (code, out, error) = waiting.finish();
     assert!(
         code == Some(0) && out.contains("Node 4 can be stopped."),
         "{out} {error}"
     );
+
     stop(nodes);
 }
 
@@ -85,6 +90,7 @@ fn a_missing_controller_is_not_blamed_on_a_broker() {
     let broker = join_with(&at, "2", &SETTINGS);
     let ottla = Commands(broker.address());
     assert!(ottla.ok("cluster quorum").contains("DIRECTORY ID"));
+
     controller.close();
     // The check takes longer than the wait, so it is not repeated.
     let (code, out, error) = ottla.spawn("cluster health --wait 1s").finish();
@@ -93,12 +99,14 @@ fn a_missing_controller_is_not_blamed_on_a_broker() {
         out.contains(&format!("Controller {at} is down")) && !out.contains("Broker 2"),
         "{out}"
     );
+
     let error = ottla.fails(
         "cluster quorum -X default.api.timeout.ms=2000",
         3,
         "broker 2 is running, but",
     );
     assert!(error.contains("majority of the controllers"), "{error}");
+
     controller.restart();
     stop(vec![controller, broker]);
 }
@@ -112,24 +120,25 @@ fn a_broker_is_removed_with_its_replicas_of_internal_topics() {
     ottla.fails("reassign plan --to 2", 1, "too-few-brokers");
 
     ottla.fails("cluster unregister 5", 1, "still active");
+
     let plan = ottla.ok("reassign plan --to 2,3,4");
     let mut apply = ottla.spawn("reassign apply - --yes --throttle 50MB");
     apply.write(&plan);
     let (code, _, error) = apply.finish();
     assert_eq!(code, Some(0), "{error}");
     ottla.ok("cluster health --can-stop 5 --wait 50s");
+
     nodes[4].close();
     wait_until(|| {
-        ottla
-            .spawn("cluster health")
-            .finish()
-            .1
-            .contains("ottla cluster unregister 5")
+        let (_, report, _) = ottla.spawn("cluster health").finish();
+        report.contains("ottla cluster unregister 5")
     });
+
     ottla.ok("cluster unregister 5 -y");
     ottla.fails("cluster unregister 5", 1, "not currently registered");
     ottla.ok("cluster health --wait 50s");
     assert_eq!(ottla.ok("consume t -g g -e"), "");
+
     stop(nodes);
 }
 
@@ -139,6 +148,7 @@ fn clients_and_refusals_are_listed() {
     commands.create("--topic-config max.message.bytes=200");
     commands.ok("produce t small");
     assert!(!commands.succeeds(&format!("produce t {}", "x".repeat(300))));
+
     assert!(commands.ok("client list").contains("User:ANONYMOUS"));
     let of_topic = commands.ok("client list --topic t");
     for part in ["producer", "acks=all", "MESSAGE_TOO_LARGE"] {
@@ -148,9 +158,7 @@ fn clients_and_refusals_are_listed() {
         commands.ok("client list --topic other -o json").trim(),
         "[]"
     );
-    assert!(
-        commands
-            .ok("client refusals")
-            .contains("record too large for topic t")
-    );
+
+    let refusals = commands.ok("client refusals");
+    assert!(refusals.contains("record too large for topic t"));
 }

@@ -51,12 +51,9 @@ impl Cluster {
     fn create(&self, name: &str, replicas: &[i32]) {
         let leader = &self.nodes[replicas[0] as usize - 1];
         let topic = create_with(&mut leader.client(), name, replicas, 1);
-        wait_until_led(
-            &self.nodes[1..].iter().collect::<Vec<_>>(),
-            &topic,
-            replicas[0],
-            replicas,
-        );
+        let brokers: Vec<&Node> = self.nodes[1..].iter().collect();
+        wait_until_led(&brokers, &topic, replicas[0], replicas);
+
         (0..20).for_each(|_| crate::cluster::write(leader, &topic, &"x".repeat(10_000)));
     }
 
@@ -73,28 +70,30 @@ impl Cluster {
             .collect()
     }
 
-    /// Returns the dynamic configs of the running brokers, their default and these topics.
+    /// Returns the balancer, throttle and cordon configs of the running brokers, their default and
+    /// these topics. A key is the resource and the config name, separated by a space.
     fn configs(&self, topics: &[&str]) -> BTreeMap<String, String> {
         // The status waits until each broker has the latest metadata.
         self.ottla.ok("balance status");
+
         let brokers = (2..).zip(&self.nodes[1..]).filter(|(_, node)| node.is_up());
         let mut resources: Vec<String> = brokers.map(|(id, _)| format!("broker/{id}")).collect();
         resources.push("broker/default".to_owned());
         resources.extend(topics.iter().map(|topic| format!("topic/{topic}")));
+
+        let parts = ["ottla.balancer.", "throttled", "cordoned"];
         let mut configs = BTreeMap::new();
         for resource in resources {
             let text = self.ottla.ok(&format!("config get {resource}"));
-            let lines = text
-                .lines()
-                .map(|line| line.split_whitespace().collect::<Vec<_>>());
-            for words in lines.filter(|words| {
-                ["ottla.balancer.", "throttled", "cordoned"]
-                    .iter()
-                    .any(|part| words[0].contains(part))
-            }) {
-                configs.insert(format!("{resource} {}", words[0]), words[1].to_owned());
+            for line in text.lines() {
+                let words: Vec<&str> = line.split_whitespace().collect();
+                let name = words[0];
+                if parts.iter().any(|part| name.contains(part)) {
+                    configs.insert(format!("{resource} {name}"), words[1].to_owned());
+                }
             }
         }
+
         // The controller keeps these directives after a decommission.
         configs.retain(|name, _| !name.contains("ottla.balancer.decommissioned."));
         configs
@@ -117,6 +116,7 @@ fn a_new_broker_is_filled_and_the_driver_is_removed() {
     cluster.ottla.create("-p 20 -r 2");
     cluster.ottla.ok("produce t a");
     assert_eq!(cluster.ottla.ok("consume t -g g -e"), "a\n");
+
     let preview = cluster.json("balance plan --add-brokers 1");
     assert!(
         preview["brokers"][2]["after"]["replicas"].as_u64() >= Some(14),
@@ -131,6 +131,7 @@ fn a_new_broker_is_filled_and_the_driver_is_removed() {
         (cluster.load("replicas"), cluster.configs(&["t"])),
         (vec![24, 24, 0], [].into())
     );
+
     cluster.ottla.ok("balance run --yes");
     let replicas = cluster.load("replicas");
     assert!(
@@ -142,6 +143,7 @@ fn a_new_broker_is_filled_and_the_driver_is_removed() {
     let drained = cluster.ottla.ok("broker decommission 2 --yes");
     assert!(drained.contains("Stop the broker."), "{drained}");
     assert_eq!(cluster.load("replicas"), [0, 24, 24]);
+
     cluster.nodes[1].close();
     wait_until(|| cluster.load("replicas") == [24, 24] && cluster.configs(&["t"]).is_empty());
     assert_eq!(cluster.ottla.ok("consume t -g g -e"), "");
@@ -152,6 +154,7 @@ fn a_new_broker_is_filled_and_the_driver_is_removed() {
 fn impossible_requests_change_nothing() {
     let cluster = Cluster::start(2, &[]);
     cluster.ottla.create("-r 2 -c min.insync.replicas=2");
+
     for (command, code, part) in [
         ("broker decommission 3", 1, "too-few-brokers"),
         ("broker decommission 9", 2, "Registered brokers: 2, 3"),
@@ -173,6 +176,7 @@ fn impossible_requests_change_nothing() {
     cluster
         .ottla
         .fails("balance plan --without 3", 1, "would be refused");
+
     assert_eq!(cluster.configs(&["t"]), [].into());
 }
 
@@ -180,6 +184,7 @@ fn impossible_requests_change_nothing() {
 fn moves_are_paused_resumed_and_stopped() {
     let cluster = Cluster::start(2, &[SMALL_FETCHES]);
     cluster.create("t", &[2]);
+
     // The balancer would add the write rate to its own throttle.
     cluster
         .ottla
@@ -189,6 +194,7 @@ fn moves_are_paused_resumed_and_stopped() {
     cluster
         .ottla
         .ok("broker decommission 2 --rate 1 --yes --no-wait");
+
     let metric = |name: &str| console::metrics(&cluster.nodes[1]).get(name).copied();
     wait_until(|| metric(r#"ottla_balancer_moves{state="planned"}"#) == Some(1.0));
     let status = cluster.json("balance status");
@@ -205,6 +211,7 @@ fn moves_are_paused_resumed_and_stopped() {
 
     cluster.ottla.ok("balance resume");
     wait_until(|| metric(r#"ottla_balancer_moves{state="running"}"#) == Some(1.0));
+
     cluster
         .ottla
         .ok("config set broker/default ottla.balancer.rate=7");
@@ -215,13 +222,12 @@ fn moves_are_paused_resumed_and_stopped() {
         "broker/3 follower.replication.throttled.rate",
         "broker/default ottla.balancer.rate",
     ];
-    assert!(
-        cluster
-            .configs(&["t"])
-            .keys()
-            .filter(|key| key.starts_with("broker/default") || !key.contains("balancer.rate"))
-            .eq(kept)
-    );
+    let configs = cluster.configs(&["t"]);
+    let remaining = configs
+        .keys()
+        .filter(|key| key.starts_with("broker/default") || !key.contains("balancer.rate"));
+    assert!(remaining.eq(kept));
+
     cluster.ottla.ok("balance stop --purge --yes");
     assert!(cluster.configs(&["t"]).keys().eq(&kept[..1]));
 }
@@ -234,14 +240,12 @@ fn a_cancelled_decommission_cancels_its_moves() {
         .ottla
         .ok("config set broker/3 follower.replication.throttled.rate=1");
     let before = cluster.configs(&["t"]);
+
     cluster.ottla.ok("broker decommission 2 --yes --no-wait");
     cluster.wait_for_status("STARTED BY");
-    assert!(
-        cluster
-            .ottla
-            .ok("cluster brokers")
-            .contains("active, draining")
-    );
+    let brokers = cluster.ottla.ok("cluster brokers");
+    assert!(brokers.contains("active, draining"));
+
     cluster.ottla.ok("broker decommission 2 --cancel --yes");
     assert_eq!(
         (cluster.load("replicas"), cluster.configs(&["t"])),
@@ -253,19 +257,23 @@ fn a_cancelled_decommission_cancels_its_moves() {
 fn the_replication_factor_is_changed_and_a_dead_broker_is_removed() {
     let mut cluster = Cluster::start(3, &[]);
     cluster.create("t", &[2]);
+
     cluster
         .ottla
         .ok("topic alter t --replication-factor 3 --yes");
     assert_eq!(cluster.load("replicas"), [1, 1, 1]);
+
     cluster.nodes[1].close();
     cluster
         .ottla
         .fails("broker decommission 2 --yes", 1, "too-few-brokers");
+
     cluster.add_broker();
     assert_eq!(
         cluster.json("broker decommission 2 --yes")[0]["state"],
         "unregistered"
     );
+
     let preview = cluster
         .ottla
         .ok("topic alter t --replication-factor 2 --yes");
@@ -299,12 +307,14 @@ fn a_log_directory_is_emptied_and_used_again() {
     ottla.create("-p 4");
     let is_used = || ottla.ok("log-dirs --topic t").contains(&drained);
     assert!(is_used());
+
     let steps = ottla.ok(&format!("broker decommission 1 --log-dir {drained}/ --yes"));
     assert!(
         steps.contains(&format!("Remove {drained} from log.dirs")) && !is_used(),
         "{steps}"
     );
     assert!(ottla.ok("log-dirs").contains("cordoned"));
+
     ottla.ok(&format!(
         "broker decommission 1 --log-dir {drained} --cancel --yes"
     ));
@@ -325,6 +335,7 @@ fn an_interrupted_throttled_plan_leaves_only_the_throttles_of_the_operator() {
         .ottla
         .ok("config set broker/3 follower.replication.throttled.rate=1");
     let mut before = cluster.configs(&["t"]);
+
     let plan = r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [3]}]}"#;
     let preview = |rate: &str| {
         let mut apply = cluster
@@ -334,11 +345,14 @@ fn an_interrupted_throttled_plan_leaves_only_the_throttles_of_the_operator() {
         apply.finish().1
     };
     assert!(preview("5").contains("Broker 3 keeps follower.replication.throttled.rate=1,"));
+
     let mut apply = cluster.ottla.spawn("reassign apply - --yes --throttle 1MB");
     apply.write(plan);
+    // The command reads the plan until its input is closed.
     apply.0.stdin = None;
     cluster.wait_for_status("1 move and");
     apply.signal(Signal::SIGKILL);
+
     let during = cluster.configs(&["t"]);
     assert!(preview("5").contains("The rate of 5 bytes per second replaces that of"));
     assert_eq!(
@@ -367,8 +381,10 @@ fn a_stopped_request_is_no_success() {
     cluster.ottla.create("-p 20 -r 1");
     cluster.add_broker();
     cluster.ottla.ok("balance pause");
+
     let run = cluster.ottla.spawn("balance run --yes");
     cluster.wait_for_status("even out the brokers");
+
     cluster.ottla.ok("balance stop --yes");
     let (code, _, error) = run.finish();
     assert!(
@@ -387,9 +403,11 @@ fn a_replication_factor_waits_for_the_reassignment_of_another_tool() {
         .ok("config set topic/t follower.replication.throttled.replicas=*");
     cluster.ottla.ok(&format!("config set {rate}=1"));
     cluster.ottla.ok("balance status");
+
     let mut apply = cluster.ottla.spawn("reassign apply - --yes");
     apply.write(r#"{"partitions": [{"topic": "t", "partition": 0, "replicas": [2, 3]}]}"#);
     assert_eq!(apply.finish().0, Some(0));
+
     let alter = cluster.ottla.spawn("topic alter t -r 2 --yes");
     cluster.wait_for_status("change the replication factor of t to 2");
     cluster.ottla.ok(&format!("config unset {rate}"));
@@ -409,6 +427,7 @@ fn a_move_between_the_directories_of_a_dead_broker_delays_no_command() {
     cluster.create("u", &[2]);
     cluster.nodes[2].close();
     cluster.wait_for_status("fenced");
+
     let directive = format!(
         "ottla.balancer.dir.move.{}.0.3",
         ottla_base::ids::uuid_to_string(topic.id)
@@ -416,14 +435,11 @@ fn a_move_between_the_directories_of_a_dead_broker_delays_no_command() {
     cluster
         .ottla
         .ok(&format!("config set broker/default {directive}=true"));
+
     cluster.ottla.ok("topic alter u -r 2 --yes");
     cluster.ottla.ok("balance stop --yes");
-    assert!(
-        cluster
-            .ottla
-            .ok("config get broker/default")
-            .contains(&directive)
-    );
+    let defaults = cluster.ottla.ok("config get broker/default");
+    assert!(defaults.contains(&directive));
 }
 
 #[test]
@@ -442,6 +458,7 @@ fn missing_permissions_are_reported() {
     cluster.create("t", &[2]);
     cluster.ottla.ok("balance pause");
     cluster.ottla.ok("topic alter t -r 2 --yes --no-wait");
+
     // The brokers and the commands have the same principal.
     cluster
         .ottla
@@ -449,10 +466,12 @@ fn missing_permissions_are_reported() {
     cluster.ottla.ok("balance resume");
     cluster.wait_for_status("Grant the principal of the inter-broker listener: alter and");
     assert_eq!(cluster.load("replicas"), [1, 0]);
+
     cluster.ottla.ok("acl deny ANONYMOUS describe topic:t");
     cluster
         .ottla
         .fails("balance status", 1, "may not describe all topics");
+
     cluster
         .ottla
         .ok("acl remove ANONYMOUS describe topic:t --yes");

@@ -35,6 +35,7 @@ fn start_leader(at: &str, first_epoch: i32, epochs: &[i32], checkpoint: &str) ->
     Commands(node.address()).create(&format!(
         "-p 1 -r 1 -c ottla.initial.leader.epoch={first_epoch}"
     ));
+
     node.restart_after(|data| {
         fs::write(data.join(SEGMENT), segment_with(epochs)).unwrap();
         fs::write(
@@ -71,6 +72,7 @@ fn a_log_with_a_reset_is_recovered_and_copied_unchanged() {
         // No record was written after the reset.
         (&[0, 51, 0, 51], "0 4", &one_batch),
     ];
+
     for (epochs, checkpoint, settings) in cases {
         let at = free_address();
         let (leader, ottla) = start_leader(&at, 100, epochs, checkpoint);

@@ -13,9 +13,11 @@ use super::start;
 fn expressions_select_records() {
     let (_node, ottla) = start();
     ottla.create("");
+    // Both ids would be the same number as an `f64`.
     let first = r#"{"id":9007199254740992}"#;
     let second = r#"{"id":9007199254740993}"#;
     ottla.ok(&format!("produce t {first} {second} text"));
+
     let selected = |options: &str| ottla.ok(&format!("consume t {options}"));
     assert_eq!(
         selected("-e --where value.id==9007199254740993"),
@@ -36,6 +38,7 @@ fn registry() -> SocketAddr {
     let schema =
         json!({"type": "record", "name": "Order", "fields": [{"name": "id", "type": "long"}]});
     let body = json!({"schema": schema.to_string()}).to_string();
+
     std::thread::spawn(move || {
         let (mut stream, _) = listener.accept().expect("a connection");
         let mut request = BufReader::new(&stream).lines().map_while(Result::ok);
@@ -53,10 +56,12 @@ fn registry() -> SocketAddr {
 fn expressions_read_decoded_records() {
     let (_node, ottla) = start();
     ottla.create("");
+
     // Each value is the magic byte, the schema id 1, and the field in zigzag encoding.
     let line =
         |id: u8| json!({"value_base64": BASE64.encode([0, 0, 0, 0, 1, id * 2])}).to_string() + "\n";
     ottla.produce_json("", &[16, 17, 18].map(line).concat());
+
     let command = format!(
         "consume t -e --schema-registry http://{} --where value.id==17",
         registry()

@@ -46,6 +46,7 @@ fn requested(dir: &TempDir, count: usize) -> Vec<i32> {
             .map(|file| file.unwrap().path())
     };
     wait_until(|| files().count() >= count);
+
     let take = |path: &Path| {
         std::fs::remove_file(path).unwrap();
         path.file_name().unwrap().to_str().unwrap().parse().unwrap()
@@ -71,23 +72,20 @@ fn wait_for_no_maintenance(commands: &Commands) {
 fn maintenance_is_a_lock_and_moves_the_leaders() {
     let (nodes, topic) = start();
     let commands = Commands(nodes[2].address());
+
     commands.fails(
         "broker maintenance begin 9",
         2,
         "no broker or voter with the id 9",
     );
     commands.fails("broker maintenance begin 1,2", 1, "t-0");
-    assert!(
-        commands
-            .ok("broker maintenance begin 1 --wait")
-            .starts_with("node 1 can be stopped")
-    );
+
+    let output = commands.ok("broker maintenance begin 1 --wait");
+    assert!(output.starts_with("node 1 can be stopped"));
     wait_for_all(&nodes, &topic, 2, &[1, 2, 3]);
-    assert!(
-        commands
-            .ok("broker maintenance list -o json")
-            .contains("\"id\": 1")
-    );
+    let list = commands.ok("broker maintenance list -o json");
+    assert!(list.contains("\"id\": 1"));
+
     commands.fails(
         "broker maintenance begin 2",
         1,
@@ -99,8 +97,10 @@ fn maintenance_is_a_lock_and_moves_the_leaders() {
         1,
         "t-0",
     );
+
     commands.ok("broker maintenance end 1");
     wait_for_all(&nodes, &topic, 1, &[1, 2, 3]);
+
     // The controller accepts the second node only after it has deleted the expired directive of the
     // first.
     commands.ok("broker maintenance begin 1 --for 10s --wait");
@@ -115,6 +115,7 @@ fn the_controller_notices_a_voter_that_has_just_stopped() {
     let stopped = leader % 3 + 1;
     nodes[usize::try_from(stopped - 1).unwrap()].close();
     let commands = Commands(nodes[usize::try_from(leader - 1).unwrap()].address());
+
     let set =
         format!("config set broker/default ottla.balancer.maintenance.{leader}=9000000000000");
     commands.fails(&set, 1, "the quorum would lose its majority");
@@ -123,6 +124,7 @@ fn the_controller_notices_a_voter_that_has_just_stopped() {
         1,
         "the quorum would lose its majority",
     );
+
     commands.ok(&format!("broker maintenance begin {stopped} --wait"));
     commands.fails(
         &format!("broker maintenance end {stopped} --wait 0"),
@@ -136,6 +138,7 @@ fn a_roll_restarts_the_active_controller_last_and_returns_the_leaders() {
     let (mut nodes, topic) = start();
     let commands = Commands(nodes[0].address());
     let dir = TempDir::new().unwrap();
+
     let running = roll(&commands, &dir, "");
     let mut order = Vec::new();
     for _ in 0..3 {
@@ -146,9 +149,11 @@ fn a_roll_restarts_the_active_controller_last_and_returns_the_leaders() {
         wait_until(|| {
             state(&nodes[0], &topic).is_some_and(|(leader, isr)| leader != ids[0] && isr.len() == 3)
         });
+
         restart(&mut nodes, ids[0]);
         order.extend(ids);
     }
+
     let (code, out, error) = running.finish();
     assert!(
         code == Some(0) && out.ends_with("restarted 3 nodes\n"),
@@ -165,12 +170,14 @@ fn a_roll_stops_at_a_failure_and_another_one_continues() {
     let (mut nodes, _topic) = start();
     let commands = Commands(nodes[0].address());
     let dir = TempDir::new().unwrap();
+
     commands.fails("cluster roll --exec true --yes", 2, "the same command");
     commands.fails("cluster roll --exec {id}", 2, "--yes");
     assert_eq!(
         commands.ok("cluster roll --exec {host}:{id} --nodes 2 --dry-run"),
         "node 2: 127.0.0.1:2\n"
     );
+
     let error = commands.fails(
         "cluster roll --exec false --nodes 2 --yes",
         1,
@@ -178,6 +185,7 @@ fn a_roll_stops_at_a_failure_and_another_one_continues() {
     );
     assert!(error.contains("run it again with: --nodes 2"), "{error}");
     wait_for_no_maintenance(&commands);
+
     // The command succeeds, but does not restart the node.
     let error = commands.fails(
         "cluster roll --exec true --nodes 2 --timeout 5s --yes",
@@ -185,12 +193,14 @@ fn a_roll_stops_at_a_failure_and_another_one_continues() {
         "node 2 has not restarted",
     );
     assert!(error.contains("the maintenance continues"), "{error}");
+
     let interrupted = roll(&commands, &dir, "--nodes 2");
     assert_eq!(requested(&dir, 1), [2]);
     interrupted.signal(Signal::SIGINT);
     assert_eq!(interrupted.finish().0, Some(130));
     // The restart may still happen.
     commands.fails("broker maintenance begin 3", 1, "already in maintenance: 2");
+
     // A roll does not shorten a maintenance.
     commands.ok("config set broker/default ottla.balancer.maintenance.2=9000000000000");
     let has_expiry = |text: &str| {
@@ -203,12 +213,14 @@ fn a_roll_stops_at_a_failure_and_another_one_continues() {
     wait_until(|| has_expiry("9000000000001"));
     commands.ok("broker maintenance end 2");
     wait_for_no_maintenance(&commands);
+
     // A killed roll leaves its directive, so the next one must begin with that node.
     let killed = roll(&commands, &dir, "--nodes 3");
     assert_eq!(requested(&dir, 1), [3]);
     drop(killed);
     nodes[2].close();
     wait_until(|| commands.ok("cluster brokers").contains("fenced"));
+
     let running = roll(&commands, &dir, "--nodes 2,3");
     for id in [3, 2] {
         assert_eq!(requested(&dir, 1), [id]);
@@ -226,11 +238,13 @@ fn a_roll_by_rack_includes_a_dedicated_controller_and_skips_a_removed_broker() {
         nodes.push(join_with(&at, id, &[("broker.rack", rack)]));
     }
     nodes[5].close();
+
     let spread = create_with(&mut nodes[1].client(), "spread", &[2, 3], 1);
     let in_one_rack = create(&mut nodes[1].client(), "in-one-rack", &[3, 5]);
     wait_for_all(&nodes[1..], &in_one_rack, 3, &[3, 5]);
     let commands = Commands(nodes[1].address());
     let dir = TempDir::new().unwrap();
+
     let error = commands.fails("cluster roll --exec {id} --yes", 1, "--allow-unavailable");
     assert!(error.contains("in-one-rack-0"), "{error}");
     commands.fails(
@@ -238,6 +252,7 @@ fn a_roll_by_rack_includes_a_dedicated_controller_and_skips_a_removed_broker() {
         1,
         "fewer than 3 voters",
     );
+
     let running = roll(&commands, &dir, "--by-rack --allow-unavailable");
     for step in [&[2, 4][..], &[3], &[5], &[1]] {
         assert_eq!(requested(&dir, step.len()), step);

@@ -12,12 +12,14 @@ fn a_running_producer_and_consumer_use_new_partitions() {
         .spawn("consume t -g g -f %s\\n -X metadata.max.age.ms=100 -X heartbeat.interval.ms=100");
     producer.write("key:first\n");
     assert_eq!(consumer.read_line(), "first\n");
+
     ottla.ok("topic alter t --partitions 8");
     wait_until(|| ottla.succeeds("consume t -p 7 -e"));
     ottla.ok("produce t -k key new-producer");
     let partition = ottla.ok("consume t -e --value new-producer -f %p");
     assert_ne!(partition, "0");
     assert_eq!(consumer.read_line(), "new-producer\n");
+
     wait_until(|| {
         producer.write("key:old-producer\n");
         ottla
@@ -34,6 +36,7 @@ fn a_producer_finds_a_new_partition_that_a_record_names() {
     let mut producer = ottla.spawn("produce t --json --keep-partitions");
     producer.write("{\"value\":\"a\",\"partition\":0}\n");
     ottla.ok("consume t -n 1");
+
     ottla.ok("topic alter t --partitions 2");
     wait_until(|| ottla.succeeds("consume t -p 1 -e"));
     producer.write("{\"value\":\"b\",\"partition\":1}\n");
@@ -49,6 +52,7 @@ fn a_consumer_starts_at_a_duration_before_now() {
         "",
         "{\"value\":\"old\",\"timestamp\":1}\n{\"value\":\"new\"}\n",
     );
+
     let arguments = format!(
         "kafka-console-consumer --bootstrap-server {} --topic t --group g --max-messages 1 \
          --timeout-ms 60000 --command-property auto.offset.reset=by_duration:PT1H",
@@ -60,6 +64,7 @@ fn a_consumer_starts_at_a_duration_before_now() {
         .output()
         .expect("the binary runs");
     assert_eq!(output.stdout, b"new\n", "{output:?}");
+
     assert_eq!(ottla.ok("consume t -g other --from 1h -e"), "new\n");
 }
 
@@ -68,6 +73,7 @@ fn a_member_exits_at_an_end_without_a_record() {
     let (_node, ottla) = start();
     ottla.create("-p 2");
     assert_eq!(ottla.ok("consume t -g empty -e"), "");
+
     ottla.ok("produce t -p 0 --transactional a");
     wait_until(|| ottla.ok("consume t -e") == "a\n");
     ottla.ok("group seek marker -t t:0 --to 1 -y");

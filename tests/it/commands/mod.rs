@@ -132,20 +132,14 @@ impl Running {
     fn finish(mut self) -> (Option<i32>, String, String) {
         self.0.stdin = None;
         wait_until(|| self.has_ended());
+
         let mut out = String::new();
         let mut error = String::new();
-        self.0
-            .stdout
-            .take()
-            .expect("a pipe")
-            .read_to_string(&mut out)
-            .expect("text");
-        self.0
-            .stderr
-            .take()
-            .expect("a pipe")
-            .read_to_string(&mut error)
-            .expect("text");
+        let mut stdout = self.0.stdout.take().expect("a pipe");
+        stdout.read_to_string(&mut out).expect("text");
+        let mut stderr = self.0.stderr.take().expect("a pipe");
+        stderr.read_to_string(&mut error).expect("text");
+
         (self.0.wait().expect("a status").code(), out, error)
     }
 }
@@ -166,12 +160,16 @@ fn the_last_records_are_found_before_markers_and_aborted_records() {
             .map(|time| format!("{{\"value\":{time},\"timestamp\":{time}}}\n"))
             .concat()
     };
+
     ottla.produce_json("-p 0", &records([1, 2]));
     ottla.produce_json("-p 1 --transactional", &records([3, 4]));
+
+    // The invalid line makes the producer abort its transaction.
     let mut aborted = ottla.spawn("produce t --json -p 1 --transactional");
     aborted.write(&(records([5, 6]) + "invalid\n"));
     assert_eq!(aborted.finish().0, Some(1));
     wait_until(|| ottla.ok("consume t -p 1 -e") == "3\n4\n");
+
     assert_eq!(ottla.ok("consume t --last 1"), "4\n");
     assert_eq!(ottla.ok("consume t --last 3"), "2\n3\n4\n");
     assert_eq!(ottla.ok("consume t --last 9 --grep [13]"), "1\n3\n");
@@ -195,18 +193,18 @@ fn mistakes_do_not_delete_records() {
     let (_node, ottla) = start();
     ottla.create("-p 1");
     ottla.ok("produce t a b");
+
     ottla.fails(
         "topic trim t -y --before 1798126020",
         2,
         "use @1798126020000",
     );
     ottla.fails("topic trim t -y --before 3", 2, "end before offset 3");
+
     ottla.ok("topic trim t -y --before @-1");
-    assert!(
-        ottla
-            .ok("group seek g -t t --to @-1 --dry-run -o json")
-            .contains("\"new_offset\": 0")
-    );
+    let seek = ottla.ok("group seek g -t t --to @-1 --dry-run -o json");
+    assert!(seek.contains("\"new_offset\": 0"));
+
     ottla.fails(
         "config set topic/t retention.ms=1s",
         2,
@@ -227,15 +225,14 @@ fn mistakes_do_not_delete_records() {
         1,
         "no config retention.mss",
     );
+
     ottla.ok("config set topic:t retention.ms=30d");
     ottla.ok("topic elect-leaders --dry-run");
     assert_eq!(ottla.ok("consume t -e"), "a\nb\n");
+
     ottla.ok("topic delete none --if-exists");
-    assert!(
-        ottla
-            .ok("topic delete t none --if-exists -y")
-            .contains("deleted t")
-    );
+    let output = ottla.ok("topic delete t none --if-exists -y");
+    assert!(output.contains("deleted t"));
 }
 
 #[test]
@@ -243,12 +240,14 @@ fn errors_name_the_reason() {
     let (_node, ottla) = start();
     ottla.create("-c cleanup.policy=compact");
     ottla.fails("produce t a", 1, "without key");
+
     let error = ottla.fails(
         "consume t -r http://user:SECRET@host",
         2,
         "--schema-registry",
     );
     assert!(!error.contains("SECRET"), "{error}");
+
     ottla.ok("acl allow ANONYMOUS describe topic/t");
     wait_until(|| !ottla.succeeds("config get topic/t"));
     ottla.fails("produce t -k k a", 1, "write on topic:t");
@@ -263,6 +262,7 @@ fn a_consumer_stops_at_damaged_records() {
     for value in ["a", "b", "c"] {
         ottla.ok(&format!("produce t {value}"));
     }
+
     node.restart_after(|data| {
         let segment = data.join("t-0/00000000000000000000.log");
         let mut bytes = std::fs::read(&segment).unwrap();
@@ -270,11 +270,13 @@ fn a_consumer_stops_at_damaged_records() {
         bytes[middle] ^= 1;
         std::fs::write(segment, bytes).unwrap();
     });
+
     let ottla = Commands(node.address());
     let (code, out, error) = ottla.spawn("consume t --exit").finish();
     assert_eq!((code, out.as_str()), (Some(1), "a\n"), "{error}");
     assert!(error.contains("t-0 is damaged at offset 1"), "{error}");
     assert_eq!(ottla.ok("consume t --exit --from 2"), "c\n");
+
     wait_until(|| ottla.ok("repair").contains("lost"));
     let (code, out, _) = ottla.spawn("cluster health").finish();
     assert_eq!(code, Some(1));
@@ -290,10 +292,12 @@ fn a_consumer_names_the_broker_that_has_sent_an_invalid_batch() {
     let (node, ottla) = start();
     ottla.create("");
     ottla.ok("produce t a");
+
     let segment = node.data().join("t-0/00000000000000000000.log");
     let file = std::fs::File::options().write(true).open(segment).unwrap();
     let first_record = ottla_storage::batch::HEADER_BYTES as u64;
     std::os::unix::fs::FileExt::write_all_at(&file, b"x", first_record + 6).unwrap();
+
     let error = ottla.fails(
         "consume t --exit",
         1,
@@ -314,6 +318,7 @@ fn tools_name_the_likely_cause_of_a_closed_connection_at_once() {
         &address,
     ]);
     let mut tool = Running(command.stderr(Stdio::piped()).spawn().unwrap());
+
     let mut lines = BufReader::new(tool.0.stderr.as_mut().unwrap()).lines();
     let warning = lines.next().unwrap().unwrap();
     assert!(
@@ -329,12 +334,14 @@ fn failed_logins_are_explained() {
     let list = "topic list -X security.protocol=SASL_PLAINTEXT -X sasl.mechanisms=PLAIN -X \
                 sasl.username=alice";
     ottla.ok(&format!("{list} -X sasl.password=secret"));
+
     let error = ottla.fails(
         &format!("{list} -X sasl.password=wrong"),
         1,
         "Check the credentials",
     );
     assert!(!error.contains("CLIENT"), "{error}");
+
     ottla.fails("topic list", 3, "SASL or TLS");
 }
 
@@ -342,6 +349,7 @@ fn failed_logins_are_explained() {
 fn a_signal_before_the_end_of_the_input_aborts_the_transaction() {
     let (_node, ottla) = start();
     ottla.create("-p 1");
+
     // Without the flag of the signal handler, the end of the input only wins some of the races.
     for round in 0..5 {
         let mut producer = ottla.spawn("produce t --transactional");
@@ -352,6 +360,7 @@ fn a_signal_before_the_end_of_the_input_aborts_the_transaction() {
         producer.signal(Signal::SIGINT);
         assert_eq!(producer.finish().0, Some(130));
     }
+
     assert_eq!(ottla.ok("consume t -e"), "");
 }
 
@@ -362,12 +371,14 @@ fn one_signal_ends_a_producer_whose_broker_is_unreachable() {
     let mut producer = ottla.spawn("produce t");
     producer.write("first\n");
     ottla.ok("consume t -n 1");
+
     node.kill();
     producer.write("second\n");
     let mut warning = String::new();
     let mut errors = BufReader::with_capacity(1, producer.0.stderr.as_mut().expect("a pipe"));
     errors.read_line(&mut warning).expect("a line");
     assert!(warning.contains("Retrying to write"), "{warning}");
+
     producer.signal(Signal::SIGTERM);
     let (code, _, error) = producer.finish();
     assert!(
@@ -388,10 +399,12 @@ fn an_unreachable_advertised_address_is_explained() {
 fn signals_end_a_consumer_whose_output_is_blocked() {
     let (_node, ottla) = start();
     ottla.create("-p 1");
+    // The record is larger than the buffer of a pipe, and the test reads only its first line.
     ottla.produce_json(
         "",
         &format!("{{\"value\":\"first\\n{}\"}}\n", "x".repeat(300_000)),
     );
+
     for arguments in ["consume t", "consume t -g g"] {
         let mut consumer = ottla.spawn(arguments);
         assert_eq!(consumer.read_line(), "first\n");
@@ -407,8 +420,10 @@ fn a_member_without_partitions_exits() {
     let (_node, ottla) = start();
     ottla.create("-p 1");
     ottla.ok("produce t a");
+
     ottla.fails("consume none -g g -e", 1, "does not exist");
     ottla.fails("consume -r none.* -g g -e", 2, "no topic matches");
+
     let mut first = ottla.spawn("consume t -g g -X group.protocol=consumer");
     assert_eq!(first.read_line(), "a\n");
     ottla.fails(
@@ -424,12 +439,14 @@ fn a_group_is_described_with_its_time_lag_and_verdict() {
     ottla.create("-p 1 --topic-config retention.ms=-1");
     ottla.produce_json("", "{\"value\":\"a\",\"timestamp\":1000}\n");
     ottla.ok("group seek g --to start --topic t -y");
+
     let text = ottla.ok("group describe g --observe 100ms");
     let verdict = "Status       no members. The group has no members, and a lag of 1 record and ";
     assert!(
         text.contains(verdict) && text.contains(" d\nStatus"),
         "{text}"
     );
+
     let groups: serde_json::Value =
         serde_json::from_str(&ottla.ok("group describe g -o json")).expect("JSON");
     let group = &groups[0];
@@ -448,8 +465,10 @@ fn a_failed_final_commit_is_an_error() {
     ottla.ok("produce t a");
     let mut consumer = ottla.spawn("consume t -g g -X auto.commit.interval.ms=600000");
     assert_eq!(consumer.read_line(), "a\n");
+
     ottla.ok("acl deny ANONYMOUS all group:g");
     wait_until(|| !ottla.succeeds("group describe g"));
+
     consumer.signal(Signal::SIGTERM);
     let (code, _, error) = consumer.finish();
     assert!(
@@ -463,12 +482,14 @@ fn a_group_continues_at_the_record_that_needs_the_registry() {
     let (_node, ottla) = start();
     ottla.create("-p 1");
     ottla.produce_json("", "{\"value\":\"a\"}\n{\"value_base64\":\"AAAAAAEC\"}\n");
+
     ottla.fails(
         "consume t -g g -e --schema-registry 127.0.0.1:1",
         1,
         "schema registry",
     );
     assert_eq!(ottla.ok("consume t -g g -e -f %o,"), "1,");
+
     ottla.ok("group delete g --topic t -y");
     assert_eq!(ottla.ok("consume t -g g -e -f %o,"), "0,1,");
 }

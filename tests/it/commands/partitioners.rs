@@ -11,6 +11,7 @@ fn existing_records_do_not_change_the_partitioner() {
 
     ottla.produce_json("", r#"{"key": "a", "value": "java"}"#);
     assert_eq!(ottla.ok("consume t -e -p 4"), "java\n");
+
     ottla.produce_json(
         "--partitioner crc32",
         r#"{"key": "a", "value": "librdkafka"}"#,
@@ -18,10 +19,9 @@ fn existing_records_do_not_change_the_partitioner() {
     assert_eq!(ottla.ok("consume t -e -p 3"), "first\nlibrdkafka\n");
 
     let warning = |options: &str| {
-        ottla
-            .spawn(&format!("produce t -k a --tombstone {options}"))
-            .finish()
-            .2
+        let producer = ottla.spawn(&format!("produce t -k a --tombstone {options}"));
+        let (_, _, error) = producer.finish();
+        error
     };
     assert!(warning("").contains("--partitioner"));
     assert!(!warning("--partitioner murmur2").contains("warning"));

@@ -18,6 +18,7 @@ const ORDER: &str = concat!(
 pub fn start_registry() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
+
     std::thread::spawn(move || {
         for mut stream in listener.incoming().map_while(Result::ok) {
             let lines = BufReader::new(&stream).lines().map_while(Result::ok);
@@ -31,6 +32,7 @@ pub fn start_registry() -> SocketAddr {
                 }
                 _ => (404, "", 0, ""),
             };
+
             let body =
                 json!({"subject": subject, "version": 1, "id": id, "schema": schema}).to_string();
             let _ = write!(
@@ -53,6 +55,7 @@ fn json_is_encoded_with_the_schemas_of_the_registry() {
     let (_node, ottla) = start();
     ottla.create("");
     let registry = registry();
+
     let order = r#"{"id":9223372036854775807,"prices":[1.10]}"#;
     ottla.ok(&format!("produce t -k plain {order} {registry}"));
     ottla.ok(&format!(
@@ -60,6 +63,7 @@ fn json_is_encoded_with_the_schemas_of_the_registry() {
     ));
     let lines = format!("{{\"key\":\"7\",\"value\":{order}}}\n{{\"value_base64\":\"eA==\"}}\n");
     ottla.produce_json(&format!("{registry} --key-schema 2"), &lines);
+
     assert_eq!(
         ottla.ok(&format!("consume t -c 3 -f %k=%s; {registry}")),
         format!(r#"plain={order};"ann"={order};"7"={order};"#)
@@ -75,6 +79,7 @@ fn invalid_values_and_missing_schemas_are_reported() {
     let fails = |arguments: &str, part: &str| {
         ottla.fails(&format!("produce t {arguments} {registry}"), 1, part)
     };
+
     fails(
         r#"{"id":1,"prices":[]} {"id":1,"prices":[1,0.001]}"#,
         "schema 1: prices[1]: expected a decimal",
@@ -82,5 +87,6 @@ fn invalid_values_and_missing_schemas_are_reported() {
     fails("x --use-schema-registry=key", "does not have subject t-key");
     fails("x --value-schema ..", "invalid subject");
     ottla.fails("produce t x -s value=avro", 2, "--schema-registry URL");
+
     assert_eq!(ottla.ok("consume t -e"), "");
 }

@@ -60,11 +60,13 @@ fn flip_bit(path: &Path, position: u64) {
         .write(true)
         .open(path)
         .unwrap();
+
     let mut byte = [0];
     file.read_exact_at(&mut byte, position).unwrap();
     file.write_all_at(&[byte[0] ^ 1], position).unwrap();
 }
 
+/// Returns an entry of a report for one offset of `t-0`, with the fields of `more`.
 fn row(offset: i64, more: Value) -> Value {
     let mut row =
         json!({"topic": "t", "partition": 0, "first_offset": offset, "last_offset": offset});
@@ -79,7 +81,10 @@ fn a_scrub_finds_damage_and_the_brokers_repair_it() {
     let (cluster, ottla) = replicated(&[]);
     assert!(ottla.ok("scrub t").contains("3 replicas on 3 brokers"));
     assert!(ottla.ok("scrub t --compare").contains("no difference"));
+
     let original = fs::read(segment(&cluster, 1)).unwrap();
+    // Damage the record of the second batch on broker 2, and the leader epoch of the third batch on
+    // broker 3.
     flip_bit(&segment(&cluster, 2), 2 * BATCH_BYTES - 2);
     flip_bit(&segment(&cluster, 3), 2 * BATCH_BYTES + 15);
     assert!(ottla.ok("scrub --broker 1").contains("no damage"));
@@ -90,16 +95,14 @@ fn a_scrub_finds_damage_and_the_brokers_repair_it() {
         row(2, json!({"broker": 3, "kind": "leader_epoch"})),
     ];
     assert_eq!((code, &report["findings"]), (1, &json!(findings)));
+
     wait_until(|| ottla.json("cluster health").1["repaired_segments"] == 2);
     for broker in [2, 3] {
         assert_eq!(fs::read(segment(&cluster, broker)).unwrap(), original);
     }
     assert!(ottla.ok("scrub").contains("no damage"));
-    assert!(
-        ottla
-            .ok("cluster health")
-            .contains("The least recent scrub")
-    );
+    let health = ottla.ok("cluster health");
+    assert!(health.contains("The least recent scrub"));
 }
 
 #[test]
@@ -108,6 +111,7 @@ fn a_cluster_is_scrubbed_in_the_background() {
         ("log.initial.task.delay.ms", "0"),
         ("ottla.scrub.interval.ms", "100"),
     ]);
+
     let original = fs::read(segment(&cluster, 1)).unwrap();
     flip_bit(&segment(&cluster, 1), 2 * BATCH_BYTES - 2);
     wait_until(|| fs::read(segment(&cluster, 1)).is_ok_and(|bytes| bytes == original));
@@ -116,12 +120,15 @@ fn a_cluster_is_scrubbed_in_the_background() {
 #[test]
 fn a_comparison_finds_an_inherited_gap_and_a_scrub_fills_it() {
     let (cluster, ottla) = replicated(&[]);
+
     let mut bytes = fs::read(segment(&cluster, 2)).unwrap();
     cluster.kill(2).unwrap();
     bytes.drain(BATCH_BYTES as usize..2 * BATCH_BYTES as usize);
     fs::write(segment(&cluster, 2), bytes).unwrap();
+
     ottla.fails("scrub t --compare", 1, "t-0 on broker 2 from offset 0");
     ottla.fails("scrub t", 1, "failed to check broker 2");
+
     cluster.restart(2).unwrap();
     let missing = json!([row(1, json!({"kind": "missing", "brokers": [2]}))]);
     wait_until(|| ottla.json("scrub t --compare").1["differences"] == missing);
@@ -134,9 +141,11 @@ fn a_comparison_finds_an_inherited_gap_and_a_scrub_fills_it() {
 #[test]
 fn a_comparison_reports_a_replica_that_has_not_caught_up() {
     let (cluster, ottla) = replicated(&[]);
+
     // The new follower stops at the lost record.
     (1..=3).for_each(|broker| flip_bit(&segment(&cluster, broker), 2 * BATCH_BYTES - 2));
     ottla.fails("scrub t", 1, "3 problems");
+
     let path = cluster.data_dir().join("plan.json");
     let plan = json!({
         "version": 1,
@@ -144,8 +153,10 @@ fn a_comparison_reports_a_replica_that_has_not_caught_up() {
     });
     fs::write(&path, plan.to_string()).unwrap();
     ottla.ok(&format!("reassign apply {} --yes", path.display()));
+
     wait_until(|| {
-        (ottla.spawn("scrub t --compare").finish().2).contains("the replica is not in sync")
+        let (_, _, error) = ottla.spawn("scrub t --compare").finish();
+        error.contains("the replica is not in sync")
     });
 }
 
@@ -166,6 +177,7 @@ fn a_loss_is_only_accepted_if_all_replicas_are_damaged() {
         .join("node-3/recovery-point-offset-checkpoint");
     fs::write(checkpoint, "0\n1\nt 0 3\n").unwrap();
     (1..=3).for_each(|broker| flip_bit(&segment(&cluster, broker), 2 * BATCH_BYTES - 2));
+
     ottla.fails("scrub t --broker 1,2", 1, "2 problems");
     ottla.wait_for_state("waiting");
     ottla.fails("repair t --accept-loss --yes", 1, "not lost yet");
@@ -198,11 +210,9 @@ fn a_single_broker_continues_after_an_accepted_loss() {
     let (node, ottla) = start();
     ottla.create("");
     ottla.produce_batches();
-    assert!(
-        ottla
-            .ok("repair t --accept-loss")
-            .contains("No records are lost")
-    );
+    let output = ottla.ok("repair t --accept-loss");
+    assert!(output.contains("No records are lost"));
+
     flip_bit(&node.data().join(SEGMENT), 2 * BATCH_BYTES - 2);
     ottla.fails("scrub", 1, "1 problem");
     ottla.wait_for_state("lost");
@@ -213,6 +223,7 @@ fn a_single_broker_continues_after_an_accepted_loss() {
     ottla.fails("repair --accept-loss", 2, "TOPIC");
     ottla.fails("repair t -p 1 --accept-loss", 2, "no partition 1");
     ottla.fails("repair t --accept-loss", 2, "--yes");
+
     assert_eq!(
         ottla.json("repair t --accept-loss --dry-run"),
         (0, lost.clone())
@@ -237,6 +248,7 @@ fn scrubs_and_losses_require_permissions() {
     ottla.ok("acl allow ANONYMOUS describe topic:t");
     wait_until(|| !ottla.succeeds("consume t --exit --from 2"));
     ottla.fails("repair t --accept-loss --yes", 1, "delete on topic:t");
+
     ottla.ok("acl deny ANONYMOUS describe topic:t");
     wait_until(|| ottla.json("repair").1["damage"] == json!([]));
     let (code, report) = ottla.json("scrub");
@@ -257,6 +269,7 @@ fn lose_transaction_index() -> (Node, Commands) {
     let ottla = Commands(node.address());
     ottla.create("");
     ottla.ok("produce t -k k committed");
+
     node.restart_after(|data| {
         let options = BatchOptions {
             base_offset: 1,
@@ -269,9 +282,12 @@ fn lose_transaction_index() -> (Node, Commands) {
         };
         let mut aborted = BatchBuilder::new(options);
         aborted.append(SystemClock.now_ms(), Some(b"k"), Some(b"aborted"), &[]);
+
         let mut marker = end_txn_marker(EndTxn::Abort, 7, 0, 0, SystemClock.now_ms()).to_vec();
+        // Set the base offset and the leader epoch, which the checksum does not cover.
         marker[..8].copy_from_slice(&2_i64.to_be_bytes());
         marker[12..16].fill(0);
+
         let bytes = [
             fs::read(data.join(SEGMENT)).unwrap(),
             aborted.build().to_vec(),
@@ -284,21 +300,18 @@ fn lose_transaction_index() -> (Node, Commands) {
         )
         .unwrap();
     });
+
     let ottla = Commands(node.address());
     ottla.ok("topic alter t -c segment.ms=1");
     wait_until(|| {
         ottla.succeeds("produce t -k other later") && segments(&node.data().join("t-0")).len() > 1
     });
     ottla.ok("topic alter t -c segment.ms=1d");
+
     let all = ottla.ok(READ_UNCOMMITTED);
     assert!(all.starts_with("committed\naborted\n"), "{all}");
-    assert!(
-        !node
-            .data()
-            .join(SEGMENT)
-            .with_extension("txnindex")
-            .exists()
-    );
+    let index = node.data().join(SEGMENT).with_extension("txnindex");
+    assert!(!index.exists());
     (node, ottla)
 }
 
@@ -314,17 +327,12 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
 #[test]
 fn a_missing_transaction_index_does_not_expose_aborted_records() {
     let (node, ottla) = lose_transaction_index();
-    assert!(
-        ottla
-            .ok("consume t --exit")
-            .starts_with("committed\nlater\n")
-    );
-    assert!(
-        node.data()
-            .join(SEGMENT)
-            .with_extension("txnindex")
-            .exists()
-    );
+
+    let committed = ottla.ok("consume t --exit");
+    assert!(committed.starts_with("committed\nlater\n"));
+
+    let index = node.data().join(SEGMENT).with_extension("txnindex");
+    assert!(index.exists());
     assert!(ottla.ok("scrub").contains("no damage"));
 }
 
@@ -333,6 +341,7 @@ fn compaction_does_not_use_a_missing_transaction_index() {
     // In a compacted topic, the key lookup of `ottla produce` would restore the index.
     let (node, ottla) = lose_transaction_index();
     ottla.ok("topic alter t -c cleanup.policy=compact -c min.cleanable.dirty.ratio=0 --yes");
+
     let checkpoint = node.data().join("cleaner-offset-checkpoint");
     wait_until(|| fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains("t 0 ")));
     assert!(ottla.ok(READ_UNCOMMITTED).starts_with("committed\nlater\n"));

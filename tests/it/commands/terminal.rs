@@ -28,7 +28,9 @@ fn on_terminal(arguments: &str) -> String {
         .stdout(terminal.slave.try_clone().expect("a copy"))
         .stderr(terminal.slave);
     let _running = Running(command.spawn().expect("the binary runs"));
+    // The command holds the slave side open, which would keep the read from ending.
     drop(command);
+
     let mut bytes = Vec::new();
     // A terminal reports its end as an error.
     let _ = File::from(terminal.master).read_to_end(&mut bytes);
@@ -53,6 +55,7 @@ fn commands_and_tools_escape_names_and_records() {
     ottla.create("");
     ottla.produce_json("", "{\"value\":\"a\\u001b[2J\\u009b\"}\n");
     consume_as_group(&ottla);
+
     let server = format!("--bootstrap-server {}", ottla.0);
     let segment = node.data().join("t-0/00000000000000000000.log");
     let record = r"a\u001b[2J\u009b";
@@ -93,6 +96,7 @@ fn commands_and_tools_escape_names_and_records() {
             "{arguments:?}: {text:?}"
         );
     }
+
     // Pipes get the exact bytes of records, and the exact output of Kafka's tools.
     assert_eq!(ottla.ok("consume t -e"), "a\x1b[2J\u{9b}\n");
     assert_eq!(ottla.ok("group list").lines().count(), 2);

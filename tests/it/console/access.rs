@@ -9,6 +9,7 @@ use kafka_protocol::messages::{
     CreateDelegationTokenRequest, InitProducerIdRequest, MetadataRequest, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use ottla_base::ErrorCode;
 use serde_json::{Value, json};
 use test_client::Client;
 
@@ -34,6 +35,7 @@ fn apply(page: &mut Browser, name: &str, change: &Value) -> Value {
     page.post(&format!("changes/{name}/apply"), &body).json()
 }
 
+/// Waits until a list has `total` items, and returns them.
 fn wait_for_total(page: &mut Browser, route: &str, total: usize) -> Value {
     until(route, || page.get(route).json()["total"] == total);
     page.get(route).json()["items"].take()
@@ -77,12 +79,14 @@ fn a_denial_is_explained_and_allowed() {
     let node = sasl::start(&[HERE, AUTHORIZER, SUPER_USERS]);
     let mut page = Browser::logged_in(&node, "alice", "secret");
     let mut bob = log_in_bob(&node);
+
     let topic = MetadataRequestTopic::default()
         .with_name(Some(TopicName(StrBytes::from_static_str("orders"))));
     let request = MetadataRequest::default()
         .with_topics(Some(vec![topic]))
         .with_allow_auto_topic_creation(false);
-    assert_eq!(bob.call(12, &request).topics[0].error_code, 29);
+    let topic_denied = ErrorCode::TopicAuthorizationFailed.code();
+    assert_eq!(bob.call(12, &request).topics[0].error_code, topic_denied);
     let denial = wait_for_total(&mut page, "refusals?only_denials=true&topic=orders", 1)[0].take();
     assert_eq!(
         (&denial["cause"]["operation"], &denial["is_allowed_now"]),
@@ -90,21 +94,26 @@ fn a_denial_is_explained_and_allowed() {
     );
 
     let init = InitProducerIdRequest::default().with_transactional_id(None);
-    assert_eq!(bob.call(4, &init).error_code, 31);
+    assert_eq!(
+        bob.call(4, &init).error_code,
+        ErrorCode::ClusterAuthorizationFailed.code()
+    );
     wait_for_total(&mut page, "refusals?filter=kafka-cluster", 1);
+
     assert_ne!(sasl::handshake(&mut sasl::connect(&node), 1, "UNKNOWN"), 0);
     wait_for_total(&mut page, "refusals?filter=SASL:", 1);
     wait_for_total(&mut page, "refusals?filter=SASL:&only_denials=true", 0);
 
     let check = "acls/check?principal=bob&operation=describe&resource_type=topic&resource=orders";
     assert_eq!(run(&node, &page.get(check).json()).status.code(), Some(1));
+
     apply(
         &mut page,
         "create-acls",
         &grant("User:bob", "allow", "topic", "orders", "write"),
     );
     until("the ACL applies", || {
-        bob.call(12, &request).topics[0].error_code != 29
+        bob.call(12, &request).topics[0].error_code != topic_denied
     });
     assert_eq!(
         page.get("refusals?topic=orders").json()["items"][0]["is_allowed_now"],
@@ -147,6 +156,7 @@ fn previews_warn_of_lost_access() {
     let mut page = Browser::logged_in(&node, "bob", "b");
     let warnings =
         |preview: &Value, part: &str| preview["consequences"].to_string().matches(part).count();
+
     let preview = wait_for_preview(
         &mut page,
         "create-acls",
@@ -173,6 +183,7 @@ fn previews_warn_of_lost_access() {
         ),
         (0, 1)
     );
+
     let own = wait_for_total(&mut page, "acls", 1)[0].take();
     let preview = wait_for_preview(&mut page, "delete-acls", &own);
     assert_eq!(
@@ -190,13 +201,9 @@ fn previews_warn_of_lost_access() {
     );
     assert_eq!(preview["consequences"], json!([]));
     wait_for_total(&mut page, "acls", 2);
-    assert_eq!(
-        warnings(
-            &wait_for_preview(&mut page, "delete-acls", &own),
-            "cannot undo"
-        ),
-        1
-    );
+    let preview = wait_for_preview(&mut page, "delete-acls", &own);
+    assert_eq!(warnings(&preview, "cannot undo"), 1);
+
     // As a filter, `any` would match every ACL of the principal.
     let mut filter = own;
     filter["operations"] = json!(["any"]);
@@ -221,6 +228,7 @@ fn a_change_that_locks_out_the_brokers_needs_a_confirmation() {
         ("listener.name.safe.scram-sha-256.sasl.jaas.config", login),
     ]);
     let mut page = Browser::logged_in(&node, "alice", "secret");
+
     for (user, confirm) in [("other", Value::Null), ("node", json!("node"))] {
         let password = json!({"user": user, "password": "n"});
         apply(&mut page, "create-user", &password);
@@ -229,6 +237,7 @@ fn a_change_that_locks_out_the_brokers_needs_a_confirmation() {
             confirm
         );
     }
+
     let preview = wait_for_preview(&mut page, "delete-user", &json!({"user": "node"}));
     assert!(
         preview["consequences"]
@@ -241,6 +250,7 @@ fn a_change_that_locks_out_the_brokers_needs_a_confirmation() {
         apply(&mut page, "create-acls", &rule("allow"))["confirm"],
         Value::Null
     );
+
     let allowed = wait_for_total(&mut page, "acls", 1)[0].take();
     for (name, change) in [("create-acls", rule("deny")), ("delete-acls", allowed)] {
         let preview = wait_for_preview(&mut page, name, &change);
@@ -257,6 +267,7 @@ fn a_change_that_locks_out_the_brokers_needs_a_confirmation() {
 fn the_commands_make_the_same_changes() {
     let node = sasl::start(&[HERE, AUTHORIZER, SUPER_USERS]);
     let mut page = Browser::logged_in(&node, "alice", "secret");
+
     let mut change = grant("-x $(y)", "allow", "group", "it's\na group", "consume");
     let prefix = json!({"resource_type": "topic", "name": "app-", "pattern_type": "prefixed"});
     change["grants"]
@@ -264,26 +275,20 @@ fn the_commands_make_the_same_changes() {
         .unwrap()
         .push(json!({"resource": prefix, "operations": ["produce"]}));
     change["host"] = json!("::1");
-    assert!(
-        run(&node, &wait_for_preview(&mut page, "create-acls", &change))
-            .status
-            .success()
-    );
+    let preview = wait_for_preview(&mut page, "create-acls", &change);
+    assert!(run(&node, &preview).status.success());
     wait_for_total(&mut page, "acls", 2);
     assert_eq!(
         page.change("create-acls/preview", &change).error(),
         "409 conflict"
     );
+
     change["permission"] = json!("deny");
     apply(&mut page, "create-acls", &change);
     let denial = wait_for_total(&mut page, "acls", 4)[0].take();
     run_confirmed(&node, &wait_for_preview(&mut page, "delete-acls", &denial));
-    assert!(
-        !wait_for_total(&mut page, "acls", 3)
-            .as_array()
-            .unwrap()
-            .contains(&denial)
-    );
+    let remaining = wait_for_total(&mut page, "acls", 3);
+    assert!(!remaining.as_array().unwrap().contains(&denial));
 
     let entity = json!({"user": "-bob", "client_id": null});
     let edit = |limits: Value| json!({"entity": entity, "limits": limits});
@@ -293,6 +298,7 @@ fn the_commands_make_the_same_changes() {
         &edit(json!({"producer_byte_rate": 1000})),
     );
     wait_for_total(&mut page, "quotas?user=-bob&client_id=", 1);
+
     let change = edit(json!({"producer_byte_rate": null, "request_percentage": 0.5}));
     let preview = wait_for_preview(&mut page, "edit-quota", &change);
     assert_eq!(preview["differences"][0]["old"], "1000");
@@ -301,6 +307,7 @@ fn the_commands_make_the_same_changes() {
     until("the quota has changed", || {
         page.get("quotas").json()["items"] == expected
     });
+
     for invalid in [
         edit(json!({"producer_byte_rate": -1})),
         json!({"entity": {"ip": "localhost"}, "limits": {"connection_creation_rate": 1}}),
@@ -321,6 +328,7 @@ fn responses_contain_no_passwords_and_no_token_secrets() {
         ("delegation.token.secret.key", "k"),
     ]);
     let mut page = Browser::logged_in(&node, "alice", "secret");
+
     for (name, password) in [("create-user", "marker-1"), ("change-password", "marker-2")] {
         let applied = apply(
             &mut page,
@@ -332,23 +340,27 @@ fn responses_contain_no_passwords_and_no_token_secrets() {
             page.get("users").json()["items"][0]["mechanisms"][1].is_string()
         });
     }
+
     Browser::logged_in(&node, "carol", "marker-2");
     assert_eq!(
         Browser::open(&node).log_in("carol", "marker-1").error(),
         "401 login_failed"
     );
+
     apply(&mut page, "delete-user", &json!({"user": "carol"}));
     wait_for_total(&mut page, "users", 0);
 
     let create = CreateDelegationTokenRequest::default().with_owner_principal_name(None);
     let token = log_in_bob(&node).call(3, &create);
     let listed = wait_for_total(&mut page, "tokens", 1);
+
     // A super user sees the token, but only its owner and its renewers can expire it.
     let change = json!({"token": token.token_id.as_str()});
     assert_eq!(
         page.change("expire-token/preview", &change).error(),
         "403 forbidden"
     );
+
     let applied = apply(
         &mut Browser::logged_in(&node, "bob", "b"),
         "expire-token",
@@ -381,6 +393,7 @@ fn a_misspelled_principal_has_no_command() {
     let acl = acls::acl(acls::TOPIC, "t", acls::LITERAL, acls::READ, acls::ALLOW);
     let acl = acl.with_principal(StrBytes::from_static_str("user:bob"));
     assert_eq!(acls::create(&mut node.client(), vec![acl]), [0]);
+
     let mut page = Browser::logged_in(&node, "alice", "secret");
     let rule = wait_for_total(&mut page, "acls", 1)[0].take();
     // `ottla acl remove user:bob` would remove the ACLs of `User:bob`.

@@ -30,11 +30,13 @@ const USERS: &str = concat!(
     r#"user_admin="a" user_mallory="m";"#,
 );
 
+/// A broker process under attack, with the topic `orders` and the users `admin` and `mallory`.
 struct Target {
     process: Running,
     console: SocketAddr,
     metrics: SocketAddr,
     probes: SocketAddr,
+    /// Peak memory of the process before the attack.
     idle_bytes: usize,
     growth_bytes_max: usize,
     _folder: TempDir,
@@ -61,17 +63,20 @@ impl Target {
             ("ottla.metrics.listeners", &addresses[1]),
             ("ottla.probe.listeners", &addresses[2]),
         ];
-        let overrides = settings
+
+        let overrides: Vec<String> = settings
             .iter()
             .chain(more)
-            .map(|(key, value)| format!("--override={key}={value}"));
-        let overrides: Vec<String> = overrides.collect();
+            .map(|(key, value)| format!("--override={key}={value}"))
+            .collect();
         let process = Running::start(
             folder.path(),
             &Vec::from_iter(overrides.iter().map(String::as_str)),
         );
+
         let topic = create_topic(&mut process.client(), "orders");
         produce(&mut process.client(), &topic, batch(&["order"]));
+
         let [console, metrics, probes] = addresses.map(|address| address.parse().unwrap());
         Self {
             idle_bytes: process.peak_memory_bytes(),
@@ -91,6 +96,7 @@ impl Target {
         page
     }
 
+    /// Returns a browser with a login. The password is the first letter of the name.
     fn user(&self, host: u8, name: &str) -> Browser {
         let mut page = self.visitor(host);
         page.log_in(name, &name[..1]).json();
@@ -107,6 +113,8 @@ impl Target {
         );
     }
 
+    /// Checks that an administrator can work, that the metrics and probes are served, and that the
+    /// memory is within its limit.
     fn check(&self, attack: &str) {
         let mut admin = self.user(2, "admin");
         assert_eq!(
@@ -114,8 +122,10 @@ impl Target {
             ["order"],
             "{attack}"
         );
+
         let setting = json!({"topic": "orders", "settings": {"retention.ms": "-1"}});
         admin.change("edit-topic-settings/apply", &setting).json();
+
         for (address, path) in [
             (self.metrics, "/metrics"),
             (self.probes, "/live"),
@@ -127,6 +137,7 @@ impl Target {
                 "{attack}: {path}"
             );
         }
+
         self.check_memory(attack);
         println!(
             "{attack}: {} MiB more at the peak",
@@ -137,13 +148,15 @@ impl Target {
     /// Returns true when the response contains `mark`, or false when the node reports that it is
     /// overloaded. Any other error means that the attack has not happened. Reads nothing.
     fn is_served(&self, attack: &str, connection: &TcpStream, mark: &str) -> bool {
-        let (mut buffer, mut text) = (vec![0; 64 << 10], String::new());
+        let mut buffer = vec![0; 64 << 10];
+        let mut text = String::new();
         until(attack, || {
             self.check_memory(attack);
             let length = connection.peek(&mut buffer).unwrap_or(0);
             text = String::from_utf8_lossy(&buffer[..length]).into_owned();
             text.contains(mark) || text.contains("retry_after_s")
         });
+
         let is_overloaded = ["ottla.console.memory.bytes", r#""code":"unavailable""#]
             .iter()
             .any(|why| text.contains(why));
@@ -184,6 +197,7 @@ fn with_bombs(records: &Bytes) -> Target {
         2
     };
     let target = Target::start((128 + threads * 128) << 20, &[]);
+
     let topic = json!({"topic": "bombs", "partitions": 2});
     target
         .user(2, "admin")
@@ -201,12 +215,14 @@ fn compression_bombs_in_unread_responses() {
     let controls = bomb(&vec![1; 4 << 20]);
     let nested = [vec![0x91; 49], vec![0xc0]].concat().repeat(40_000);
     let arrays = bomb(&[b"\xdc\x9c\x40", &nested[..]].concat());
+
     let search = Some(json!({"topic": "bombs"}));
     let export = Some(json!({"search": search, "format": "csv"}));
     let copy =
         json!({"topic": "bombs", "records": [{"partition": 0, "offset": "0"}], "to": "orders"});
     let copy = Some(json!({"change": copy}));
     let record = "record?topic=bombs&partition=0&offset=0&value_encoding=text";
+
     let attacks = [
         (&letters, 16, "records/search", &search, RECORD),
         (
@@ -234,10 +250,12 @@ fn compression_bombs_in_unread_responses() {
             Some(body) => mallory.request("POST", route, &body.to_string()),
             None => mallory.request("GET", route, ""),
         };
+
         // A single request succeeds, which shows that it reaches the bomb.
         until(route, || {
             target.is_served(route, &flood(target.console, 1, &request)[0], mark)
         });
+
         let connections = flood(target.console, count, &request);
         for connection in &connections {
             target.is_served(route, connection, mark);
@@ -250,6 +268,7 @@ fn compression_bombs_in_unread_responses() {
 fn compression_bombs_in_unread_tails() {
     let letters = bomb(&vec![b'a'; 30_000_000]);
     let target = with_bombs(&letters);
+
     let request =
         target
             .user(3, "mallory")
@@ -258,6 +277,7 @@ fn compression_bombs_in_unread_tails() {
     for tail in &tails {
         assert!(target.is_served("tails", tail, r#""is_ready":true"#));
     }
+
     produce_to_each(&mut target.process.client(), "bombs", 1, &letters);
     let served = tails
         .iter()
@@ -270,6 +290,7 @@ fn compression_bombs_in_unread_tails() {
 fn streams_bodies_connections_and_wrong_passwords() {
     let target = Target::start(SMALL_GROWTH_BYTES_MAX, &[SMALL_BUDGET]);
     let mallory = target.user(3, "mallory");
+
     // The 30 bodies fit in the share as requests, but their 60 MiB do not.
     let mut incomplete = mallory.request("POST", "records/search", &" ".repeat(2 << 20));
     incomplete.pop();
@@ -314,6 +335,7 @@ fn while_flooded(address: SocketAddr, work: impl FnOnce() + Send) {
         open.pop_front().unwrap().read_to_end(&mut Vec::new()).ok();
     };
     (0..100).for_each(|_| replace_oldest());
+
     thread::scope(|scope| {
         let work = scope.spawn(work);
         while !work.is_finished() {
@@ -353,6 +375,7 @@ impl HangingProvider {
         let endpoint = TcpListener::bind("127.0.0.1:0").unwrap();
         endpoint.set_nonblocking(true).unwrap();
         let url = format!("http://{}", endpoint.local_addr().unwrap());
+
         let issuer = std::sync::Arc::new(std::sync::OnceLock::<String>::new());
         let named = issuer.clone();
         let discovery = StandIn::start(move |_, _| {
@@ -365,6 +388,7 @@ impl HangingProvider {
             (200, document)
         });
         issuer.get_or_init(|| discovery.url.clone());
+
         Self {
             endpoint,
             discovery,
@@ -413,10 +437,12 @@ fn assert_provider_has_failed(callback: TcpStream) {
 fn callbacks_while_the_openid_provider_hangs() {
     let provider = HangingProvider::start();
     let target = provider.start_target();
+
     // The administrator has the same address, and 20 wrong passwords would delay it.
     let callbacks = flood(target.console, 24, &callback(target.visitor(2)));
     let calls = [(); 8].map(|()| provider.accept());
     target.check("waiting callbacks");
+
     drop((calls, provider));
     callbacks.into_iter().for_each(assert_provider_has_failed);
     target.check("failed callbacks");
@@ -428,6 +454,7 @@ fn a_running_login_survives_a_flood_from_its_own_address() {
     let target = provider.start_target();
     let login = flood(target.console, 1, &callback(Browser::at(target.console))).remove(0);
     let call = provider.accept();
+
     while_flooded(target.console, || {
         drop((call, provider));
         assert_provider_has_failed(login);
@@ -445,12 +472,14 @@ fn the_port_of_an_open_console_serves_metrics_and_other_addresses() {
     let mut attacker = Browser::open(&node);
     let mut other = Browser::open(&node);
     attacker.set("x-forwarded-for", "127.0.0.2");
+
     let tail = || Stream::open(&attacker, "records/tail", &json!({"topic": "t"}));
     let streams: Vec<Stream> = std::iter::repeat_with(tail)
         .take(30)
         .take_while(|one| one.status == 200)
         .collect();
     assert!((20..=24).contains(&streams.len()), "{}", streams.len());
+
     assert_eq!(other.get("topics").json()["total"], 1);
     assert!(!super::metrics(&node).is_empty());
 }

@@ -17,6 +17,7 @@ fn each_attempt_is_one_line_that_a_name_cannot_break() {
         &[&FREE_PORTS[..], &[console.as_str()]].concat(),
     );
     let mut page = Browser::at(address.parse().unwrap());
+
     let created = json!({"topic": "t", "settings": {"retention.ms": "1000"}});
     page.change("create-topic/preview", &created).json();
     page.change("create-topic/apply", &created).json();
@@ -59,10 +60,12 @@ fn changes_and_exports_are_logged_at_every_log_level() {
         &[&FREE_PORTS[..], &[console.as_str()]].concat(),
     );
     let mut page = Browser::at(address.parse().unwrap());
+
     for logger in ["root", "ottla.console"] {
         let level = json!({"broker": 1, "logger": logger, "level": "FATAL"});
         page.change("set-log-level/apply", &level).json();
     }
+
     page.change("create-topic/apply", &json!({"topic": "t"}))
         .json();
     let export = json!({"search": {"topic": "t", "filter": "a\nb", "limit": 7}, "format": "csv"});
@@ -102,6 +105,7 @@ fn an_export_logs_the_offsets_of_its_cursor_and_its_whole_filter() {
     let topic = create_topic(&mut node.client(), "t");
     produce(&mut node.client(), &topic, batch(&["a", "b", "c"]));
     let mut page = Browser::at(address.parse().unwrap());
+
     let (_, progress) = super::records::search(&page, &json!({"topic": "t", "limit": 1}));
     let filter = format!("{}secret", "x".repeat(4000));
     // The cursor overrides `until`.
@@ -134,6 +138,7 @@ fn refused_attempts_have_a_few_short_lines_and_then_a_count() {
     let arguments = [&FREE_PORTS[..], &settings.each_ref().map(String::as_str)].concat();
     let node = Running::start(folder.path(), &arguments);
     let mut page = Browser::at(address.parse().unwrap());
+
     let export = json!({"search": {"topic": "t"}, "format": "csv"});
     assert_eq!(
         page.post("records/export", &export).error(),
@@ -154,9 +159,11 @@ fn refused_attempts_have_a_few_short_lines_and_then_a_count() {
         "{log}"
     );
     assert!(lines.iter().all(|line| line.len() < 1000), "{log}");
-    let counts = lines.iter().map(|line| {
-        line.split_once(" count=")
-            .map_or(1, |(_, count)| count.parse().unwrap())
+
+    // A line without a count stands for one attempt.
+    let counts = lines.iter().map(|line| match line.split_once(" count=") {
+        Some((_, count)) => count.parse().unwrap(),
+        None => 1,
     });
     assert!(counts.sum::<usize>() == 30 && lines.len() < 30, "{log}");
 }
@@ -171,6 +178,7 @@ fn passwords_are_not_logged() {
         &[&FREE_PORTS[..], &[console.as_str()]].concat(),
     );
     let mut page = Browser::at(address.parse().unwrap());
+
     let login = |user: &str| json!({"user": user, "password": "marker-password"});
     page.change("create-user/apply", &login("carol")).json();
     assert_eq!(
@@ -198,6 +206,7 @@ fn a_group_id_cannot_break_the_line_of_an_attempt() {
     );
     Browser::at(address.parse().unwrap())
         .change("delete-group/apply", &json!({"group": "a\nforged"}));
+
     let log = node.stop_and_read_log();
     assert!(
         log.contains(r#"resource="group/a\nforged""#) && !log.contains("\nforged"),

@@ -48,6 +48,7 @@ impl Cluster {
             join_with(&at, "3", &[settings, &CONSOLE].concat()),
             join_with(&at, "4", settings),
         ];
+
         let mut page = Browser::logged_in(&nodes[2], "u", "p");
         until("the console knows all brokers", || {
             page.get("cluster").json()["brokers"][2]["state"] == "active"
@@ -78,6 +79,7 @@ impl Cluster {
         self.wait_for("the balancer is idle", |status| status["is_idle"] == true)
     }
 
+    /// Asserts that applying a change fails with `error`, and that the response contains `part`.
     #[track_caller]
     fn refuse(&mut self, name: &str, change: &Value, error: &str, part: &str) {
         let body = json!({"change": change, "confirm": change["broker"].to_string()});
@@ -133,6 +135,7 @@ fn a_broker_is_filled_and_another_one_is_removed() {
         preview["consequences"].to_string().contains("is paused"),
         "{preview}"
     );
+
     let paused = cluster.page.get("balance").json();
     assert_eq!(
         json!([
@@ -143,6 +146,7 @@ fn a_broker_is_filled_and_another_one_is_removed() {
         json!([["fill broker 4"], "paused", [6, 6, 0]])
     );
     assert_eq!(paused["planned"]["total"], replicas(&paused, "after")[2]);
+
     apply(
         &mut cluster.page,
         "pause-balancer",
@@ -156,6 +160,7 @@ fn a_broker_is_filled_and_another_one_is_removed() {
         cluster.page.change("decommission/apply", &drain).error(),
         "400 confirmation_required"
     );
+
     apply(&mut cluster.page, "decommission", &drain);
     let drained = cluster.wait_for("broker 4 is empty", |status| status["drained"] != json!([]));
     assert_eq!(
@@ -170,6 +175,7 @@ fn a_broker_is_filled_and_another_one_is_removed() {
         cluster.page.get("cluster").json()["brokers"][2]["directives"]["is_draining"],
         true
     );
+
     cluster.nodes[3].close();
     cluster.wait_for("broker 4 is gone", |status| {
         replicas(status, "before") == json!([6, 6])
@@ -180,6 +186,7 @@ fn a_broker_is_filled_and_another_one_is_removed() {
 fn impossible_requests_change_nothing() {
     let mut cluster = Cluster::start(&[]);
     cluster.create("t", &[2, 3, 4], 3);
+
     let invalid = "400 invalid_request";
     let fill = |ids: &[i32]| json!({"scope": {"fill": ids}});
     for (name, change, error, part) in [
@@ -231,12 +238,11 @@ fn impossible_requests_change_nothing() {
     ] {
         cluster.refuse(name, &change, error, part);
     }
+
     let settings = cluster.page.get("cluster/settings?broker=3").json();
-    let mut names = settings["settings"].as_array().unwrap().iter();
-    assert!(
-        names
-            .all(|one| one["source"] != "cluster" || !one["name"].to_string().contains("balancer"))
-    );
+    let mut settings = settings["settings"].as_array().unwrap().iter();
+    assert!(settings.all(|setting| setting["source"] != "cluster"
+        || !setting["name"].to_string().contains("balancer")));
     assert_eq!(cluster.page.get("balance").json()["is_idle"], true);
 }
 
@@ -247,6 +253,7 @@ fn a_stop_cancels_the_moves_and_removes_only_the_throttles_of_the_balancer() {
     (0..20).for_each(|_| write(&cluster.nodes[1], &topic, &"x".repeat(10_000)));
     let held = json!({"broker": 4, "settings": {"follower.replication.throttled.rate": "1"}});
     apply(&mut cluster.page, "edit-broker-settings", &held);
+
     let enabled = apply(
         &mut cluster.page,
         "automate-balancer",
@@ -279,6 +286,7 @@ fn a_stop_cancels_the_moves_and_removes_only_the_throttles_of_the_balancer() {
 
     let stopped = apply(&mut cluster.page, "stop-balancer", &json!({}));
     assert_eq!(stopped["consequences"][1], "Cancel 1 running move.");
+
     let status = cluster.page.get("balance").json();
     assert_eq!(
         json!([
@@ -290,19 +298,15 @@ fn a_stop_cancels_the_moves_and_removes_only_the_throttles_of_the_balancer() {
         json!([[], [], {"4": 1}, [1, 1, 0]])
     );
     assert_eq!(status["brokers"][0]["state"], "active");
-    assert!(
-        !cluster
-            .page
-            .get("topic/settings?topic=t")
-            .body
-            .contains("0:4")
-    );
+    let settings = cluster.page.get("topic/settings?topic=t").body;
+    assert!(!settings.contains("0:4"));
 }
 
 #[test]
 fn maintenance_moves_the_leaders_and_locks_the_other_replicas() {
     let mut cluster = Cluster::start(&[]);
     let topic = cluster.create("t", &[4, 3, 2], 2);
+
     let begin = |broker: i32| json!({"broker": broker, "duration_ms": "3600000"});
     let preview = apply(&mut cluster.page, "begin-maintenance", &begin(4));
     assert_eq!(
@@ -316,6 +320,7 @@ fn maintenance_moves_the_leaders_and_locks_the_other_replicas() {
         until_ms(2).is_string() && until_ms(1).is_null(),
         "{brokers}"
     );
+
     cluster.refuse(
         "begin-maintenance",
         &begin(2),
@@ -339,6 +344,7 @@ fn a_log_directory_is_emptied_and_used_again() {
     let disk =
         |page: &mut Browser| page.get("cluster/reports").json()["reports"][0]["disks"][1].clone();
     assert_eq!(disk(&mut page)["replicas"], 1);
+
     let change = json!({"broker": 1, "log_dir": format!("{drained}/")});
     apply(&mut page, "decommission", &change);
     until("the directory is empty and cordoned", || {
@@ -349,6 +355,7 @@ fn a_log_directory_is_emptied_and_used_again() {
         page.get("cluster").json()["brokers"][0]["directives"]["draining_dirs"],
         json!([drained])
     );
+
     apply(&mut page, "cancel-decommission", &change);
     until("the cordon is removed", || {
         disk(&mut page)["state"] == "online"
@@ -369,10 +376,12 @@ fn a_hidden_topic_denies_the_status() {
     add(TOPIC, "secret", DESCRIBE, DENY);
     add(TOPIC, "*", ALL, ALLOW);
     add(CLUSTER, "kafka-cluster", ALL, ALLOW);
+
     create_topic(&mut node.client(), "public");
     until("the user has the ACLs", || {
         page.get("balance").status == 200
     });
+
     create_topic(&mut node.client(), "secret");
     let refused = page.get("balance");
     assert!(
@@ -398,12 +407,10 @@ fn a_failure_of_the_driver_is_shown() {
         [0, 0]
     );
     until("the console has the ACLs", || {
-        cluster
-            .page
-            .change("stop-balancer/preview", &json!({}))
-            .status
-            == 403
+        let response = cluster.page.change("stop-balancer/preview", &json!({}));
+        response.status == 403
     });
+
     apply(&mut cluster.page, "decommission", &json!({"broker": 2}));
     let failing = cluster.wait_for("the driver fails", |status| {
         status["driver_error"].is_string()
@@ -414,6 +421,7 @@ fn a_failure_of_the_driver_is_shown() {
             .contains("Grant the principal"),
         "{failing}"
     );
+
     cluster.refuse(
         "stop-balancer",
         &json!({}),
@@ -427,6 +435,7 @@ fn invalid_controls_and_unsafe_maintenance_are_refused() {
     let mut cluster = Cluster::start(&[]);
     let invalid = "400 invalid_request";
     cluster.create("t", &[2, 3, 4], 3);
+
     for (name, change, error, part) in [
         (
             "automate-balancer",

@@ -19,6 +19,8 @@ use crate::node::Node;
 use crate::records::{batch, batch_of, create_topic, fetch_request, produce_request};
 use crate::sasl;
 
+/// The config resource type `CLIENT_METRICS`.
+const CLIENT_METRICS: i8 = 16;
 const DELETE: i8 = 6;
 const TELEMETRY: (&str, &str) = ("ottla.client.telemetry.enable", "true");
 
@@ -63,6 +65,7 @@ fn start_cluster() -> [Node; 3] {
             "org.apache.kafka.common.security.plain.PlainLoginModule required user_guest=\"p\";",
         ),
     ];
+
     let at = free_address();
     let controller = controller_with(&at, "controller", &common);
     let console = join_with(&at, "2", &[&common[..], &with_login[..]].concat());
@@ -86,17 +89,20 @@ fn send_traffic(console: &Node, leader: &Node) {
     grant(&mut admin, "User:guest", TOPIC, "secret", DESCRIBE, DENY);
     grant(&mut admin, "User:idle", TOPIC, "orders", READ, ALLOW);
     grant(&mut admin, "User:idle", TOPIC, "secret", READ, ALLOW);
+
     let [orders, invoices, secret] = ["orders", "invoices", "secret"].map(|name| {
         let topic = create_with(&mut admin, name, &[3], 1);
         wait_until_led(&[console, leader], &topic, 3, &[3]);
         topic
     });
+
     produce(&mut connect(leader, "shop-1"), &orders, batch(&["a", "b"]));
     produce(&mut connect(leader, "shop-2"), &secret, batch(&["c"]));
     let mut billing = connect(leader, "billing");
     billing.call(12, &fetch_request(&orders, 12, 0, 0));
     produce(&mut billing, &invoices, batch(&["d"]));
     produce(&mut billing, &secret, batch(&["e"]));
+
     let mut guest = sasl::connect(console);
     sasl::handshake(&mut guest, 1, "PLAIN");
     sasl::authenticate(&mut guest, 2, "\0guest\0p");
@@ -111,6 +117,7 @@ fn clients_of_other_brokers_are_listed_without_hidden_topics() {
     let console = &nodes[0];
     let mut admin = nodes[0].client();
     send_traffic(console, &nodes[1]);
+
     let mut page = Browser::logged_in(console, "guest", "p");
     let mut get = |route: &str| {
         let response = page.get(route);
@@ -121,6 +128,7 @@ fn clients_of_other_brokers_are_listed_without_hidden_topics() {
         );
         response.json()
     };
+
     let found = get("clients?filter=invoices");
     assert_eq!(
         (column(&found["items"], "client_id"), &found["omissions"]),
@@ -130,10 +138,12 @@ fn clients_of_other_brokers_are_listed_without_hidden_topics() {
     assert_eq!(get("clients?client_id=shop-2")["items"][0]["instances"], 2);
     let shop = get("client?principal=User:ANONYMOUS&client_id=shop");
     assert_eq!(column(&shop["application"]["writes"], "topic"), ["orders"]);
+
     // The search waits only a second for the brokers.
     until("the client is found", || {
         column(&get("search?q=bill")["items"], "kind") == ["client"]
     });
+
     let producers = get("topic/producers?topic=orders");
     let rows = producers["producers"].as_array().unwrap();
     assert!(
@@ -145,6 +155,7 @@ fn clients_of_other_brokers_are_listed_without_hidden_topics() {
         producers["refusals"][0]["client"]["principal"],
         "User:guest"
     );
+
     let history = get("history?metrics=topic_bytes_in,node_produce_p99_ms&subject=orders");
     assert_eq!(history["series"].as_array().unwrap().len(), 3, "{history}");
     check_lineage(&mut get);
@@ -157,6 +168,7 @@ fn clients_of_other_brokers_are_listed_without_hidden_topics() {
     until("the refusal is allowed", || {
         get("refusals?filter=orders")["items"][0]["is_allowed_now"] == true
     });
+
     check_deletion(console);
 }
 
@@ -165,6 +177,7 @@ fn check_lineage(get: &mut impl FnMut(&str) -> Value) {
     let names = ["orders", "billing", "User:idle", "shop", "invoices"];
     assert_eq!(column(&graph["nodes"], "name"), names);
     assert_eq!(graph["edges"][1]["evidence"], json!(["acl"]));
+
     assert_eq!(get("lineage")["nodes"][0]["name"], "orders");
     assert_eq!(
         column(&get("lineage/topics?without=readers")["items"], "name"),
@@ -188,6 +201,7 @@ fn check_deletion(console: &Node) {
     until("the ACL applies", || {
         page.change("delete-topic/preview", &change).status == 200
     });
+
     let preview = page.change("delete-topic/preview", &change).json();
     let expected = [
         "Breaks its writers: shop (User:ANONYMOUS).",
@@ -208,6 +222,7 @@ fn without_client_data_a_topic_shows_its_producer_ids() {
         (record.producer_id, record.producer_epoch, record.sequence) = (17, 0, 0);
     });
     produce(&mut nodes[1].client(), &orders, idempotent);
+
     let mut page = Browser::logged_in(&nodes[0], "guest", "p");
     let found = page.get("topic/producers?topic=orders").json();
     assert_eq!(column(&found["producer_ids"], "producer_id"), ["17"]);
@@ -238,13 +253,14 @@ fn a_subscription_is_removed_after_its_end_also_after_a_restart() {
         .with_name(StrBytes::from_static_str("metrics"))
         .with_value(Some(StrBytes::from_static_str("expired")));
     let expired = AlterConfigsResource::default()
-        .with_resource_type(16)
+        .with_resource_type(CLIENT_METRICS)
         .with_resource_name(StrBytes::from_static_str(
             "console-until-1-from-127.0.0.1-by-User:ANONYMOUS",
         ))
         .with_configs(vec![config]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![expired]);
     assert_eq!(node.client().call(1, &request).responses[0].error_code, 0);
+
     node.restart();
     until("the expired subscription is removed", || {
         requested_metrics(&node, "billing") == 0
@@ -256,6 +272,7 @@ fn a_subscription_is_removed_after_its_end_also_after_a_restart() {
         page.change("collect-telemetry/preview", &change).error(),
         "409 conflict"
     );
+
     page.change("stop-telemetry/apply", &change).json();
     until("the subscription is removed", || {
         requested_metrics(&node, "shop.v2-7") == 0
@@ -267,6 +284,7 @@ fn invalid_requests_are_refused() {
     let node = Node::start_with(&[HERE]);
     create_topic(&mut node.client(), "orders");
     let mut page = Browser::open(&node);
+
     let many = ["node_requests"; 9].join(",");
     for metrics in ["", "colour", "group_lag", "node_requests&range=year", &many] {
         assert_eq!(
@@ -274,6 +292,7 @@ fn invalid_requests_are_refused() {
             "400 invalid_request"
         );
     }
+
     assert_eq!(
         page.get("client?principal=a&client_id=b").error(),
         "404 not_found"
@@ -290,6 +309,7 @@ fn a_topic_is_not_unused_because_the_table_of_clients_is_full() {
         connect(&node, format!("{number}-app").leak()).call(12, &MetadataRequest::default());
     }
     produce(&mut connect(&node, "shop"), &topic, batch(&["a"]));
+
     let mut page = Browser::open(&node);
     let unused = page.get("lineage/topics?without=writers").json();
     let topics = page.get("topics").json();

@@ -44,6 +44,7 @@ pub fn begin_transaction(coordinator: &Node, id: &str, topic: &str) -> (i64, i16
         }
         producer.error_code == 0
     });
+
     let topic = AddPartitionsToTxnTopic::default()
         .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
         .with_partitions(vec![0]);
@@ -57,6 +58,7 @@ pub fn begin_transaction(coordinator: &Node, id: &str, topic: &str) -> (i64, i16
         response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code,
         0
     );
+
     (producer.producer_id.0, producer.producer_epoch)
 }
 
@@ -72,6 +74,7 @@ fn write_old_batch(leader: &Node, topic: &Topic, producer: (i64, i16)) {
         record.sequence = 0;
         record.timestamp = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 - 3_600_000;
     });
+
     let request = crate::records::produce_request(topic, 9, -1, records)
         .with_transactional_id(Some(TransactionalId(StrBytes::from_static_str("lost"))));
     assert_eq!(
@@ -98,6 +101,7 @@ fn a_stopped_broker_is_explained_emptied_and_unregistered() {
     let topic = create_with(&mut own.client(), "t", &[3, 4], 1);
     wait_until_led(&[&own, &third], &topic, 3, &[3, 4]);
     write(&third, &topic, "a");
+
     let mut page = Browser::open(&own);
     let health = page.get("cluster/health").json();
     assert_eq!(
@@ -161,10 +165,12 @@ fn check_fenced_broker_is_explained(page: &mut Browser) {
         ]),
         json!(["under_replicated", ["t"], [4], "fenced", 3])
     );
+
     assert_eq!(
         page.get("cluster/settings?broker=4").error(),
         "503 unavailable"
     );
+
     for path in ["clients", "history?metrics=node_requests"] {
         let omissions = &page.get(path).json()["omissions"];
         assert_eq!(
@@ -182,6 +188,7 @@ fn check_fenced_broker_is_emptied(page: &mut Browser) {
             .error(),
         "400 invalid_request"
     );
+
     let lowered = apply(page, "set-replication-factor", &factor(1));
     assert_eq!(
         json!([lowered["differences"][0]["new"], lowered["confirm"]]),
@@ -190,6 +197,7 @@ fn check_fenced_broker_is_emptied(page: &mut Browser) {
     until("broker 4 is empty", || {
         page.get("cluster").json()["brokers"][2]["replicas"] == 0
     });
+
     apply(page, "unregister-broker", &unregister);
     until("broker 4 is gone", || {
         page.get("cluster/reports?broker=4").status == 404
@@ -206,6 +214,7 @@ fn a_throttled_move_is_listed_and_cancelled() {
     let topic = create_with(&mut own.client(), "t", &[3], 1);
     wait_until_led(&[&own], &topic, 3, &[3]);
     (0..5).for_each(|_| write(&own, &topic, &"x".repeat(10_000)));
+
     let mut page = Browser::open(&own);
     let rate = json!({"broker": 3, "settings": {"leader.replication.throttled.rate": "1"}});
     apply(&mut page, "edit-broker-settings", &rate);
@@ -226,6 +235,7 @@ fn a_throttled_move_is_listed_and_cancelled() {
         .with_partitions(vec![partition]);
     let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![moved]);
     assert_eq!(own.client().call(0, &request).error_code, 0);
+
     let moving = &page.get("cluster/reassignments").json()["moves"][0];
     assert_eq!(
         json!([moving["adding"], moving["removing"]]),
@@ -239,6 +249,7 @@ fn a_throttled_move_is_listed_and_cancelled() {
     let metrics = super::metrics(&own);
     let count = |name| metrics[&format!("kafka_server_replicamanager_{name}partitions")];
     assert_eq!((count("reassigning"), count("underreplicated")), (1.0, 0.0));
+
     assert_eq!(
         apply(&mut page, "cancel-reassignment", &all)["differences"][0]["new"],
         "3"
@@ -266,6 +277,7 @@ fn settings_and_transactions_of_another_broker_are_changed() {
     hang(&other, &topic);
     write_old_batch(&other, &topic, producer);
     check_transactions_are_aborted(page.clone());
+
     other.close();
     check_offline_coordinator_is_reported(&mut page);
 }
@@ -278,6 +290,7 @@ fn check_settings_are_changed(mut page: Browser) {
         "ottla config set broker/3 log.retention.ms=7200000 && ottla config unset broker/3 \
          log.cleaner.threads"
     );
+
     let values = json!({
         "log.retention.ms": "7200000",
         "plugin.token": "MARKER",
@@ -297,6 +310,7 @@ fn check_settings_are_changed(mut page: Browser) {
             .body
             .contains("plugin.token")
     });
+
     let jaas = json!({
         "broker": 3,
         "settings": {
@@ -313,6 +327,7 @@ fn check_settings_are_changed(mut page: Browser) {
     ] {
         assert!(!body.contains("MARKER"), "{body}");
     }
+
     let level = json!({"broker": 3, "logger": "kafka.log.LogCleaner", "level": "INFO"});
     assert_eq!(
         apply(&mut page, "set-log-level", &level)["command"],
@@ -345,12 +360,14 @@ fn check_transactions_are_aborted(mut page: Browser) {
         ]),
         json!(["77000", "0", null])
     );
+
     let coordinated = json!({"topic": "t", "partition": 0, "start_offset": "1"});
     assert_eq!(
         page.change("abort-hanging-transaction/apply", &coordinated)
             .error(),
         "409 conflict"
     );
+
     apply(
         &mut page,
         "abort-hanging-transaction",
@@ -360,6 +377,7 @@ fn check_transactions_are_aborted(mut page: Browser) {
         page.get("cluster/transactions/hanging").json(),
         json!({"transactions": [], "omissions": []})
     );
+
     let open = page.get("cluster/transactions").json();
     assert_eq!(
         open["transactions"][0]["partitions"],
@@ -374,6 +392,7 @@ fn check_transactions_are_aborted(mut page: Browser) {
         page.get("cluster/transactions").json()["transactions"],
         json!([])
     );
+
     let unknown = json!({"transactional_id": "none"});
     assert_eq!(
         page.change("abort-transaction/preview", &unknown).error(),
@@ -398,6 +417,7 @@ fn hanging_transactions_need_read_on_their_topic() {
             .with_principal(StrBytes::from_static_str("User:console"));
         assert_eq!(acls::create(&mut admin, vec![acl]), [0]);
     }
+
     let found = Browser::open(&node)
         .get("cluster/transactions/hanging")
         .json();
@@ -421,6 +441,7 @@ fn reports_contain_the_certificates() {
         &keystore,
         &[HERE, ("ottla.console.principal", "User:console")],
     );
+
     let reports = Browser::open(&node).get("cluster/reports").json();
     let certificate = &reports["reports"][0]["certificates"][0];
     // The year 4096 is the default of rcgen.

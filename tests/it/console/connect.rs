@@ -57,6 +57,7 @@ pub fn connectors(page: &mut Browser) -> Value {
 fn a_failed_task_is_found_with_its_root_cause_and_restarted() {
     let worker = stand_in();
     let (_node, mut page) = start(&worker.url, &[]);
+
     let listed = &connectors(&mut page)["items"][0];
     assert_eq!(listed["state"], "failed");
     assert_eq!(
@@ -64,6 +65,7 @@ fn a_failed_task_is_found_with_its_root_cause_and_restarted() {
         "SQLException: ******** cannot write orders-0."
     );
     assert_eq!(listed["topics"], json!(["orders"]));
+
     let found = page.get("search?q=DB").json();
     assert_eq!(
         found["items"][0],
@@ -80,6 +82,7 @@ fn a_failed_task_is_found_with_its_root_cause_and_restarted() {
         format!("curl -X POST '{}{path}'", worker.url)
     );
     assert!(worker.take_writes().is_empty());
+
     submit(&mut page, "operate-connector/apply", &restart).json();
     assert_eq!(
         worker.take_writes(),
@@ -91,6 +94,7 @@ fn a_failed_task_is_found_with_its_root_cause_and_restarted() {
         submit(&mut page, "operate-connector/apply", &missing).error(),
         "409 conflict"
     );
+
     for action in ["delete", "reset_offsets"] {
         let unconfirmed = json!({"change": operation("db", &json!(action)), "confirm": null});
         let response = page.post("changes/operate-connector/apply", &unconfirmed);
@@ -107,6 +111,7 @@ fn the_lag_of_a_sink_is_that_of_its_group() {
     let topic = create_topic(&mut client, "orders");
     produce(&mut client, &topic, batch(&["a", "b", "c"]));
     commit(&mut client, "orders", 1);
+
     assert_eq!(connectors(&mut page)["items"][0]["lag"], "2");
     let offsets = page.get(&format!("connector/offsets?{DB}")).json();
     assert_eq!(offsets["items"][0]["sink"]["lag"], "2");
@@ -120,6 +125,7 @@ fn the_status_topic_shows_states_without_messages() {
     let mut page = Browser::open(&node);
     let status = create_topic(&mut client, "status");
     let other = create_topic(&mut client, "other");
+
     for (key, state) in [
         ("status-connector-db", "RUNNING"),
         ("status-task-db-0", "FAILED"),
@@ -132,11 +138,13 @@ fn the_status_topic_shows_states_without_messages() {
             batch_of(&[&value], |record| record.key = Some(key.into())),
         );
     }
+
     let found = &page.get("connect/status-topic?topic=status").json()["items"][0];
     assert_eq!(
         [&found["name"], &found["state"], &found["failure"]],
         ["db", "failed", "Denied"]
     );
+
     produce(&mut client, &other, batch(&["a"]));
     assert_eq!(
         page.get("connect/status-topic?topic=other").error(),
@@ -149,6 +157,7 @@ fn without_the_setting_no_settings_reach_the_worker() {
     let worker = stand_in();
     let change = with_settings("db", &json!({"connector.class": "Jdbc"}));
     let read_only = [(EDIT, "true"), ("ottla.console.read.only", "true")];
+
     for (settings, expected) in [
         (&read_only[..0], "403 disabled"),
         (&read_only[..], "403 read_only"),
@@ -163,6 +172,7 @@ fn without_the_setting_no_settings_reach_the_worker() {
             }
         }
     }
+
     assert!(worker.take_requests().is_empty());
 }
 
@@ -185,6 +195,7 @@ fn names_reach_only_their_own_path() {
             _ => format!("%{byte:02X}"),
         };
         let encoded: String = name.bytes().map(encode).collect();
+
         let responses = [
             page.get(&format!("connector?cluster=main&connector={encoded}")),
             page.get(&format!(
@@ -204,6 +215,7 @@ fn names_reach_only_their_own_path() {
             ),
             submit(&mut page, "delete-schema/apply", &json!({"subject": name})),
         ];
+
         for response in responses {
             assert!(
                 matches!(response.status, 400 | 404),
@@ -211,6 +223,7 @@ fn names_reach_only_their_own_path() {
                 response.body
             );
         }
+
         for (request, _) in service.take_requests() {
             let segments: Vec<&str> = request.split('/').collect();
             assert!(
@@ -227,6 +240,7 @@ fn no_parameter_redirect_or_reference_chooses_an_address() {
     let location = json!(format!("{}/subjects", trap.url));
     let redirecting = StandIn::start(move |_, _| (307, location.clone()));
     let (_node, mut page) = start(&redirecting.url, &[]);
+
     for route in [
         "subjects",
         "connect/plugins?cluster=main",
@@ -234,11 +248,13 @@ fn no_parameter_redirect_or_reference_chooses_an_address() {
     ] {
         assert_eq!(page.get(route).error(), "503 unavailable", "{route}");
     }
+
     let chosen = page.get(&format!(
         "connector?cluster={}&connector=db&url={0}",
         trap.url
     ));
     assert_eq!(chosen.error(), "404 not_found");
+
     redirecting.take_requests();
     for keyword in ["$ref", "$schema"] {
         let schema = json!({"items": [{keyword: trap.url}]}).to_string();
@@ -257,16 +273,21 @@ fn no_parameter_redirect_or_reference_chooses_an_address() {
 fn services_that_hang_delay_no_other_page() {
     let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
     let (_node, mut page) = start(&format!("http://{}", hanging.local_addr().unwrap()), &[]);
+
     let routes = ["subjects", "connect/plugins?cluster=main"];
-    let waiting = routes.repeat(3).into_iter().map(|route| {
-        let mut page = page.clone();
-        std::thread::spawn(move || page.get(route).error())
-    });
-    let waiting: Vec<_> = waiting.collect();
+    let waiting: Vec<_> = routes
+        .repeat(3)
+        .into_iter()
+        .map(|route| {
+            let mut page = page.clone();
+            std::thread::spawn(move || page.get(route).error())
+        })
+        .collect();
     let open: Vec<TcpStream> = waiting
         .iter()
         .map(|_| hanging.accept().unwrap().0)
         .collect();
+
     for _ in 0..3 {
         page.get("topics").json();
         let found = page.get("search?q=retention").json();
@@ -277,10 +298,12 @@ fn services_that_hang_delay_no_other_page() {
         );
     }
     assert!(!waiting.iter().any(std::thread::JoinHandle::is_finished));
+
     // All searches share one request.
     let _listing = hanging.accept().unwrap();
     hanging.set_nonblocking(true).unwrap();
     assert!(hanging.accept().is_err());
+
     drop(open);
     for request in waiting {
         assert_eq!(request.join().unwrap(), "503 unavailable");
@@ -318,6 +341,7 @@ fn start_process(folder: &std::path::Path, log: &File, url: &str) -> (Process, B
         .stdout(log.try_clone().unwrap())
         .stderr(log.try_clone().unwrap());
     let process = Process(command.spawn().unwrap());
+
     until("the console listens", || {
         TcpStream::connect(&address).is_ok()
     });
@@ -330,14 +354,13 @@ fn secrets_appear_in_no_response_or_log_and_survive_an_edit() {
     let folder = tempfile::tempdir().unwrap();
     let log = tempfile::NamedTempFile::new().unwrap();
     let (_process, mut page) = start_process(folder.path(), log.as_file(), &worker.url);
+
     let mut texts = vec![connectors(&mut page).to_string()];
     for route in ["connector", "connector/offsets", "connect/plugin"] {
-        texts.push(
-            page.get(&format!("{route}?{DB}&class=Jdbc"))
-                .json()
-                .to_string(),
-        );
+        let response = page.get(&format!("{route}?{DB}&class=Jdbc"));
+        texts.push(response.json().to_string());
     }
+
     let mut form = page.get(&format!("connector?{DB}")).json()["settings"].clone();
     form["table"] = json!("other");
     let mut edit = |settings: &Value| {
@@ -353,6 +376,7 @@ fn secrets_appear_in_no_response_or_log_and_survive_an_edit() {
         json!({"table": "other"}),
     );
     assert_eq!(worker.take_writes().pop(), Some(patch));
+
     for refused in [
         json!({"url": "postgres://app:********@new/db"}),
         json!({"table": "invalid"}),
@@ -361,27 +385,25 @@ fn secrets_appear_in_no_response_or_log_and_survive_an_edit() {
         assert_eq!(response.error(), "400 invalid_request");
         texts.push(response.body);
     }
+    let writes = worker.take_writes();
     assert!(
-        worker
-            .take_writes()
+        writes
             .iter()
             .all(|(request, _)| request.ends_with("/validate"))
     );
+
     let new = with_settings(
         "new",
         &json!({"connector.class": "Jdbc", "login": "new-MARKER"}),
     );
     let created = submit(&mut page, "create-connector/apply", &new).json();
-    assert!(
-        created["command"]
-            .as_str()
-            .unwrap()
-            .ends_with("--data @connector.json")
-    );
+    let command = created["command"].as_str().unwrap();
+    assert!(command.ends_with("--data @connector.json"));
     assert_eq!(
         worker.take_writes().pop().unwrap().1["config"]["login"],
         "new-MARKER"
     );
+
     let read_log = || fs::read_to_string(log.path()).unwrap();
     until("the audit line is written", || {
         read_log().contains("connector/main/new")
@@ -404,6 +426,7 @@ fn a_schema_is_registered_only_if_it_is_new_and_compatible() {
         page.get("subjects?topic=orders").json()["items"] == expected
     });
     assert_eq!(page.get("subjects?topic=order").json()["total"], 0);
+
     let mut register = |schema: &str| {
         let change = json!({"subject": "orders-value", "type": "AVRO", "schema": schema});
         let response = submit(&mut page, "register-schema/apply", &change);
@@ -412,14 +435,13 @@ fn a_schema_is_registered_only_if_it_is_new_and_compatible() {
         assert_eq!(is_sent, response.status == 200, "{}", response.body);
         response
     };
+
     assert_eq!(register("\"string\"").error(), "409 conflict");
     assert_eq!(register("{").error(), "400 invalid_request");
-    assert!(
-        register("\"int\"")
-            .body
-            .contains(r"level BACKWARD.\ntype mismatch")
-    );
+    let incompatible = register("\"int\"").body;
+    assert!(incompatible.contains(r"level BACKWARD.\ntype mismatch"));
     register("\"bytes\"").json();
+
     let preview = page.change("delete-schema/preview", &json!({"subject": "orders-value"}));
     assert!(preview.body.contains("can then no longer be decoded"));
     submit(
@@ -442,6 +464,7 @@ fn the_compatibility_level_is_set_for_a_subject_or_as_the_default() {
         page.get("subjects").json()["default_compatibility"],
         "BACKWARD"
     );
+
     for (subject, old, request) in [
         (Some("orders-value"), None, "PUT /config/orders-value"),
         (None, Some("BACKWARD"), "PUT /config"),
@@ -454,6 +477,7 @@ fn the_compatibility_level_is_set_for_a_subject_or_as_the_default() {
             [(request.to_owned(), json!({"compatibility": "FULL"}))]
         );
     }
+
     // Neither may reach the path of the default.
     for change in [
         json!({"subject": null, "level": null}),

@@ -38,6 +38,7 @@ impl Demo {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+
         let lines = BufReader::new(child.stdout.take().unwrap())
             .lines()
             .map(Result::unwrap);
@@ -125,6 +126,7 @@ fn a_visitor_fixes_the_problems_of_the_demo() {
         "group describe accounting",
         "stuck. A consumer fetches offset",
     );
+
     writeln!(demo.child.stdin.as_ref().unwrap()).unwrap();
     demo.wait_for("group seek accounting --to=+1 --yes", "");
     until("accounting continues", || {
@@ -147,8 +149,10 @@ fn the_demo_fails_if_a_requested_port_is_in_use() {
     let dir = tempfile::tempdir().unwrap();
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = other.local_addr().unwrap();
+
     let output = demo_command(dir.path(), address.port()).output().unwrap();
     let error = String::from_utf8(output.stderr).unwrap();
+
     // A warning comes first if the limit on open files is low.
     let mut lines = error
         .lines()

@@ -57,6 +57,7 @@ fn groups_are_listed_with_their_lag_and_counted_for_their_topics() {
     for (group, topic, offset) in [("a", "t", 1), ("b", "t", 2), ("b", "other", 0)] {
         commit(&nodes, group, topic, offset);
     }
+
     let page = &mut Browser::open(&nodes[0]);
     for (route, expected) in [
         (
@@ -73,6 +74,7 @@ fn groups_are_listed_with_their_lag_and_counted_for_their_topics() {
     ] {
         assert_eq!(columns(page, route, &["name", "lag"]), expected, "{route}");
     }
+
     let fields = ["name", "producers", "groups", "lag_max", "lag_max_group"];
     assert_eq!(
         columns(page, "topics?sort=lag_max&order=desc", &fields),
@@ -87,6 +89,7 @@ fn groups_are_listed_with_their_lag_and_counted_for_their_topics() {
     until("the group is found", || {
         columns(page, "search?q=b", &["kind", "name"])[0] == json!(["group", "b"])
     });
+
     let mut shown = Value::Null;
     until("the first unread record is read in time", || {
         shown = page.get("group?group=a").json();
@@ -105,6 +108,7 @@ fn groups_are_listed_with_their_lag_and_counted_for_their_topics() {
         json!(["no_members", "0", "1", []])
     );
     assert_eq!(page.get("group?group=none").error(), "404 not_found");
+
     until("the coordinator has sampled the group", || {
         // Each sample covers only the groups with requests since the previous one.
         commit(&nodes, "a", "t", 1);
@@ -124,6 +128,7 @@ fn a_group_shows_whether_a_size_limit_can_delete_its_unread_records() {
         let topic = create_topic(&mut nodes[0].client(), "t");
         produce(&mut nodes[0].client(), &topic, batch(&["a"]));
         commit(&nodes, "g", "t", 0);
+
         let page = &mut Browser::open(&nodes[0]);
         let mut shown = Value::Null;
         until("the first unread record is read in time", || {
@@ -141,6 +146,7 @@ fn offsets_are_reset_and_skipped_as_previewed() {
     let page = &mut Browser::open(&nodes[0]);
     let lag = |page: &mut Browser| columns(page, "groups", &["lag"])[0][0].clone();
     let reset = |to: Value| json!({"group": HOSTILE, "to": to});
+
     let by_time = reset(json!({"time_ms": "1700000000001"}));
     let preview = page.change("reset-offsets/preview", &by_time).json();
     assert_eq!(
@@ -157,6 +163,7 @@ fn offsets_are_reset_and_skipped_as_previewed() {
             "1",
         ])
     );
+
     for (change, expected) in [
         (by_time, "4"),
         (reset(json!("end")), "0"),
@@ -166,6 +173,7 @@ fn offsets_are_reset_and_skipped_as_previewed() {
         page.change("reset-offsets/apply", &change).json();
         assert_eq!(lag(page), expected, "{change}");
     }
+
     for (change, expected) in [
         (reset(json!({"time_ms": "-1"})), "400 invalid_request"),
         (
@@ -207,6 +215,7 @@ fn a_share_group_with_a_member_is_shown_but_not_changed() {
     let ([node], topic) = start();
     commit(std::slice::from_ref(&node), "loaded", "t", 0);
     join_share_group(&mut node.client(), &topic);
+
     let mut page = Browser::open(&node);
     let shown = page.get("group?group=g").json();
     assert_eq!(
@@ -217,6 +226,7 @@ fn a_share_group_with_a_member_is_shown_but_not_changed() {
         ]),
         json!(["share", ["t"], {"topic": "", "records": "0"}])
     );
+
     for (route, change) in [
         (
             "reset-offsets/preview",
@@ -244,6 +254,7 @@ fn the_groups_of_a_failed_coordinator_are_reported_as_missing() {
     for group in ["a", "b"] {
         commit(&brokers, group, "t", 0);
     }
+
     let page = &mut Browser::open(&brokers[0]);
     assert_eq!(
         columns(page, "groups", &["name", "lag"]),

@@ -38,9 +38,11 @@ fn a_compression_bomb_is_an_error_for_its_batch() {
     for records in [compressed(&vec![0; 40 << 20], 0), batch(&["harmless"])] {
         produce(&mut node.client(), &topic, records);
     }
+
     let mut page = Browser::open(&node);
     let found = page.post("records/search", &json!({"topic": "t"})).body;
     assert!(found.contains("harmless") && found.contains(r#""undecodable":"1""#));
+
     for route in [
         "record?topic=t&partition=0&offset=0",
         "connect/status-topic?topic=t",
@@ -62,6 +64,7 @@ fn a_record_cannot_expand_in_an_export() {
     ] {
         let topic = create_topic(&mut node.client(), name);
         produce(&mut node.client(), &topic, records);
+
         let export = json!({"search": {"topic": name}, "format": "json"});
         let body = Browser::open(&node).post("records/export", &export).body;
         assert!(body.contains("too large for an export"), "{name}");
@@ -81,18 +84,21 @@ fn abandoned_changes_count_towards_the_limit_of_their_user() {
         "changes/operate-connector/apply",
         &pause.to_string(),
     );
+
     // Each change holds a little more than 1 MiB of the 32 MiB of its user.
     let waiting = [(); 31].map(|()| {
         let mut abandoned = connect(page.address);
         abandoned.write_all(request.as_bytes()).unwrap();
         worker.accept().unwrap()
     });
+
     let create = |page: &mut Browser, topic: &str| {
         page.change("create-topic/apply", &json!({"topic": topic}))
             .status
     };
     assert_eq!(create(&mut page, "a"), 429);
     assert_eq!(create(&mut Browser::logged_in(&node, "bob", "b"), "b"), 200);
+
     drop(waiting);
     until("the changes have failed", || create(&mut page, "a") == 200);
 }
@@ -118,6 +124,7 @@ fn a_long_name_is_refused_and_not_logged() {
         &[&FREE_PORTS[..], &[console.as_str()]].concat(),
     );
     let mut page = Browser::at(address.parse().unwrap());
+
     let name = "x".repeat(100_000);
     let searched = page.post("records/search", &json!({"topic": name}));
     assert_eq!(searched.error(), "400 invalid_request");
@@ -126,6 +133,7 @@ fn a_long_name_is_refused_and_not_logged() {
             .status,
         200
     );
+
     let log = node.stop_and_read_log();
     assert!(log.contains("topic/xxx") && log.len() < name.len());
 }
@@ -150,14 +158,12 @@ fn the_reason_of_a_rebalance_names_no_hidden_topic() {
         create_topic(&mut client, name);
     }
     commit(&mut client, "orders", 0);
+
     let member_id = client.call(9, &join_request("g", "")).member_id;
     let reason = StrBytes::from_static_str("assigned [orders-0, salaries-0]");
-    assert_eq!(
-        client
-            .call(9, &join_request("g", &member_id).with_reason(Some(reason)))
-            .error_code,
-        0
-    );
+    let request = join_request("g", &member_id).with_reason(Some(reason));
+    assert_eq!(client.call(9, &request).error_code, 0);
+
     let mut page = Browser::logged_in(&node, "alice", "secret");
     // The sampler may be moving the rebalance from the coordinator to the table.
     until("the reason is shown", || {
@@ -195,6 +201,7 @@ fn another_name_does_not_reveal_a_hidden_subject() {
             _ => (404, json!({})),
         }
     });
+
     let url = ("ottla.console.schema.registry.url", registry.url.as_str());
     let node = sasl::start(&[HERE, AUTHORIZER, ("super.users", "User:ANONYMOUS"), url]);
     let rules = [("salaries", DENY), ("*", ALLOW)].map(|(name, permission)| {
@@ -202,10 +209,12 @@ fn another_name_does_not_reveal_a_hidden_subject() {
             .with_principal(StrBytes::from_static_str("User:alice"))
     });
     assert_eq!(acls::create(&mut node.client(), rules.into()), [0; 2]);
+
     let mut page = Browser::logged_in(&node, "alice", "secret");
     until("the ACLs apply", || {
         page.get("subject?subject=:*:orders-value").status == 200
     });
+
     for query in [
         "salaries-value",
         ":*:salaries-value",
@@ -230,6 +239,7 @@ fn metrics_and_produce_are_served_beside_20_searches_and_20_tails() {
     for _ in 0..20 {
         produce(&mut node.client(), &searched, batch(&[large.as_str(); 25]));
     }
+
     let page = Browser::open(&node);
     let open = |route: &str, query: Value| {
         Vec::from_iter((0..20).map(|_| Stream::open(&page, route, &query)))
@@ -240,14 +250,17 @@ fn metrics_and_produce_are_served_beside_20_searches_and_20_tails() {
             tail.next_line()["item"]["status"]["is_ready"] == true
         });
     }
+
     let searches = open(
         "records/search",
         json!({"topic": "searched", "limit": 1000}),
     );
     assert!(searches.iter().all(|search| search.status == 200));
+
     assert!(!metrics(&node).is_empty());
     produce(&mut node.client(), &followed, batch(&["new"]));
     drop(searches);
+
     for tail in &mut tails {
         until("the tail has the record", || {
             tail.next_line()["item"]["record"].is_object()
@@ -266,14 +279,17 @@ fn a_broker_without_the_controller_reads_no_records_of_other_brokers() {
     let topic = create(&mut leader.client(), "t", &[2]);
     wait_until_led(&[&leader, &node], &topic, 2, &[2]);
     produce(&mut leader.client(), &topic, batch(&["salary"]));
+
     let mut page = Browser::open(&node);
     let mut record = || page.get("record?topic=t&partition=0&offset=0").body;
     until("the record is read", || record().contains("salary"));
+
     controller.close();
     until("the ACLs are stale", || {
         record().contains("may be out of date")
     });
     assert!(!record().contains("salary"));
+
     controller.restart();
     until("the record is read again", || record().contains("salary"));
 }

@@ -20,6 +20,7 @@ use crate::tls::{Authority, Owned, is_believed, set_key_store};
 fn a_secured_cluster_shows_nothing_before_the_login() {
     let node = sasl::start(&[HERE]);
     let mut page = Browser::open(&node);
+
     let session = page.session();
     assert_eq!(
         json!([
@@ -32,6 +33,7 @@ fn a_secured_cluster_shows_nothing_before_the_login() {
     for route in ["topics", "topic", "search?q=a", "node"] {
         assert_eq!(page.get(route).error(), "401 login_required", "{route}");
     }
+
     for (username, password) in [
         ("alice", "wrong"),
         ("mallory", "secret"),
@@ -55,6 +57,7 @@ fn each_login_gets_a_new_session_which_ends_with_the_logout() {
     );
     let mut page = Browser::logged_in(&node, "alice", "secret");
     let mut first = page.clone();
+
     let response = page.log_in("carol", "c");
     assert_eq!(
         response.json()["user"],
@@ -75,6 +78,7 @@ fn each_login_gets_a_new_session_which_ends_with_the_logout() {
     );
     page.session();
     page.change("create-topic/apply", &change).json();
+
     let mut stolen = page.clone();
     assert!(page.post("logout", &json!({})).json()["user"].is_null());
     assert_eq!(stolen.get("topics").error(), "401 login_required");
@@ -84,6 +88,7 @@ fn each_login_gets_a_new_session_which_ends_with_the_logout() {
 fn wrong_passwords_are_slowed_down() {
     let node = sasl::start(&[HERE]);
     let mut page = Browser::open(&node);
+
     let errors: Vec<String> = (0..100)
         .map(|_| page.log_in("alice", "wrong").error())
         .collect();
@@ -109,16 +114,13 @@ fn a_login_needs_tls_which_only_a_trusted_proxy_can_claim() {
         let node = sasl::start(&[everywhere, ("ottla.console.trusted.proxies", proxies)]);
         let mut page = Browser::open(&node);
         assert_eq!(page.log_in("alice", "secret").error(), "403 disabled");
+
         page.set("x-forwarded-proto", "https");
         page.set("origin", "https://localhost:9644");
         let response = page.log_in("alice", "secret");
         assert_eq!(response.status, status, "{proxies}");
-        assert!(
-            response
-                .headers("set-cookie")
-                .iter()
-                .all(|cookie| cookie.contains("Secure"))
-        );
+        let cookies = response.headers("set-cookie");
+        assert!(cookies.iter().all(|cookie| cookie.contains("Secure")));
     }
 }
 
@@ -137,11 +139,13 @@ fn only_a_trusted_proxy_can_pass_a_host_acl_with_a_header() {
             .with_host(StrBytes::from_static_str("10.1.2.3"));
         assert_eq!(acls::create(&mut node.client(), vec![acl]), [0]);
         create_topic(&mut node.client(), "t");
+
         let mut page = Browser::open(&node);
         page.set("x-forwarded-for", "10.1.2.3");
         until("the ACL applies", || {
             page.get("topic?topic=t").status == status
         });
+
         page.set("x-forwarded-for", "10.1.2.3, 10.6.6.6");
         assert_eq!(page.get("topic?topic=t").error(), "403 forbidden");
     }
@@ -154,6 +158,7 @@ fn a_client_certificate_logs_the_user_in() {
     let keystore = folder.path().join("broker.pem");
     fs::write(&keystore, authority.sign("broker").pem).unwrap();
     let node = authority.node(&keystore, &[HERE, ("ottla.console.tls.listener", "ssl")]);
+
     let user = |certificate: Option<&Owned>| {
         let name = ServerName::try_from("localhost").unwrap();
         let session = ClientConnection::new(authority.client(certificate), name).unwrap();
@@ -162,6 +167,7 @@ fn a_client_certificate_logs_the_user_in() {
             "GET /api/v1/session HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
         send(stream, request).json()["user"].clone()
     };
+
     assert!(user(None).is_null());
     let expected = json!({"principal": "User:CN=alice", "method": "certificate"});
     assert_eq!(user(Some(&authority.sign("alice"))), expected);
@@ -177,6 +183,7 @@ fn the_console_follows_a_reload_of_the_key_store() {
     let node = first.node(&keystore, &[HERE, ("ottla.console.tls.listener", "ssl")]);
     let is_signed_by = |authority: &Authority| is_believed(node.console_address(), authority);
     assert!(is_signed_by(&first) && !is_signed_by(&second));
+
     fs::write(&keystore, second.sign("broker").pem).unwrap();
     assert_eq!(set_key_store(&node, &keystore).0, 0);
     until("the console has the new certificate", || {

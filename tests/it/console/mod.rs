@@ -48,8 +48,8 @@ pub struct HttpResponse {
 impl HttpResponse {
     /// Returns the values of a header, whose name is in lower case.
     fn headers(&self, name: &str) -> Vec<&str> {
-        let lines = self.head.lines();
-        lines
+        self.head
+            .lines()
             .filter_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
             .collect()
     }
@@ -82,6 +82,7 @@ fn send(mut stream: impl Read + Write, request: &str) -> HttpResponse {
     stream.write_all(request.as_bytes()).unwrap();
     let mut bytes = Vec::new();
     stream.read_to_end(&mut bytes).unwrap();
+
     let text = String::from_utf8_lossy(&bytes);
     let (head, body) = text.split_once("\r\n\r\n").expect("a response");
     HttpResponse {
@@ -171,6 +172,7 @@ impl Browser {
         self.exchange("POST", route, &body.to_string())
     }
 
+    /// Sends a request to a route below `api/v1/`, and stores the cookies of the response.
     fn exchange(&mut self, method: &str, route: &str, body: &str) -> HttpResponse {
         let response = send(connect(self.address), &self.request(method, route, body));
         for cookie in response.headers("set-cookie") {
@@ -187,15 +189,14 @@ impl Browser {
                 .iter()
                 .map(|(name, value)| format!("{name}: {value}")),
         );
-        let cookies = self
+        let cookies: Vec<String> = self
             .cookies
             .iter()
-            .map(|(name, value)| format!("{name}={value}"));
-        lines.push(format!(
-            "cookie: {}",
-            cookies.collect::<Vec<_>>().join("; ")
-        ));
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        lines.push(format!("cookie: {}", cookies.join("; ")));
         lines.push(format!("content-length: {}", body.len()));
+
         format!("{}\r\nconnection: close\r\n\r\n{body}", lines.join("\r\n"))
     }
 }
@@ -215,12 +216,16 @@ pub fn metrics_at(address: SocketAddr) -> BTreeMap<String, f64> {
         "{}",
         response.head
     );
-    let samples = response.body.lines().filter(|line| !line.starts_with('#'));
-    let samples = samples.map(|line| {
-        let (name, value) = line.rsplit_once(' ').unwrap();
-        (name.to_owned(), value.parse().unwrap())
-    });
-    samples.collect()
+
+    response
+        .body
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .map(|line| {
+            let (name, value) = line.rsplit_once(' ').unwrap();
+            (name.to_owned(), value.parse().unwrap())
+        })
+        .collect()
 }
 
 fn produce(client: &mut Client, topic: &Topic, records: Bytes) {
@@ -234,6 +239,7 @@ fn produce_to_each(client: &mut Client, name: &str, partitions: i32, records: &B
         name: kafka_protocol::messages::TopicName(name.to_owned().into()),
         id: uuid::Uuid::nil(),
     };
+
     for index in 0..partitions {
         let mut request = produce_request(&topic, 12, -1, records.clone());
         request.topic_data[0].partition_data[0].index = index;
@@ -246,6 +252,7 @@ fn produce_to_each(client: &mut Client, name: &str, partitions: i32, records: &B
 /// Commits an offset for the group `readers`.
 pub fn commit(client: &mut Client, topic: &str, offset: i64) {
     find_coordinator(client);
+
     let mut error = commit_offset(client, 9, "readers", topic, offset);
     while is_starting(error) {
         std::thread::sleep(Duration::from_millis(5));

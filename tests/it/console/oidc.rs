@@ -31,12 +31,14 @@ impl Provider {
             signer: Signer::new("key"),
             login: Mutex::default(),
         });
+
         let serving = provider.clone();
         thread::spawn(move || {
             for stream in listener.incoming() {
                 serving.respond(stream.unwrap());
             }
         });
+
         let node = Node::start_with(&[
             HERE,
             ("ottla.console.url", "http://localhost:9644/kafka/"),
@@ -50,6 +52,7 @@ impl Provider {
     fn respond(&self, stream: TcpStream) {
         let mut reader = BufReader::new(stream);
         let mut head = String::new();
+        // The head ends with a line that contains only CRLF.
         while reader.read_line(&mut head).unwrap() > 2 {}
         let length = head
             .lines()
@@ -57,13 +60,15 @@ impl Provider {
         let mut form = vec![0; length.map_or(0, |length| length.parse().unwrap())];
         reader.read_exact(&mut form).unwrap();
         let form = String::from_utf8(form).unwrap();
+
         let url = |path: &str| format!("{}/{path}", self.issuer);
         let body = match head.split(' ').nth(1).unwrap() {
             "/keys" => self.signer.keys(),
             "/token" => {
                 let (challenge, token) = self.login.lock().clone();
                 let hash = digest(&SHA256, parameters(&form)["code_verifier"].as_bytes());
-                json!({"id_token": (BASE64.encode(hash) == challenge).then_some(token)}).to_string()
+                let id_token = (BASE64.encode(hash) == challenge).then_some(token);
+                json!({"id_token": id_token}).to_string()
             }
             _ => json!({
                 "issuer": self.issuer,
@@ -73,6 +78,7 @@ impl Provider {
             })
             .to_string(),
         };
+
         let response = format!(
             "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
@@ -89,6 +95,7 @@ impl Provider {
         let (_, query) = started["url"].as_str().unwrap().split_once('?').unwrap();
         let query = parameters(query);
         assert!(query["redirect_uri"].ends_with("%2Fkafka%2Fapi%2Fv1%2Flogin%2Fcallback"));
+
         let claims =
             json!({"iss": self.issuer, "aud": "console", "nonce": query["nonce"], "email": "a@b"});
         *self.login.lock() = (query["code_challenge"].to_owned(), token(claims));
@@ -119,10 +126,12 @@ fn the_principal_comes_from_the_claim_of_oauthbearer() {
     let (provider, node) = Provider::start();
     let mut page = Browser::open(&node);
     let callback = provider.authorize(&mut page, |claims| provider.sign(&claims));
+
     page.set("sec-fetch-site", "cross-site");
     let response = page.get(&callback);
     assert_eq!(response.headers("location"), ["../../../#/topics"]);
     assert!(response.headers("set-cookie")[0].contains("; Path=/kafka/api/v1;"));
+
     page.set("sec-fetch-site", "same-origin");
     assert_eq!(
         page.session()["user"],
@@ -134,6 +143,7 @@ fn the_principal_comes_from_the_claim_of_oauthbearer() {
 fn tokens_for_other_logins_and_unsigned_ones_are_refused() {
     let (provider, node) = Provider::start();
     let mut page = Browser::open(&node);
+
     for claim in ["aud", "iss", "nonce", "azp"] {
         let callback = provider.authorize(&mut page, |mut claims| {
             claims[claim] = json!("other");
@@ -142,12 +152,12 @@ fn tokens_for_other_logins_and_unsigned_ones_are_refused() {
         let response = page.get(&callback);
         assert_refused(&mut page, &response, "token");
     }
+
     let callback = provider.authorize(&mut page, |claims| {
         let header = BASE64.encode(r#"{"alg":"none"}"#);
-        format!(
-            "{header}.{}.",
-            provider.sign(&claims).split('.').nth(1).unwrap()
-        )
+        let signed = provider.sign(&claims);
+        let payload = signed.split('.').nth(1).unwrap();
+        format!("{header}.{payload}.")
     });
     let response = page.get(&callback);
     assert_refused(&mut page, &response, "token");
@@ -158,10 +168,12 @@ fn a_login_ends_only_in_its_own_browser_and_on_the_page() {
     let (provider, node) = Provider::start();
     let mut victim = Browser::open(&node);
     let mut attacker = Browser::open(&node);
+
     provider.authorize(&mut victim, |claims| provider.sign(&claims));
     let callback = provider.authorize(&mut attacker, |claims| provider.sign(&claims));
     let response = victim.get(&callback);
     assert_refused(&mut victim, &response, "expired");
+
     for return_to in ["//evil", "https://evil", "/\\evil", "#/\r\nx: y"] {
         let response = victim.post("login/oidc", &json!({"return_to": return_to}));
         assert_eq!(response.error(), "400 invalid_request", "{return_to}");

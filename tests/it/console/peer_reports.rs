@@ -30,8 +30,10 @@ fn a_search_reports_that_an_open_transaction_hides_records() {
             progress["partitions"][0]["ends_at_open_transaction"]
         ])
     };
+
     produce(&mut node.client(), &topic, batch(&["plain"]));
     assert_eq!(outcome(false), json!([1, false]));
+
     hang(&node, &topic);
     produce(&mut node.client(), &topic, batch(&["plain"]));
     assert_eq!(outcome(false), json!([1, true]));
@@ -49,6 +51,7 @@ fn a_search_does_not_continue_in_a_new_topic_with_the_same_name() {
     for _ in 0..40 {
         produce(&mut node.client(), &topic, batch(&[large.as_str(); 25]));
     }
+
     let mut page = Browser::open(&node);
     let mut stream = Stream::open(
         &page,
@@ -57,12 +60,14 @@ fn a_search_does_not_continue_in_a_new_topic_with_the_same_name() {
     );
     let mut progress = stream.next_line()["item"]["progress"].take();
     let next = json!({"topic": "t", "cursor": progress["cursor"]});
+
     page.change("delete-topic/apply", &json!({"topic": "t"}))
         .json();
     until("the topic is deleted", || {
         page.get("topic?topic=t").status == 404
     });
     create_topic(&mut node.client(), "t");
+
     while let Value::Object(mut item) = stream.next_line()["item"].take() {
         progress = item["progress"].take();
     }
@@ -75,6 +80,7 @@ fn a_search_does_not_continue_in_a_new_topic_with_the_same_name() {
 fn the_preview_of_a_trim_refuses_compacted_topics_and_negative_times() {
     let node = Node::start_with(&[HERE]);
     let mut page = Browser::open(&node);
+
     for (topic, policy, before, status) in [
         ("a", "compact", json!("end"), 400),
         ("b", "compact,delete", json!("end"), 200),
@@ -85,6 +91,7 @@ fn the_preview_of_a_trim_refuses_compacted_topics_and_negative_times() {
         until("the topic exists", || {
             page.get(&format!("topic?topic={topic}")).status == 200
         });
+
         let response = page.change(
             "trim-topic/preview",
             &json!({"topic": topic, "before": before}),
@@ -102,6 +109,7 @@ fn the_preview_of_an_acl_warns_of_an_asterisk_that_is_no_wildcard() {
         ("super.users", "User:alice;User:ANONYMOUS"),
     ]);
     let mut page = Browser::logged_in(&node, "alice", "secret");
+
     for (name, pattern_type, warns) in [
         ("*", "prefixed", true),
         ("a*", "literal", true),
@@ -131,6 +139,7 @@ fn the_offsets_of_one_topic_are_deleted() {
         create_topic(&mut nodes[0].client(), topic);
         commit(&nodes, "g", topic, 0);
     }
+
     let mut page = Browser::open(&nodes[0]);
     let change = json!({"group": "g", "topic": "old"});
     let applied = page.change("delete-offsets/apply", &change).json();
@@ -139,6 +148,7 @@ fn the_offsets_of_one_topic_are_deleted() {
         page.get("group?group=g").json()["group"]["topics"],
         json!(["kept"])
     );
+
     assert_eq!(
         page.change("delete-offsets/preview", &change).error(),
         "404 not_found"
@@ -154,15 +164,18 @@ fn a_session_survives_the_headers_of_proxies_and_other_applications() {
     let (before, after) = request.split_once("cookie: ").unwrap();
     let token = "x".repeat(12_000);
     let large = format!("authorization: Bearer {token}\r\ncookie: proxy={token}; ");
+
     for headers in [
         large.as_bytes(),
         b"cookie: a=b\r\ncookie: ",
         b"cookie: city=K\xf6ln; ",
     ] {
-        let (mut stream, mut status_line) = (connect(page.address), [0; 12]);
+        let mut stream = connect(page.address);
         stream
             .write_all(&[before.as_bytes(), headers, after.as_bytes()].concat())
             .unwrap();
+
+        let mut status_line = [0; 12];
         stream.read_exact(&mut status_line).unwrap();
         assert_eq!(str::from_utf8(&status_line), Ok("HTTP/1.1 200"));
     }
@@ -183,6 +196,7 @@ fn a_restarting_connector_is_listed_without_topic_tracking() {
     });
     let node = Node::start_with(&[HERE, ("ottla.console.connect.main.url", &worker.url)]);
     let mut page = Browser::open(&node);
+
     let listed = super::connect::connectors(&mut page);
     assert_eq!(listed["items"][0]["state"], "restarting");
     let omission = listed["omissions"][0].to_string();
@@ -190,6 +204,7 @@ fn a_restarting_connector_is_listed_without_topic_tracking() {
         omission.contains("topic.tracking.enable") && !omission.contains("username"),
         "{omission}"
     );
+
     let found = page.get("search?q=db").body;
     assert!(
         found.contains("connector") && !found.contains("tracking"),

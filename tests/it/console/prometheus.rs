@@ -64,6 +64,7 @@ fn metrics_count_requests() {
         let value = value.replace("BYTES", &bytes.to_string()).parse().unwrap();
         assert_eq!(found.get(name), Some(&value), "{name}");
     }
+
     let topic = DeleteTopicState::default().with_name(Some(gone.name.clone()));
     client.call(
         6,
@@ -114,6 +115,7 @@ fn replicas_on_a_failed_disk_are_offline() {
         faults: Some(faults.clone()),
         ..Environment::default()
     });
+
     let mut client = node.client();
     // The controller chooses the log directory, so create topics until one is in the second
     // directory.
@@ -122,16 +124,18 @@ fn replicas_on_a_failed_disk_are_offline() {
         let topic = create_topic(&mut client, &name);
         dirs[1].join(format!("{name}-0")).exists().then_some(topic)
     });
+
     let online = metrics(&node)["kafka_server_replicamanager_partitioncount"] - 1.0;
     faults.is_broken.store(true, Ordering::Relaxed);
     let refused = client.call(12, &produce_request(&lost.unwrap(), 12, -1, batch(&["v"])));
     assert_ne!(refused.responses[0].partition_responses[0].error_code, 0);
+
     let counts = |found: &BTreeMap<String, f64>| {
         ["offlinereplicacount", "partitioncount"]
             .map(|name| found[&format!("kafka_server_replicamanager_{name}")])
     };
-    let until = Instant::now() + Duration::from_secs(10);
-    while counts(&metrics(&node)) != [1.0, online] && Instant::now() < until {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    while counts(&metrics(&node)) != [1.0, online] && Instant::now() < deadline {
         std::thread::sleep(Duration::from_millis(50));
     }
     assert_eq!(counts(&metrics(&node)), [1.0, online]);
@@ -143,6 +147,7 @@ fn damaged_replicas_are_counted() {
     let topic = create_topic(&mut node.client(), "t");
     produce(&mut node.client(), &topic, batch(&["v"]));
     assert_eq!(metrics(&node)["ottla_log_damaged_replicas"], 0.0);
+
     node.restart_after(|data| {
         let segment = data.join("t-0/00000000000000000000.log");
         let bytes = std::fs::read(&segment).unwrap();
@@ -164,17 +169,20 @@ fn a_node_serves_the_documented_metrics() {
     let mut client = node.client();
     create_topic(&mut client, "t");
     commit(&mut client, "t", 0);
+
     let samples = metrics(&node);
     let served: BTreeSet<&str> = samples
         .keys()
         .filter_map(|series| series.split('{').next())
         .collect();
+
     let source = Source {
         file: None,
         overrides: &[],
         environment: &|_| None,
     };
     let catalog = Catalog::of(&BrokerConfig::load(&source).unwrap()).unwrap();
+
     // These need an event, TLS or another broker: see `groups::dead_letters`, `monitoring`,
     // `compat/comparisons/monitoring` and `compat/system/tiered`.
     let optional = "_errors_ _throttle _certificate_ ottla_client_ _balancer_blocked_ \
@@ -191,12 +199,14 @@ fn a_scrape_selects_client_ids_and_names() {
     let mut client = node.client();
     let topic = create_topic(&mut client, "t");
     produce(&mut client, &topic, batch(&["a", "b"]));
+
     // The counts of a closed connection do not wait for the sampler.
     drop(client);
     let records = r#"ottla_client_produced_records_total{principal="User:ANONYMOUS""#;
     until("the records are counted", || {
         metrics(&node).get(&format!("{records}}}")) == Some(&2.0)
     });
+
     for (query, expected) in [
         ("client_ids=true", format!("{records},client_id=").as_str()),
         (
@@ -215,5 +225,6 @@ fn a_scrape_selects_client_ids_and_names() {
         let page = get(&node, &format!("/metrics?{query}")).body;
         assert!(page.contains(expected), "{query}: {page}");
     }
+
     assert_eq!(get(&node, "/metrics?names=other").status, 400);
 }

@@ -31,6 +31,7 @@ fn configured_topics_are_decoded_and_encoded_with_the_descriptor_set() {
         let topic = create_topic(&mut node.client(), name);
         produce(&mut node.client(), &topic, batch(&["\x08\x07", "text"]));
     }
+
     let (found, progress) = search(
         &page,
         &json!({"topic": "orders-eu", "filter": "value.id == 7"}),
@@ -40,6 +41,8 @@ fn configured_topics_are_decoded_and_encoded_with_the_descriptor_set() {
         json!([[r#"{"id":7}"#], "1"])
     );
     assert!(export(&page, "orders-eu", "decoded_json")[0].contains(r#"{"id":7}"#));
+
+    // Without a usable message type, the Protobuf value is shown in Base64.
     for topic in ["orders-new", "other"] {
         assert_eq!(search(&page, &json!({"topic": topic})).0, ["text", "CAc="]);
     }
@@ -61,6 +64,7 @@ fn configured_topics_are_decoded_and_encoded_with_the_descriptor_set() {
     let as_bytes =
         json!({"topic": "orders-eu", "filter": r#"key == "k""#, "value_encoding": "bytes"});
     assert_eq!(search(&page, &as_bytes).0, ["CAk="; 2]);
+
     for (topic, error) in [
         ("orders-eu", "400 invalid_request"),
         ("orders-new", "503 unavailable"),

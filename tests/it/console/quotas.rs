@@ -24,6 +24,7 @@ fn start(record_bytes: usize) -> [Node; 3] {
     ];
     let console = join_with(&at, "2", &settings);
     let other = join_with(&at, "3", &settings[..1]);
+
     for (name, id, leader) in [("local", 2, &console), ("remote", 3, &other)] {
         let topic = create_with(&mut console.client(), name, &[id], 1);
         wait_until_led(&[&console, &other], &topic, id, &[id]);
@@ -48,15 +49,18 @@ fn writes_obey_the_quota_and_name_their_user() {
         let [_controller, console, _other] = start(1);
         let mut page = Browser::open(&console);
         let record = json!({"topic": topic, "value": {"text": "x".repeat(500_000)}});
+
         set_quota(&console, "producer_byte_rate", Some(1000.0));
         until("a write is refused", || {
             let response = page.change("produce-record/apply", &record);
             response.status == 429 && response.body.contains("producer_byte_rate")
         });
+
         set_quota(&console, "producer_byte_rate", None);
         until("the quota is removed", || {
             page.change("produce-record/apply", &record).status == 200
         });
+
         if topic == "remote" {
             until("the producer is listed", || {
                 page.get("topic/producers?topic=remote")
@@ -72,6 +76,7 @@ fn a_throttled_reader_is_refused_instead_of_holding_a_connection() {
     for topic in ["local", "remote"] {
         let [_controller, console, _other] = start(500_000);
         let mut page = Browser::open(&console);
+
         set_quota(&console, "consumer_byte_rate", Some(1000.0));
         // The throttle time of one record is several minutes, far longer than the timeout of a
         // response.
@@ -106,6 +111,7 @@ fn searches_adapt_to_a_small_share() {
     ];
     let node = Node::start_with(&settings);
     let mut page = Browser::open(&node);
+
     // The newest matches of all partitions exceed the share of 24 MiB, and so do eight of the large
     // batches.
     for (name, partitions, records, record_bytes) in
@@ -120,6 +126,7 @@ fn searches_adapt_to_a_small_share() {
             partitions,
             &batch(&vec![value.as_str(); records]),
         );
+
         let (found, _) = search(&page, &json!({"topic": name}));
         assert_eq!(found.len(), 50.min(partitions as usize * records), "{name}");
     }

@@ -28,6 +28,7 @@ impl Stream {
         let mut stream = connect(page.address);
         let request = page.request("POST", route, &body.to_string());
         stream.write_all(request.as_bytes()).unwrap();
+
         let mut reader = BufReader::new(stream);
         let mut status_line = String::new();
         reader.read_line(&mut status_line).unwrap();
@@ -126,6 +127,7 @@ fn a_search_covers_other_brokers_names_missing_ones_and_obeys_the_quota() {
     let mut leader = join_with(&at, "3", &[]);
     let topic = create_with(&mut console.client(), "t", &[3], 1);
     wait_until_led(&[&console, &leader], &topic, 3, &[3]);
+
     let values: Vec<String> = (0..3000)
         .map(|n| format!(r#"{{"n":{n},"id":"Order-{n}."}}"#))
         .collect();
@@ -133,6 +135,7 @@ fn a_search_covers_other_brokers_names_missing_ones_and_obeys_the_quota() {
         let chunk: Vec<&str> = chunk.iter().map(String::as_str).collect();
         produce(&mut leader.client(), &topic, batch(&chunk));
     }
+
     let page = Browser::open(&console);
     for filter in ["order-0.", "value.n == 0"] {
         let (found, progress) = search(&page, &json!({"topic": "t", "filter": filter}));
@@ -141,6 +144,7 @@ fn a_search_covers_other_brokers_names_missing_ones_and_obeys_the_quota() {
             (&values[..1], &json!(true))
         );
     }
+
     let (first, progress) = search(&page, &json!({"topic": "t", "limit": 2}));
     assert_eq!(progress["partitions"][0]["searched"], "2");
     let next = json!({"topic": "t", "limit": 2, "cursor": progress["cursor"]});
@@ -163,11 +167,8 @@ fn a_search_covers_other_brokers_names_missing_ones_and_obeys_the_quota() {
         let mut stream = Stream::open(&page, "records/search", &json!({"topic": "t"}));
         stream.next_line();
         std::thread::sleep(std::time::Duration::from_millis(100));
-        console
-            .client()
-            .call(12, &fetch_request(&local, 12, 0, 0))
-            .throttle_time_ms
-            > 0
+        let response = console.client().call(12, &fetch_request(&local, 12, 0, 0));
+        response.throttle_time_ms > 0
     });
     assert_eq!(quota(None), 0);
 
@@ -184,6 +185,7 @@ fn a_cancelled_search_continues_without_duplicates() {
     let large = "x".repeat(40_000);
     produce(&mut node.client(), &topic, batch(&[large.as_str(); 20]));
     let page = Browser::open(&node);
+
     let mut offsets = Vec::new();
     let mut cursor = Value::Null;
     let mut requests = 0;
@@ -196,8 +198,10 @@ fn a_cancelled_search_continues_without_duplicates() {
             assert_eq!(record["value"]["is_truncated"], true);
             offsets.push(record["offset"].as_str().unwrap().parse::<i64>().unwrap());
         }
-        (cursor, requests) = (chunk["progress"]["cursor"].clone(), requests + 1);
+        cursor = chunk["progress"]["cursor"].clone();
+        requests += 1;
     }
+
     assert!(
         requests > 1 && offsets.iter().copied().eq(0..20),
         "{offsets:?}"
@@ -216,6 +220,7 @@ fn records_are_encoded_decoded_and_searched_with_their_schema() {
     ]);
     let topic = create_topic(&mut node.client(), "t");
     let mut page = Browser::open(&node);
+
     let order = r#"{"id":9007199254740993,"prices":[]}"#;
     let change = json!({
         "topic": "t",
@@ -230,12 +235,10 @@ fn records_are_encoded_decoded_and_searched_with_their_schema() {
         written.len() == 2 && written[0] == written[1],
         "{written:?}"
     );
+
     let invalid = json!({"topic": "t", "value": {"text": r#"{"id":1,"prices":[true]}"#}});
-    assert!(
-        page.change("produce-record/preview", &invalid)
-            .body
-            .contains("prices[0]")
-    );
+    let refused = page.change("produce-record/preview", &invalid);
+    assert!(refused.body.contains("prices[0]"));
 
     // An array of 2^31 decimals.
     let hostile = batch_of(&[""], |record| {
@@ -247,6 +250,7 @@ fn records_are_encoded_decoded_and_searched_with_their_schema() {
         assert_eq!(found, [order; 2]);
         assert_eq!(progress["undecodable"], "1");
     }
+
     let mut value = |query: &str| {
         page.get(&format!("record?topic=t&partition=0&{query}"))
             .json()["value"]
@@ -260,6 +264,7 @@ fn records_are_encoded_decoded_and_searched_with_their_schema() {
         "404 not_found"
     );
     assert!(export(&page, "t", "decoded_json")[0].contains(order));
+
     for filter in ["value.id = 1", &"(".repeat(10_000)] {
         let response = page.post("records/search", &json!({"topic": "t", "filter": filter}));
         assert_eq!(response.error(), "400 invalid_request");
@@ -274,11 +279,13 @@ fn a_search_fails_if_the_registry_is_unavailable() {
     ]);
     let topic = create_topic(&mut node.client(), "t");
     produce(&mut node.client(), &topic, batch(&["\0\0\0\0\x01a"]));
+
     let mut page = Browser::open(&node);
     let body = page
         .post("records/search", &json!({"topic": "t", "filter": "a"}))
         .body;
     assert!(body.contains(r#""code":"unavailable""#), "{body}");
+
     let (records, _) = read(&page, "records/search", &json!({"topic": "t"}));
     assert!(records[0]["value"]["problem"].is_string());
 }
@@ -294,6 +301,7 @@ fn copies_and_exports_keep_the_bytes() {
     .json();
     let [queue, ..] =
         ["queue", "copy", "import"].map(|name| create_topic(&mut node.client(), name));
+
     let letters = batch_of(&["a\nb", "skipped", "c", ""], |record| {
         record.key = Some(Bytes::from_static(b"=cmd()"));
         record.value = record.value.take().filter(|value| !value.is_empty());
@@ -310,6 +318,7 @@ fn copies_and_exports_keep_the_bytes() {
     });
     produce(&mut node.client(), &queue, letters);
     let originals = contents(&page, "queue");
+
     let change = |to: &str, offsets: &[&str]| {
         let records = offsets
             .iter()
@@ -325,6 +334,7 @@ fn copies_and_exports_keep_the_bytes() {
     );
     let mut expected = [0, 2, 0, 2].map(|index| originals[index].clone());
     assert_eq!(contents(&page, "copy"), expected);
+
     apply_twice(
         &node,
         &mut page,
@@ -336,6 +346,7 @@ fn copies_and_exports_keep_the_bytes() {
         .iter_mut()
         .for_each(|record| record["partition"] = json!(3));
     assert_eq!(contents(&page, "orders"), expected);
+
     for (name, change, error) in [
         (
             "return-dead-letters",
@@ -367,6 +378,7 @@ fn check_exports(node: &Node, page: &Browser) {
         &format!("ottla produce import --json <<'END'\n{lines}\nEND"),
     );
     assert_eq!(contents(page, "import"), contents(page, "queue"));
+
     let expected = concat!(
         r#"0,0,2023-11-14T22:13:20.000Z,"'=cmd()","a\nb","#,
         r#""__dlq.errors.topic=orders, __dlq.errors.partition=3, h=base64:/w==""#,
@@ -384,6 +396,7 @@ fn a_named_schema_is_never_replaced_by_text() {
         let node = Node::start_with(settings);
         create_topic(&mut node.client(), "plain");
         let mut page = Browser::open(&node);
+
         let mut is_accepted = |value: Value| {
             let change = json!({"topic": "plain", "value": value});
             page.change("produce-record/preview", &change).status == 200
@@ -401,6 +414,7 @@ fn copies_to_a_compacted_topic_need_its_name() {
     let mut page = Browser::open(&node);
     let compacted = json!({"topic": "table", "settings": {"cleanup.policy": "compact"}});
     page.change("create-topic/apply", &compacted).json();
+
     for (to, confirm) in [("t", Value::Null), ("table", json!("table"))] {
         let copy = json!({"topic": "t", "to": to, "records": [{"partition": 0, "offset": "0"}]});
         assert_eq!(
@@ -417,6 +431,7 @@ fn only_the_chosen_partitioner_places_a_key() {
     let table =
         json!({"topic": "table", "partitions": 6, "settings": {"cleanup.policy": "compact"}});
     page.change("create-topic/apply", &table).json();
+
     let source = create_topic(&mut node.client(), "source");
     let keyed = batch_of(&["a"], |record| record.key = Some(Bytes::from_static(b"a")));
     produce(&mut node.client(), &source, keyed);
@@ -448,16 +463,16 @@ fn a_tail_sends_only_new_matches() {
     let topic = create_topic(&mut node.client(), "t");
     produce(&mut node.client(), &topic, batch(&["old match"]));
     let query = json!({"topic": "t", "filter": "match"});
+
     let mut tail = Stream::open(&Browser::open(&node), "records/tail", &query);
     until("the tail is ready", || {
         tail.next_line()["item"]["status"]["is_ready"] == true
     });
+
     produce(&mut node.client(), &topic, batch(&["other", "new match"]));
     let mut records = (0..60).map(|_| tail.next_line()["item"]["record"].take());
-    assert_eq!(
-        records.find(Value::is_object).unwrap()["value"]["text"],
-        "new match"
-    );
+    let first = records.find(Value::is_object).unwrap();
+    assert_eq!(first["value"]["text"], "new match");
 }
 
 #[test]
@@ -472,6 +487,7 @@ fn records_and_export_can_be_switched_off() {
         let topic = create_topic(&mut node.client(), "t");
         produce(&mut node.client(), &topic, batch(&["a"]));
         let mut page = Browser::open(&node);
+
         let exported = page.post("records/export", &json!({"search": query, "format": "csv"}));
         assert!(exported.error() == "403 disabled" && exported.body.contains(key));
         let download = json!({"topic": "t", "partition": 0, "offset": "0"});
@@ -479,6 +495,7 @@ fn records_and_export_can_be_switched_off() {
             page.post("records/download", &download).error(),
             "403 disabled"
         );
+
         let statuses = [
             page.get("record?topic=t&partition=0&offset=0").status,
             page.post("records/search", &query).status,
