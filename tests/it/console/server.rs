@@ -12,6 +12,7 @@ use crate::records::create_topic;
 #[test]
 fn the_page_is_cached_compressed_and_runs_only_its_own_scripts() {
     let node = Node::start_with(&[HERE]);
+
     let page = get(&node, "/");
     assert_eq!(page.status, 200);
     let policy = page.headers("content-security-policy")[0];
@@ -28,6 +29,7 @@ fn the_page_is_cached_compressed_and_runs_only_its_own_scripts() {
     for absolute in ["=\"/", "src=\"http"] {
         assert!(!page.body.contains(absolute), "{absolute}");
     }
+
     let with = |header: &str| {
         let request =
             format!("GET / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n{header}\r\n\r\n");
@@ -42,6 +44,7 @@ fn the_page_is_cached_compressed_and_runs_only_its_own_scripts() {
         with("Accept-Encoding: br, gzip").headers("content-encoding"),
         ["gzip"]
     );
+
     for path in ["/api/v1/nothing", "/api/topics", "/../index.html"] {
         assert_eq!(get(&node, path).error(), "404 not_found", "{path}");
     }
@@ -56,6 +59,7 @@ fn only_the_nodes_own_names_get_responses() {
     assert_eq!(status("kafka.example.com"), 200);
     assert_eq!(status("evil.example.com:9644"), 421);
     assert_eq!(status(""), 421);
+
     let long = "x".repeat(40_000);
     let request = format!("GET /{long} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     let refused = send(connect(node.console_address()), &request);
@@ -67,6 +71,7 @@ fn other_sites_cannot_make_changes_without_a_login_either() {
     let node = Node::start_with(&[HERE]);
     let mut page = Browser::open(&node);
     let change = json!({"topic": "t"});
+
     for (header, value) in [
         ("origin", Some("http://evil.example.com")),
         ("origin", Some("http://localhost:9645")),
@@ -85,6 +90,7 @@ fn other_sites_cannot_make_changes_without_a_login_either() {
         let response = forged.change("create-topic/apply", &change);
         assert_eq!(response.error(), "403 csrf", "{header}: {value:?}");
     }
+
     assert_eq!(page.get("topics").json()["total"], 0);
     page.change("create-topic/apply", &change).json();
 }
@@ -98,6 +104,7 @@ fn changes_without_a_login_need_an_open_cluster_and_a_loopback_listener() {
     ] {
         let node = Node::start_with(&[HERE, setting]);
         let mut page = Browser::open(&node);
+
         assert!(
             page.session()["read_only_reason"].is_string(),
             "{setting:?}"
@@ -117,6 +124,7 @@ fn a_setting_allows_changes_from_other_machines_only_on_an_open_cluster() {
     for (principal, status) in [("", 200), ("User:console", 403)] {
         let node =
             Node::start_with(&[&settings[..], &[("ottla.console.principal", principal)]].concat());
+
         let response = Browser::open(&node).change("create-topic/apply", &json!({"topic": "t"}));
         assert_eq!(response.status, status, "{}", response.body);
     }
@@ -128,6 +136,7 @@ fn a_used_console_port_does_not_prevent_the_start() {
     let taken = first.console_address().to_string();
     let second = Node::start_with(&[("ottla.console.listeners", &taken)]);
     create_topic(&mut second.client(), "t");
+
     assert!(second.has_no_console());
     assert_eq!(get(&first, "/api/v1/session").status, 200);
 }
@@ -136,8 +145,10 @@ fn a_used_console_port_does_not_prevent_the_start() {
 fn idle_connections_do_not_block_other_clients() {
     let _turn = many_descriptors();
     let node = Node::start_with(&[HERE]);
+
     let hanging: Vec<TcpStream> = (0..100).map(|_| connect(node.console_address())).collect();
     assert_eq!(get(&node, "/api/v1/session").status, 200);
+
     drop(hanging);
     assert_eq!(get(&node, "/api/v1/session").status, 200);
 }

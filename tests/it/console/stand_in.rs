@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 /// Part of every secret.
 pub const MARKER: &str = "MARKER";
 
+/// An HTTP server on a local port that records the requests that it receives.
 pub struct StandIn {
     pub url: String,
     /// Method and target, and the JSON body, of each request.
@@ -24,14 +25,17 @@ impl StandIn {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let requests = Arc::new(Mutex::new(Vec::new()));
+
         let received = requests.clone();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().map_while(Result::ok) {
                 let Some((request, json)) = read_request(&stream) else {
                     continue;
                 };
+
                 let (status, body) = respond(&request, &json);
                 received.lock().push((request, json));
+
                 let location = body.as_str().unwrap_or("/");
                 let body = body.to_string();
                 let head = format!(
@@ -43,6 +47,7 @@ impl StandIn {
                     .ok();
             }
         });
+
         Self { url, requests }
     }
 
@@ -52,9 +57,10 @@ impl StandIn {
         Self::start(move |request, body| {
             let response =
                 worker(&topics, request, body).or_else(|| registry(&topics, request, body));
-            response.map_or((404, json!({"message": "not found"})), |response| {
-                (200, response)
-            })
+            match response {
+                Some(response) => (200, response),
+                None => (404, json!({"message": "not found"})),
+            }
         })
     }
 
@@ -71,15 +77,18 @@ impl StandIn {
     }
 }
 
+/// Returns the method and the target of a request, and its body, which is null unless it is JSON.
 fn read_request(stream: &TcpStream) -> Option<(String, Value)> {
     let mut reader = BufReader::new(stream);
     let lines = reader.by_ref().lines().map_while(Result::ok);
     let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+
     let length = head
         .iter()
         .find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
     reader.read_exact(&mut body).ok()?;
+
     let request = head.first()?.strip_suffix(" HTTP/1.1")?;
     Some((
         request.to_owned(),
@@ -87,6 +96,7 @@ fn read_request(stream: &TcpStream) -> Option<(String, Value)> {
     ))
 }
 
+/// Responds as a Connect worker does. Returns `None` for an unknown route.
 fn worker(topics: &[String], request: &str, body: &Value) -> Option<Value> {
     let info = json!({"type": "sink", "config": {
         "name": "db",
@@ -98,6 +108,7 @@ fn worker(topics: &[String], request: &str, body: &Value) -> Option<Value> {
         "login": "typed-MARKER",
         "url": "postgres://app:url-MARKER@host/db",
     }});
+
     let trace = format!(
         "a.ConnectException: task failed\n\tat a.Task.put(Task.java:74)\nCaused by: \
          java.sql.SQLException: typed-MARKER cannot write {}-0.\n\tat \
@@ -108,12 +119,14 @@ fn worker(topics: &[String], request: &str, body: &Value) -> Option<Value> {
         "connector": {"state": "STOPPED", "worker_id": "w:8083"},
         "tasks": [{"id": 0, "state": "FAILED", "worker_id": "w:8083", "trace": trace}],
     });
+
     let offset = |topic: &String| {
         json!({
             "partition": {"kafka_topic": topic, "kafka_partition": 0},
             "offset": {"kafka_offset": 9_007_199_254_740_993_i64},
         })
     };
+
     Some(match request {
         "GET /connectors?expand=status&expand=info" => {
             json!({"db": {"info": info, "status": status}})
@@ -129,9 +142,11 @@ fn worker(topics: &[String], request: &str, body: &Value) -> Option<Value> {
             json!([{"name": "login", "type": "PASSWORD", "default_value": "default-MARKER"}])
         }
         "PUT /connector-plugins/Jdbc/config/validate" => {
-            let errors = Vec::from_iter(
-                (body["table"] == "invalid").then(|| format!("{} is refused", body["login"])),
-            );
+            let mut errors = Vec::new();
+            if body["table"] == "invalid" {
+                errors.push(format!("{} is refused", body["login"]));
+            }
+
             let value = json!({
                 "name": "login",
                 "value": body["login"],
@@ -156,6 +171,7 @@ fn registry(topics: &[String], request: &str, body: &Value) -> Option<Value> {
     let (method, path) = request.split_once(" /")?;
     let segments: Vec<&str> = path.split('/').collect();
     let exists = |subject: &str| subjects.iter().any(|known| known == subject);
+
     Some(match (method, segments.as_slice()) {
         ("GET", ["subjects"]) => json!(subjects),
         ("GET", ["subjects", subject, "versions"]) if exists(subject) => json!([1, 2]),

@@ -31,6 +31,7 @@ impl Watch {
         let mut stream = connect(page.address);
         let request = page.request("GET", "topic/watch?topic=t", "");
         stream.write_all(request.as_bytes()).unwrap();
+
         let mut reader = BufReader::new(stream);
         let mut status_line = String::new();
         reader.read_line(&mut status_line).unwrap();
@@ -71,6 +72,7 @@ fn a_stream_ends_when_its_acl_or_its_user_is_deleted() {
         0
     );
     let topic = create_topic(&mut client, "t");
+
     let mut of_alice = Watch::open(&Browser::logged_in(&node, "alice", "secret"));
     let mut of_dave = Watch::open(&Browser::logged_in(&node, "dave", "d"));
     let end_offset =
@@ -107,8 +109,10 @@ fn polling_and_streams_do_not_delay_the_idle_logout() {
         clock: clock.clone(),
         ..Environment::default()
     });
+
     create_topic(&mut node.client(), "t");
-    let [mut unattended, mut used] = [(); 2].map(|()| Browser::logged_in(&node, "alice", "secret"));
+    let mut unattended = Browser::logged_in(&node, "alice", "secret");
+    let mut used = Browser::logged_in(&node, "alice", "secret");
 
     clock.advance(TWENTY_MINUTES_MS);
     unattended.get("node").json();
@@ -130,6 +134,7 @@ fn streams_count_towards_the_budget_and_end_with_their_connection() {
     create_topic(&mut node.client(), "t");
     let page = Browser::open(&node);
     let is_accepted = |watch: &Watch| watch.status_line.contains(" 200 ");
+
     let mut open: Vec<Watch> = (0..100)
         .map(|_| Watch::open(&page))
         .take_while(is_accepted)
@@ -137,11 +142,13 @@ fn streams_count_towards_the_budget_and_end_with_their_connection() {
     assert!((90..=96).contains(&open.len()), "{}", open.len());
     assert!(Watch::open(&page).status_line.contains(" 429 "));
     assert_eq!(get(&node, "/metrics").status, 200);
+
     assert_eq!(
         open[0].next_line()["type"],
         "item",
         "the oldest stream is still open"
     );
+
     open.pop();
     until("the closed stream has ended", || {
         is_accepted(&Watch::open(&page))

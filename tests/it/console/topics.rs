@@ -28,6 +28,7 @@ fn lists_are_filtered_sorted_and_paged() {
         let topic = create_topic(&mut client, name);
         produce(&mut client, &topic, batch(values));
     }
+
     let mut page = Browser::open(&node);
     for (route, expected) in [
         ("topics", &["Orders", "other", "reorders"][..]),
@@ -42,6 +43,7 @@ fn lists_are_filtered_sorted_and_paged() {
     ] {
         assert_eq!(names(&page.get(route).json()), expected, "{route}");
     }
+
     let first = page.get("topics?limit=1").json();
     assert_eq!(
         json!([
@@ -51,6 +53,7 @@ fn lists_are_filtered_sorted_and_paged() {
         ]),
         json!([3, "3", []])
     );
+
     assert_eq!(
         page.get("topics?sort=colour").error(),
         "400 invalid_request"
@@ -62,6 +65,7 @@ fn lists_are_filtered_sorted_and_paged() {
 fn a_preview_changes_nothing_and_a_destructive_change_needs_the_name() {
     let node = Node::start_with(&[HERE]);
     let mut page = Browser::open(&node);
+
     let create =
         json!({"topic": "t", "partitions": 2, "settings": {"retention.ms": "9007199254740993"}});
     let preview = page.change("create-topic/preview", &create).json();
@@ -70,6 +74,7 @@ fn a_preview_changes_nothing_and_a_destructive_change_needs_the_name() {
         "ottla topic create t --partitions 2 -c retention.ms=9007199254740993"
     );
     assert_eq!(page.get("topic?topic=t").status, 404);
+
     page.change("create-topic/apply", &create).json();
     assert_eq!(
         page.change("create-topic/preview", &create).error(),
@@ -85,6 +90,7 @@ fn a_preview_changes_nothing_and_a_destructive_change_needs_the_name() {
         page.change("edit-topic-settings/preview", &invalid).error(),
         "400 invalid_request"
     );
+
     let lower = json!({"topic": "t", "settings": {"retention.ms": "86400000"}});
     let preview = page.change("edit-topic-settings/preview", &lower).json();
     let difference = json!({"name": "retention.ms", "old": "9007199254740993", "new": "86400000"});
@@ -92,6 +98,7 @@ fn a_preview_changes_nothing_and_a_destructive_change_needs_the_name() {
         json!([preview["differences"], preview["confirm"]]),
         json!([[difference], "t"])
     );
+
     for (name, change) in [
         ("edit-topic-settings", &lower),
         ("delete-topic", &json!({"topic": "t"})),
@@ -100,26 +107,23 @@ fn a_preview_changes_nothing_and_a_destructive_change_needs_the_name() {
         let response = page.post(&format!("changes/{name}/apply"), &body);
         assert_eq!(response.error(), "400 confirmation_required");
     }
+
     page.change("edit-topic-settings/apply", &lower).json();
     until("the setting has its new value", || {
         let listed = page.get("topic/settings?topic=t").json();
-        listed["settings"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .any(|setting| {
-                let found = json!([
-                    setting["name"],
-                    setting["value"],
-                    setting["default"],
-                    setting["source"]
-                ]);
-                found == json!(["retention.ms", "86400000", "604800000", "topic"])
-            })
+        let settings = listed["settings"].as_array().unwrap();
+        settings.iter().any(|setting| {
+            setting["name"] == "retention.ms"
+                && setting["value"] == "86400000"
+                && setting["default"] == "604800000"
+                && setting["source"] == "topic"
+        })
     });
+
     page.change("add-partitions/apply", &json!({"topic": "t", "total": 3}))
         .json();
     assert_eq!(page.get("topic?topic=t").json()["topic"]["partitions"], 3);
+
     page.change("delete-topic/apply", &json!({"topic": "t"}))
         .json();
     assert_eq!(page.get("topic?topic=t").status, 404);
@@ -129,6 +133,7 @@ fn a_preview_changes_nothing_and_a_destructive_change_needs_the_name() {
 fn the_reset_of_a_misspelled_setting_is_refused() {
     let node = Node::start_with(&[HERE]);
     create_topic(&mut node.client(), "t");
+
     let change = json!({"topic": "t", "settings": {"retension.ms": null}});
     let response = Browser::open(&node).change("edit-topic-settings/preview", &change);
     assert_eq!(response.error(), "400 invalid_request");
@@ -150,10 +155,12 @@ fn figures_come_from_other_brokers_and_are_unknown_without_them() {
     for value in ["a", "b", "c"] {
         write(&other, &topic, value);
     }
+
     let mut page = Browser::open(&own);
     let trim = json!({"topic": "far", "before": {"offset": "2"}});
     let applied = page.change("trim-topic/apply", &trim).json();
     assert_eq!(applied["consequences"], json!(["Deletes about 2 records."]));
+
     let shown = page.get("topic?topic=far").json();
     let partition = &shown["partitions"][0];
     assert_eq!(
@@ -208,6 +215,7 @@ fn an_omission_names_the_permission_that_the_node_lacks() {
     let _other = join_with(&at, "3", &[AUTHORIZER]);
     let topic = create_with(&mut own.client(), "far", &[3], 1);
     wait_until_led(&[&own], &topic, 3, &[3]);
+
     let shown = Browser::open(&own).get("topic?topic=far").json();
     for (index, permission) in [(0_usize, "Describe on cluster"), (1, "Describe on topic")] {
         let omission = &shown["omissions"][index];
@@ -232,19 +240,18 @@ fn a_change_is_refused_if_its_preview_is_out_of_date() {
         let preview = page.change(&format!("{name}/preview"), change).json();
         json!({"change": change, "confirm": "t", "fingerprint": preview["fingerprint"]})
     };
+
+    // New records do not make the preview of a trim out of date.
     let trim = previewed(
         &mut page,
         "trim-topic",
         &json!({"topic": "t", "before": "end"}),
     );
     produce(&mut node.client(), &topic, batch(&["a"]));
-    assert!(
-        page.post("changes/trim-topic/apply", &trim)
-            .json()
-            .to_string()
-            .contains("until you confirm")
-    );
+    let applied = page.post("changes/trim-topic/apply", &trim).json();
+    assert!(applied.to_string().contains("until you confirm"));
 
+    // A new partition makes the preview of a deletion out of date.
     let delete = json!({"topic": "t"});
     let stale = previewed(&mut page, "delete-topic", &delete);
     page.change("add-partitions/apply", &json!({"topic": "t", "total": 2}))
@@ -256,6 +263,7 @@ fn a_change_is_refused_if_its_preview_is_out_of_date() {
         page.post("changes/delete-topic/apply", &stale).error(),
         "409 conflict"
     );
+
     let current = previewed(&mut page, "delete-topic", &delete);
     page.post("changes/delete-topic/apply", &current).json();
 }

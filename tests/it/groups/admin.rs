@@ -19,11 +19,13 @@ fn groups_are_described_in_all_versions() {
     find_coordinator(&mut client);
     let member = join(&mut client, 9, "g");
     sync(&mut client, 5, &member, b"mine");
+
     for version in 0..=6 {
         let request = DescribeGroupsRequest::default()
             .with_groups(vec![group("nobody"), group("g")])
             .with_include_authorized_operations(version >= 3);
         let response = client.call(version, &request);
+
         let missing = &response.groups[0];
         assert_eq!(missing.group_id, group("nobody"));
         assert_eq!(missing.group_state.as_str(), "Dead");
@@ -33,6 +35,7 @@ fn groups_are_described_in_all_versions() {
             ErrorCode::GroupIdNotFound
         };
         assert_eq!(missing.error_code, code(error), "v{version}");
+
         let described = &response.groups[1];
         assert_eq!(
             (described.error_code, described.group_state.as_str()),
@@ -45,6 +48,7 @@ fn groups_are_described_in_all_versions() {
             ),
             ("consumer", "range")
         );
+
         assert_eq!(described.members.len(), 1);
         let described = &described.members[0];
         assert_eq!(
@@ -62,6 +66,7 @@ fn groups_are_listed_in_all_versions() {
     let node = start();
     let mut client = node.client();
     assert_eq!(client.call(5, &ListGroupsRequest::default()).groups, []);
+
     create_topic(&mut client, "t");
     find_coordinator(&mut client);
     for i in 0..10 {
@@ -69,6 +74,7 @@ fn groups_are_listed_in_all_versions() {
     }
     let member = join(&mut client, 9, "stable");
     sync(&mut client, 5, &member, b"");
+
     for version in 0..=5 {
         let response = client.call(version, &ListGroupsRequest::default());
         assert_eq!(
@@ -77,6 +83,7 @@ fn groups_are_listed_in_all_versions() {
             "v{version}"
         );
     }
+
     let filtered = |states: &[&str], types: &[&str]| {
         ListGroupsRequest::default()
             .with_states_filter(states.iter().map(|state| text(state)).collect())
@@ -92,6 +99,7 @@ fn groups_are_listed_in_all_versions() {
         ),
         ("Stable", "classic")
     );
+
     assert_eq!(
         client
             .call(5, &filtered(&["Empty"], &["Classic"]))
@@ -110,6 +118,7 @@ fn only_empty_groups_are_deleted() {
     find_coordinator(&mut client);
     let member = join(&mut client, 9, "g");
     assert_eq!(commit(&mut client, 9, "h", "t", 5), 0);
+
     let delete = |ids: &[&str]| {
         DeleteGroupsRequest::default().with_groups_names(ids.iter().map(|id| group(id)).collect())
     };
@@ -127,6 +136,7 @@ fn only_empty_groups_are_deleted() {
     ];
     assert_eq!(results, expected);
     assert_eq!(fetch(&mut client, 9, "h", "t"), (-1, 0));
+
     assert_eq!(leave(&mut client, 5, &member), 0);
     for version in 0..=1 {
         let response = client.call(version, &delete(&["g"]));
@@ -151,6 +161,7 @@ fn offsets_are_deleted_unless_a_member_reads_the_topic() {
     }
     let member = join(&mut client, 9, "g");
     sync(&mut client, 5, &member, b"");
+
     let of_topic = |name: &str| {
         let partition = OffsetDeleteRequestPartition::default().with_partition_index(0);
         OffsetDeleteRequestTopic::default()
@@ -161,6 +172,7 @@ fn offsets_are_deleted_unless_a_member_reads_the_topic() {
         .with_group_id(group("g"))
         .with_topics(vec![of_topic("t"), of_topic("u"), of_topic("unknown")]);
     let response = client.call(0, &request);
+
     let errors: Vec<i16> = response
         .topics
         .iter()
@@ -174,6 +186,7 @@ fn offsets_are_deleted_unless_a_member_reads_the_topic() {
     assert_eq!(errors, expected.map(code));
     assert_eq!(fetch(&mut client, 9, "g", "t"), (5, 0));
     assert_eq!(fetch(&mut client, 9, "g", "u"), (-1, 0));
+
     let nobody = client.call(0, &request.with_group_id(group("nobody")));
     assert_eq!(nobody.error_code, code(ErrorCode::GroupIdNotFound));
 }

@@ -17,6 +17,7 @@ use kafka_protocol::messages::{
 use ottla_base::{ErrorCode, Uuid};
 use test_client::{Client, TIMEOUT};
 
+use super::share::GROUP_RESOURCE;
 use super::{code, create_topic, find_coordinator, group, is_starting, text, topic};
 use crate::node::Node;
 
@@ -47,14 +48,14 @@ impl Member {
 
     /// Returns a heartbeat request with all fields set.
     fn request(&self, topic_id: Uuid) -> ConsumerGroupHeartbeatRequest {
-        let owned = TopicPartitions::default()
-            .with_topic_id(topic_id)
-            .with_partitions(self.owned.clone());
-        let owned = if self.owned.is_empty() {
-            vec![]
-        } else {
-            vec![owned]
-        };
+        let mut owned = Vec::new();
+        if !self.owned.is_empty() {
+            let partitions = TopicPartitions::default()
+                .with_topic_id(topic_id)
+                .with_partitions(self.owned.clone());
+            owned.push(partitions);
+        }
+
         ConsumerGroupHeartbeatRequest::default()
             .with_group_id(group("g"))
             .with_member_id(text(&self.id))
@@ -75,6 +76,7 @@ impl Member {
         if response.error_code != 0 {
             return response;
         }
+
         self.epoch = response.member_epoch;
         if let Some(assignment) = &response.assignment {
             let partitions = assignment
@@ -110,10 +112,12 @@ fn members_share_existing_and_new_partitions() {
     let mut client = node.client();
     find_coordinator(&mut client);
     let topic_id = create_topic(&mut client, "t");
+
     let mut members = [Member::new("a"), Member::new("b")];
     assert_eq!(settle(&mut client, topic_id, &mut members[..1]), [[0, 1]]);
     let shared = settle(&mut client, topic_id, &mut members);
     assert_eq!(shared.iter().map(Vec::len).collect::<Vec<_>>(), [1, 1]);
+
     let more = CreatePartitionsTopic::default()
         .with_name(topic("t"))
         .with_count(6)
@@ -139,12 +143,12 @@ fn members_share_existing_and_new_partitions() {
         described.members[0].target_assignment
     );
 
-    let leave = Member {
+    // A heartbeat with epoch -1 leaves the group.
+    let leaving = Member {
         epoch: -1,
         ..Member::new("a")
-    }
-    .request(topic_id);
-    assert_eq!(client.call(1, &leave).member_epoch, -1);
+    };
+    assert_eq!(client.call(1, &leaving.request(topic_id)).member_epoch, -1);
     assert_eq!(settle(&mut client, topic_id, &mut members[1..])[0].len(), 6);
 }
 
@@ -156,6 +160,7 @@ fn a_regular_expression_is_resolved_apart_from_the_heartbeat() {
     let mut client = node.client();
     find_coordinator(&mut client);
     let topic_id = create_topic(&mut client, "t");
+
     let beat = |client: &mut Client, epoch: i32, regex: Option<&str>| {
         let joins = regex.is_some();
         let request = ConsumerGroupHeartbeatRequest::default()
@@ -167,11 +172,13 @@ fn a_regular_expression_is_resolved_apart_from_the_heartbeat() {
             .with_topic_partitions(joins.then(Vec::new));
         client.call(1, &request)
     };
+
     let refused = beat(&mut client, 0, Some("(?:.?){5000}x"));
     assert_eq!(
         refused.error_code,
         code(ErrorCode::InvalidRegularExpression)
     );
+
     let mut response = beat(&mut client, 0, Some("t|other.*"));
     let started = Instant::now();
     while response
@@ -186,6 +193,7 @@ fn a_regular_expression_is_resolved_apart_from_the_heartbeat() {
         sleep(Duration::from_millis(10));
         response = beat(&mut client, response.member_epoch, None);
     }
+
     let assigned = response.assignment.unwrap().topic_partitions;
     assert_eq!((assigned.len(), assigned[0].topic_id), (1, topic_id));
 }
@@ -196,15 +204,18 @@ fn only_version_0_generates_member_ids() {
     let mut client = node.client();
     find_coordinator(&mut client);
     let topic_id = create_topic(&mut client, "t");
+
     let given = Member::new("").beat(&mut client, 0, topic_id);
     let id = given.member_id.expect("an id").to_string();
     assert_eq!((given.error_code, id.len()), (0, 22));
+
     let mut member = Member {
         epoch: given.member_epoch,
         ..Member::new(&id)
     };
     assert_eq!(member.beat(&mut client, 0, topic_id).error_code, 0);
     assert_eq!(describe(&mut client, 0, "g").members[0].member_type, -1);
+
     let refused = Member::new("").beat(&mut client, 1, topic_id);
     assert_eq!(refused.error_code, code(ErrorCode::InvalidRequest));
     assert!(refused.error_message.is_some() && refused.member_id.is_none());
@@ -218,29 +229,32 @@ fn group_configs_apply_immediately_and_after_a_restart() {
     let topic_id = create_topic(&mut client, "t");
     let mut members = [Member::new("a")];
     settle(&mut client, topic_id, &mut members);
+
     let heartbeat = AlterableConfig::default()
         .with_name(text("consumer.heartbeat.interval.ms"))
         .with_config_operation(0)
         .with_value(Some(text("7000")));
     let resource = AlterConfigsResource::default()
-        .with_resource_type(32)
+        .with_resource_type(GROUP_RESOURCE)
         .with_resource_name(text("g"))
         .with_configs(vec![heartbeat]);
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     assert_eq!(client.call(1, &request).responses[0].error_code, 0);
+
     let response = members[0].beat(&mut client, 1, topic_id);
     assert_eq!(response.heartbeat_interval_ms, 7000);
 
     node.restart();
     let mut client = node.client();
-    let deadline = std::time::Instant::now() + TIMEOUT;
+    let deadline = Instant::now() + TIMEOUT;
     let response = loop {
         let response = members[0].beat(&mut client, 1, topic_id);
-        if !is_starting(response.error_code) || std::time::Instant::now() > deadline {
+        if !is_starting(response.error_code) || Instant::now() > deadline {
             break response;
         }
-        std::thread::sleep(Duration::from_millis(20));
+        sleep(Duration::from_millis(20));
     };
+
     assert_eq!(
         (response.error_code, response.member_epoch),
         (0, members[0].epoch)

@@ -49,12 +49,14 @@ impl Member {
         ] {
             configure(&mut client, GROUP_RESOURCE, "g", key, value);
         }
+
         client.call(
             13,
             &produce_request(&topic, 13, -1, batch(&["a", "b", "c", "d"])),
         );
         join(&mut client, &topic);
         assert_eq!(read(&mut client, &topic, 0, &[]), [(0, 3, 1)]);
+
         Self {
             client,
             topic,
@@ -83,6 +85,7 @@ impl Member {
             .find(|topic| topic.topic_id == self.topic.id);
         let partition =
             PartitionData::default().with_leader_epoch(source.unwrap().partitions[0].leader_epoch);
+
         let topic = ReadStateData::default()
             .with_topic_id(self.topic.id)
             .with_partitions(vec![partition]);
@@ -92,9 +95,11 @@ impl Member {
         let response = node.client().call(0, &request);
         let state = &response.results[0].partitions[0];
         assert_eq!(state.error_code, 0);
-        let batches = state.state_batches.iter();
-        let archiving = batches.filter(|batch| batch.delivery_state == ARCHIVING);
-        archiving
+
+        state
+            .state_batches
+            .iter()
+            .filter(|batch| batch.delivery_state == ARCHIVING)
             .flat_map(|batch| batch.first_offset..=batch.last_offset)
             .collect()
     }
@@ -128,6 +133,7 @@ fn dead_letters(leader: &Node, count: usize) -> Vec<String> {
             .collect();
         records.len() >= count
     });
+
     let shown = |record: &Record| {
         let fields = [&record.value].into_iter().chain(record.headers.values());
         let fields =
@@ -147,6 +153,7 @@ fn metric(node: &Node, name: &str) -> Option<f64> {
 fn a_missing_queue_is_created_only_if_that_is_enabled() {
     let node = Node::start_with(SETTINGS);
     let mut member = Member::start(&node);
+
     member.reject(0, 1);
     let rejected =
         r#"kafka_server_sharegroupmetrics_recordacknowledgements_total{ackType="Reject"}"#;
@@ -169,6 +176,7 @@ fn a_missing_queue_is_created_only_if_that_is_enabled() {
         dead_letters(&node, 1),
         ["c t 0 2 g 1 Offset rejected by client."]
     );
+
     for (name, value) in [
         ("recordcount_count", 1.0),
         ("totalproducerequests_total", 1.0),
@@ -187,6 +195,7 @@ fn the_acls_of_the_broker_apply_to_a_queue_on_the_same_broker() {
         ("allow.everyone.if.no.acl.found", "true"),
         ("errors.deadletterqueue.auto.create.topics.enable", "true"),
     ];
+
     for denied in [None, Some(CREATE), Some(WRITE)] {
         let address = free_address();
         let node = Node::start_with(
@@ -198,20 +207,21 @@ fn the_acls_of_the_broker_apply_to_a_queue_on_the_same_broker() {
             .concat(),
         );
         let mut member = Member::start(&node);
-        let rules = denied
-            .map(|operation| (operation, DENY))
-            .into_iter()
-            .chain([ALLOW_ALL]);
+
+        let denial = denied.map(|operation| (operation, DENY));
+        let rules = denial.into_iter().chain([ALLOW_ALL]);
         let rules = rules.flat_map(|(operation, permission)| {
             [(TOPIC, QUEUE), (acls::CLUSTER, "kafka-cluster")]
                 .map(|(resource, name)| acl(resource, name, LITERAL, operation, permission))
         });
         let codes = acls::create(&mut member.client, rules.collect());
         assert!(codes.iter().all(|code| *code == 0), "{codes:?}");
+
         member.reject(0, 0);
         until("the record is archived", || {
             member.archiving(&node).is_empty()
         });
+
         let series = r#"ottla_deadletterqueue_dropped_records_total{group="g"}"#;
         let dropped = metrics_at(address.parse().unwrap())[series];
         assert_eq!(dropped, f64::from(denied.is_some()), "{denied:?}");
@@ -229,6 +239,7 @@ fn share_version_1_has_no_dead_letter_queues() {
     let node = Node::start_with(SETTINGS);
     let mut member = Member::start(&node);
     create_queue(&node, 1);
+
     for (level, offset) in [(1, 0), (2, 1)] {
         const UPGRADE: i8 = 1;
         const SAFE_DOWNGRADE: i8 = 2;
@@ -240,6 +251,7 @@ fn share_version_1_has_no_dead_letter_queues() {
         assert_eq!(member.client.call(2, &request).error_code, 0);
         member.reject(offset, offset);
     }
+
     assert_eq!(
         dead_letters(&node, 1),
         ["b t 0 1 g 1 Offset rejected by client."]
@@ -253,6 +265,7 @@ fn a_queue_on_another_broker_receives_the_records_also_across_a_restart() {
     let mut member = Member::start(&source);
     let mut other = join_with(&at, "2", &[]);
     let queue = create_queue(&source, 2);
+
     member.reject(0, 0);
     assert_eq!(
         dead_letters(&other, 1),
@@ -272,6 +285,7 @@ fn a_queue_on_another_broker_receives_the_records_also_across_a_restart() {
     until("the queue has a leader", || {
         state(&source, &queue).is_some_and(|(leader, _)| leader == 2)
     });
+
     member.client = source.client();
     assert_eq!(read(&mut member.client, &member.topic, 0, &[]), [(1, 1, 1)]);
     assert_eq!(

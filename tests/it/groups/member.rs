@@ -23,6 +23,7 @@ pub struct Member {
 pub fn join_request(group_id: &str, member_id: &str) -> JoinGroupRequest {
     let protocol = JoinGroupRequestProtocol::default()
         .with_name(text("range"))
+        // A subscription of version 0 to the topic "t", without user data.
         .with_metadata(Bytes::from_static(b"\0\0\0\0\0\x01\0\x01t\xff\xff\xff\xff"));
     JoinGroupRequest::default()
         .with_group_id(group(group_id))
@@ -45,10 +46,12 @@ fn join_response(
     if response.error_code != code(ErrorCode::MemberIdRequired) {
         return response;
     }
+
     assert!(version >= 4 && member_id.is_empty());
     client.call(version, &join_request(group_id, &response.member_id))
 }
 
+/// Joins an empty group, and checks that the new member is its leader.
 pub fn join(client: &mut Client, version: i16, group_id: &str) -> Member {
     let joined = join_response(client, version, group_id, "");
     assert_eq!(joined.error_code, 0, "v{version}");
@@ -60,6 +63,7 @@ pub fn join(client: &mut Client, version: i16, group_id: &str) -> Member {
         (version >= 7).then_some("consumer"),
         "v{version}"
     );
+
     Member {
         group_id: group_id.to_owned(),
         id: joined.member_id.to_string(),
@@ -82,6 +86,7 @@ fn sync_request(
         .with_member_id(text(&member.id))
         .with_generation_id(member.generation)
         .with_assignments(assigned.into_iter().collect());
+
     match version {
         5.. => request
             .with_protocol_type(Some(text("consumer")))
@@ -117,6 +122,7 @@ pub fn leave(client: &mut Client, version: i16, member: &Member) -> i16 {
             .call(version, &request.with_member_id(text(&member.id)))
             .error_code;
     }
+
     let identity = MemberIdentity::default().with_member_id(text(&member.id));
     let left = client.call(version, &request.with_members(vec![identity]));
     assert_eq!(left.error_code, 0);
@@ -128,6 +134,7 @@ fn a_member_joins_syncs_beats_and_leaves_in_all_versions() {
     let node = start();
     let mut client = node.client();
     find_coordinator(&mut client);
+
     for version in 0..=9 {
         let group_id = format!("group-{version}");
         let member = join(&mut client, version, &group_id);
@@ -138,6 +145,7 @@ fn a_member_joins_syncs_beats_and_leaves_in_all_versions() {
             "v{version}"
         );
         assert_eq!(leave(&mut client, version.min(5), &member), 0, "v{version}");
+
         assert_eq!(
             heartbeat(&mut client, version.min(4), &member),
             code(ErrorCode::UnknownMemberId)
@@ -157,6 +165,7 @@ fn a_second_member_makes_the_first_one_join_again() {
     find_coordinator(&mut first);
     let alone = join(&mut first, 9, "g");
     sync(&mut first, 5, &alone, b"all");
+
     let id = second.call(9, &join_request("g", "")).member_id;
     let waiting = second.send(9, &join_request("g", &id));
     while heartbeat(&mut first, 4, &alone) == 0 {}
@@ -164,11 +173,13 @@ fn a_second_member_makes_the_first_one_join_again() {
         heartbeat(&mut first, 4, &alone),
         code(ErrorCode::RebalanceInProgress)
     );
+
     let leader = first.call(9, &join_request("g", &alone.id));
     let follower: JoinGroupResponse = second.receive::<JoinGroupRequest>(9, waiting);
     assert_eq!((leader.generation_id, leader.members.len()), (2, 2));
     assert_eq!((follower.generation_id, follower.members.len()), (2, 0));
     assert_eq!(follower.leader.as_str(), alone.id);
+
     // The follower's SyncGroup request waits for the leader's assignment.
     let follower = Member {
         group_id: "g".to_owned(),
@@ -181,13 +192,9 @@ fn a_second_member_makes_the_first_one_join_again() {
         ..alone
     };
     sync(&mut first, 5, &leader, b"leader's");
-    assert_eq!(
-        second
-            .receive::<SyncGroupRequest>(5, waiting)
-            .assignment
-            .len(),
-        0
-    );
+
+    let synced = second.receive::<SyncGroupRequest>(5, waiting);
+    assert_eq!(synced.assignment.len(), 0);
 }
 
 #[test]
@@ -201,8 +208,10 @@ fn requests_after_a_waiting_one_wait_as_in_kafka() {
         id: id.to_string(),
         generation: 0,
     };
+
     let join = client.send(9, &join_request("g", &id));
     let heartbeat = client.send(4, &heartbeat_request(&member));
+
     assert_eq!(client.receive::<JoinGroupRequest>(9, join).generation_id, 1);
     // The heartbeat is processed after the join has completed, so its generation is outdated.
     assert_eq!(
@@ -220,16 +229,19 @@ fn invalid_group_requests() {
         id: "m".to_owned(),
         generation: 1,
     };
+
     // There is no coordinator until the first FindCoordinator request creates the internal topic.
     assert_eq!(
         heartbeat(&mut client, 4, &nobody),
         code(ErrorCode::NotCoordinator)
     );
+
     find_coordinator(&mut client);
     assert_eq!(
         heartbeat(&mut client, 4, &nobody),
         code(ErrorCode::UnknownMemberId)
     );
+
     let unnamed = Member {
         group_id: String::new(),
         ..nobody
@@ -238,10 +250,13 @@ fn invalid_group_requests() {
         heartbeat(&mut client, 4, &unnamed),
         code(ErrorCode::InvalidGroupId)
     );
+
     let joined = client.call(9, &join_request("", ""));
     assert_eq!(joined.error_code, code(ErrorCode::InvalidGroupId));
+
     let hurried = client.call(9, &join_request("g", "").with_session_timeout_ms(1));
     assert_eq!(hurried.error_code, code(ErrorCode::InvalidSessionTimeout));
+
     let unprotocolled = SyncGroupRequest::default().with_group_id(group("g"));
     assert_eq!(
         client.call(5, &unprotocolled).error_code,
@@ -256,12 +271,14 @@ fn a_group_survives_a_restart_with_its_members() {
     find_coordinator(&mut client);
     let member = join(&mut client, 9, "g");
     sync(&mut client, 5, &member, b"mine");
+
     node.restart();
     let mut client = node.client();
     let mut synced = client.call(5, &sync_request(&member, 5, None));
     while is_starting(synced.error_code) {
         synced = client.call(5, &sync_request(&member, 5, None));
     }
+
     assert_eq!(
         (synced.error_code, &synced.assignment[..]),
         (0, &b"mine"[..])

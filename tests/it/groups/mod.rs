@@ -62,6 +62,7 @@ fn create_topic(client: &mut Client, name: &str) -> Uuid {
     let request = CreateTopicsRequest::default()
         .with_topics(vec![creatable])
         .with_timeout_ms(5000);
+
     let response = client.call(7, &request);
     assert_eq!(response.topics[0].error_code, 0);
     response.topics[0].topic_id
@@ -78,6 +79,7 @@ pub fn find_coordinator(client: &mut Client) {
 fn the_coordinator_is_this_node_for_groups_in_all_versions() {
     let node = start();
     let mut client = node.client();
+
     for version in 0..=6 {
         let request = match version {
             0..4 => FindCoordinatorRequest::default().with_key(text("g")),
@@ -86,6 +88,7 @@ fn the_coordinator_is_this_node_for_groups_in_all_versions() {
             }
         };
         let response = client.call(version, &request);
+
         let found: Vec<(i16, i32, String, i32)> = match version {
             0..4 => vec![(
                 response.error_code,
@@ -100,6 +103,7 @@ fn the_coordinator_is_this_node_for_groups_in_all_versions() {
                     .collect()
             }
         };
+
         assert_eq!(found.len(), if version < 4 { 1 } else { 2 });
         for coordinator in found {
             assert_eq!(
@@ -120,14 +124,18 @@ fn the_coordinator_is_this_node_for_groups_in_all_versions() {
 fn other_kinds_of_coordinators() {
     let node = start();
     let mut client = node.client();
+
+    // Key type 1 is a transactional id, and 2 is a share partition, which needs version 6.
     let mut find = |version: i16, key_type: i8, key: &str| {
         let request = FindCoordinatorRequest::default()
             .with_key_type(key_type)
             .with_coordinator_keys(vec![text(key)]);
         client.call(version, &request).coordinators[0].error_code
     };
+
     assert_eq!(find(6, 1, "transactional-id"), 0);
     assert_eq!(find(6, 2, "g:AAAAAAAAAAAAAAAAAAAAAQ:0"), 0);
+
     assert_eq!(
         find(6, 2, "not a share partition"),
         code(ErrorCode::InvalidRequest)

@@ -53,6 +53,7 @@ pub fn fetch(client: &mut Client, version: i16, group_id: &str, name: &str) -> (
             .with_group_id(group(group_id))
             .with_topics(Some(vec![topic]));
         let response = client.call(version, &request);
+
         // While the coordinator is loading, the response has no topics.
         if response.topics.is_empty() {
             return (-1, response.error_code);
@@ -63,10 +64,12 @@ pub fn fetch(client: &mut Client, version: i16, group_id: &str, name: &str) -> (
             response.error_code + partition.error_code,
         );
     }
+
     let mut response = client.call(version, &fetch_of_groups(&[group_id], Some(name)));
     while is_starting(response.groups[0].error_code) {
         response = client.call(version, &fetch_of_groups(&[group_id], Some(name)));
     }
+
     let partition = &response.groups[0].topics[0].partitions[0];
     (
         partition.committed_offset,
@@ -97,6 +100,7 @@ fn offsets_are_committed_and_fetched_in_all_versions() {
     let mut client = node.client();
     create_topic(&mut client, "t");
     find_coordinator(&mut client);
+
     for version in 2..=9 {
         let group_id = format!("group-{version}");
         assert_eq!(
@@ -104,6 +108,7 @@ fn offsets_are_committed_and_fetched_in_all_versions() {
             0,
             "v{version}"
         );
+
         for fetch_version in 1..=9 {
             let fetched = fetch(&mut client, fetch_version, &group_id, "t");
             assert_eq!(
@@ -113,6 +118,7 @@ fn offsets_are_committed_and_fetched_in_all_versions() {
             );
         }
     }
+
     assert_eq!(fetch(&mut client, 9, "nobody", "t"), (-1, 0));
 }
 
@@ -125,6 +131,7 @@ fn duplicate_groups_and_partitions_are_returned_once() {
     create_topic(&mut client, "t");
     find_coordinator(&mut client);
     assert_eq!(commit(&mut client, 9, "g", "t", 1), 0);
+
     let mut request = fetch_of_groups(&["g"; 100], Some("t"));
     for group in &mut request.groups {
         let topics = group.topics.as_mut().unwrap();
@@ -134,6 +141,7 @@ fn duplicate_groups_and_partitions_are_returned_once() {
     request.groups[99].topics.as_mut().unwrap()[0]
         .partition_indexes
         .push(1);
+
     let response = client.call(9, &request);
     let [group] = &response.groups[..] else {
         panic!("{} groups", response.groups.len())
@@ -152,6 +160,7 @@ fn all_offsets_of_several_groups_at_once() {
     for (group_id, name, offset) in [("g", "t", 1), ("g", "u", 2), ("h", "t", 3)] {
         assert_eq!(commit(&mut client, 9, group_id, name, offset), 0);
     }
+
     let response = client.call(9, &fetch_of_groups(&["h", "g", "nobody"], None));
     let of_group = |index: usize| {
         let group = &response.groups[index];
@@ -165,6 +174,7 @@ fn all_offsets_of_several_groups_at_once() {
             topics.collect::<Vec<_>>(),
         )
     };
+
     assert_eq!(of_group(0), ("h".to_owned(), 0, vec![("t".to_owned(), 3)]));
     assert_eq!(
         of_group(1),
@@ -188,10 +198,12 @@ fn invalid_commits() {
     let node = start();
     let mut client = node.client();
     create_topic(&mut client, "t");
+
     assert_eq!(
         commit(&mut client, 9, "g", "t", 1),
         code(ErrorCode::NotCoordinator)
     );
+
     find_coordinator(&mut client);
     assert_eq!(
         commit(&mut client, 9, "g", "unknown", 1),
@@ -202,6 +214,7 @@ fn invalid_commits() {
         beyond.topics[0].partitions[0].error_code,
         code(ErrorCode::UnknownTopicOrPartition)
     );
+
     let mut noted = commit_request("g", "t", 0, 1);
     noted.topics[0].partitions[0].committed_metadata = Some(text(&"x".repeat(5000)));
     let noted = client.call(9, &noted);
@@ -209,6 +222,7 @@ fn invalid_commits() {
         noted.topics[0].partitions[0].error_code,
         code(ErrorCode::OffsetMetadataTooLarge)
     );
+
     for (version, error) in [
         (9, ErrorCode::GroupIdNotFound),
         (8, ErrorCode::IllegalGeneration),
@@ -218,6 +232,7 @@ fn invalid_commits() {
         stray.topics[0]
             .partitions
             .extend(beyond.topics[0].partitions.iter().cloned());
+
         let response = client.call(version, &stray);
         let codes: Vec<i16> = response.topics[0]
             .partitions
@@ -243,15 +258,19 @@ fn offsets_survive_a_restart_but_not_their_topic() {
         assert_eq!(commit(&mut client, 9, &format!("g{}", i % 7), "t", i), 0);
         assert_eq!(commit(&mut client, 9, &format!("g{}", i % 7), "u", i), 0);
     }
+
     node.restart();
     let mut client = node.client();
     assert_eq!(fetch(&mut client, 9, "g0", "t"), (49, 0));
     assert_eq!(fetch(&mut client, 9, "g6", "t"), (48, 0));
+
+    // The offsets are deleted with their topic, and a new topic of the same name has none.
     let gone = DeleteTopicsRequest::default()
         .with_topic_names(vec![topic("t")])
         .with_timeout_ms(5000);
     assert_eq!(client.call(5, &gone).responses[0].error_code, 0);
     while fetch(&mut client, 9, "g0", "t") != (-1, 0) {}
+
     create_topic(&mut client, "t");
     assert_eq!(fetch(&mut client, 9, "g6", "t"), (-1, 0));
     assert_eq!(fetch(&mut client, 9, "g6", "u"), (48, 0));
@@ -298,11 +317,16 @@ record_schema! {
     }
 }
 
+// API keys.
+const OFFSET_COMMIT: i16 = 8;
+const OFFSET_FETCH: i16 = 9;
+
 /// Sends a request that kafka-protocol cannot encode; it can decode the response.
 fn call_by_id<R: Decodable>(client: &mut Client, key: i16, request: &impl Schema) -> R {
     let mut body = Writer::new();
     request.encode(&mut body, 10).unwrap();
     client.send_body(key, 10, 2, body.as_slice());
+
     let mut frame: Bytes = client.receive_frame().unwrap();
     // Skip the correlation id and the empty tagged fields.
     let _header = frame.split_to(5);
@@ -315,6 +339,7 @@ fn topics_by_id() {
     let mut client = node.client();
     let id = create_topic(&mut client, "t");
     find_coordinator(&mut client);
+
     let unknown = Uuid::from_u128(99);
     let partition = CommittedPartition {
         offset: 11,
@@ -329,7 +354,8 @@ fn topics_by_id() {
         topics: vec![of_topic(unknown), of_topic(id)],
         ..CommitById::default()
     };
-    let committed: OffsetCommitResponse = call_by_id(&mut client, 8, &commit);
+
+    let committed: OffsetCommitResponse = call_by_id(&mut client, OFFSET_COMMIT, &commit);
     let errors: Vec<(Uuid, i16)> = committed
         .topics
         .iter()
@@ -339,6 +365,7 @@ fn topics_by_id() {
         errors,
         [(unknown, code(ErrorCode::UnknownTopicId)), (id, 0)]
     );
+
     for topics in [None, Some(vec![id, unknown])] {
         let of_topic = |topic_id| FetchedTopic {
             topic_id,
@@ -354,7 +381,8 @@ fn topics_by_id() {
             groups: vec![asked],
             require_stable: true,
         };
-        let fetched: OffsetFetchResponse = call_by_id(&mut client, 9, &fetch);
+        let fetched: OffsetFetchResponse = call_by_id(&mut client, OFFSET_FETCH, &fetch);
+
         let topic = &fetched.groups[0].topics[0];
         assert_eq!(
             (topic.topic_id, topic.partitions[0].committed_offset),
@@ -367,5 +395,6 @@ fn topics_by_id() {
             );
         }
     }
+
     assert_eq!(fetch(&mut client, 9, "g", "t"), (11, 0));
 }

@@ -28,6 +28,9 @@ const RELEASE: i8 = 2;
 /// First offset, last offset and delivery count of acquired records.
 type Acquired = (i64, i64, i16);
 
+/// First offset, last offset and type of an acknowledgement.
+type Acknowledgement = (i64, i64, i8);
+
 #[test]
 fn released_records_are_redelivered_but_accepted_ones_are_not() {
     let mut node = Node::start_with(&[
@@ -46,13 +49,15 @@ fn released_records_are_redelivered_but_accepted_ones_are_not() {
         "share.auto.offset.reset",
         "earliest",
     );
+
     let four = produce_request(&topic, 13, -1, batch(&["a", "b", "c", "d"]));
     client.call(13, &four);
     join(&mut client, &topic);
 
     assert_eq!(read(&mut client, &topic, 0, &[]), [(0, 3, 1)]);
-    let said = [(0, 0, ACCEPT), (1, 1, RELEASE)];
-    assert_eq!(read(&mut client, &topic, 1, &said), [(1, 1, 2)]);
+    let acknowledgements = [(0, 0, ACCEPT), (1, 1, RELEASE)];
+    assert_eq!(read(&mut client, &topic, 1, &acknowledgements), [(1, 1, 2)]);
+
     // The lag does not include records that were acknowledged after an unacknowledged one.
     let response = client.call(1, &fetch(&topic, 2, &[(3, 3, ACCEPT)]));
     let mut partitions = response
@@ -92,21 +97,23 @@ pub fn configure(client: &mut Client, resource_type: i8, resource: &str, key: &s
 /// initialized.
 pub fn join(client: &mut Client, topic: &Topic) {
     let deadline = Instant::now() + TIMEOUT;
-    let mut says = ShareGroupHeartbeatRequest::default()
+    let mut heartbeat = ShareGroupHeartbeatRequest::default()
         .with_group_id(group("g"))
         .with_member_id(text(MEMBER))
         .with_subscribed_topic_names(Some(vec![topic.name.clone()]));
+
     loop {
-        let response = client.call(1, &says);
+        let response = client.call(1, &heartbeat);
         assert_eq!(response.error_code, 0, "{:?}", response.error_message);
         if response
             .assignment
-            .is_some_and(|response| !response.topic_partitions.is_empty())
+            .is_some_and(|assignment| !assignment.topic_partitions.is_empty())
         {
             return;
         }
+
         assert!(Instant::now() < deadline, "there is nothing to read");
-        says = says
+        heartbeat = heartbeat
             .with_member_epoch(response.member_epoch)
             .with_subscribed_topic_names(None);
         std::thread::sleep(Duration::from_millis(20));
@@ -118,16 +125,18 @@ pub fn read(
     client: &mut Client,
     topic: &Topic,
     epoch: i32,
-    said: &[(i64, i64, i8)],
+    acknowledgements: &[Acknowledgement],
 ) -> Vec<Acquired> {
     let deadline = Instant::now() + TIMEOUT;
-    let mut request = fetch(topic, epoch, said);
+    let mut request = fetch(topic, epoch, acknowledgements);
+
     loop {
         let response = client.call(1, &request);
         let given = acquired(&response);
         if !given.is_empty() {
             return given;
         }
+
         assert!(Instant::now() < deadline, "nothing comes: {response:?}");
         std::thread::sleep(Duration::from_millis(20));
         // If the node did not lead the partition yet, the share session was not created, so request
@@ -140,17 +149,18 @@ pub fn read(
     }
 }
 
-pub fn fetch(topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> ShareFetchRequest {
-    let said = said.iter().map(|(first, last, kind)| {
+pub fn fetch(topic: &Topic, epoch: i32, acknowledgements: &[Acknowledgement]) -> ShareFetchRequest {
+    let batches = acknowledgements.iter().map(|(first, last, kind)| {
         AcknowledgementBatch::default()
             .with_first_offset(*first)
             .with_last_offset(*last)
             .with_acknowledge_types(vec![*kind])
     });
-    let partition = FetchPartition::default().with_acknowledgement_batches(said.collect());
+    let partition = FetchPartition::default().with_acknowledgement_batches(batches.collect());
     let wanted = FetchTopic::default()
         .with_topic_id(topic.id)
         .with_partitions(vec![partition]);
+
     ShareFetchRequest::default()
         .with_group_id(Some(group("g")))
         .with_member_id(Some(text(MEMBER)))
@@ -164,12 +174,11 @@ pub fn fetch(topic: &Topic, epoch: i32, said: &[(i64, i64, i8)]) -> ShareFetchRe
 }
 
 fn acquired(response: &ShareFetchResponse) -> Vec<Acquired> {
-    let partitions = response
+    response
         .responses
         .iter()
-        .flat_map(|topic| &topic.partitions);
-    let acquired = partitions.flat_map(|partition| &partition.acquired_records);
-    acquired
+        .flat_map(|topic| &topic.partitions)
+        .flat_map(|partition| &partition.acquired_records)
         .map(|records| {
             (
                 records.first_offset,

@@ -29,10 +29,12 @@ fn start(settings: &[(&str, &str)]) -> Node {
     Node::start_with(&[&prompt[..], settings].concat())
 }
 
+/// Sends a request of version 0 with Ottla's own codec, and returns the response.
 fn call<R: Schema>(client: &mut Client, key: i16, request: &impl Schema) -> R {
     let mut body = Writer::new();
     request.encode(&mut body, 0).unwrap();
     client.send_body(key, 0, 2, &body.into_bytes());
+
     let mut frame: Bytes = client.receive_frame().expect("the broker answers");
     ResponseHeader::decode(&mut frame, 1).unwrap();
     let mut reader = Reader::new(&frame);
@@ -57,6 +59,7 @@ fn joins(input: &str) -> StreamsGroupHeartbeatRequest {
         state_changelog_topics: vec![store],
         ..Subtopology::default()
     };
+
     StreamsGroupHeartbeatRequest {
         rebalance_timeout_ms: 60_000,
         topology: Some(Topology {
@@ -102,6 +105,7 @@ fn a_topology_gets_its_topics_and_its_tasks() {
     let mut client = node.client();
     find_coordinator(&mut client);
     create_topic(&mut client, "input");
+
     let joined: StreamsGroupHeartbeatResponse = call(&mut client, HEARTBEAT, &joins("input"));
     assert_eq!((joined.error_code, joined.member_epoch), (0, 2));
     const MISSING_INTERNAL_TOPICS: i8 = 3;
@@ -119,6 +123,7 @@ fn a_topology_gets_its_topics_and_its_tasks() {
         ("0", &[0, 1][..])
     );
     assert_eq!(assigned.status, Some(Vec::new()));
+
     let request = StreamsGroupDescribeRequest {
         group_ids: vec!["app".to_owned(), "nobody".to_owned()],
         include_authorized_operations: true,
@@ -131,14 +136,10 @@ fn a_topology_gets_its_topics_and_its_tasks() {
         .find(|group| group.group_id == "app")
         .unwrap();
     assert_eq!((&*group.group_state, group.members.len()), ("Stable", 1));
-    let topology = group
-        .topology
-        .as_ref()
-        .unwrap()
-        .subtopologies
-        .as_ref()
-        .unwrap();
-    assert_eq!(topology[0].state_changelog_topics[0].partitions, 2);
+    let topology = group.topology.as_ref().unwrap();
+    let subtopologies = topology.subtopologies.as_ref().unwrap();
+    assert_eq!(subtopologies[0].state_changelog_topics[0].partitions, 2);
+
     let nobody = before
         .groups
         .iter()
@@ -159,6 +160,7 @@ fn a_topology_gets_its_topics_and_its_tasks() {
         ),
         (0, 3, None)
     );
+
     let after: StreamsGroupDescribeResponse = call(&mut client, DESCRIBE, &request);
     assert_eq!(after, before);
 }
@@ -168,6 +170,7 @@ fn invalid_topologies_are_rejected() {
     let node = start(&[]);
     let mut client = node.client();
     find_coordinator(&mut client);
+
     for topic in ["__consumer_offsets", "a/b", ""] {
         let response: StreamsGroupHeartbeatResponse = call(&mut client, HEARTBEAT, &joins(topic));
         assert_eq!(

@@ -19,8 +19,10 @@ fn the_node_serves_its_data_and_can_be_upgraded() {
             ("controller.quorum.voters", &format!("1@{at}")),
         ],
     );
+
     assert!(tool(&node, "kafka-features describe").contains("FinalizedVersionLevel: 3.3-IV3"));
     assert_intact(&node);
+
     for topic in ["plain", "old-key", "small-segments", "twice"] {
         assert_eq!(consume(&node, topic, 60).len(), 60, "{topic}");
     }
@@ -31,19 +33,23 @@ fn the_node_serves_its_data_and_can_be_upgraded() {
     );
     assert_eq!(fetch_offset(&mut node.client(), 8, "g", "plain"), (1, 0));
     assert!(tool(&node, "kafka-acls --list").contains("patternType=PREFIXED"));
+
     for topic in ["old-key", "twice"] {
         tool(
             &node,
             &format!("kafka-configs --alter --topic {topic} --add-config retention.bytes=-1"),
         );
     }
+
     let topic = create(&mut node.client(), "new", &[1]);
     write(&node, &topic, "before");
+
     tool(&node, "kafka-features upgrade --release-version 4.4");
     node.restart();
     write(&node, &topic, "after");
     until("both records are committed", || {
         read(&node, &topic) == ["before", "after"]
     });
+
     assert_eq!(consume(&node, "plain", 60).len(), 60);
 }

@@ -64,6 +64,7 @@ fn try_tool(node: &Node, arguments: &str) -> Result<String, String> {
     command.env_clear().args(arguments.split_whitespace());
     command.args(["--bootstrap-server", &node.address().to_string()]);
     let output = command.output().unwrap();
+
     let text = |bytes| String::from_utf8(bytes).unwrap();
     if output.status.success() {
         Ok(text(output.stdout))
@@ -104,6 +105,7 @@ fn segments(log_dir: &Path, partition: &str) -> Option<Vec<u8>> {
     let mut paths: Vec<PathBuf> = files.map(|file| file.unwrap().path()).collect();
     paths.retain(|path| path.extension().is_some_and(|suffix| suffix == "log"));
     paths.sort();
+
     Some(
         paths
             .iter()

@@ -61,6 +61,7 @@ impl Cluster {
                 ("controller.quorum.voters", &voters),
             ],
         );
+
         let log_dirs = ["disk1", "disk2"].map(|dir| archive.path(dir)).join(",");
         Self {
             broker: start_broker(&archive, &voters, "0", &log_dirs),
@@ -76,6 +77,7 @@ impl Cluster {
         let cluster_id = meta
             .lines()
             .find_map(|line| line.strip_prefix("cluster.id="));
+
         let dir = self.archive.path("new");
         let options = FormatOptions {
             cluster_id: cluster_id.unwrap().to_owned(),
@@ -85,6 +87,7 @@ impl Cluster {
             ..FormatOptions::default()
         };
         format(&options).unwrap();
+
         start_broker(&self.archive, &self.voters, "1", &dir)
     }
 
@@ -100,12 +103,14 @@ impl Cluster {
                 .with_partitions(vec![partition])
         });
         let request = AlterPartitionReassignmentsRequest::default().with_topics(topics.collect());
+
         let response = self.broker.client().call(0, &request);
         let mut results = response
             .responses
             .iter()
             .flat_map(|topic| &topic.partitions);
         assert!(results.all(|result| result.error_code == 0), "{response:?}");
+
         until("the reassignments are complete", || {
             let request = ListPartitionReassignmentsRequest::default().with_topics(None);
             self.broker.client().call(0, &request).topics.is_empty()
@@ -117,6 +122,7 @@ impl Cluster {
         let partition = format!("{topic}-0");
         let mut dirs = self.broker.log_dirs().iter();
         let target = dirs.find(|dir| !dir.join(&partition).exists()).unwrap();
+
         let topic = AlterReplicaLogDirTopic::default()
             .with_name(name(topic))
             .with_partitions(vec![0]);
@@ -124,6 +130,7 @@ impl Cluster {
             .with_path(StrBytes::from_string(target.to_string_lossy().into_owned()))
             .with_topics(vec![topic]);
         let request = AlterReplicaLogDirsRequest::default().with_dirs(vec![dir]);
+
         until("the move is accepted", || {
             self.broker.client().call(2, &request).results[0].partitions[0].error_code == 0
         });
@@ -141,6 +148,7 @@ impl Cluster {
         let request = DeleteRecordsRequest::default()
             .with_topics(vec![topic])
             .with_timeout_ms(5000);
+
         until("the records are deleted", || {
             self.broker.client().call(2, &request).topics[0].partitions[0].low_watermark == offset
         });
@@ -162,6 +170,7 @@ fn name(topic: &'static str) -> TopicName {
     TopicName(StrBytes::from_static_str(topic))
 }
 
+/// Returns the topic and the index of each partition that the tests reassign.
 fn partitions() -> impl Iterator<Item = (&'static str, i32)> {
     let offsets = [("__consumer_offsets", 0), ("__consumer_offsets", 1)];
     TOPICS.into_iter().map(|topic| (topic, 0)).chain(offsets)
@@ -219,13 +228,9 @@ fn users_acls_and_quotas_apply() {
         ("bob@EXAMPLE.COM", Mechanism::Sha512, "bob-secret", 0),
     ] {
         let client = &mut Client::connect(cluster.broker.address_of("SASL"));
-        assert_eq!(
-            scram_extended(client, user, mechanism, password, "")
-                .1
-                .error_code,
-            0,
-            "{user}"
-        );
+        let (_, response) = scram_extended(client, user, mechanism, password, "");
+        assert_eq!(response.error_code, 0, "{user}");
+
         let mixed = Topic {
             name: name("mixed"),
             id: uuid::Uuid::nil(),
@@ -235,9 +240,11 @@ fn users_acls_and_quotas_apply() {
             response.responses[0].partitions[0].error_code == expected
         });
     }
+
     let acls = tool(&cluster.broker, "kafka-acls --list");
     assert_eq!(acls.matches("(principal=").count(), 5, "{acls}");
     assert!(acls.contains("(principal=Group:"), "{acls}");
+
     let quotas = cluster
         .broker
         .client()
@@ -259,12 +266,14 @@ fn removed_settings_do_not_block_changes() {
             described.contains("retention.bytes=-1")
         });
     }
+
     for brokers in ["--broker-defaults", "--broker 0"] {
         tool(
             broker,
             &format!("kafka-configs --alter {brokers} --add-config log.retention.bytes=-1"),
         );
     }
+
     let error = try_tool(
         broker,
         "kafka-configs --alter --topic v0 --add-config message.format.version=2.8",
@@ -276,6 +285,7 @@ fn removed_settings_do_not_block_changes() {
 fn old_messages_are_replicated_unchanged() {
     let cluster = Cluster::start();
     let mut new = cluster.add_broker();
+
     cluster.reassign(&[0, 1]);
     let assert_same = |new: &Node| {
         for partition in partitions().map(|(topic, index)| format!("{topic}-{index}")) {
@@ -285,9 +295,11 @@ fn old_messages_are_replicated_unchanged() {
         }
     };
     assert_same(&new);
+
     // Without a high watermark, a follower truncates its logs without leader epochs completely.
     new.restart_after(|dir| fs::remove_file(dir.join("replication-offset-checkpoint")).unwrap());
     assert_same(&new);
+
     cluster.reassign(&[1]);
     assert_records(&new);
     assert_offsets(&new);
@@ -299,11 +311,10 @@ fn old_messages_move_to_another_log_directory_unchanged() {
     for topic in TOPICS {
         let partition = format!("{topic}-0");
         let before = stored(&cluster.broker, &partition);
-        assert!(
-            segments(cluster.move_to_other_dir(topic), &partition) == before,
-            "{topic}"
-        );
+        let target = cluster.move_to_other_dir(topic);
+        assert!(segments(target, &partition) == before, "{topic}");
     }
+
     cluster.broker.restart();
     assert_records(&cluster.broker);
 }
@@ -317,12 +328,14 @@ fn the_log_start_offset_may_be_inside_a_compressed_message_set() {
             assert_eq!(consume(node, topic, expected.len()), expected, "{topic}");
         }
     };
+
     for topic in ["v0", "v1"] {
         cluster.delete_records_before(topic, INSIDE_A_SET);
         let dir = cluster.move_to_other_dir(topic);
         assert!(dir.join(format!("{topic}-0/{:020}.log", 20)).exists());
     }
     assert_rest(&cluster.broker);
+
     let mut new = cluster.add_broker();
     cluster.reassign(&[1]);
     new.restart();
@@ -333,9 +346,11 @@ fn the_log_start_offset_may_be_inside_a_compressed_message_set() {
 fn scrubs_and_comparisons_find_nothing_in_old_messages() {
     let cluster = Cluster::start();
     assert_intact(&cluster.broker);
+
     let _second = cluster.add_broker();
     cluster.reassign(&[0, 1]);
     assert_intact(&cluster.broker);
+
     let report = tool(
         &cluster.broker,
         &format!("scrub --compare {}", TOPICS.join(" ")),

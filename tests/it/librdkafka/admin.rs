@@ -19,6 +19,7 @@ fn a_topic_is_created_extended_and_deleted() {
     let options = admin_options();
     let failed = |code| [Err((TOPIC.to_owned(), code))];
     assert_eq!(leaders(&admin), [1, 1]);
+
     let duplicate = NewTopic::new(TOPIC, 1, TopicReplication::Fixed(1));
     let created = block_on(admin.create_topics([&duplicate], &options));
     assert_eq!(
@@ -52,9 +53,11 @@ fn deleted_records_are_not_read() {
     let producer = producer(&cluster, &[("enable.idempotence", "true")]);
     send(&producer, 0, 0..5);
     flush(&producer);
+
     let admin = admin(&cluster);
     let before = first_partition_at(Offset::Offset(3));
     let start_offsets = block_on(admin.delete_records(&before, &admin_options()));
+
     assert_eq!(start_offsets.unwrap().to_topic_map(), before.to_topic_map());
     assert_eq!(read_numbers(&cluster, &[]), [3, 4]);
 }
@@ -73,6 +76,7 @@ fn the_configuration_of_a_topic_is_validated_and_changed() {
         (entry.value.unwrap(), entry.source)
     };
     assert_eq!(describe(), ("604800000".to_owned(), ConfigSource::Default));
+
     // rdkafka drops the error of a resource in an AlterConfigs response, so the validation is
     // tested with CreateTopics.
     let invalid = NewTopic::new("invalid", 1, TopicReplication::Fixed(1)).set(KEY, "soon");
@@ -81,6 +85,7 @@ fn the_configuration_of_a_topic_is_validated_and_changed() {
         created,
         [Err(("invalid".to_owned(), RDKafkaErrorCode::InvalidConfig))]
     );
+
     let change = AlterConfig::new(ResourceSpecifier::Topic(TOPIC)).set(KEY, "60000");
     block_on(admin.alter_configs([&change], &options)).unwrap();
     until("the broker has the new value", || {
@@ -118,6 +123,7 @@ fn a_group_is_described_and_can_be_deleted_when_it_is_empty() {
             .map(|member| member.client_id())
             .eq(["invoices"])
     );
+
     let delete = || block_on(admin.delete_groups(&[GROUP], &admin_options())).unwrap();
     assert_eq!(
         delete(),

@@ -43,10 +43,13 @@ fn rebalance(settings: &[(&str, &str)]) {
         member.subscribe(&[TOPIC]).unwrap();
         member
     };
+
     let first = join();
     share_records(&producer, &[&first], 0..20);
+
     let second = join();
     share_records(&producer, &[&first, &second], 20..40);
+
     drop(second);
     share_records(&producer, &[&first], 40..60);
 }
@@ -61,11 +64,13 @@ fn share_records(producer: &TestProducer, members: &[&BaseConsumer], numbers: Ra
                 "a committed record was read again"
             );
         }
+
         let share = PARTITIONS as usize / members.len();
         members
             .iter()
             .all(|member| assignment(member).len() == share)
     });
+
     let mut assigned: Vec<i32> = members
         .iter()
         .flat_map(|member| assignment(member))
@@ -77,15 +82,18 @@ fn share_records(producer: &TestProducer, members: &[&BaseConsumer], numbers: Ra
         send(producer, number % PARTITIONS, number..number + 1);
     }
     flush(producer);
+
     for member in members {
         let partitions = assignment(member);
         let is_assigned = |number: &i32| partitions.contains(&(number % PARTITIONS));
         let expected: Vec<i32> = numbers.clone().filter(is_assigned).collect();
+
         let mut received = Vec::new();
         until("the member receives the records of its partitions", || {
             received.extend(poll(member).0.iter().map(number));
             received.len() >= expected.len()
         });
+
         received.sort_unstable();
         assert_eq!(received, expected);
         member.commit_consumer_state(CommitMode::Sync).unwrap();

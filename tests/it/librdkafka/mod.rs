@@ -103,11 +103,13 @@ fn cluster_with_topic(brokers: usize, partitions: i32) -> Cluster {
         ("group.consumer.min.heartbeat.interval.ms", "200"),
     ];
     let cluster = Cluster::start_with(brokers, &settings).unwrap();
+
     let admin = admin(&cluster);
     let replication = TopicReplication::Fixed(brokers.try_into().unwrap());
     let topic = NewTopic::new(TOPIC, partitions, replication);
     let created = block_on(admin.create_topics([&topic], &admin_options()));
     assert_eq!(created.unwrap(), [Ok(TOPIC.to_owned())]);
+
     until("the topic is in the metadata", || {
         !leaders(&admin).is_empty()
     });
@@ -118,12 +120,13 @@ fn cluster_with_topic(brokers: usize, partitions: i32) -> Cluster {
 fn leaders(admin: &Admin) -> Vec<i32> {
     // A request that names the topic would create it.
     let metadata = admin.inner().fetch_metadata(None, TIMEOUT).unwrap();
-    let topics = metadata
+    metadata
         .topics()
         .iter()
-        .filter(|topic| topic.name() == TOPIC);
-    let partitions = topics.flat_map(|topic| topic.partitions());
-    partitions.map(|partition| partition.leader()).collect()
+        .filter(|topic| topic.name() == TOPIC)
+        .flat_map(|topic| topic.partitions())
+        .map(|partition| partition.leader())
+        .collect()
 }
 
 /// Queues one record for each number, with the number as its value.
@@ -144,12 +147,8 @@ fn flush(producer: &TestProducer) {
 }
 
 fn number(record: &impl Message) -> i32 {
-    record
-        .payload_view::<str>()
-        .unwrap()
-        .unwrap()
-        .parse()
-        .unwrap()
+    let value = record.payload_view::<str>().unwrap().unwrap();
+    value.parse().unwrap()
 }
 
 /// Returns the records that have arrived, and whether the end of a partition follows them.
@@ -183,6 +182,7 @@ fn read_partition(cluster: &Cluster, settings: &[(&str, &str)]) -> Vec<OwnedMess
     consumer
         .assign(&first_partition_at(Offset::Beginning))
         .unwrap();
+
     let mut records = Vec::new();
     until("the consumer reaches the end of the partition", || {
         let (polled, is_at_end) = poll(&consumer);

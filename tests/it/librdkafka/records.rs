@@ -46,6 +46,7 @@ fn round_trip(codec: &str, codec_id: u8) {
         ("enable.idempotence", "true"),
     ];
     let producer = producer(&cluster, &settings);
+
     let start_ms = rdkafka::util::current_time_millis();
     let key = |offset: i64| format!("key {offset}");
     // librdkafka sends a batch uncompressed if compression does not make it smaller.
@@ -54,6 +55,7 @@ fn round_trip(codec: &str, codec_id: u8) {
         key: "source",
         value: Some("test"),
     };
+
     for offset in 0..RECORDS {
         let key = key(offset);
         let value = value(offset);
@@ -82,6 +84,7 @@ fn round_trip(codec: &str, codec_id: u8) {
 fn stored_codecs(cluster: &Cluster) -> BTreeSet<u8> {
     let path = format!("node-1/{TOPIC}-0/00000000000000000000.log");
     let segment = fs::read(cluster.data_dir().join(path)).unwrap();
+
     let mut rest = segment.as_slice();
     let mut codecs = BTreeSet::new();
     while rest.has_remaining() {

@@ -20,6 +20,7 @@ const READ_UNCOMMITTED: &[(&str, &str)] = &[("isolation.level", "read_uncommitte
 fn read_committed_omits_open_and_aborted_transactions() {
     let cluster = cluster_with_topic(1, 1);
     let producer = transactional_producer(&cluster);
+
     begin_with(&producer, 0..2);
     producer.commit_transaction(TIMEOUT).unwrap();
     begin_with(&producer, 2..4);
@@ -39,11 +40,13 @@ fn offsets_are_committed_and_aborted_with_their_transaction() {
     let producer = transactional_producer(&cluster);
     begin_with(&producer, 0..3);
     producer.commit_transaction(TIMEOUT).unwrap();
+
     let member = consumer(&cluster, READ_COMMITTED);
     member.subscribe(&[TOPIC]).unwrap();
     until("the member receives a record", || {
         !poll(&member).0.is_empty()
     });
+
     let begin_with_offset = |offset| {
         let offsets = first_partition_at(Offset::Offset(offset));
         let group = member.group_metadata().unwrap();
@@ -56,6 +59,7 @@ fn offsets_are_committed_and_aborted_with_their_transaction() {
     begin_with_offset(1);
     producer.commit_transaction(TIMEOUT).unwrap();
     assert_eq!(stable_offset(&member), Offset::Offset(1));
+
     begin_with_offset(2);
     producer.abort_transaction(TIMEOUT).unwrap();
     assert_eq!(stable_offset(&member), Offset::Offset(1));
@@ -66,6 +70,7 @@ fn a_new_producer_fences_the_old_one_and_aborts_its_transaction() {
     let cluster = cluster_with_topic(1, 1);
     let old = transactional_producer(&cluster);
     begin_with(&old, 0..2);
+
     let new = transactional_producer(&cluster);
     let Err(KafkaError::Transaction(error)) = old.commit_transaction(TIMEOUT) else {
         panic!("the commit of the fenced producer did not fail with a transaction error");

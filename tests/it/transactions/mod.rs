@@ -29,15 +29,19 @@ fn read_committed_skips_aborted_records() {
     let node = start(&[]);
     let mut producer = Producer::begin(&node, "tx", 60_000);
     producer.send(&["a", "b"]).expect("is taken");
+
     assert_eq!(committed(&node), Vec::<String>::new());
     assert_eq!(state(&node, "tx").transaction_state.as_str(), "Ongoing");
     producer.end(true).expect("commits");
     assert_eq!(committed(&node), ["a", "b"]);
+
     producer.send(&["never"]).expect("is taken");
     producer.end(false).expect("aborts");
+
     producer.send(&["c"]).expect("is taken");
     producer.end(true).expect("commits");
     assert_eq!(committed(&node), ["a", "b", "c"]);
+    // Since KIP-890, each of the three transactions has bumped the epoch.
     assert_eq!(producer.epoch, 3);
 }
 
@@ -46,15 +50,18 @@ fn clients_of_before_kip_890_name_their_partitions() {
     let node = start(&[]);
     let mut producer = Producer::begin(&node, "tx", 60_000);
     producer.version = TxnProtocol::Before890;
+
     // Before KIP-890, the client must add the partition to the transaction first, so this batch is
     // rejected.
     assert_eq!(producer.send(&["lost"]), Err(ErrorCode::InvalidTxnState));
+
     for value in ["a", "b"] {
         producer.add().expect("is added");
         producer.send(&[value]).expect("is taken");
         producer.end(true).expect("commits");
         assert_eq!(producer.epoch, 0);
     }
+
     assert_eq!(committed(&node), ["a", "b"]);
 }
 
@@ -63,13 +70,17 @@ fn the_next_producer_fences_the_one_before() {
     let node = start(&[]);
     let mut zombie = Producer::begin(&node, "tx", 60_000);
     zombie.send(&["lost"]).expect("is taken");
+
     let mut next = Producer::begin(&node, "tx", 60_000);
     assert_eq!(next.producer_id, zombie.producer_id);
+
     assert_eq!(zombie.send(&["lost"]), Err(ErrorCode::InvalidProducerEpoch));
     assert_eq!(zombie.end(true), Err(ErrorCode::ProducerFenced));
+
     zombie.version = TxnProtocol::Before890;
     assert_eq!(zombie.end(true), Err(ErrorCode::ProducerFenced));
     assert_eq!(zombie.add(), Err(ErrorCode::ProducerFenced));
+
     next.send(&["kept"]).expect("is taken");
     next.end(true).expect("commits");
     assert_eq!(committed(&node), ["kept"]);
@@ -83,6 +94,7 @@ fn transactions_are_aborted_after_their_timeout() {
     )]);
     let mut slow = Producer::begin(&node, "tx", 100);
     slow.send(&["late"]).expect("is taken");
+
     until(|| state(&node, "tx").transaction_state.as_str() == "CompleteAbort");
     assert_eq!(slow.end(true), Err(ErrorCode::InvalidTxnState));
     assert_eq!(slow.send(&["late"]), Err(ErrorCode::InvalidProducerEpoch));
@@ -94,8 +106,10 @@ fn open_transactions_survive_a_restart() {
     let mut node = start(&[]);
     let mut producer = Producer::begin(&node, "tx", 60_000);
     producer.send(&["before"]).expect("is taken");
+
     node.restart();
     producer.client = node.client();
+
     assert_eq!(committed(&node), Vec::<String>::new());
     producer.send(&["behind"]).expect("is taken");
     producer.end(true).expect("commits");
@@ -110,6 +124,7 @@ fn a_decided_transaction_is_completed_after_a_crash() {
     let mut producer = Producer::begin(&node, "tx", 60_000);
     producer.send(&["kept"]).expect("is taken");
     producer.end(true).expect("commits");
+
     node.restart_after(|data| {
         let log = data.join("__transaction_state-0/00000000000000000000.log");
         forget_last_batch(&log);
@@ -117,9 +132,11 @@ fn a_decided_transaction_is_completed_after_a_crash() {
             .expect("the log was synced");
         std::fs::remove_file(data.join(".kafka_cleanshutdown")).expect("the stop was clean");
     });
+
     producer.client = node.client();
     until(|| state(&node, "tx").transaction_state.as_str() == "CompleteCommit");
     assert_eq!(committed(&node), ["kept"]);
+
     producer.send(&["more"]).expect("is taken");
     producer.end(true).expect("commits");
     assert_eq!(committed(&node), ["kept", "more"]);
@@ -130,11 +147,14 @@ fn end_txn_can_be_repeated() {
     let node = start(&[]);
     let mut producer = Producer::begin(&node, "tx", 60_000);
     producer.send(&["a"]).expect("is taken");
+
     let epoch = producer.epoch;
     producer.end(true).expect("commits");
+    // A producer that has not received the response retries with its old epoch.
     producer.epoch = epoch;
     producer.end(true).expect("is committed already");
     assert_eq!(producer.epoch, epoch + 1);
+
     producer.epoch = epoch;
     assert_eq!(producer.end(false), Err(ErrorCode::InvalidTxnState));
     assert_eq!(committed(&node), ["a"]);
@@ -162,6 +182,8 @@ fn prepare(node: &Node, partitions: i32) {
         .with_topics(vec![topic])
         .with_timeout_ms(5000);
     assert_eq!(client.call(7, &request).topics[0].error_code, 0);
+
+    // Key type 0 is a group, and 1 is a transactional id.
     for key_type in [0, 1] {
         let find = FindCoordinatorRequest::default()
             .with_key_type(key_type)
@@ -199,28 +221,36 @@ fn fetch(client: &mut Client, partition: i32) -> PartitionData {
         .with_isolation_level(READ_COMMITTED)
         .with_session_epoch(-1)
         .with_topics(vec![topic]);
+
     let response = client.call(12, &request);
     let partition = &response.responses[0].partitions[0];
     assert_eq!(partition.error_code, 0);
     partition.clone()
 }
 
+/// Returns the values that remain after a consumer has dropped the markers and the aborted records.
 fn visible(partition: &PartitionData) -> Vec<String> {
     let mut bytes = partition.records.clone().unwrap_or_default();
     let batches = RecordBatchDecoder::decode_all(&mut bytes).unwrap();
     let mut aborted = partition.aborted_transactions.clone().unwrap_or_default();
+
     let mut values = Vec::new();
     for record in batches.iter().flat_map(|batch| &batch.records) {
-        let ends = |transaction: &fetch_response::AbortedTransaction| {
+        let aborted_index = aborted.iter().position(|transaction| {
             transaction.producer_id.0 == record.producer_id
                 && transaction.first_offset <= record.offset
-        };
-        let hidden = aborted.iter().position(ends);
-        match (record.control, hidden) {
-            (true, Some(ended)) => drop(aborted.remove(ended)),
+        });
+
+        match (record.control, aborted_index) {
+            // The marker ends the aborted transaction, so later records of its producer are visible
+            // again.
+            (true, Some(index)) => {
+                aborted.remove(index);
+            }
             (true, None) | (false, Some(_)) => {}
             (false, None) => {
-                values.push(String::from_utf8(record.value.clone().unwrap().to_vec()).unwrap())
+                let value = record.value.clone().unwrap();
+                values.push(String::from_utf8(value.to_vec()).unwrap());
             }
         }
     }
@@ -229,19 +259,19 @@ fn visible(partition: &PartitionData) -> Vec<String> {
 
 /// Removes the last batch of a log, as if it had never been written to disk.
 fn forget_last_batch(log: &Path) {
+    // Each batch begins with its base offset (8 bytes) and the length of the rest (4 bytes).
     const PREFIX_BYTES: usize = 12;
     let bytes = std::fs::read(log).unwrap();
+
     let mut last = 0;
     let mut position = 0;
     while position + PREFIX_BYTES <= bytes.len() {
-        let length = i32::from_be_bytes(
-            bytes[position + 8..position + PREFIX_BYTES]
-                .try_into()
-                .unwrap(),
-        );
+        let length_field = &bytes[position + 8..position + PREFIX_BYTES];
+        let length = i32::from_be_bytes(length_field.try_into().unwrap());
         last = position;
         position += PREFIX_BYTES + length as usize;
     }
+
     assert_eq!(position, bytes.len(), "whole batches");
     std::fs::write(log, &bytes[..last]).unwrap();
 }

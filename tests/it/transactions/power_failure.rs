@@ -51,6 +51,7 @@ fn each_unsynced_file_may_be_lost() {
             fs::write(file, bytes).unwrap();
         },
     ];
+
     let mut original = start_node();
     let mut producer = Producer::begin(&original, "old", 60_000);
     producer.send(&["aborted"]).expect("is taken");
@@ -73,13 +74,12 @@ fn each_unsynced_file_may_be_lost() {
             lose_power(&mut node, |data| {
                 let dirs = ["ledger-0", "__transaction_state-0"]
                     .map(|name| fs::read_dir(data.join(name)).unwrap());
-                let files = dirs
-                    .into_iter()
-                    .flatten()
-                    .map(|entry| entry.unwrap().path());
-                files
-                    .filter(|file| file.to_string_lossy().ends_with(suffix))
-                    .for_each(|file| damage(&file));
+                for entry in dirs.into_iter().flatten() {
+                    let file = entry.unwrap().path();
+                    if file.to_string_lossy().ends_with(suffix) {
+                        damage(&file);
+                    }
+                }
             });
 
             commit(&mut Producer::begin(&node, "new", 60_000), "new");
@@ -187,6 +187,7 @@ fn no_combination_of_lost_tails_commits_an_open_transaction() {
         let mut original = start_node();
         let mut producer = Producer::begin(&original, "tx", 60_000);
         producer.version = version;
+
         for value in ["a", "b", "never committed"] {
             if version == TxnProtocol::Before890 {
                 producer.add().expect("is added");
@@ -198,6 +199,7 @@ fn no_combination_of_lost_tails_commits_an_open_transaction() {
                 producer.end(true).expect("commits");
             }
         }
+
         let state = fs::read(original.data().join(STATE_SEGMENT)).unwrap();
         let records = fs::read(original.data().join(SEGMENT)).unwrap();
         original.close();
@@ -267,6 +269,7 @@ fn a_transaction_that_is_aborted_at_a_hole_cannot_commit() {
         let mut node = start_node();
         let mut producer = Producer::begin(&node, "tx", 60_000);
         producer.version = version;
+
         if version == TxnProtocol::Before890 {
             producer.add().expect("is added");
         }

@@ -22,8 +22,7 @@ use super::{describe, id, topic_name, until};
 use crate::node::Node;
 use crate::records::batch_of;
 
-/// Retriable errors.
-const PASSING: [ErrorCode; 7] = [
+const RETRIABLE_ERRORS: [ErrorCode; 7] = [
     ErrorCode::ConcurrentTransactions,
     ErrorCode::CoordinatorLoadInProgress,
     ErrorCode::CoordinatorNotAvailable,
@@ -33,8 +32,8 @@ const PASSING: [ErrorCode; 7] = [
     ErrorCode::UnknownTopicOrPartition,
 ];
 
-pub fn passes(error: ErrorCode) -> bool {
-    PASSING.contains(&error)
+pub fn is_retriable(error: ErrorCode) -> bool {
+    RETRIABLE_ERRORS.contains(&error)
 }
 
 pub struct Producer {
@@ -83,21 +82,22 @@ impl Producer {
             timeout_ms,
         );
         producer
-            .patiently(Self::ask_to_begin)
+            .retry(Self::ask_to_begin)
             .expect("the transaction before ends");
         producer
     }
 
     pub fn add(&mut self) -> Result<(), ErrorCode> {
-        self.patiently(|producer| producer.ask_to_add(0))
+        self.retry(|producer| producer.ask_to_add(0))
     }
 
     pub fn send(&mut self, values: &[&str]) -> Result<(), ErrorCode> {
-        self.patiently(|producer| producer.ask_to_append(0, values))
+        self.retry(|producer| producer.ask_to_append(0, values))
     }
 
+    /// Commits or aborts the transaction, and waits until its markers are written.
     pub fn end(&mut self, committed: bool) -> Result<(), ErrorCode> {
-        self.patiently(|producer| producer.ask_to_end(committed))?;
+        self.retry(|producer| producer.ask_to_end(committed))?;
         until(|| self.is_complete());
         Ok(())
     }
@@ -108,13 +108,16 @@ impl Producer {
             .with_transaction_timeout_ms(self.timeout_ms)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
+
         let version = match self.version {
             TxnProtocol::Before890 => 4,
             TxnProtocol::Since890 => 5,
         };
         let response = self.client.call(version, &request);
         check(response.error_code)?;
-        (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
+
+        self.producer_id = response.producer_id.0;
+        self.epoch = response.producer_epoch;
         self.sequences = [0; 2];
         Ok(())
     }
@@ -128,10 +131,10 @@ impl Producer {
             .with_v3_and_below_producer_id(ProducerId(self.producer_id))
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![topic]);
+
         let response = self.client.call(3, &request);
-        check(
-            response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code,
-        )
+        let result = &response.results_by_topic_v3_and_below[0].results_by_partition[0];
+        check(result.partition_error_code)
     }
 
     /// Sends a batch. With the protocol from before KIP-890, adds the partition to the transaction
@@ -155,6 +158,7 @@ impl Producer {
             .with_acks(-1)
             .with_timeout_ms(5000)
             .with_topic_data(vec![data]);
+
         let version = match self.version {
             TxnProtocol::Before890 => 10,
             TxnProtocol::Since890 => 12,
@@ -172,6 +176,7 @@ impl Producer {
             TxnProtocol::Before890 => 3,
             TxnProtocol::Since890 => 5,
         };
+
         if self.version == TxnProtocol::Before890 {
             let request = AddOffsetsToTxnRequest::default()
                 .with_transactional_id(self.transactional_id.clone())
@@ -180,6 +185,7 @@ impl Producer {
                 .with_group_id(group.clone());
             check(self.client.call(3, &request).error_code)?;
         }
+
         let partition = TxnOffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default()
             .with_name(topic_name())
@@ -190,6 +196,7 @@ impl Producer {
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
             .with_topics(vec![topic]);
+
         let response = self.client.call(version, &request);
         check(response.topics[0].partitions[0].error_code)
     }
@@ -202,12 +209,17 @@ impl Producer {
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
             .with_committed(committed);
+
         if self.version == TxnProtocol::Before890 {
             return check(self.client.call(4, &request).error_code);
         }
+
         let response = self.client.call(5, &request);
         check(response.error_code)?;
-        (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
+
+        // Since KIP-890, each transaction has a new epoch, whose sequence numbers start at 0.
+        self.producer_id = response.producer_id.0;
+        self.epoch = response.producer_epoch;
         self.sequences = [0; 2];
         Ok(())
     }
@@ -219,14 +231,14 @@ impl Producer {
 
     /// Retries while the coordinator is loading or completing an earlier transaction, and returns
     /// any other result.
-    fn patiently(
+    fn retry(
         &mut self,
         mut ask: impl FnMut(&mut Self) -> Result<(), ErrorCode>,
     ) -> Result<(), ErrorCode> {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             match ask(self) {
-                Err(error) if passes(error) && Instant::now() < deadline => {
+                Err(error) if is_retriable(error) && Instant::now() < deadline => {
                     sleep(Duration::from_millis(5))
                 }
                 response => return response,
@@ -238,6 +250,7 @@ impl Producer {
         let since_epoch = SystemTime::UNIX_EPOCH.elapsed().unwrap();
         let now_ms = i64::try_from(since_epoch.as_millis()).unwrap();
         let first_sequence = self.sequences[partition as usize];
+
         batch_of(values, |record| {
             record.transactional = true;
             record.producer_id = self.producer_id;

@@ -27,20 +27,25 @@ fn compare_reads(user: &mut User) {
     for route in ["users", "acls"] {
         user.compare_get(route, describe);
     }
+
     let summary = user.page.get("access").json();
     user.compare(
         "access",
         !summary["allows_without_acls"].is_null(),
         describe,
     );
+
     let found = user.page.get("search?q=u1").json();
     user.compare("search", found["items"][0]["kind"] == "user", describe);
+
+    // The prefix `tN-` belongs to the user `uN`.
     let name = user.prefix.replace('t', "u").replace('-', "");
     let topic = user.topic.clone();
     let check = format!(
         "acls/check?principal={name}&operation=describe&resource_type=topic&resource={topic}"
     );
     user.compare_get(&check, describe);
+
     let mut admin = Browser::logged_in(&user.nodes[1], "admin", "p");
     let answer = admin.get(&check).json();
     let by_kafka = user.may_describe_topic();
@@ -50,6 +55,7 @@ fn compare_reads(user: &mut User) {
 fn compare_users_and_acls(user: &mut User) {
     let request = DeleteAclsRequest::default().with_filters(vec![acls::filter(Some("unused"))]);
     let alter = is_authorized(user.kafka.call(3, &request).filter_results[0].error_code);
+
     let name = format!("{}user", user.prefix);
     let login = json!({"user": name, "password": "p"});
     let rule = json!({"principal": format!("User:{name}"), "permission": "allow", "host": "*"});
@@ -57,7 +63,9 @@ fn compare_users_and_acls(user: &mut User) {
     let mut created = rule.clone();
     let mut deleted = rule;
     created["grants"] = json!([{"resource": resource, "operations": ["read"]}]);
-    (deleted["resource"], deleted["operations"]) = (resource, json!(["read"]));
+    deleted["resource"] = resource;
+    deleted["operations"] = json!(["read"]);
+
     for (name, change) in [
         ("create-user", login.clone()),
         ("create-acls", created),
@@ -73,12 +81,10 @@ fn compare_users_and_acls(user: &mut User) {
 }
 
 fn compare_quotas(user: &mut User) {
-    let describe = is_authorized(
-        user.kafka
-            .call(1, &DescribeClientQuotasRequest::default())
-            .error_code,
-    );
+    let response = user.kafka.call(1, &DescribeClientQuotasRequest::default());
+    let describe = is_authorized(response.error_code);
     user.compare_get("quotas", describe);
+
     let entity = EntityData::default().with_entity_type(text("user"));
     let entry = EntryData::default().with_entity(vec![entity]);
     let request = AlterClientQuotasRequest::default()
@@ -92,18 +98,21 @@ fn compare_quotas(user: &mut User) {
 /// Each user leaves a token behind, which the later users must not see.
 fn compare_tokens(user: &mut User) {
     let create = CreateDelegationTokenRequest::default().with_owner_principal_name(None);
-    let [own, kept] = [(); 2].map(|()| user.kafka.call(3, &create));
+    let to_expire = user.kafka.call(3, &create);
+    let kept = user.kafka.call(3, &create);
+
     let mut by_kafka = Vec::new();
     until("the broker has the tokens", || {
         let request = DescribeDelegationTokenRequest::default().with_owners(None);
         by_kafka = user.kafka.call(3, &request).tokens;
         by_kafka.iter().any(|token| token.token_id == kept.token_id)
     });
+
     let listed = user.page.get("tokens").json();
     user.compare("tokens", listed["total"] == by_kafka.len(), true);
     user.compare_change(
         "expire-token",
-        &json!({"token": own.token_id.as_str()}),
+        &json!({"token": to_expire.token_id.as_str()}),
         true,
     );
 }

@@ -22,6 +22,8 @@ const ANY: i8 = 1;
 /// Distinguishes the additional ACLs from the user's own, which apply to all hosts.
 const HOST: &str = "127.0.0.1";
 
+/// Resource type, resource name and operation of the additional ACLs, in the order of their
+/// creation.
 const GRANTS: [(i8, &str, i8); 5] = [
     (TOPIC, "*", DESCRIBE),
     (TOPIC, "*", DESCRIBE_CONFIGS),
@@ -33,9 +35,11 @@ const GRANTS: [(i8, &str, i8); 5] = [
 pub(super) fn compare(user: &mut User) {
     controls(user);
     whole_cluster(user);
+
     if user.acls.iter().all(|(resource, ..)| *resource != CLUSTER) {
         return;
     }
+
     let mut admin = user.admin();
     let principal = user.page.session()["user"]["principal"].clone();
     for (earlier, (resource, name, operation)) in GRANTS.into_iter().enumerate() {
@@ -46,6 +50,7 @@ pub(super) fn compare(user: &mut User) {
         wait_for_grants(&mut admin, earlier + 1);
         whole_cluster(user);
     }
+
     let granted = acls::filter(None).with_host_filter(Some(text(HOST)));
     admin.call(3, &DeleteAclsRequest::default().with_filters(vec![granted]));
     wait_for_grants(&mut admin, 0);
@@ -60,6 +65,7 @@ fn wait_for_grants(admin: &mut Client, count: usize) {
         .with_host_filter(Some(text(HOST)))
         .with_operation(ANY)
         .with_permission_type(ANY);
+
     until("the broker has the ACLs", || {
         let resources = admin.call(3, &request).resources;
         resources.iter().map(|one| one.acls.len()).sum::<usize>() == count
@@ -107,9 +113,11 @@ fn controls(user: &mut User) {
     let read = may_describe_configs(user, BROKER, "");
     user.compare_change("pause-balancer", &json!({"is_paused": false}), write);
     user.compare_change("end-maintenance", &json!({"broker": 3}), write);
+
     // The preview shows the previous value.
     let automate = write && read && user.may_describe_cluster();
     user.compare_change("automate-balancer", &json!({"kinds": []}), automate);
+
     if user.may_describe_cluster() {
         let markers = user.page.get("cluster").json()["brokers"][0]["directives"].clone();
         user.compare("cluster", !markers.is_null(), read);
@@ -121,8 +129,10 @@ fn whole_cluster(user: &mut User) {
     let visible = topic_names(&mut user.kafka);
     let observe = user.may_describe_cluster()
         && may_describe_configs(user, BROKER, "")
-        && (topics.iter())
+        && topics
+            .iter()
             .all(|name| visible.contains(name) && may_describe_configs(user, TOPIC, name));
+
     user.compare_get("balance", observe);
     if !observe {
         let refusal = user.page.get("balance").body;
@@ -139,8 +149,10 @@ fn whole_cluster(user: &mut User) {
     }
     let change = json!({"broker": 99, "duration_ms": "1000"});
     compare_invalid(user, "begin-maintenance", &change, request);
+
     let change = json!({"topic": user.topic, "replication_factor": 3});
     user.compare_change("set-replication-factor", &change, request);
+
     let key = "leader.replication.throttled.replicas";
     let stop = request
         && topics

@@ -39,16 +39,14 @@ pub(super) fn compare_invalid(user: &mut User, name: &str, change: &Value, by_ka
 }
 
 fn may_alter_cluster(user: &mut User) -> bool {
-    is_authorized(
-        user.kafka
-            .call(0, &AlterPartitionReassignmentsRequest::default())
-            .error_code,
-    )
+    let request = AlterPartitionReassignmentsRequest::default();
+    is_authorized(user.kafka.call(0, &request).error_code)
 }
 
 fn reads(user: &mut User) {
     let cluster = user.may_describe_cluster();
     let topic = user.may_describe_topic();
+
     for route in [
         "cluster",
         "cluster/quorum",
@@ -59,6 +57,7 @@ fn reads(user: &mut User) {
     }
     // ApiVersions returns the features to every client.
     user.compare_get("cluster/features", true);
+
     if cluster {
         let reports = user.page.get("cluster/reports?broker=3").json();
         let largest = reports["reports"][0]["largest_topics"].as_array().unwrap();
@@ -70,6 +69,7 @@ fn reads(user: &mut User) {
         );
         user.compare("cluster/reports", !largest.is_empty(), topic);
     }
+
     let health = user.page.get("cluster/health").json();
     let unchecked = health["unchecked"].to_string();
     assert!(unchecked.contains("other topics"), "{health}");
@@ -114,11 +114,13 @@ fn partitions(user: &mut User) {
 }
 
 fn transactions(user: &mut User) {
+    // The users share the cluster, so only the first one creates the transaction log.
     if user.prefix == "t0-" {
         create_transaction_log(&mut user.admin(), 3);
     }
     let id = format!("{}txn", user.prefix);
     begin_transaction(&user.nodes[2], &id, &user.topic);
+
     let request = DescribeTransactionsRequest::default()
         .with_transactional_ids(vec![TransactionalId(text(&id))]);
     let describe = is_authorized(user.kafka.call(0, &request).transaction_states[0].error_code);
@@ -127,6 +129,7 @@ fn transactions(user: &mut User) {
     // Broker 2 is not the coordinator, so this has no effect.
     let write = is_authorized(user.kafka.call(4, &request).error_code);
     let topic = user.may_describe_topic();
+
     let listed = user.page.get("cluster/transactions").json();
     let own = &listed["transactions"][0];
     assert!(
@@ -143,6 +146,7 @@ fn transactions(user: &mut User) {
         !own["partitions"][0].is_null(),
         describe && topic,
     );
+
     let change = json!({"transactional_id": id});
     let preview = user.page.change("abort-transaction/preview", &change).body;
     assert!(topic || !preview.contains("1 partition"), "{preview}");
@@ -156,6 +160,7 @@ fn transactions(user: &mut User) {
         &DescribeProducersRequest::default().with_topics(vec![named]),
     );
     let read = is_authorized(response.topics[0].partitions[0].error_code) && topic;
+
     // `hanging_transactions_need_read_on_their_topic` tests the filter.
     user.compare_get("cluster/transactions/hanging", true);
     let change = json!({"topic": user.topic, "partition": 0, "start_offset": "1000000"});

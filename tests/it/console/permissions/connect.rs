@@ -31,8 +31,11 @@ pub(super) fn settings() -> [(&'static str, &'static str); 3] {
 
 /// Permissions according to the Kafka API.
 struct Granted {
+    /// DescribeConfigs on the cluster.
     view: bool,
+    /// DescribeConfigs and Alter on the cluster.
     operate: bool,
+    /// Describe on the user's topic. `read` and `write` also require it.
     describe: bool,
     read: bool,
     write: bool,
@@ -48,9 +51,11 @@ impl Granted {
             &DescribeConfigsRequest::default().with_resources(vec![broker]),
         );
         let view = is_authorized(response.results[0].error_code);
+
         // The controller checks the permission before it rejects the principal.
         let acl = acls::acl(TOPIC, "unused", LITERAL, READ, ALLOW).with_principal(text("invalid"));
         let alter = is_authorized(acls::create(&mut user.kafka, vec![acl])[0]);
+
         let named = MetadataRequestTopic::default().with_name(Some(TopicName(text(&user.topic))));
         let request = MetadataRequest::default()
             .with_topics(Some(vec![named]))
@@ -59,6 +64,7 @@ impl Granted {
         let describe = is_authorized(topic.error_code);
         let allows =
             |operation: i8| describe && topic.topic_authorized_operations & (1 << operation) != 0;
+
         Self {
             view,
             operate: view && alter,
@@ -90,6 +96,7 @@ fn check_names(user: &mut User, route: &str, is_visible: bool) {
 fn check_and_allow_group(user: &mut User) {
     let route = "connector/offsets?cluster=main&connector=db";
     assert_eq!(user.page.get(route).json()["items"], json!([]));
+
     let principal = user.page.session()["user"]["principal"].take();
     let acl = acls::acl(GROUP, "readers", LITERAL, DESCRIBE, ALLOW)
         .with_principal(text(principal.as_str().unwrap()));
@@ -104,6 +111,7 @@ fn compare_connect(user: &mut User, granted: &Granted) {
         connectors(&mut user.page);
         check_and_allow_group(user);
     }
+
     for route in ["connectors", "connector", "connector/offsets"] {
         let route = format!("{route}?cluster=main&connector=db");
         user.compare_get(&route, granted.view);
@@ -114,10 +122,12 @@ fn compare_connect(user: &mut User, granted: &Granted) {
             "{route}"
         );
     }
+
     user.compare_get("connect/plugins?cluster=main", granted.view);
     user.compare_get("connect/plugin?cluster=main&class=Jdbc", granted.view);
     let found = user.page.get("search?q=db").body.contains("connector");
     user.compare("search", found, granted.view);
+
     // The topic can have records of other comparisons, which are not states.
     let route = format!("connect/status-topic?topic={}", user.topic);
     let status = user.page.get(&route).status;
@@ -131,6 +141,7 @@ fn compare_connect(user: &mut User, granted: &Granted) {
         let change = json!({"cluster": "main", "connector": connector, "settings": settings});
         user.compare_change(name, &change, granted.operate);
     }
+
     let partition = json!({"kafka_topic": user.topic, "kafka_partition": 0}).to_string();
     let change =
         json!({"cluster": "main", "connector": "db", "partition": partition, "offset": null});
@@ -144,18 +155,22 @@ fn compare_connect(user: &mut User, granted: &Granted) {
 fn compare_schemas(user: &mut User, granted: &Granted) {
     let subject = format!("{}-value", user.topic);
     let is_visible = granted.describe && (granted.view || granted.read || granted.write);
+
     let listed = user.page.get("subjects").json()["total"] == 1;
     user.compare("subjects", listed, is_visible);
     check_names(user, "subjects", is_visible);
+
     let has_default = user.page.get("subjects").json()["default_compatibility"] == "BACKWARD";
     user.compare("subjects?default_compatibility", has_default, granted.view);
     let of_registry = json!({"subject": null, "level": "FULL"});
     user.compare_change("set-schema-compatibility", &of_registry, granted.operate);
+
     let route = format!("subject?subject={subject}");
     let status = user.page.get(&route).status;
     user.compare(&route, status == 200, is_visible);
     // An error repeats the name in the request.
     check_names(user, &route, true);
+
     for (name, change) in [
         (
             "register-schema",

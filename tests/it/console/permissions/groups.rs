@@ -14,9 +14,11 @@ use crate::records::fetch_request;
 const HIDDEN: &str = "hidden-input";
 
 pub(super) fn compare(user: &mut User) {
+    // The users share the cluster, so only the first one creates the hidden topic.
     if user.prefix == "t0-" {
         create_with(&mut user.admin(), HIDDEN, &[3], 1);
     }
+
     let group = format!("{}readers", user.prefix);
     let name = format!("{}input", user.prefix);
     let topic = create_with(&mut user.admin(), &name, &[3], 1);
@@ -25,6 +27,7 @@ pub(super) fn compare(user: &mut User) {
     for (topic, offset) in [(HIDDEN, 7), (&name, 0)] {
         commit(&user.nodes[1..], &group, topic, offset);
     }
+
     let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(&group))]);
     let describe = is_authorized(user.kafka.call(5, &request).groups[0].error_code);
     let describe_topic = describe && user.may_describe_topic();
@@ -44,17 +47,21 @@ pub(super) fn compare(user: &mut User) {
         listed["time_lag_ms"].is_string(),
         read_topic,
     );
+
     let found = user.page.get("search?q=-readers").json();
     assert!(found["items"][1].is_null(), "{found}");
     user.compare("search?group", found["items"][0]["name"] == group, describe);
+
     let topics = user.page.get("topics?filter=-input").json();
     user.compare(
         "topics?groups",
         topics["items"][0]["groups"] == 1,
         describe_topic,
     );
+
     let route = format!("group?group={group}");
     user.compare_get(&route, describe);
+
     let of_hidden = user.page.get(&format!("groups?topic={HIDDEN}")).json();
     assert_eq!(of_hidden["total"], 0);
     let bodies = format!("{list} {}", user.page.get(&route).body);
@@ -87,6 +94,7 @@ fn compare_changes(
         &json!({"group": group, "topic": HIDDEN, "to": "start"}),
         false,
     );
+
     if move_group {
         user.compare_change("reset-offsets", &json!({"group": group, "to": "end"}), true);
         let mut offsets = user.nodes[1..]
@@ -97,6 +105,7 @@ fn compare_changes(
             "the hidden offset has changed"
         );
     }
+
     let absent = GroupId(text(&format!("{}absent", user.prefix)));
     let response = user.kafka.call(
         2,

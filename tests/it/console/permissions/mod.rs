@@ -30,9 +30,11 @@ use crate::cluster::{controller_with, create_with, free_address, join_with, wait
 use crate::node::Node;
 use crate::sasl;
 
+// Resource types of ACLs.
 const GROUP: i8 = 3;
 const TRANSACTIONAL_ID: i8 = 5;
 
+// Operations of ACLs.
 const ALL: i8 = 2;
 const DELETE: i8 = 6;
 const ALTER: i8 = 7;
@@ -157,6 +159,7 @@ fn start_cluster() -> Vec<Node> {
         ("sasl.enabled.mechanisms", "PLAIN"),
         ("listener.name.safe.plain.sasl.jaas.config", users.as_str()),
     ];
+
     let at = free_address();
     let mut nodes = vec![controller_with(&at, "controller", &common)];
     nodes.push(join_with(
@@ -165,6 +168,7 @@ fn start_cluster() -> Vec<Node> {
         &[&common[..], &with_logins[..], &connect::settings()[..]].concat(),
     ));
     nodes.extend(["3", "4", "5"].map(|id| join_with(&at, id, &common)));
+
     let mut admin = nodes[1].client();
     for (n, &set) in acl_sets().iter().enumerate() {
         for &(resource, operation, permission) in set {
@@ -175,9 +179,11 @@ fn start_cluster() -> Vec<Node> {
             let acl = acl.with_principal(text(&format!("User:u{n}")));
             assert_eq!(acls::create(&mut admin, vec![acl]), [0]);
         }
+
         let topic = create_with(&mut admin, &format!("t{n}-old"), &[3, 4, 5], 1);
         wait_until_led(&[&nodes[1], &nodes[2]], &topic, 3, &[3, 4, 5]);
     }
+
     nodes
 }
 
@@ -228,6 +234,7 @@ impl<'a> User<'a> {
         assert_eq!(sasl::handshake(&mut kafka, 1, "PLAIN"), 0);
         let response = sasl::authenticate(&mut kafka, 2, format!("\0{name}\0p"));
         assert_eq!(response.error_code, 0);
+
         Self {
             nodes,
             acls: acl_sets()[n],
@@ -253,11 +260,8 @@ impl<'a> User<'a> {
 
     /// Returns whether the Kafka API grants Describe on the cluster.
     fn may_describe_cluster(&mut self) -> bool {
-        is_authorized(
-            self.kafka
-                .call(4, &DescribeLogDirsRequest::default())
-                .error_code,
-        )
+        let response = self.kafka.call(4, &DescribeLogDirsRequest::default());
+        is_authorized(response.error_code)
     }
 
     /// Asserts that the console and the Kafka API agree on `route`, such as `topic?topic=t`. A
@@ -269,6 +273,7 @@ impl<'a> User<'a> {
             "{route} with the ACLs {:?}",
             self.acls
         );
+
         let path = route.split('?').next().unwrap();
         self.compared.insert(format!("/{path}"));
     }
@@ -306,6 +311,7 @@ fn paths(with_checks: bool) -> BTreeSet<String> {
     // A unit test of the console compares this file with the route table.
     let api: serde_json::Value =
         serde_json::from_str(include_str!("../../../../docs/console-api.json")).unwrap();
+
     let mut paths = BTreeSet::new();
     for (path, methods) in api["paths"].as_object().unwrap() {
         let mut routes = methods.as_object().unwrap().values();
@@ -324,6 +330,7 @@ fn only_the_login_routes_have_no_checks() {
 #[test]
 fn each_route_allows_what_the_kafka_api_allows() {
     let mut nodes = start_cluster();
+
     let mut compared = BTreeSet::new();
     for n in 0..acl_sets().len() {
         let mut user = User::log_in(&nodes, n);
@@ -332,7 +339,9 @@ fn each_route_allows_what_the_kafka_api_allows() {
         }
         compared.append(&mut user.compared);
     }
+
     assert_eq!(compared, paths(true), "each route needs a comparison");
+
     // Stop the brokers while the controller is still running.
     while nodes.pop().is_some() {}
 }

@@ -32,6 +32,7 @@ pub(super) fn compare(user: &mut User) {
     let write = describe && is_authorized(produced.responses[0].partition_responses[0].error_code);
 
     user.compare_get(&format!("record?topic={name}&partition=0&offset=0"), read);
+
     let query = json!({"topic": name});
     let export = json!({"search": query, "format": "json"});
     let download = json!({"topic": name, "partition": 0, "offset": "0"});
@@ -43,8 +44,10 @@ pub(super) fn compare(user: &mut User) {
         let by_console = is_served(&user.page.post(route, body));
         user.compare(route, by_console, read);
     }
+
     let tail = Stream::open(&user.page, "records/tail", &query);
     user.compare("records/tail", tail.status != 403, read);
+
     let record = json!({"topic": name, "value": {"text": "c"}});
     user.compare_change("produce-record", &record, write);
     let copy = json!({"topic": name, "to": name, "records": [{"partition": 0, "offset": "0"}]});

@@ -19,6 +19,7 @@ use crate::cluster::create_with;
 pub(super) fn compare(user: &mut User) {
     compare_reads(user);
     compare_changes(user);
+
     // DeleteTopics cannot only validate, so the Kafka API deletes another topic with the prefix.
     let doomed = create_with(
         &mut user.admin(),
@@ -40,6 +41,7 @@ fn own_item(user: &mut User, route: &str) -> Value {
     let items = list["items"].as_array().unwrap();
     let is_own = |item: &Value| item["name"].as_str().unwrap().starts_with(&user.prefix);
     assert!(items.iter().all(is_own), "{list}");
+
     let own = items.iter().find(|item| item["name"] == user.topic);
     own.cloned().unwrap_or_default()
 }
@@ -67,11 +69,14 @@ fn compare_reads(user: &mut User) {
             by_kafka,
         );
     }
+
     let found = own_item(user, "search?q=-old");
     user.compare("search", !found.is_null(), describe);
+
     let node = user.page.get("node").json();
     assert_eq!(node["listeners"][0].is_null(), node["quorum"].is_null());
     user.compare("node", !node["quorum"].is_null(), cluster);
+
     user.compare_get(&format!("topic?topic={topic}"), describe);
     user.compare_get(&format!("topic/settings?topic={topic}"), configs);
     user.compare_stream(&format!("topic/watch?topic={topic}"), describe);
@@ -81,6 +86,7 @@ fn compare_reads(user: &mut User) {
 fn compare_changes(user: &mut User) {
     let old = user.topic.clone();
     let new = format!("{}new", user.prefix);
+
     let topic = CreatableTopic::default()
         .with_name(TopicName(text(&new)))
         .with_num_partitions(1)

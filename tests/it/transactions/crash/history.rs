@@ -19,10 +19,24 @@ pub enum Outcome {
 /// All sent values in order, each with the number of its transaction.
 #[derive(Default)]
 pub struct History {
+    /// The outcome of each transaction. The index is the number of the transaction.
     outcomes: Vec<Outcome>,
+    /// The number of the open transaction of each transactional id.
     open: BTreeMap<&'static str, usize>,
-    sent: Vec<(usize, i32, String)>,
-    moved: Vec<(usize, &'static str, i64)>,
+    sent: Vec<SentValue>,
+    moved: Vec<MovedOffset>,
+}
+
+struct SentValue {
+    transaction: usize,
+    partition: i32,
+    value: String,
+}
+
+struct MovedOffset {
+    transaction: usize,
+    group: &'static str,
+    offset: i64,
 }
 
 /// Values and offsets visible to read_committed consumers.
@@ -52,12 +66,20 @@ impl History {
         match step {
             Begin(who) | TimeOut(who) => self.end(who.id(), Outcome::Aborted),
             Send(who, partition, value) => {
-                let number = self.transaction(who.id());
-                self.sent.push((number, partition, value.to_owned()));
+                let transaction = self.transaction(who.id());
+                self.sent.push(SentValue {
+                    transaction,
+                    partition,
+                    value: value.to_owned(),
+                });
             }
             Move(who, offset) => {
-                let number = self.transaction(who.id());
-                self.moved.push((number, who.id(), offset));
+                let transaction = self.transaction(who.id());
+                self.moved.push(MovedOffset {
+                    transaction,
+                    group: who.id(),
+                    offset,
+                });
             }
             End(who, COMMIT) => self.end(who.id(), Outcome::Committed),
             End(who, ABORT) => self.end(who.id(), Outcome::Aborted),
@@ -69,26 +91,35 @@ impl History {
     /// producer if the step was a commit, whose outcome is unknown.
     pub fn note_lost(&mut self, step: Step) -> Option<Who> {
         let End(who, COMMIT) = step else { return None };
-        self.open.get(who.id())?;
+        if !self.open.contains_key(who.id()) {
+            return None;
+        }
+
         self.end(who.id(), Outcome::InDoubt);
         Some(who)
     }
 
+    /// Returns the data that consumers must read if the transactions in doubt have the outcome
+    /// `doubts`.
     pub fn seen(&self, doubts: Outcome) -> Seen {
         let is_committed = |number: usize| match self.outcomes[number] {
             Outcome::InDoubt => doubts == Outcome::Committed,
             outcome => outcome == Outcome::Committed,
         };
+
         let mut seen = Seen::default();
-        for (_, partition, value) in self.sent.iter().filter(|sent| is_committed(sent.0)) {
-            seen.values
-                .entry(*partition)
-                .or_default()
-                .push(value.clone());
+        for sent in &self.sent {
+            if is_committed(sent.transaction) {
+                let values = seen.values.entry(sent.partition).or_default();
+                values.push(sent.value.clone());
+            }
         }
-        let moved = self.moved.iter().filter(|moved| is_committed(moved.0));
-        seen.offsets
-            .extend(moved.map(|(_, group, offset)| (*group, *offset)));
+        for moved in &self.moved {
+            if is_committed(moved.transaction) {
+                seen.offsets.insert(moved.group, moved.offset);
+            }
+        }
+
         seen
     }
 }

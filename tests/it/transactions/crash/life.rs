@@ -17,7 +17,7 @@ use ottla_base::{Clock, ErrorCode, ManualClock, SystemClock};
 use ottla_broker::Environment;
 use ottla_storage::disk::{DiskOp, Faults};
 
-use super::super::producer::{Producer, TxnProtocol, passes};
+use super::super::producer::{Producer, TxnProtocol, is_retriable};
 use super::super::{Client, Node, TIMEOUT, fetch, state, topic_name, visible};
 use super::Step::{self, Begin, End, Fenced, Move, Send, TimeOut};
 use super::history::{History, Outcome, Seen};
@@ -34,6 +34,7 @@ pub enum Clients {
     AreGone,
 }
 
+/// One run: the node, its producers, and the history of the acknowledged steps.
 pub struct Life {
     node: Node,
     clock: Arc<ManualClock>,
@@ -45,6 +46,7 @@ pub struct Life {
     pub changes_left: usize,
     /// The producer that has not received the response to its commit and will not retry.
     in_doubt: Option<Who>,
+    /// The level of `transaction.version`.
     level: i16,
     producers: BTreeMap<Who, Producer>,
     history: History,
@@ -56,16 +58,18 @@ pub struct Life {
 struct Lost;
 
 impl Life {
+    /// Starts a copy of `template` that crashes at the disk change with the number `changes`.
     pub fn begin(template: &Node, level: i16, clients: Clients, changes: usize) -> Self {
         let clock = Arc::new(ManualClock::at(SystemClock.now_ms()));
         let faults = DiesAfter::changes(changes);
-        let surroundings = Environment {
+        let environment = Environment {
             clock: clock.clone(),
             faults: Some(faults.clone()),
             ..Environment::default()
         };
+
         Self {
-            node: template.copy(&SETTINGS, surroundings),
+            node: template.copy(&SETTINGS, environment),
             clock,
             faults,
             clients,
@@ -81,6 +85,7 @@ impl Life {
 
     /// Executes all steps with a crash in between, and checks the result.
     pub fn live(&mut self) {
+        // The crash can happen during startup.
         if !self.node.is_up() {
             assert!(
                 self.faults.is_dead(),
@@ -89,6 +94,7 @@ impl Life {
             );
             self.restart();
         }
+
         for step in LIFE {
             if self.take(*step).is_err() {
                 self.in_doubt = self.history.note_lost(*step);
@@ -97,16 +103,19 @@ impl Life {
             }
             self.history.note(*step);
         }
+
         self.changes_left = self.faults.heal();
         if self.is_dying() {
             self.restart();
         }
+
         // The checks use clients that reconnect and retry.
         self.clients = Clients::ComeBack;
         self.check();
         self.check_that_all_goes_on();
     }
 
+    /// Executes a step and checks its result.
     fn take(&mut self, step: Step) -> Result<(), Lost> {
         match step {
             Begin(who) => {
@@ -127,13 +136,15 @@ impl Life {
             }
             End(who, committed) => {
                 self.run_step(step, who, |producer| producer.ask_to_end(committed))?;
-                // The commit or abort was acknowledged and is therefore final, even if the broker
-                // crashes before it has written the markers.
-                match self.until(|life| life.state(who.id()).starts_with("Complete")) {
-                    Err(Lost) if self.clients == Clients::AreGone => self.history.note(step),
-                    _ => return Ok(()),
+
+                let completion = self.until(|life| life.state(who.id()).starts_with("Complete"));
+                if completion.is_err() && self.clients == Clients::AreGone {
+                    // The commit or abort was acknowledged and is therefore final, even if the
+                    // broker crashes before it has written the markers.
+                    self.history.note(step);
+                    return Err(Lost);
                 }
-                Err(Lost)
+                Ok(())
             }
             TimeOut(who) => {
                 self.clock.advance(i64::from(TIMEOUT_MS) + 1);
@@ -160,6 +171,7 @@ impl Life {
         }
     }
 
+    /// Like [`Self::try_step`], for a request that must succeed.
     fn run_step(
         &mut self,
         step: Step,
@@ -187,8 +199,9 @@ impl Life {
                 self.die()?;
                 continue;
             }
+
             match response {
-                Err(error) if passes(error) => {
+                Err(error) if is_retriable(error) => {
                     assert!(
                         Instant::now() < deadline,
                         "{}: {step:?}: {}",
@@ -202,6 +215,7 @@ impl Life {
         }
     }
 
+    /// Waits until the condition holds, and handles a crash in the meantime.
     fn until(&mut self, holds: impl Fn(&mut Self) -> bool) -> Result<(), Lost> {
         let deadline = Instant::now() + TIMEOUT;
         while !holds(self) {
@@ -214,10 +228,12 @@ impl Life {
         Ok(())
     }
 
+    /// Returns whether the crash point has been reached and the node has not been restarted yet.
     fn is_dying(&self) -> bool {
         !self.died && self.faults.is_dead()
     }
 
+    /// Restarts the node if the clients reconnect. Otherwise, leaves the restart to [`Self::live`].
     fn die(&mut self) -> Result<(), Lost> {
         if self.clients == Clients::AreGone {
             return Err(Lost);
@@ -231,10 +247,12 @@ impl Life {
         self.died = true;
         let was_up = self.node.is_up();
         self.node.close();
+
         // A node deletes the clean shutdown file when it starts, and cannot write it again after
         // the crash. If the file exists, there was no crash.
         let was_clean = was_up && self.node.data().join(".kafka_cleanshutdown").exists();
         assert!(!was_clean, "{}: it was no crash", self.name);
+
         self.node.restart_in(Environment {
             clock: self.clock.clone(),
             ..Environment::default()
@@ -250,11 +268,13 @@ impl Life {
             .to_string()
     }
 
+    /// Checks that consumers read the data that the history predicts.
     fn check(&mut self) {
         // Let all open transactions time out.
         self.clock.advance(i64::from(TIMEOUT_MS) + 1);
         let settled = self.until(Self::is_settled);
         assert!(settled.is_ok(), "{}: it dies once", self.name);
+
         let seen = self.seen();
         let possible =
             [Outcome::Aborted, Outcome::Committed].map(|outcome| self.history.seen(outcome));
@@ -263,6 +283,8 @@ impl Life {
             "{}: {seen:?} is none of {possible:?}",
             self.name
         );
+
+        // A repeated commit succeeds exactly if the records of the transaction are visible.
         if let Some(who) = self.in_doubt {
             let result = self.try_step(End(who, COMMIT), who, |producer| {
                 producer.ask_to_end(COMMIT)
@@ -282,18 +304,21 @@ impl Life {
             .node
             .client()
             .call(1, &ListTransactionsRequest::default());
-        let mut states = listed.transaction_states.iter();
-        listed.error_code == 0
-            && states.all(|one| {
-                let state = one.transaction_state.as_str();
-                state == "Empty" || state.starts_with("Complete")
-            })
+        if listed.error_code != 0 {
+            return false;
+        }
+
+        listed.transaction_states.iter().all(|transaction| {
+            let state = transaction.transaction_state.as_str();
+            state == "Empty" || state.starts_with("Complete")
+        })
     }
 
     /// Checks that nothing hangs: each transactional id can commit another transaction, and
     /// consumers read its records.
     fn check_that_all_goes_on(&mut self) {
-        let mut before = self.seen();
+        let mut expected = self.seen();
+
         for (who, last) in [(Successor, 1000), (Old, 2000)] {
             for step in [
                 Begin(who),
@@ -305,35 +330,39 @@ impl Life {
                 let taken = self.take(step);
                 assert!(taken.is_ok(), "{}: it dies once", self.name);
             }
+
             for partition in 0..PARTITIONS {
-                before
+                expected
                     .values
                     .entry(partition)
                     .or_default()
                     .push("last".to_owned());
             }
-            before.offsets.insert(who.id(), last);
+            expected.offsets.insert(who.id(), last);
         }
-        assert_eq!(self.seen(), before, "{}: in the end", self.name);
+
+        assert_eq!(self.seen(), expected, "{}: in the end", self.name);
     }
 
     /// Reads the committed data. No transaction may be open.
     fn seen(&self) -> Seen {
         let mut seen = Seen::default();
         let mut client = self.node.client();
+
         for partition in 0..PARTITIONS {
             let data = fetch(&mut client, partition);
-            let ends = (data.last_stable_offset, data.high_watermark);
             assert_eq!(
-                ends.0, ends.1,
+                data.last_stable_offset, data.high_watermark,
                 "{}: something hangs in {partition}",
                 self.name
             );
+
             let values = visible(&data);
             if !values.is_empty() {
                 seen.values.insert(partition, values);
             }
         }
+
         for group in [New.id(), Old.id()] {
             let (error, offset) = fetch_offset_when_loaded(&mut client, group);
             assert_eq!(error, 0, "{}: the offset of {group}", self.name);
@@ -341,6 +370,7 @@ impl Life {
                 seen.offsets.insert(group, offset);
             }
         }
+
         seen
     }
 }
@@ -370,18 +400,19 @@ fn fetch_offset(client: &mut Client, group: &'static str) -> (i16, i64) {
     let request = OffsetFetchRequest::default()
         .with_groups(vec![group])
         .with_require_stable(true);
+
     let response = client.call(8, &request);
     let group = &response.groups[0];
     let partition = group
         .topics
         .first()
         .and_then(|topic| topic.partitions.first());
-    partition.map_or((group.error_code, -1), |partition| {
-        (
-            group.error_code.max(partition.error_code),
-            partition.committed_offset,
-        )
-    })
+    let Some(partition) = partition else {
+        return (group.error_code, -1);
+    };
+
+    let error = group.error_code.max(partition.error_code);
+    (error, partition.committed_offset)
 }
 
 /// Simulates a crash: the disk operation at which `left` reaches 0 and all later ones fail.

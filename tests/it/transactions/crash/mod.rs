@@ -19,6 +19,7 @@ mod life;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
+use campaign_size::campaign_size;
 use life::{Clients, Life, NEVER};
 
 use super::{Node, prepare};
@@ -49,7 +50,6 @@ enum Who {
     Old,
 }
 use Who::{New, Old, Successor};
-use campaign_size::campaign_size;
 
 impl Who {
     /// The transactional id, which is also the name of the group whose offsets the producer
@@ -66,9 +66,11 @@ impl Who {
 enum Step {
     /// A producer initializes, which fences the previous producer with the same id.
     Begin(Who),
+    /// The producer sends a value to a partition.
     Send(Who, i32, &'static str),
     /// The producer commits this group offset in its transaction.
     Move(Who, i64),
+    /// The producer ends its transaction with [`COMMIT`] or [`ABORT`].
     End(Who, bool),
     /// The producer's transaction times out.
     TimeOut(Who),
@@ -80,6 +82,7 @@ use Step::{Begin, End, Fenced, Move, Send, TimeOut};
 const COMMIT: bool = true;
 const ABORT: bool = false;
 
+/// The steps of every run.
 const LIFE: &[Step] = &[
     // Transactions in sequence, each in both partitions and with offsets.
     Begin(New),
@@ -141,6 +144,8 @@ fn template(level: i16) -> Node {
 /// `OTTLA_CRASH_EVERYWHERE`, tries all changes with both kinds.
 fn crash_everywhere(level: i16, every: usize) {
     let template = template(level);
+
+    // A run without a crash counts the changes.
     let mut whole = Life::begin(&template, level, Clients::ComeBack, NEVER);
     whole.live();
     let changes = NEVER - whole.changes_left;
@@ -148,6 +153,7 @@ fn crash_everywhere(level: i16, every: usize) {
         changes >= CHANGES_MIN,
         "the run made only {changes} changes"
     );
+
     let lives: Vec<(usize, Clients)> = match std::env::var_os("OTTLA_CRASH_EVERYWHERE") {
         Some(_) => (1..=changes)
             .flat_map(|change| [(change, Clients::ComeBack), (change, Clients::AreGone)])
@@ -157,6 +163,7 @@ fn crash_everywhere(level: i16, every: usize) {
             .zip([Clients::AreGone, Clients::ComeBack].into_iter().cycle())
             .collect(),
     };
+
     let next = AtomicUsize::new(0);
     let deaths = AtomicUsize::new(0);
     thread::scope(|scope| {
@@ -170,6 +177,7 @@ fn crash_everywhere(level: i16, every: usize) {
             });
         }
     });
+
     // Periodic writes add changes to a slow run. If the first run was slow, others end before their
     // crash point.
     let deaths = deaths.into_inner();
