@@ -25,6 +25,7 @@ fn compatibility_page_matches_the_api_table() {
     let (old, tail) = rest
         .split_once(END)
         .expect("the page marks the end of the table");
+
     let new = coverage();
     if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
         fs::write(&path, format!("{head}{BEGIN}{new}{END}{tail}"))
@@ -62,19 +63,23 @@ fn assert_tests_exist(page: &str) {
     ] {
         read_all(&root.join(folder), &mut sources);
     }
+
     let table = fs::read_to_string(root.join(page)).expect("the page exists");
     let rows: Vec<&str> = table
         .lines()
         .filter(|line| line.starts_with("| ") && !line.ends_with("| tests |"))
         .collect();
     assert!(rows.len() > 15, "the table is read: {}", rows.len());
+
     for row in rows {
         let tests = row
             .trim_end_matches(" |")
             .rsplit(" | ")
             .next()
             .unwrap_or_default();
+
         let mut named = 0;
+        // The names are the parts between backticks.
         for test in tests.split('`').skip(1).step_by(2) {
             let forms = [
                 format!("fn {test}()"),
@@ -114,14 +119,17 @@ fn read_all(folder: &Path, into: &mut String) {
     }
 }
 
+/// Returns the generated part of the compatibility page.
 fn coverage() -> String {
     let mut text = summary();
     text.push_str("| key | API | Apache Kafka 4.4.0 | Ottla |\n|---|---|---|---|\n");
+
     for row in rows().iter().filter(|row| row.scope != Scope::Gone) {
         let kafka = range(*row.versions.start(), *row.versions.end());
-        let ottla = row
-            .supported_versions()
-            .map_or_else(|| absence(row), |works| range(*works.start(), *works.end()));
+        let ottla = match row.supported_versions() {
+            Some(supported) => range(*supported.start(), *supported.end()),
+            None => absence(row),
+        };
         text.push_str(&format!(
             "| {} | {} | {kafka} | {ottla} |\n",
             row.key, row.name
@@ -139,6 +147,7 @@ fn summary() -> String {
         .iter()
         .filter(|row| row.supported_versions().is_some())
         .count();
+
     format!(
         "{works} of the {} APIs that a broker offers to clients work.\n\n",
         clients.len()

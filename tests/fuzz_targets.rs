@@ -55,6 +55,7 @@ fn every_target_is_compiled_here_and_declared_with_its_dependencies() {
             MANIFEST.contains(&path),
             "{path} is missing in fuzz/Cargo.toml"
         );
+
         let source = fs::read_to_string(entry.path()).unwrap();
         let imports = source
             .lines()

@@ -38,8 +38,10 @@ fn is_pure(path: &str) -> bool {
     PURE_FOLDERS.iter().any(|folder| path.starts_with(folder))
 }
 
+/// A file that the rules apply to.
 struct Source {
     path: PathBuf,
+    /// The path relative to the root of the repository.
     name: String,
     lines: Vec<String>,
     /// For each line, whether it is test code, to which the rules for production code do not apply.
@@ -54,6 +56,7 @@ impl Source {
             .any(|line| line.contains("`generate.py`"))
     }
 
+    /// Returns the lines of production code with their numbers, which start at 1.
     fn production(&self) -> impl Iterator<Item = (usize, &str)> {
         self.lines
             .iter()
@@ -73,6 +76,7 @@ fn sources() -> Vec<Source> {
     paths.into_iter().map(|path| read(root, path)).collect()
 }
 
+/// Appends the paths of all files below `folder` that have this extension.
 fn collect(folder: &Path, extension: &str, into: &mut Vec<PathBuf>) {
     let Ok(entries) = fs::read_dir(folder) else {
         return;
@@ -90,6 +94,7 @@ fn collect(folder: &Path, extension: &str, into: &mut Vec<PathBuf>) {
 fn read(root: &Path, path: PathBuf) -> Source {
     let text = fs::read_to_string(&path).expect("a source file is text");
     let lines: Vec<String> = text.lines().map(str::to_owned).collect();
+
     let name = path
         .strip_prefix(root)
         .expect("below the root")
@@ -102,6 +107,7 @@ fn read(root: &Path, path: PathBuf) -> Source {
     } else {
         test_lines(&text)
     };
+
     Source {
         path,
         name,
@@ -120,13 +126,17 @@ fn test_lines(text: &str) -> Vec<bool> {
         if code == "#[cfg(test)]" {
             item_indent.get_or_insert(indent);
         }
+
         let is_test = item_indent.is_some();
-        if item_indent == Some(indent) && !code.starts_with("//") && code.ends_with([';', ',', '}'])
-        {
+        let ends_item = item_indent == Some(indent)
+            && !code.starts_with("//")
+            && code.ends_with([';', ',', '}']);
+        if ends_item {
             item_indent = None;
         }
         is_test
     };
+
     text.lines().map(is_test).collect()
 }
 
@@ -134,6 +144,7 @@ fn test_lines(text: &str) -> Vec<bool> {
 fn code_after_a_test_item_is_production_code() {
     let text = "#[cfg(test)]\nmod tests;\nimpl A {\n    #[cfg(test)]\n    fn a() {\n        \
                 b();\n    }\n    fn c() {}\n}";
+
     let marks: String = test_lines(text)
         .iter()
         .map(|is_test| if *is_test { 't' } else { '-' })
@@ -152,6 +163,7 @@ fn every_file_has_module_documentation() {
         .filter(|s| !s.lines.first().is_some_and(|line| line.starts_with("//!")))
         .map(|s| s.path.display().to_string())
         .collect();
+
     report(
         "Every file starts with a //! line that describes its content.",
         &offences,
@@ -209,6 +221,7 @@ fn pure_crates_use_no_clock() {
     let banned = ["SystemTime::now", "Instant::now"];
     // In the second file, the time determines only when a thread yields its core.
     let exempt = ["src/core/base/clock.rs", "src/core/base/background.rs"];
+
     let mut offences = Vec::new();
     for source in sources()
         .iter()
@@ -221,6 +234,7 @@ fn pure_crates_use_no_clock() {
             }
         }
     }
+
     report(
         "These crates must not use a clock; the caller passes the time.",
         &offences,
@@ -238,6 +252,7 @@ fn no_unfinished_code() {
         concat!("XX", "X "),
         concat!("HA", "CK:"),
     ];
+
     let mut offences = Vec::new();
     for source in sources() {
         for (i, line) in source.lines.iter().enumerate() {
@@ -246,6 +261,7 @@ fn no_unfinished_code() {
             }
         }
     }
+
     report(
         "Unfinished work belongs into an issue or docs/status.md, not into the code.",
         &offences,
@@ -261,12 +277,13 @@ fn unsafe_blocks_have_a_safety_comment() {
             let is_unsafe = code.contains("unsafe {")
                 || code.contains("unsafe impl")
                 || code.contains("unsafe fn");
-            let before = source.lines[number.saturating_sub(6)..number].iter();
-            if is_unsafe && !before.into_iter().any(|l| l.contains("SAFETY")) {
+            let nearby = &source.lines[number.saturating_sub(6)..number];
+            if is_unsafe && !nearby.iter().any(|line| line.contains("SAFETY")) {
                 offences.push(format!("{}:{number}: {}", source.name, line.trim()));
             }
         }
     }
+
     report(
         "Every unsafe block has a SAFETY comment right above it.",
         &offences,
@@ -297,6 +314,7 @@ fn unsafe_code_is_limited_to_few_files() {
         .filter(is_unsafe)
         .map(|s| s.name.clone())
         .collect();
+
     assert_eq!(
         files, UNSAFE_FILES,
         "Use a safe function instead, or add the file to UNSAFE_FILES."
@@ -318,14 +336,15 @@ fn comments_use_plain_english() {
             let Some((_, comment)) = line.split_once("//") else {
                 continue;
             };
+
             let mut words = comment.split(|c: char| !c.is_alphanumeric());
-            if let Some(word) =
-                words.find(|word| UNCLEAR_WORDS.contains(&word.to_lowercase().as_str()))
-            {
+            let unclear = words.find(|word| UNCLEAR_WORDS.contains(&word.to_lowercase().as_str()));
+            if let Some(word) = unclear {
                 offences.push(format!("{}:{}: {word}", source.name, i + 1));
             }
         }
     }
+
     report(
         "Name the component: client, broker, thread, request.",
         &offences,
@@ -354,10 +373,11 @@ fn users_see_one_vocabulary() {
     // Names in code: quoted by the documentation, inserted into a text, or a string of one
     // lower-case word.
     let names = regex(r#"`[\w.]+`|\{[^}]*\}|^"[a-z_]+"$"#);
-    let retired = RETIRED_WORDS
+    let retired: Vec<_> = RETIRED_WORDS
         .iter()
-        .map(|(words, better)| (regex(&format!(r"(?i)\b({words})\b")), better));
-    let retired = Vec::from_iter(retired);
+        .map(|(words, better)| (regex(&format!(r"(?i)\b({words})\b")), better))
+        .collect();
+
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut paths = vec![root.join("README.md"), root.join("docs/status.md")];
     for (folder, extension) in [
@@ -371,6 +391,7 @@ fn users_see_one_vocabulary() {
         collect(&root.join(folder), extension, &mut paths);
     }
     let sources = paths.into_iter().map(|path| read(root, path));
+
     let mut offences = Vec::new();
     // Decimal units remain valid as input.
     for source in sources
@@ -382,16 +403,18 @@ fn users_see_one_vocabulary() {
             } else {
                 texts.find_iter(line).map(|text| text.as_str()).collect()
             };
+
             for text in shown.into_iter().map(|text| names.replace_all(text, "")) {
-                let found = retired
-                    .iter()
-                    .filter_map(|(words, better)| Some((words.find(&text)?.as_str(), better)));
-                offences.extend(found.map(|(word, better)| {
-                    format!("{}:{number}: {word}; use {better}", source.name)
-                }));
+                for (words, better) in &retired {
+                    if let Some(found) = words.find(&text) {
+                        let word = found.as_str();
+                        offences.push(format!("{}:{number}: {word}; use {better}", source.name));
+                    }
+                }
             }
         }
     }
+
     report(
         "The console, the commands and the guides use the same words.",
         &offences,
@@ -411,6 +434,7 @@ fn deliberate_bugs_match_the_source() {
             serde_json::from_str::<Vec<serde_json::Value>>(&text).expect(list)
         })
         .concat();
+
     let mut offences = Vec::new();
     for bug in &bugs {
         let [name, file, text] = ["name", "file", "text"].map(|key| bug[key].as_str().expect(key));
@@ -419,6 +443,7 @@ fn deliberate_bugs_match_the_source() {
             offences.push(format!("{name}: {file}: {text}"));
         }
     }
+
     report(
         &format!(
             "{}: each text must occur exactly once in its file.",
@@ -436,6 +461,7 @@ fn cargo(arguments: &str) -> String {
         .args(arguments.split(' '))
         .output()
         .expect("cargo starts");
+
     assert!(
         output.status.success(),
         "{}",
@@ -462,12 +488,14 @@ fn crates_use_only_the_groups_below_them() {
     fn group_of(path: &str) -> Option<&str> {
         path.strip_prefix("src/")?.split('/').next()
     }
+
     let mut offences = Vec::new();
     for package in packages() {
         let manifest = relative(&package["manifest_path"]).unwrap();
         let Some(group) = group_of(manifest) else {
             continue;
         };
+
         let (_, below) = GROUPS
             .iter()
             .find(|(name, _)| *name == group)
@@ -478,6 +506,7 @@ fn crates_use_only_the_groups_below_them() {
             if group == "client" && name == "ottla-testing" && dependency["kind"] == "dev" {
                 continue;
             }
+
             let is_allowed = match relative(&dependency["path"]).and_then(group_of) {
                 Some(used) => used == group || below.contains(&used),
                 None => !is_pure(manifest) || !["tokio", "kafka-protocol"].contains(&name),
@@ -487,6 +516,7 @@ fn crates_use_only_the_groups_below_them() {
             }
         }
     }
+
     report(
         "See GROUPS and PURE_FOLDERS. Move the code, or let the higher crate pass in a trait.",
         &offences,
@@ -554,6 +584,7 @@ fn cargo_run_and_cargo_test_share_one_build() {
             .map(|line| line.trim_end_matches(" (*)").to_owned())
             .collect::<BTreeSet<_>>()
     });
+
     report(
         "The tests enable more features of these crates. Enable them in tests/features/Cargo.toml \
          too.",

@@ -87,6 +87,7 @@ impl Client {
         request
             .encode(&mut body, version)
             .expect("the request encodes");
+
         let header_version = Q::header_version(version);
         self.send_body(Q::KEY, version, header_version, &body)
     }
@@ -94,12 +95,14 @@ impl Client {
     /// Receives the next response, which must belong to this request.
     pub fn receive<Q: Request>(&mut self, version: i16, correlation_id: i32) -> Q::Response {
         let mut frame = self.receive_frame().expect("the broker answers");
+
         let header =
             ResponseHeader::decode(&mut frame, Q::Response::header_version(version)).unwrap();
         assert_eq!(
             header.correlation_id, correlation_id,
             "answers come in order"
         );
+
         let response = Q::Response::decode(&mut frame, version).expect("the answer decodes");
         assert_eq!(frame.len(), 0, "nothing follows the answer");
         response
@@ -123,6 +126,7 @@ impl Client {
             .with_request_api_version(version)
             .with_correlation_id(self.correlation_id)
             .with_client_id(Some(StrBytes::from_static_str(self.client_id)));
+
         let mut frame = BytesMut::new();
         header.encode(&mut frame, header_version).unwrap();
         frame.put_slice(body);
@@ -138,8 +142,10 @@ impl Client {
     /// Sends arbitrary bytes. If the broker closed the connection, the next read reports it.
     pub fn send_bytes(&mut self, bytes: &[u8]) {
         if let Some(held_back) = &mut self.held_back {
-            return held_back.extend_from_slice(bytes);
+            held_back.extend_from_slice(bytes);
+            return;
         }
+
         match self.stream.write_all(bytes) {
             Err(error) if !is_hang_up(error.kind()) => panic!("cannot send: {error}"),
             _ => {}

@@ -27,10 +27,8 @@ unsafe impl GlobalAlloc for Counting {
         // A terminating thread may allocate after its counter has been destroyed.
         let _ = ALLOCATED_BYTES.try_with(|bytes| bytes.set(bytes.get() + layout.size()));
         TOTAL_BYTES.fetch_add(layout.size(), Relaxed);
-        PEAK_BYTES.fetch_max(
-            LIVE_BYTES.fetch_add(layout.size(), Relaxed) + layout.size(),
-            Relaxed,
-        );
+        let live_bytes = LIVE_BYTES.fetch_add(layout.size(), Relaxed) + layout.size();
+        PEAK_BYTES.fetch_max(live_bytes, Relaxed);
 
         // SAFETY: the caller guarantees exactly what the system allocator requires.
         unsafe { System.alloc(layout) }
