@@ -8,6 +8,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, Str
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+/// Size of the length prefix of every request and response.
 pub const LENGTH_BYTES: usize = 4;
 
 pub struct Connection {
@@ -36,6 +37,7 @@ impl Connection {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let frame = self::request(version, self.correlation_id, &self.client_id, request)?;
         self.stream.write_all(&frame).await?;
+
         let mut response = self.receive().await?;
         let header = ResponseHeader::decode(&mut response, Q::Response::header_version(version))?;
         if header.correlation_id != self.correlation_id {
@@ -45,19 +47,22 @@ impl Connection {
                 self.correlation_id
             );
         }
+
         Q::Response::decode(&mut response, version)
     }
 
+    /// Reads the next response and returns it without its length prefix.
     async fn receive(&mut self) -> Result<Bytes> {
         loop {
-            if let Some(mut head) = self.buffer.get(..LENGTH_BYTES) {
-                let end = LENGTH_BYTES + head.get_u32() as usize;
+            if let Some(mut prefix) = self.buffer.get(..LENGTH_BYTES) {
+                let end = LENGTH_BYTES + prefix.get_u32() as usize;
                 if self.buffer.len() >= end {
                     let mut frame = self.buffer.split_to(end);
                     frame.advance(LENGTH_BYTES);
                     return Ok(frame.freeze());
                 }
             }
+
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 bail!("the broker closed the connection");
             }
@@ -77,10 +82,13 @@ pub fn request<Q: Request>(
         .with_request_api_version(version)
         .with_correlation_id(correlation_id)
         .with_client_id(Some(client_id.clone()));
+
+    // The length is filled in when the request has been encoded.
     let mut frame = BytesMut::with_capacity(512);
     frame.put_u32(0);
     header.encode(&mut frame, Q::header_version(version))?;
     request.encode(&mut frame, version)?;
+
     let length = u32::try_from(frame.len() - LENGTH_BYTES)?;
     frame[..LENGTH_BYTES].copy_from_slice(&length.to_be_bytes());
     Ok(frame)

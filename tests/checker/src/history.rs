@@ -11,6 +11,7 @@ pub struct History {
     pub operations: Vec<Operation>,
 }
 
+/// A request of a client, including its retries, and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// Tick before the request was sent. All clients share one tick counter.
@@ -21,6 +22,7 @@ pub struct Operation {
     pub outcome: Outcome,
 }
 
+/// What the client knows about the effect of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Outcome {
     Ok,
@@ -39,16 +41,19 @@ pub struct Producer {
 
 /// Unique in a history, so a value that is read twice was written twice.
 pub type Value = u64;
+/// Number of a transaction, unique in a history. It is not Kafka's transactional id.
 pub type TxnId = u64;
 /// Partition number that is unique in a history, across all topics.
 pub type Partition = u32;
 
+/// The `isolation.level` of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Isolation {
     Uncommitted,
     Committed,
 }
 
+/// The request of an operation, with the data that the response returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
     /// An InitProducerId request.
@@ -104,10 +109,12 @@ pub struct Send {
     pub offset: Option<i64>,
 }
 
+/// The records that a consumer fetched from one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Poll {
     pub isolation: Isolation,
     pub partition: Partition,
+    /// The fetch offset.
     pub from: i64,
     /// Whether this is the final read of the whole partition, after all other operations.
     pub is_final: bool,
@@ -115,5 +122,6 @@ pub struct Poll {
     pub leader_epoch: Option<i32>,
     pub high_watermark: i64,
     pub last_stable_offset: i64,
+    /// Offset and value of each record.
     pub records: Vec<(i64, Value)>,
 }

@@ -10,7 +10,7 @@ use anyhow::{Context, Result};
 use clap::Parser;
 use ottla_checker::clients;
 use ottla_checker::history::{Action, History};
-use ottla_checker::judge::{Rule, judge};
+use ottla_checker::judge::{Finding, Rule, judge};
 use tokio::task::LocalSet;
 
 #[derive(Parser)]
@@ -32,38 +32,52 @@ enum Command {
 const FINDINGS_SHOWN: usize = 40;
 
 fn main() -> Result<ExitCode> {
-    let (history, errors, ended) = match Command::parse() {
-        Command::Run { options, history } => {
+    let (history, errors, run_result) = match Command::parse() {
+        Command::Run {
+            options,
+            history: path,
+        } => {
             let runtime = tokio::runtime::Builder::new_current_thread()
                 .enable_all()
                 .build()?;
-            let (made, errors, ended) = LocalSet::new().block_on(&runtime, clients::run(&options));
-            std::fs::write(&history, made.to_string())
-                .with_context(|| format!("cannot write {}", history.display()))?;
-            (made, errors, ended)
+            let (history, errors, run_result) =
+                LocalSet::new().block_on(&runtime, clients::run(&options));
+
+            std::fs::write(&path, history.to_string())
+                .with_context(|| format!("cannot write {}", path.display()))?;
+            (history, errors, run_result)
         }
-        Command::Judge { history } => {
-            let text = std::fs::read_to_string(&history)
-                .with_context(|| format!("cannot read {}", history.display()))?;
+        Command::Judge { history: path } => {
+            let text = std::fs::read_to_string(&path)
+                .with_context(|| format!("cannot read {}", path.display()))?;
             (text.parse()?, clients::Errors::new(), Ok(()))
         }
     };
+
     print_counts(&history);
     for ((key, error), count) in errors {
         println!("error {error} of request {key}, {count} times");
     }
+
     let findings = judge(&history);
+    print_findings(&findings);
+
+    // Report the error of the run after the findings, because the findings may explain the error.
+    run_result.context("the run broke off")?;
+    Ok(ExitCode::from(u8::from(!findings.is_empty())))
+}
+
+/// Prints the first findings, and the number of all findings by rule.
+fn print_findings(findings: &[Finding]) {
     for finding in findings.iter().take(FINDINGS_SHOWN) {
         println!("{finding}");
     }
+
     let mut by_rule: BTreeMap<Rule, usize> = BTreeMap::new();
-    for finding in &findings {
+    for finding in findings {
         *by_rule.entry(finding.rule).or_default() += 1;
     }
     println!("{} findings {by_rule:?}", findings.len());
-    // Report the error of the run after the findings, because the findings may explain the error.
-    ended.context("the run broke off")?;
-    Ok(ExitCode::from(u8::from(!findings.is_empty())))
 }
 
 /// Prints the number of operations by kind and outcome, so that an empty history is not mistaken
@@ -83,10 +97,10 @@ fn print_counts(history: &History) {
             Action::Latest { .. } => "read of ends",
             Action::Committed { .. } => "read of offsets",
         };
-        *counts
-            .entry(format!("{name} {:?}", operation.outcome).to_lowercase())
-            .or_default() += 1;
+        let label = format!("{name} {:?}", operation.outcome).to_lowercase();
+        *counts.entry(label).or_default() += 1;
     }
+
     for (name, count) in counts {
         println!("{name}: {count}");
     }

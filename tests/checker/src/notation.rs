@@ -13,6 +13,7 @@ use std::str::FromStr;
 
 use crate::history::{Action, History, Isolation, Operation, Outcome, Poll, Producer, Send};
 
+/// A line that is not a valid operation.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 #[error("line {line}: {reason}")]
 pub struct NotationError {
@@ -25,18 +26,21 @@ impl FromStr for History {
 
     fn from_str(text: &str) -> Result<Self, NotationError> {
         let mut operations = Vec::new();
-        for (number, line) in text.lines().enumerate() {
+        for (line_number, line) in (1..).zip(text.lines()) {
             let line = line.split('#').next().unwrap_or("").trim();
             if line.is_empty() {
                 continue;
             }
-            let start = 10 * (number as u64 + 1);
-            let operation = parse(line, start).map_err(|reason| NotationError {
-                line: number + 1,
-                reason,
-            })?;
+
+            let default_start = 10 * line_number as u64;
+            let operation =
+                parse_operation(line, default_start).map_err(|reason| NotationError {
+                    line: line_number,
+                    reason,
+                })?;
             operations.push(operation);
         }
+
         Ok(Self { operations })
     }
 }
@@ -52,21 +56,10 @@ impl Display for History {
 impl Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}..{} ", self.called, self.done)?;
+
         match &self.action {
             Action::Init { producer } => write!(f, "init by={producer}")?,
-            Action::Send(send) => {
-                write!(f, "send by={} to={}", send.producer, send.partition)?;
-                if let Some(txn) = send.txn {
-                    write!(f, " txn={txn}")?;
-                }
-                write!(f, " values={}", List(&send.values))?;
-                if !send.sources.is_empty() {
-                    write!(f, " sources={}", List(&send.sources))?;
-                }
-                if let Some(offset) = send.offset {
-                    write!(f, " at={offset}")?;
-                }
-            }
+            Action::Send(send) => write_send(f, send)?,
             Action::CommitOffset {
                 producer,
                 txn,
@@ -100,6 +93,7 @@ impl Display for Operation {
                 write!(f, "committed of={partition} offset={offset}")?;
             }
         }
+
         let outcome = match self.outcome {
             Outcome::Ok => "ok",
             Outcome::Failed => "failed",
@@ -109,15 +103,32 @@ impl Display for Operation {
     }
 }
 
+fn write_send(f: &mut fmt::Formatter<'_>, send: &Send) -> fmt::Result {
+    write!(f, "send by={} to={}", send.producer, send.partition)?;
+    if let Some(txn) = send.txn {
+        write!(f, " txn={txn}")?;
+    }
+
+    write!(f, " values={}", List(&send.values))?;
+    if !send.sources.is_empty() {
+        write!(f, " sources={}", List(&send.sources))?;
+    }
+    if let Some(offset) = send.offset {
+        write!(f, " at={offset}")?;
+    }
+    Ok(())
+}
+
 fn write_poll(f: &mut fmt::Formatter<'_>, poll: &Poll) -> fmt::Result {
     let isolation = match poll.isolation {
         Isolation::Uncommitted => "uncommitted",
         Isolation::Committed => "committed",
     };
-    let last = if poll.is_final { "final" } else { "read" };
+    let kind = if poll.is_final { "final" } else { "read" };
+
     write!(
         f,
-        "{last}-{isolation} of={} from={}",
+        "{kind}-{isolation} of={} from={}",
         poll.partition, poll.from
     )?;
     write!(
@@ -125,6 +136,7 @@ fn write_poll(f: &mut fmt::Formatter<'_>, poll: &Poll) -> fmt::Result {
         " hw={} lso={}",
         poll.high_watermark, poll.last_stable_offset
     )?;
+
     if let Some(epoch) = poll.leader_epoch {
         write!(f, " epoch={epoch}")?;
     }
@@ -132,7 +144,7 @@ fn write_poll(f: &mut fmt::Formatter<'_>, poll: &Poll) -> fmt::Result {
         let records: Vec<String> = poll
             .records
             .iter()
-            .map(|(at, it)| format!("{at}:{it}"))
+            .map(|(offset, value)| format!("{offset}:{value}"))
             .collect();
         write!(f, " records={}", List(&records))?;
     }
@@ -145,19 +157,23 @@ impl Display for Producer {
     }
 }
 
+/// Displays items separated by commas.
 struct List<'l, T>(&'l [T]);
 
 impl<T: Display> Display for List<'_, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (at, item) in self.0.iter().enumerate() {
-            write!(f, "{}{item}", if at == 0 { "" } else { "," })?;
+        for (index, item) in self.0.iter().enumerate() {
+            let separator = if index == 0 { "" } else { "," };
+            write!(f, "{separator}{item}")?;
         }
         Ok(())
     }
 }
 
-fn parse(line: &str, start: u64) -> Result<Operation, String> {
-    let (request, reported) = line.split_once("->").ok_or("no outcome")?;
+/// Parses one line. An operation without times begins at `default_start`.
+fn parse_operation(line: &str, default_start: u64) -> Result<Operation, String> {
+    let (request, response) = line.split_once("->").ok_or("no outcome")?;
+
     let mut words = request.split_whitespace().peekable();
     let times = words.next_if(|word| word.starts_with(|c: char| c.is_ascii_digit()));
     let (called, done) = match times {
@@ -165,36 +181,36 @@ fn parse(line: &str, start: u64) -> Result<Operation, String> {
             let (called, done) = times.split_once("..").ok_or("times are called..done")?;
             (number(called)?, number(done)?)
         }
-        None => (start, start + 5),
+        None => (default_start, default_start + 5),
     };
     let verb = words.next().ok_or("no action")?;
-    let mut reported = reported.split_whitespace();
-    let outcome = match reported.next() {
+
+    let mut response_words = response.split_whitespace();
+    let outcome = match response_words.next() {
         Some("ok") => Outcome::Ok,
         Some("failed") => Outcome::Failed,
         Some("unknown") => Outcome::Unknown,
         other => return Err(format!("outcome {other:?}")),
     };
+
+    // Fields may be on either side of the arrow.
     let fields = words
-        .chain(reported)
+        .chain(response_words)
         .map(|word| {
             word.split_once('=')
                 .ok_or(format!("{word} is no key=value"))
         })
         .collect::<Result<BTreeMap<_, _>, _>>()?;
+
     Ok(Operation {
         called,
         done,
-        action: action(verb, &Fields(fields))?,
+        action: parse_action(verb, &Fields(fields))?,
         outcome,
     })
 }
 
-fn action(verb: &str, fields: &Fields<'_>) -> Result<Action, String> {
-    let isolation = match verb.rsplit_once('-').map(|(_, last)| last) {
-        Some("committed") => Isolation::Committed,
-        _ => Isolation::Uncommitted,
-    };
+fn parse_action(verb: &str, fields: &Fields<'_>) -> Result<Action, String> {
     Ok(match verb {
         "init" => Action::Init {
             producer: fields.producer()?,
@@ -232,6 +248,11 @@ fn action(verb: &str, fields: &Fields<'_>) -> Result<Action, String> {
             offset: fields.required("offset")?,
         },
         "read-committed" | "read-uncommitted" | "final-committed" | "final-uncommitted" => {
+            let isolation = if verb.ends_with("-committed") {
+                Isolation::Committed
+            } else {
+                Isolation::Uncommitted
+            };
             Action::Poll(Poll {
                 isolation,
                 partition: fields.required("of")?,
@@ -247,6 +268,7 @@ fn action(verb: &str, fields: &Fields<'_>) -> Result<Action, String> {
     })
 }
 
+/// The `key=value` fields of a line.
 struct Fields<'t>(BTreeMap<&'t str, &'t str>);
 
 impl Fields<'_> {
@@ -264,20 +286,23 @@ impl Fields<'_> {
         Ok(Producer { id, incarnation })
     }
 
+    /// Parses a list separated by commas. A missing field is an empty list.
     fn list<T>(
         &self,
         key: &str,
-        read: impl Fn(&str) -> Result<T, String>,
+        parse_item: impl Fn(&str) -> Result<T, String>,
     ) -> Result<Vec<T>, String> {
-        let words = self.0.get(key).into_iter().flat_map(|list| list.split(','));
-        words.map(read).collect()
+        match self.0.get(key) {
+            Some(list) => list.split(',').map(parse_item).collect(),
+            None => Ok(Vec::new()),
+        }
     }
 }
 
-fn pair<A: FromStr, B: FromStr>(word: &str, between: char) -> Result<(A, B), String> {
+fn pair<A: FromStr, B: FromStr>(word: &str, separator: char) -> Result<(A, B), String> {
     let (first, second) = word
-        .split_once(between)
-        .ok_or(format!("{word} has no {between}"))?;
+        .split_once(separator)
+        .ok_or(format!("{word} has no {separator}"))?;
     Ok((number(first)?, number(second)?))
 }
 
@@ -302,6 +327,7 @@ mod tests {
             20..21 committed of=1 offset=-1 -> ok\n\
             22..23 set-offset of=1 offset=4 -> unknown\n\
             24..25 latest of=1 epoch=3 offset=9 -> ok\n";
+
         let history: History = text.parse().unwrap();
         assert_eq!(history.operations.len(), 11);
         assert_eq!(history.to_string(), text);

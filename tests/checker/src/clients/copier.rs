@@ -14,10 +14,20 @@ use crate::history::{Isolation, Outcome, Partition, TxnId, Value};
 use super::offsets::Offsets;
 use super::producer::{Producer, TxnProtocol};
 use super::reader::Reader;
-use super::shared::{INPUTS, OUTPUTS, Shared};
+use super::records::Fetched;
+use super::shared::{INPUTS, Shared};
 
-const RECORDS: usize = 6;
+const RECORDS_PER_TXN_MAX: usize = 6;
 
+/// The copies that a transaction writes to one output partition.
+#[derive(Default)]
+struct Batch {
+    values: Vec<Value>,
+    /// The input value of each copy.
+    sources: Vec<Value>,
+}
+
+/// A consume-transform-produce worker with its own transactional id.
 pub struct Copier {
     shared: Shared,
     input: Partition,
@@ -37,7 +47,8 @@ impl Copier {
         } else {
             TxnProtocol::Before890
         };
-        let transactional_id = shared.text(&format!("copier-{input}"));
+        let transactional_id = shared.prefixed(&format!("copier-{input}"));
+
         Self {
             shared: shared.clone(),
             input,
@@ -49,13 +60,15 @@ impl Copier {
         }
     }
 
+    /// Copies records until the run is over, as a series of incarnations.
     pub async fn copy(mut self) -> Result<()> {
         while !self.shared.is_over() {
-            let Some(mut position) = self.begin().await else {
+            let Some(mut position) = self.start_incarnation().await else {
                 continue;
             };
             self.run_zombie().await?;
-            while !self.shared.is_over() && self.shared.below(60) > 0 {
+
+            while !self.shared.is_over() && !self.shared.one_in(60) {
                 let Some(next) = self.transaction(position).await? else {
                     break;
                 };
@@ -63,9 +76,10 @@ impl Copier {
                 sleep(self.shared.pause()).await;
             }
         }
+
         // Ends the open transaction and reads the final committed offset.
-        while self.begin().await.is_none() {
-            if Instant::now() >= self.shared.last_response_by() {
+        while self.start_incarnation().await.is_none() {
+            if Instant::now() >= self.shared.final_deadline() {
                 bail!(
                     "no coordinator serves the copier of {} any more",
                     self.input
@@ -77,12 +91,13 @@ impl Copier {
     }
 
     /// Starts a new incarnation and returns the offset at which it continues.
-    async fn begin(&mut self) -> Option<i64> {
-        let before = self.producer.zombie();
+    async fn start_incarnation(&mut self) -> Option<i64> {
+        let previous = self.producer.zombie();
         if self.producer.init().await != Outcome::Ok {
             return None;
         }
-        self.zombie = Some(before).filter(Producer::is_initialized);
+        self.zombie = previous.is_initialized().then_some(previous);
+
         let offset = self.offsets.committed(self.input).await?;
         Some(offset.max(0))
     }
@@ -92,10 +107,12 @@ impl Copier {
         let Some(mut zombie) = self.zombie.take() else {
             return Ok(());
         };
+
         let txn = self.shared.number();
         let value = self.shared.number();
-        let any = INPUTS + u32::try_from(self.shared.below(u64::from(OUTPUTS)))?;
-        let partition = zombie.last_partition().unwrap_or(any);
+        let random_partition = self.shared.random_output();
+        let partition = zombie.last_partition().unwrap_or(random_partition);
+
         zombie
             .send(Some(txn), partition, vec![value], vec![])
             .await?;
@@ -111,11 +128,12 @@ impl Copier {
             .reader
             .poll(output, Isolation::Committed, self.output_position)
             .await?;
-        let Some((records, next)) = polled else {
+        let Some(fetched) = polled else {
             return Ok(Outcome::Ok);
         };
-        self.output_position = next;
-        let Some((_, source)) = records.last() else {
+        self.output_position = fetched.next_offset;
+
+        let Some((_, source)) = fetched.records.last() else {
             return Ok(Outcome::Ok);
         };
         self.producer
@@ -130,41 +148,63 @@ impl Copier {
             .reader
             .poll(self.input, Isolation::Committed, position)
             .await?;
-        let Some((mut records, mut next)) = polled else {
+        let Some(Fetched {
+            mut records,
+            mut next_offset,
+        }) = polled
+        else {
             return Ok(Some(position));
         };
-        if let Some((offset, _)) = records.get(RECORDS) {
-            next = *offset;
-            records.truncate(RECORDS);
+        if let Some((offset, _)) = records.get(RECORDS_PER_TXN_MAX) {
+            next_offset = *offset;
+            records.truncate(RECORDS_PER_TXN_MAX);
         }
         if records.is_empty() {
-            return Ok(Some(next));
+            return Ok(Some(next_offset));
         }
+
         let txn = self.shared.number();
-        let mut batches: BTreeMap<Partition, (Vec<Value>, Vec<Value>)> = BTreeMap::new();
-        for (_, source) in records {
-            let to = INPUTS + u32::try_from(self.shared.below(u64::from(OUTPUTS)))?;
-            let (values, sources) = batches.entry(to).or_default();
-            values.push(self.shared.number());
-            sources.push(source);
-        }
-        for (to, (values, sources)) in batches {
-            if self.producer.send(Some(txn), to, values, sources).await? != Outcome::Ok {
+        for (partition, batch) in self.distribute(records) {
+            let outcome = self
+                .producer
+                .send(Some(txn), partition, batch.values, batch.sources)
+                .await?;
+            if outcome != Outcome::Ok {
                 return Ok(None);
             }
         }
-        if self.shared.below(4) == 0 && self.copy_output(txn).await? != Outcome::Ok {
+        if self.shared.one_in(4) && self.copy_output(txn).await? != Outcome::Ok {
             return Ok(None);
         }
-        if self.producer.commit_offset(txn, self.input, next).await != Outcome::Ok {
+
+        let outcome = self
+            .producer
+            .commit_offset(txn, self.input, next_offset)
+            .await;
+        if outcome != Outcome::Ok {
             return Ok(None);
         }
+
         // Leave the transaction open, so that the next incarnation has to abort it.
-        if self.shared.below(30) == 0 {
+        if self.shared.one_in(30) {
             return Ok(None);
         }
-        let commit = self.shared.below(5) > 0;
-        let ended = self.producer.end(txn, commit).await == Outcome::Ok;
-        Ok(ended.then_some(if commit { next } else { position }))
+
+        let commit = !self.shared.one_in(5);
+        if self.producer.end(txn, commit).await != Outcome::Ok {
+            return Ok(None);
+        }
+        Ok(Some(if commit { next_offset } else { position }))
+    }
+
+    /// Creates a copy of each record, for a random output partition.
+    fn distribute(&self, records: Vec<(i64, Value)>) -> BTreeMap<Partition, Batch> {
+        let mut batches: BTreeMap<Partition, Batch> = BTreeMap::new();
+        for (_, source) in records {
+            let batch = batches.entry(self.shared.random_output()).or_default();
+            batch.values.push(self.shared.number());
+            batch.sources.push(source);
+        }
+        batches
     }
 }

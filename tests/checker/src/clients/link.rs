@@ -4,63 +4,146 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::ResponseError;
+use kafka_protocol::messages::ApiKey;
+use kafka_protocol::protocol::Request;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::connection::Connection;
-use crate::history::Outcome;
+use crate::history::{Outcome, Partition};
 
-use super::routes::{self, Route, To};
+use super::routes::{self, Destination, FIND_COORDINATOR_VERSION, METADATA_VERSION, Route};
 use super::shared::Shared;
 
 /// Maximum time for the retries of a request. It is longer than the restart of a killed broker,
 /// including loading its coordinators.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(45);
-const RESPONSE_WAIT: Duration = Duration::from_secs(15);
-const PAUSE: Duration = Duration::from_millis(50);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-const LOST_ONE_IN: u64 = 40;
-const LATE_MS_MAX: u64 = 1500;
-/// Fetch, ListOffsets, Metadata, OffsetFetch and FindCoordinator: requests without side effects.
-const READS: [i16; 5] = [1, 2, 3, 9, 10];
+/// One in this many responses to requests with side effects is discarded.
+const DROP_ONE_IN: u64 = 40;
+/// Maximum extra delay between a discarded response and the retry.
+const DROP_DELAY_MAX_MS: u64 = 1500;
+/// Requests without side effects.
+const READ_ONLY_APIS: [i16; 5] = [
+    ApiKey::Fetch as i16,
+    ApiKey::ListOffsets as i16,
+    ApiKey::Metadata as i16,
+    ApiKey::OffsetFetch as i16,
+    ApiKey::FindCoordinator as i16,
+];
 
 pub const NONE: i16 = 0;
-pub const DUPLICATE_SEQUENCE_NUMBER: i16 = 46;
+/// Also stands for a missing response, and for a response without the requested entry.
+pub const UNKNOWN_SERVER_ERROR: i16 = ResponseError::UnknownServerError.code();
+const DUPLICATE_SEQUENCE_NUMBER: i16 = ResponseError::DuplicateSequenceNumber.code();
+
 /// Retriable errors after which the request has had no effect: the leader or coordinator is not
 /// available yet, or is busy.
-const RETRIABLE: [i16; 12] = [3, 5, 14, 15, 16, 19, 51, 74, 75, 78, 88, 100];
-/// Errors that leave the outcome unknown: unknown server error, lost leadership, timeout, too few
-/// replicas after the append, disk error.
-const INDEFINITE: [i16; 5] = [-1, 6, 7, 20, 56];
+const RETRIABLE: [i16; 12] = [
+    ResponseError::UnknownTopicOrPartition.code(),
+    ResponseError::LeaderNotAvailable.code(),
+    ResponseError::CoordinatorLoadInProgress.code(),
+    ResponseError::CoordinatorNotAvailable.code(),
+    ResponseError::NotCoordinator.code(),
+    ResponseError::NotEnoughReplicas.code(),
+    ResponseError::ConcurrentTransactions.code(),
+    ResponseError::FencedLeaderEpoch.code(),
+    ResponseError::UnknownLeaderEpoch.code(),
+    ResponseError::OffsetNotAvailable.code(),
+    ResponseError::UnstableOffsetCommit.code(),
+    ResponseError::UnknownTopicId.code(),
+];
+
+/// Errors that leave the outcome unknown.
+const INDEFINITE: [i16; 5] = [
+    ResponseError::UnknownServerError.code(),
+    ResponseError::NotLeaderOrFollower.code(),
+    ResponseError::RequestTimedOut.code(),
+    ResponseError::NotEnoughReplicasAfterAppend.code(),
+    ResponseError::KafkaStorageError.code(),
+];
+
 /// In a cluster, these errors also leave the outcome unknown. A coordinator returns them if it
 /// loses the leadership of its internal partition, or if too few replicas are in sync, while a
 /// record is being written.
-const INDEFINITE_IN_CLUSTER: [i16; 2] = [15, 16];
+const INDEFINITE_IN_CLUSTER: [i16; 2] = [
+    ResponseError::CoordinatorNotAvailable.code(),
+    ResponseError::NotCoordinator.code(),
+];
+
 /// Errors after which the leader or coordinator is looked up again, because it or its leader epoch
 /// may have changed.
-const MOVED: [i16; 7] = [3, 5, 6, 15, 16, 74, 75];
+const STALE_ROUTE: [i16; 7] = [
+    ResponseError::UnknownTopicOrPartition.code(),
+    ResponseError::LeaderNotAvailable.code(),
+    ResponseError::NotLeaderOrFollower.code(),
+    ResponseError::CoordinatorNotAvailable.code(),
+    ResponseError::NotCoordinator.code(),
+    ResponseError::FencedLeaderEpoch.code(),
+    ResponseError::UnknownLeaderEpoch.code(),
+];
 
+/// The connections of one client, and the leaders and coordinators that it has looked up.
 pub struct Link {
     shared: Shared,
     /// Connections by address.
     connections: BTreeMap<String, Connection>,
-    routes: BTreeMap<To, Route>,
+    routes: BTreeMap<Destination, Route>,
     /// Number of times that the cached leader or coordinator of a request was dropped, because it
     /// was or might have been outdated.
     invalidated_routes: u64,
 }
 
+/// Whether a request is sent again after an attempt that may have taken effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Resend {
+    /// Only for requests that are safe to repeat.
+    Allowed,
+    Forbidden,
+}
+
+impl Resend {
+    pub fn allowed_if(condition: bool) -> Self {
+        if condition {
+            Self::Allowed
+        } else {
+            Self::Forbidden
+        }
+    }
+}
+
+/// Why an attempt has no response.
+#[derive(PartialEq, Eq)]
+enum NoResponse {
+    NotSent,
+    /// The request may have arrived.
+    Lost,
+}
+
 /// Result of a request, including its retries.
-pub struct CallResult<A> {
+pub struct CallResult<R> {
     pub outcome: Outcome,
     /// Whether an attempt had no definite response. It may reach the broker after its retry.
     pub has_unknown_attempt: bool,
     /// The last response, even if it contains an error.
-    pub response: Option<A>,
+    pub response: Option<R>,
     /// Error code of the last response.
     pub error: i16,
     /// Epoch of the leader that responded; -1 if the request was not sent to a partition leader.
     pub leader_epoch: i32,
+}
+
+impl<R> CallResult<R> {
+    /// Returns the response if the request succeeded.
+    pub fn success(&self) -> Option<&R> {
+        match self.outcome {
+            Outcome::Ok => self.response.as_ref(),
+            Outcome::Failed | Outcome::Unknown => None,
+        }
+    }
 }
 
 impl Link {
@@ -78,85 +161,86 @@ impl Link {
     }
 
     /// Sends a request until its outcome is known or the time is up. `error_of` extracts the error
-    /// code from a response. With `again`, a request without a response is sent again; set it only
-    /// for requests that are safe to repeat.
-    pub async fn ask<Q: Request + Clone>(
+    /// code from a response.
+    pub async fn call<Q: Request + Clone>(
         &mut self,
-        to: &To,
+        to: &Destination,
         version: i16,
         request: &Q,
-        again: bool,
+        resend: Resend,
         error_of: fn(&Q::Response) -> i16,
     ) -> CallResult<Q::Response> {
-        let request = |_| request.clone();
-        self.ask_in_epoch(to, version, request, again, error_of)
+        let build_request = |_leader_epoch| request.clone();
+        self.call_with_epoch(to, version, build_request, resend, error_of)
             .await
     }
 
-    /// Like `ask`, for requests that contain the leader epoch.
-    pub async fn ask_in_epoch<Q: Request>(
+    /// Like [`Self::call`], for requests that contain the leader epoch.
+    pub async fn call_with_epoch<Q: Request>(
         &mut self,
-        to: &To,
+        to: &Destination,
         version: i16,
-        request: impl Fn(i32) -> Q,
-        again: bool,
+        build_request: impl Fn(i32) -> Q,
+        resend: Resend,
         error_of: fn(&Q::Response) -> i16,
     ) -> CallResult<Q::Response> {
-        let now = Instant::now();
-        let last = self.shared.last_response_by().max(now + RESPONSE_WAIT);
-        let deadline = last.min(now + RETRY_TIME_MAX);
-        let mut may_have_happened = false;
+        let deadline = self.retry_deadline();
+        let mut has_unknown_attempt = false;
+
         loop {
             let route = self.route(to).await;
-            let leader_epoch = route.as_ref().map_or(-1, |it| it.leader_epoch);
-            let result = match route {
+            let leader_epoch = route.as_ref().map_or(-1, |route| route.leader_epoch);
+            let attempt = match route {
                 Some(route) => {
-                    self.once(&route.address, version, &request(leader_epoch))
-                        .await
+                    let request = build_request(leader_epoch);
+                    self.send_once(&route.address, version, &request).await
                 }
-                None => Err(false),
+                None => Err(NoResponse::NotSent),
             };
-            let error = match &result {
-                Ok(response) => error_of(response),
-                Err(sent) => {
-                    may_have_happened |= *sent;
-                    -1
+
+            let error = match &attempt {
+                Ok(response) => {
+                    let error = error_of(response);
+                    self.shared.count_error(Q::KEY, error);
+                    error
+                }
+                Err(reason) => {
+                    has_unknown_attempt |= *reason == NoResponse::Lost;
+                    UNKNOWN_SERVER_ERROR
                 }
             };
-            if result.is_err() || MOVED.contains(&error) {
-                self.forget(to);
+            if attempt.is_err() || STALE_ROUTE.contains(&error) {
+                self.invalidate_route(to);
             }
-            if result.is_ok() {
-                self.shared.count_error(Q::KEY, error);
-            }
-            let is_over = Instant::now() >= deadline || (may_have_happened && !again);
-            let is_retriable = result.is_err() || RETRIABLE.contains(&error);
-            if result.is_ok() && self.is_indefinite(error) {
-                may_have_happened = true;
-            } else if !is_retriable {
-                let outcome = match error {
-                    NONE | DUPLICATE_SEQUENCE_NUMBER => Outcome::Ok,
-                    _ => refused(may_have_happened),
-                };
+
+            let must_not_resend = has_unknown_attempt && resend == Resend::Forbidden;
+            let is_last_attempt = Instant::now() >= deadline || must_not_resend;
+
+            let is_indefinite = attempt.is_ok() && self.is_indefinite(error);
+            has_unknown_attempt |= is_indefinite;
+
+            let is_retriable = attempt.is_err() || is_indefinite || RETRIABLE.contains(&error);
+            if !is_retriable || is_last_attempt {
                 return CallResult {
-                    outcome,
-                    response: result.ok(),
-                    has_unknown_attempt: may_have_happened,
+                    outcome: outcome(error, has_unknown_attempt),
+                    response: attempt.ok(),
+                    has_unknown_attempt,
                     error,
                     leader_epoch,
                 };
             }
-            if is_over {
-                return CallResult {
-                    outcome: refused(may_have_happened),
-                    response: result.ok(),
-                    has_unknown_attempt: may_have_happened,
-                    error,
-                    leader_epoch,
-                };
-            }
-            sleep(self.shared.pause().clamp(PAUSE, 10 * PAUSE)).await;
+
+            sleep(self.shared.pause().clamp(BACKOFF_MIN, BACKOFF_MAX)).await;
         }
+    }
+
+    /// Returns when the retries of a request that starts now end. Even after the final deadline of
+    /// the run, a request gets the time for one response.
+    fn retry_deadline(&self) -> Instant {
+        let now = Instant::now();
+        self.shared
+            .final_deadline()
+            .clamp(now + RESPONSE_TIMEOUT, now + RETRY_TIME_MAX)
     }
 
     fn is_indefinite(&self, error: i16) -> bool {
@@ -165,75 +249,89 @@ impl Link {
         is_coordinator_error || INDEFINITE.contains(&error)
     }
 
-    fn forget(&mut self, to: &To) {
+    fn invalidate_route(&mut self, to: &Destination) {
         self.routes.remove(to);
         self.invalidated_routes += 1;
     }
 
     /// Returns the node for a request. A single node is the leader and coordinator of everything.
-    async fn route(&mut self, to: &To) -> Option<Route> {
+    async fn route(&mut self, to: &Destination) -> Option<Route> {
         let any_broker = Route::without_epoch(self.shared.any_bootstrap());
-        if *to == To::AnyBroker || !self.shared.is_cluster() {
+        if *to == Destination::AnyBroker || !self.shared.is_cluster() {
             return Some(any_broker);
         }
         if let Some(route) = self.routes.get(to) {
             return Some(route.clone());
         }
-        let found = match to {
-            To::Leader(partition) => {
-                let request = routes::metadata_request(&self.shared, *partition);
-                let response = self.once(&any_broker.address, 9, &request).await.ok()?;
-                let found = routes::leader(&self.shared, *partition, &response)?;
-                self.shared
-                    .is_new_enough(*partition, found.leader_epoch)
-                    .then_some(found)
+
+        let route = match to {
+            Destination::Leader(partition) => {
+                self.find_leader(&any_broker.address, *partition).await?
             }
-            _ => {
-                let request = routes::find_coordinator_request(&self.shared, to)?;
-                let response = self.once(&any_broker.address, 4, &request).await.ok()?;
-                routes::coordinator(&response)
-            }
-        }?;
-        self.routes.insert(to.clone(), found.clone());
-        Some(found)
+            _ => self.find_coordinator(&any_broker.address, to).await?,
+        };
+        self.routes.insert(to.clone(), route.clone());
+        Some(route)
     }
 
-    /// Sends a request once. The error is `true` if the request may have arrived.
-    async fn once<Q: Request>(
+    async fn find_leader(&mut self, address: &str, partition: Partition) -> Option<Route> {
+        let request = routes::metadata_request(&self.shared, partition);
+        let response = self
+            .send_once(address, METADATA_VERSION, &request)
+            .await
+            .ok()?;
+        let leader = routes::leader(&self.shared, partition, &response)?;
+
+        let is_usable = self
+            .shared
+            .observe_leader_epoch(partition, leader.leader_epoch);
+        is_usable.then_some(leader)
+    }
+
+    async fn find_coordinator(&mut self, address: &str, to: &Destination) -> Option<Route> {
+        let request = routes::find_coordinator_request(&self.shared, to)?;
+        let response = self
+            .send_once(address, FIND_COORDINATOR_VERSION, &request)
+            .await
+            .ok()?;
+        routes::coordinator(&response)
+    }
+
+    /// Sends a request once. The connection is kept only if a response is returned.
+    async fn send_once<Q: Request>(
         &mut self,
         address: &str,
         version: i16,
         request: &Q,
-    ) -> Result<Q::Response, bool> {
-        let response_wait = self.response_wait();
+    ) -> Result<Q::Response, NoResponse> {
+        let response_timeout = self.response_timeout();
         let mut connection = match self.connections.remove(address) {
             Some(connection) => connection,
-            None => {
-                let client_id = StrBytes::from_static_str("checker");
-                let opening = Connection::open(address, &client_id);
-                match timeout(response_wait, opening).await {
-                    Ok(Ok(connection)) => connection,
-                    _ => return Err(false),
-                }
-            }
+            None => match timeout(response_timeout, Connection::open(address, "checker")).await {
+                Ok(Ok(connection)) => connection,
+                _ => return Err(NoResponse::NotSent),
+            },
         };
-        match timeout(response_wait, connection.call(version, request)).await {
-            Ok(Ok(_)) if !READS.contains(&Q::KEY) && self.drops_response().await => Err(true),
-            Ok(Ok(response)) => {
-                self.connections.insert(address.to_owned(), connection);
-                Ok(response)
-            }
-            _ => Err(true),
+
+        let result = timeout(response_timeout, connection.call(version, request)).await;
+        let Ok(Ok(response)) = result else {
+            return Err(NoResponse::Lost);
+        };
+        if !READ_ONLY_APIS.contains(&Q::KEY) && self.drops_response().await {
+            return Err(NoResponse::Lost);
         }
+
+        self.connections.insert(address.to_owned(), connection);
+        Ok(response)
     }
 
     /// Returns how long to wait for a response. In a cluster, the time is random, so that some
     /// clients switch to another node before a frozen node is fenced, and others do not.
-    fn response_wait(&self) -> Duration {
+    fn response_timeout(&self) -> Duration {
         if self.shared.is_cluster() {
-            Duration::from_millis(1000 + self.shared.below(7000))
+            Duration::from_millis(1000 + self.shared.random_below(7000))
         } else {
-            RESPONSE_WAIT
+            RESPONSE_TIMEOUT
         }
     }
 
@@ -241,9 +339,10 @@ impl Link {
     /// which the broker may have been killed and restarted. For the broker, this is the same as a
     /// response lost by the network.
     async fn drops_response(&self) -> bool {
-        let is_lost = self.shared.below(LOST_ONE_IN) == 0;
-        if is_lost && self.shared.below(2) == 0 {
-            sleep(Duration::from_millis(self.shared.below(LATE_MS_MAX))).await;
+        let is_lost = self.shared.one_in(DROP_ONE_IN);
+        if is_lost && self.shared.one_in(2) {
+            let delay_ms = self.shared.random_below(DROP_DELAY_MAX_MS);
+            sleep(Duration::from_millis(delay_ms)).await;
         }
         is_lost
     }
@@ -254,10 +353,12 @@ pub fn is_temporary(error: i16) -> bool {
     RETRIABLE.contains(&error) || INDEFINITE.contains(&error)
 }
 
-fn refused(may_have_happened: bool) -> Outcome {
-    if may_have_happened {
-        Outcome::Unknown
-    } else {
-        Outcome::Failed
+/// Returns the outcome of a request from the error of its last attempt. A rejection does not show
+/// that the request failed if another attempt may have taken effect.
+fn outcome(error: i16, has_unknown_attempt: bool) -> Outcome {
+    match error {
+        NONE | DUPLICATE_SEQUENCE_NUMBER => Outcome::Ok,
+        _ if has_unknown_attempt => Outcome::Unknown,
+        _ => Outcome::Failed,
     }
 }

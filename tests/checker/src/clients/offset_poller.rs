@@ -13,24 +13,29 @@ use super::shared::{INPUTS, OUTPUTS, Shared};
 
 /// Number of reads per commit. Commits are rare enough that each committed offset is read before
 /// the next commit overwrites it.
-const READS: u64 = 10;
+const READS_PER_COMMIT: u64 = 10;
 
+/// Reads and commits offsets until the run is over, then reads the final offset of each partition.
 pub async fn poll(shared: Shared) -> Result<()> {
     let mut offsets = Offsets::new(&shared);
     let mut offset = 0;
+
     while !shared.is_over() {
-        let partition = u32::try_from(shared.below(u64::from(INPUTS + OUTPUTS)))?;
+        let partition = shared.random_partition();
+
         // This worker commits offsets only for the output partitions, because the copiers commit
         // those of the input partitions.
-        if partition >= INPUTS && shared.below(READS) == 0 {
+        if partition >= INPUTS && shared.one_in(READS_PER_COMMIT) {
             offset += 1;
             offsets.confirm().await;
             offsets.set(partition, offset).await;
         } else {
-            offsets.stable(partition).await;
+            offsets.fetch(partition).await;
         }
+
         sleep(shared.pause() / 2).await;
     }
+
     for partition in 0..INPUTS + OUTPUTS {
         offsets.committed(partition).await;
     }

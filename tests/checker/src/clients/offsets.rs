@@ -6,39 +6,49 @@
 
 use std::time::Duration;
 
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
-use kafka_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest, TopicName};
+use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponsePartitions;
+use kafka_protocol::messages::{
+    OffsetCommitRequest, OffsetCommitResponse, OffsetFetchRequest, OffsetFetchResponse, TopicName,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::history::{Action, Operation, Outcome, Partition};
 
-use super::link::Link;
-use super::routes::To;
+use super::link::{Link, NONE, Resend, UNKNOWN_SERVER_ERROR};
+use super::routes::Destination;
 use super::shared::Shared;
 
-const UNSTABLE_OFFSET_COMMIT: i16 = 88;
+const OFFSET_COMMIT_VERSION: i16 = 8;
+const OFFSET_FETCH_VERSION: i16 = 9;
+
+const UNSTABLE_OFFSET_COMMIT: i16 = ResponseError::UnstableOffsetCommit.code();
 /// Maximum time to wait for the markers of a transaction that has ended.
 const STABLE_WAIT: Duration = Duration::from_secs(45);
 /// Topic whose offset is committed only to confirm reads.
 pub const WITNESS: &str = "witness";
 
+/// A client of the group coordinator.
 pub struct Offsets {
     shared: Shared,
     link: Link,
+    /// Reads that enter the history when [`Self::confirm`] succeeds.
     unconfirmed: Vec<Operation>,
     /// Value of the link's `invalidated_routes` when the unconfirmed offsets were read. If it has
     /// changed, another coordinator may have answered some of the reads.
     invalidated_routes: u64,
 }
 
-pub enum Stable {
-    At(i64),
-    NotYet,
+pub enum FetchedOffset {
+    Stable(i64),
+    /// A transaction has a pending offset for the partition.
+    Unstable,
 }
 
 impl Offsets {
@@ -56,10 +66,11 @@ impl Offsets {
     pub async fn committed(&mut self, partition: Partition) -> Option<i64> {
         let deadline = self
             .shared
-            .last_response_by()
+            .final_deadline()
             .min(Instant::now() + STABLE_WAIT);
+
         while Instant::now() < deadline {
-            if let Stable::At(offset) = self.stable(partition).await?
+            if let FetchedOffset::Stable(offset) = self.fetch(partition).await?
                 && self.confirm().await
             {
                 return Some(offset);
@@ -69,11 +80,12 @@ impl Offsets {
         None
     }
 
-    pub async fn stable(&mut self, partition: Partition) -> Option<Stable> {
-        let (topic, number) = self.shared.topic_partition(partition);
+    /// Reads the group's offset once. Returns `None` if the request fails.
+    pub async fn fetch(&mut self, partition: Partition) -> Option<FetchedOffset> {
+        let (topic, partition_index) = self.shared.topic_partition(partition);
         let topic = OffsetFetchRequestTopics::default()
             .with_name(topic)
-            .with_partition_indexes(vec![number]);
+            .with_partition_indexes(vec![partition_index]);
         let group = OffsetFetchRequestGroup::default()
             .with_group_id(self.shared.group())
             .with_member_epoch(-1)
@@ -81,41 +93,34 @@ impl Offsets {
         let request = OffsetFetchRequest::default()
             .with_groups(vec![group])
             .with_require_stable(true);
+
         let called = self.shared.tick();
-        let result = self.link.ask(&To::Group, 9, &request, true, |response| {
-            let group = response.groups.first();
-            let partition = group.and_then(|it| it.topics.first()?.partitions.first());
-            match (group, partition) {
-                (Some(group), _) if group.error_code != 0 => group.error_code,
-                // Report no error, so that the link does not retry the request. The caller handles
-                // UNSTABLE_OFFSET_COMMIT.
-                (_, Some(partition)) if partition.error_code == UNSTABLE_OFFSET_COMMIT => 0,
-                (_, Some(partition)) => partition.error_code,
-                _ => -1,
-            }
-        });
-        let result = result.await;
-        let response = result.response.filter(|_| result.outcome == Outcome::Ok)?;
-        let response = response
-            .groups
-            .first()?
-            .topics
-            .first()?
-            .partitions
-            .first()?;
-        if response.error_code == UNSTABLE_OFFSET_COMMIT {
-            return Some(Stable::NotYet);
+        let result = self
+            .link
+            .call(
+                &Destination::Group,
+                OFFSET_FETCH_VERSION,
+                &request,
+                Resend::Allowed,
+                fetch_error,
+            )
+            .await;
+
+        let fetched = fetched_partition(result.success()?)?;
+        if fetched.error_code == UNSTABLE_OFFSET_COMMIT {
+            return Some(FetchedOffset::Unstable);
         }
-        let offset = response.committed_offset;
+
+        let offset = fetched.committed_offset;
         let action = Action::Committed { partition, offset };
-        let read = self.shared.ended(called, action, Outcome::Ok);
+        let read = self.shared.complete(called, action, Outcome::Ok);
         if self.shared.is_cluster() {
             self.discard_reads_if_rerouted();
             self.unconfirmed.push(read);
         } else {
-            self.shared.keep([read]);
+            self.shared.add_to_history([read]);
         }
-        Some(Stable::At(offset))
+        Some(FetchedOffset::Stable(offset))
     }
 
     /// Returns whether the reads since the last call came from the active coordinator. Only then
@@ -124,37 +129,40 @@ impl Offsets {
         if !self.shared.is_cluster() {
             return true;
         }
-        let witness = (TopicName(self.shared.text(WITNESS)), 0);
-        let outcome = self.commit(witness, 0, false).await;
+
+        let witness = (TopicName(self.shared.prefixed(WITNESS)), 0);
+        let outcome = self.commit(witness, 0, Resend::Forbidden).await;
+
         self.discard_reads_if_rerouted();
         let reads = std::mem::take(&mut self.unconfirmed);
-        let is_sure = outcome == Outcome::Ok && !reads.is_empty();
-        if is_sure {
-            self.shared.keep(reads);
+        let is_confirmed = outcome == Outcome::Ok && !reads.is_empty();
+        if is_confirmed {
+            self.shared.add_to_history(reads);
         }
-        is_sure
+        is_confirmed
     }
 
+    /// Commits an offset and records the operation.
     pub async fn set(&mut self, partition: Partition, offset: i64) {
-        let called = self.shared.tick();
         // In a cluster, a request without a response may be executed long after its retry, and even
         // after the next commit. It is therefore not retried.
-        let again = !self.shared.is_cluster();
-        let outcome = self
-            .commit(self.shared.topic_partition(partition), offset, again)
-            .await;
+        let resend = Resend::allowed_if(!self.shared.is_cluster());
+        let topic_partition = self.shared.topic_partition(partition);
+
+        let called = self.shared.tick();
+        let outcome = self.commit(topic_partition, offset, resend).await;
         self.shared
             .record(called, Action::SetOffset { partition, offset }, outcome);
     }
 
     async fn commit(
         &mut self,
-        (topic, number): (TopicName, i32),
+        (topic, partition_index): (TopicName, i32),
         offset: i64,
-        again: bool,
+        resend: Resend,
     ) -> Outcome {
         let committed = OffsetCommitRequestPartition::default()
-            .with_partition_index(number)
+            .with_partition_index(partition_index)
             .with_committed_offset(offset);
         let topic = OffsetCommitRequestTopic::default()
             .with_name(topic)
@@ -163,11 +171,18 @@ impl Offsets {
             .with_group_id(self.shared.group())
             .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
-        let result = self.link.ask(&To::Group, 8, &request, again, |response| {
-            let partitions = response.topics.iter().flat_map(|it| &it.partitions);
-            partitions.map(|it| it.error_code).next().unwrap_or(-1)
-        });
-        result.await.outcome
+
+        let result = self
+            .link
+            .call(
+                &Destination::Group,
+                OFFSET_COMMIT_VERSION,
+                &request,
+                resend,
+                commit_error,
+            )
+            .await;
+        result.outcome
     }
 
     fn discard_reads_if_rerouted(&mut self) {
@@ -176,4 +191,31 @@ impl Offsets {
             self.invalidated_routes = self.link.invalidated_routes();
         }
     }
+}
+
+fn fetched_partition(response: &OffsetFetchResponse) -> Option<&OffsetFetchResponsePartitions> {
+    response.groups.first()?.topics.first()?.partitions.first()
+}
+
+fn fetch_error(response: &OffsetFetchResponse) -> i16 {
+    if let Some(group) = response.groups.first()
+        && group.error_code != NONE
+    {
+        return group.error_code;
+    }
+
+    match fetched_partition(response) {
+        // Report no error, so that the link does not retry the request. The caller handles
+        // UNSTABLE_OFFSET_COMMIT.
+        Some(partition) if partition.error_code == UNSTABLE_OFFSET_COMMIT => NONE,
+        Some(partition) => partition.error_code,
+        None => UNKNOWN_SERVER_ERROR,
+    }
+}
+
+fn commit_error(response: &OffsetCommitResponse) -> i16 {
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    partitions
+        .next()
+        .map_or(UNKNOWN_SERVER_ERROR, |partition| partition.error_code)
 }

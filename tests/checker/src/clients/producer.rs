@@ -8,28 +8,33 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use anyhow::Result;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::produce_response::PartitionProduceResponse;
 use kafka_protocol::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::{
-    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest,
-    ProduceRequest, ProducerId, TransactionalId, TxnOffsetCommitRequest,
+    AddOffsetsToTxnRequest, AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, EndTxnRequest,
+    InitProducerIdRequest, ProduceRequest, ProduceResponse, ProducerId, TransactionalId,
+    TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 use kafka_protocol::protocol::StrBytes;
 
-use crate::history::{Action, Outcome, Partition, Producer as Name, Send, TxnId, Value};
+use crate::history::{self, Action, Outcome, Partition, Send, TxnId, Value};
 
-use super::link::Link;
+use super::link::{Link, Resend, UNKNOWN_SERVER_ERROR};
 use super::records::{self, Sender};
-use super::routes::To;
+use super::routes::Destination;
 use super::shared::Shared;
 
 /// Longer than any run, so that the coordinator never aborts a transaction because of its timeout.
 const TRANSACTION_TIMEOUT_MS: i32 = 600_000;
-const ALL_REPLICAS: i16 = -1;
-/// On a single node, acks=1 gives the same guarantee, because a killed process loses no data.
-const LEADER: i16 = 1;
 const PRODUCE_TIMEOUT_MS: i32 = 10_000;
+
+const ACKS_ALL: i16 = -1;
+const ACKS_LEADER: i16 = 1;
+
+const ADD_PARTITIONS_TO_TXN_VERSION: i16 = 3;
+const ADD_OFFSETS_TO_TXN_VERSION: i16 = 3;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum TxnProtocol {
@@ -37,18 +42,25 @@ pub enum TxnProtocol {
     Since890,
 }
 
+/// A producer that records its operations in the history.
 pub struct Producer {
     shared: Shared,
     link: Link,
-    name: Name,
+    /// Identifies the current incarnation in the history.
+    name: history::Producer,
     transactional_id: Option<TransactionalId>,
     protocol: TxnProtocol,
+
     producer_id: i64,
     epoch: i16,
+    /// The next sequence number of each partition.
     sequences: BTreeMap<Partition, i32>,
+
+    /// Partitions that the client added to the open transaction.
     added: BTreeSet<Partition>,
     /// Partitions that the client added to a transaction, for the last transaction with any.
     last_added: BTreeSet<Partition>,
+    /// Whether AddOffsetsToTxn has succeeded in the open transaction.
     offsets_are_added: bool,
 }
 
@@ -58,7 +70,7 @@ impl Producer {
         Self {
             shared: shared.clone(),
             link: Link::new(shared.clone()),
-            name: Name { id, incarnation: 0 },
+            name: history::Producer { id, incarnation: 0 },
             transactional_id: transactional_id.map(TransactionalId),
             protocol,
             producer_id: -1,
@@ -96,41 +108,50 @@ impl Producer {
     /// Starts the next incarnation with InitProducerId.
     pub async fn init(&mut self) -> Outcome {
         self.name.incarnation += 1;
+
         let request = InitProducerIdRequest::default()
             .with_transactional_id(self.transactional_id.clone())
             .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
         let version = self.version(4, 5);
+
         let called = self.shared.tick();
         let result = self
             .link
-            .ask(&self.coordinator(), version, &request, true, |it| {
-                it.error_code
-            })
+            .call(
+                &self.coordinator(),
+                version,
+                &request,
+                Resend::Allowed,
+                |response| response.error_code,
+            )
             .await;
-        if let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) {
-            (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
+
+        if let Some(response) = result.success() {
+            self.producer_id = response.producer_id.0;
+            self.epoch = response.producer_epoch;
             self.sequences.clear();
-            self.forget_partitions();
+            self.reset_transaction();
+
             if result.has_unknown_attempt {
                 // The request is not idempotent, so that attempt is an incarnation of its own.
-                self.shared.record(
-                    called,
-                    Action::Init {
-                        producer: self.name,
-                    },
-                    Outcome::Unknown,
-                );
+                self.record_init(called, Outcome::Unknown);
                 self.name.incarnation += 1;
             }
         }
-        let producer = self.name;
-        self.shared
-            .record(called, Action::Init { producer }, result.outcome);
+
+        self.record_init(called, result.outcome);
         result.outcome
     }
 
+    fn record_init(&self, called: u64, outcome: Outcome) {
+        let producer = self.name;
+        self.shared
+            .record(called, Action::Init { producer }, outcome);
+    }
+
+    /// Sends the values as one batch, after adding the partition to the transaction if necessary.
     pub async fn send(
         &mut self,
         txn: Option<TxnId>,
@@ -139,15 +160,18 @@ impl Producer {
         sources: Vec<Value>,
     ) -> Result<Outcome> {
         let called = self.shared.tick();
-        let (outcome, offset) = if txn.is_some() && !self.add_partition(partition).await {
+        let may_produce = txn.is_none() || self.add_partition(partition).await;
+        let (outcome, offset) = if may_produce {
+            self.produce(partition, &values).await?
+        } else {
             // The partition could not be added to the transaction, so the batch was not sent.
             (Outcome::Failed, None)
-        } else {
-            self.produce(partition, &values).await?
         };
+
         if outcome == Outcome::Ok {
             *self.sequences.entry(partition).or_default() += i32::try_from(values.len())?;
         }
+
         let send = Send {
             producer: self.name,
             txn,
@@ -160,100 +184,101 @@ impl Producer {
         Ok(outcome)
     }
 
+    /// Sends a Produce request. Returns its outcome, and the base offset if the broker returned
+    /// one.
     async fn produce(
         &mut self,
         partition: Partition,
         values: &[Value],
     ) -> Result<(Outcome, Option<i64>)> {
-        let since = SystemTime::now().duration_since(UNIX_EPOCH)?;
+        let request = self.produce_request(partition, values)?;
+        let leader = Destination::Leader(partition);
+        let version = self.version(11, 12);
+        let resend = Resend::allowed_if(self.chooses_to_retry());
+
+        let result = self
+            .link
+            .call(&leader, version, &request, resend, produce_error)
+            .await;
+
+        let base_offset = result
+            .success()
+            .and_then(produced_partition)
+            .map(|partition| partition.base_offset)
+            .filter(|offset| *offset >= 0);
+        Ok((result.outcome, base_offset))
+    }
+
+    fn produce_request(&self, partition: Partition, values: &[Value]) -> Result<ProduceRequest> {
+        let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
+        let now_ms = i64::try_from(now.as_millis())?;
         let sender = Sender {
             producer_id: self.producer_id,
             producer_epoch: self.epoch,
             is_transactional: self.transactional_id.is_some(),
         };
         let sequence = self.sequences.get(&partition).copied().unwrap_or(0);
-        let batch = records::pack(sender, sequence, values, i64::try_from(since.as_millis())?)?;
-        let (topic, number) = self.shared.topic_partition(partition);
-        let data = PartitionProduceData::default()
-            .with_index(number)
-            .with_records(Some(batch));
-        let is_content_with_one = self.transactional_id.is_none() && !self.shared.is_cluster();
-        let acks = if is_content_with_one && self.shared.below(2) == 0 {
-            LEADER
+        let batch = records::encode(sender, sequence, values, now_ms)?;
+
+        // On a single node, acks=1 gives the same guarantee, because a killed process loses no
+        // data.
+        let may_use_leader_ack = self.transactional_id.is_none() && !self.shared.is_cluster();
+        let acks = if may_use_leader_ack && self.shared.one_in(2) {
+            ACKS_LEADER
         } else {
-            ALL_REPLICAS
+            ACKS_ALL
         };
-        let request = ProduceRequest::default()
+
+        let (topic, partition_index) = self.shared.topic_partition(partition);
+        let partition_data = PartitionProduceData::default()
+            .with_index(partition_index)
+            .with_records(Some(batch));
+        let topic_data = TopicProduceData::default()
+            .with_name(topic)
+            .with_partition_data(vec![partition_data]);
+        Ok(ProduceRequest::default()
             .with_transactional_id(self.transactional_id.clone())
             .with_acks(acks)
             .with_timeout_ms(PRODUCE_TIMEOUT_MS)
-            .with_topic_data(vec![
-                TopicProduceData::default()
-                    .with_name(topic)
-                    .with_partition_data(vec![data]),
-            ]);
-        let again = self.chooses_to_retry();
-        let result = self
-            .link
-            .ask(
-                &To::Leader(partition),
-                self.version(11, 12),
-                &request,
-                again,
-                |response| {
-                    let partitions = response
-                        .responses
-                        .iter()
-                        .flat_map(|it| &it.partition_responses);
-                    partitions.map(|it| it.error_code).next().unwrap_or(-1)
-                },
-            )
-            .await;
-        let responses = result.response.iter().flat_map(|it| &it.responses);
-        let offset = responses
-            .flat_map(|it| &it.partition_responses)
-            .map(|it| it.base_offset)
-            .next();
-        let has_offset = result.outcome == Outcome::Ok && offset >= Some(0);
-        Ok((result.outcome, offset.filter(|_| has_offset)))
+            .with_topic_data(vec![topic_data]))
     }
 
+    /// Adds the partition to the transaction if necessary. Returns whether a batch may be sent.
     async fn add_partition(&mut self, partition: Partition) -> bool {
         if self.protocol == TxnProtocol::Since890 || self.added.contains(&partition) {
             return true;
         }
-        let (topic, number) = self.shared.topic_partition(partition);
+
+        let (topic, partition_index) = self.shared.topic_partition(partition);
         let topic = AddPartitionsToTxnTopic::default()
             .with_name(topic)
-            .with_partitions(vec![number]);
+            .with_partitions(vec![partition_index]);
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(self.transactional_id.clone().unwrap_or_default())
             .with_v3_and_below_producer_id(ProducerId(self.producer_id))
             .with_v3_and_below_producer_epoch(self.epoch)
             .with_v3_and_below_topics(vec![topic]);
+
+        let resend = Resend::allowed_if(self.may_repeat());
         let result = self
             .link
-            .ask(
+            .call(
                 &self.coordinator(),
-                3,
+                ADD_PARTITIONS_TO_TXN_VERSION,
                 &request,
-                self.may_repeat(),
-                |response| {
-                    let topics = response.results_by_topic_v3_and_below.iter();
-                    let errors = topics.flat_map(|it| &it.results_by_partition);
-                    errors
-                        .map(|it| it.partition_error_code)
-                        .next()
-                        .unwrap_or(-1)
-                },
+                resend,
+                add_partition_error,
             )
             .await;
-        if result.outcome == Outcome::Ok {
+
+        let is_added = result.outcome == Outcome::Ok;
+        if is_added {
             self.added.insert(partition);
         }
-        result.outcome == Outcome::Ok
+        is_added
     }
 
+    /// Commits the group's offset of a partition as part of the transaction.
     pub async fn commit_offset(
         &mut self,
         txn: TxnId,
@@ -266,6 +291,7 @@ impl Producer {
         } else {
             Outcome::Failed
         };
+
         let action = Action::CommitOffset {
             producer: self.name,
             txn,
@@ -276,29 +302,38 @@ impl Producer {
         outcome
     }
 
+    /// Adds the group to the transaction if necessary. Returns whether offsets may be sent.
     async fn add_offsets(&mut self) -> bool {
         if self.protocol == TxnProtocol::Since890 || self.offsets_are_added {
             return true;
         }
+
         let request = AddOffsetsToTxnRequest::default()
             .with_transactional_id(self.transactional_id.clone().unwrap_or_default())
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
             .with_group_id(self.shared.group());
+
+        let resend = Resend::allowed_if(self.may_repeat());
         let result = self
             .link
-            .ask(&self.coordinator(), 3, &request, self.may_repeat(), |it| {
-                it.error_code
-            })
+            .call(
+                &self.coordinator(),
+                ADD_OFFSETS_TO_TXN_VERSION,
+                &request,
+                resend,
+                |response| response.error_code,
+            )
             .await;
+
         self.offsets_are_added = result.outcome == Outcome::Ok;
         self.offsets_are_added
     }
 
     async fn send_offset(&mut self, partition: Partition, offset: i64) -> Outcome {
-        let (topic, number) = self.shared.topic_partition(partition);
+        let (topic, partition_index) = self.shared.topic_partition(partition);
         let committed = TxnOffsetCommitRequestPartition::default()
-            .with_partition_index(number)
+            .with_partition_index(partition_index)
             .with_committed_offset(offset);
         let topic = TxnOffsetCommitRequestTopic::default()
             .with_name(topic)
@@ -310,41 +345,50 @@ impl Producer {
             .with_producer_epoch(self.epoch)
             .with_generation_id(-1)
             .with_topics(vec![topic]);
-        let (version, again) = (self.version(3, 5), self.may_repeat());
+
+        let version = self.version(3, 5);
+        let resend = Resend::allowed_if(self.may_repeat());
         let result = self
             .link
-            .ask(&To::Group, version, &request, again, |response| {
-                let partitions = response.topics.iter().flat_map(|it| &it.partitions);
-                partitions.map(|it| it.error_code).next().unwrap_or(-1)
-            });
-        result.await.outcome
+            .call(
+                &Destination::Group,
+                version,
+                &request,
+                resend,
+                offset_commit_error,
+            )
+            .await;
+        result.outcome
     }
 
+    /// Commits or aborts the transaction with EndTxn.
     pub async fn end(&mut self, txn: TxnId, commit: bool) -> Outcome {
         let request = EndTxnRequest::default()
             .with_transactional_id(self.transactional_id.clone().unwrap_or_default())
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
             .with_committed(commit);
-        let (version, again) = (
-            self.version(4, 5),
-            self.chooses_to_retry() && self.may_repeat(),
-        );
+        let version = self.version(4, 5);
+        let resend = Resend::allowed_if(self.chooses_to_retry() && self.may_repeat());
+
         let called = self.shared.tick();
         let result = self
             .link
-            .ask(&self.coordinator(), version, &request, again, |it| {
-                it.error_code
+            .call(&self.coordinator(), version, &request, resend, |response| {
+                response.error_code
             })
             .await;
-        if let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) {
+
+        if let Some(response) = result.success() {
             if self.protocol == TxnProtocol::Since890 {
-                (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
+                self.producer_id = response.producer_id.0;
+                self.epoch = response.producer_epoch;
                 // Sequence numbers start at 0 in a new epoch.
                 self.sequences.clear();
             }
-            self.forget_partitions();
+            self.reset_transaction();
         }
+
         let action = Action::End {
             producer: self.name,
             txn,
@@ -354,7 +398,8 @@ impl Producer {
         result.outcome
     }
 
-    fn forget_partitions(&mut self) {
+    /// Clears the state of the transaction that has ended.
+    fn reset_transaction(&mut self) {
         let added = std::mem::take(&mut self.added);
         if !added.is_empty() {
             self.last_added = added;
@@ -365,7 +410,7 @@ impl Producer {
     /// Returns whether to retry a request without a response. Some requests are not retried, so
     /// that the history contains unknown outcomes.
     fn chooses_to_retry(&self) -> bool {
-        self.shared.below(3) > 0
+        !self.shared.one_in(3)
     }
 
     /// Returns whether transaction requests are safe to repeat. Before KIP-890, coordinators cannot
@@ -376,17 +421,48 @@ impl Producer {
         self.protocol == TxnProtocol::Since890 || !self.shared.is_cluster()
     }
 
-    fn coordinator(&self) -> To {
+    /// Any broker serves the InitProducerId request of a producer without a transactional id.
+    fn coordinator(&self) -> Destination {
         match &self.transactional_id {
-            Some(id) => To::Transactions(id.0.clone()),
-            None => To::AnyBroker,
+            Some(id) => Destination::Transactions(id.0.clone()),
+            None => Destination::AnyBroker,
         }
     }
 
+    /// Selects the request version for this producer's protocol.
     fn version(&self, before_890: i16, since_890: i16) -> i16 {
         match self.protocol {
             TxnProtocol::Before890 => before_890,
             TxnProtocol::Since890 => since_890,
         }
     }
+}
+
+fn produced_partition(response: &ProduceResponse) -> Option<&PartitionProduceResponse> {
+    response
+        .responses
+        .iter()
+        .find_map(|topic| topic.partition_responses.first())
+}
+
+fn produce_error(response: &ProduceResponse) -> i16 {
+    produced_partition(response).map_or(UNKNOWN_SERVER_ERROR, |partition| partition.error_code)
+}
+
+fn add_partition_error(response: &AddPartitionsToTxnResponse) -> i16 {
+    response
+        .results_by_topic_v3_and_below
+        .iter()
+        .find_map(|topic| topic.results_by_partition.first())
+        .map_or(UNKNOWN_SERVER_ERROR, |partition| {
+            partition.partition_error_code
+        })
+}
+
+fn offset_commit_error(response: &TxnOffsetCommitResponse) -> i16 {
+    response
+        .topics
+        .iter()
+        .find_map(|topic| topic.partitions.first())
+        .map_or(UNKNOWN_SERVER_ERROR, |partition| partition.error_code)
 }

@@ -5,36 +5,44 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest};
+use kafka_protocol::messages::{
+    BrokerId, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, TopicName,
+};
 use tokio::time::{Instant, sleep};
 
-use crate::history::{Action, Isolation, Outcome, Partition, Poll, Value};
+use crate::history::{Action, Isolation, Outcome, Partition, Poll};
 
-use super::link::{Link, is_temporary};
-use super::records;
-use super::routes::To;
-use super::shared::{INPUTS, OUTPUTS, Shared};
+use super::link::{Link, Resend, UNKNOWN_SERVER_ERROR, is_temporary};
+use super::records::{self, Fetched};
+use super::routes::Destination;
+use super::shared::Shared;
 
-const OFFSET_OUT_OF_RANGE: i16 = 1;
-const CORRUPT_MESSAGE: i16 = 2;
+const FETCH_VERSION: i16 = 12;
+const LIST_OFFSETS_VERSION: i16 = 7;
+
+const OFFSET_OUT_OF_RANGE: i16 = ResponseError::OffsetOutOfRange.code();
+const CORRUPT_MESSAGE: i16 = ResponseError::CorruptMessage.code();
+
 const LATEST_TIMESTAMP: i64 = -1;
-const WAIT_MS: i32 = 50;
-const PARTITION_BYTES: i32 = 1 << 20;
-const PAUSE: Duration = Duration::from_millis(15);
+const FETCH_MAX_WAIT_MS: i32 = 50;
+const FETCH_MAX_BYTES: i32 = 1 << 20;
+const BACKOFF: Duration = Duration::from_millis(15);
 
+/// A consumer without a group.
 pub struct Reader {
     shared: Shared,
     link: Link,
 }
 
+/// The decoded response to one Fetch request.
 struct Page {
+    fetched: Fetched,
     high_watermark: i64,
     last_stable_offset: i64,
-    records: Vec<(i64, Value)>,
-    next: i64,
     leader_epoch: Option<i32>,
 }
 
@@ -50,17 +58,18 @@ impl Reader {
     pub async fn watch(mut self, isolation: Isolation) -> Result<()> {
         let mut positions: BTreeMap<Partition, i64> = BTreeMap::new();
         while !self.shared.is_over() {
-            let chosen = self.shared.below(u64::from(INPUTS + OUTPUTS));
-            let partition = u32::try_from(chosen)?;
+            let partition = self.shared.random_partition();
             let position = positions.entry(partition).or_default();
-            if self.shared.below(50) == 0 {
+            if self.shared.one_in(50) {
                 *position = 0;
             }
-            if self.shared.is_cluster() && self.shared.below(10) == 0 {
-                self.latest(partition).await;
+
+            if self.shared.is_cluster() && self.shared.one_in(10) {
+                self.end_offset(partition).await;
             }
+
             let polled = self.poll(partition, isolation, *position).await?;
-            *position = polled.map_or(0, |(_, next)| next);
+            *position = polled.map_or(0, |fetched| fetched.next_offset);
             sleep(self.shared.pause() * 3 / 2).await;
         }
         Ok(())
@@ -73,11 +82,12 @@ impl Reader {
         partition: Partition,
         isolation: Isolation,
         from: i64,
-    ) -> Result<Option<(Vec<(i64, Value)>, i64)>> {
+    ) -> Result<Option<Fetched>> {
         let called = self.shared.tick();
-        let Some(page) = self.page(partition, isolation, from).await? else {
+        let Some(page) = self.fetch(partition, isolation, from).await? else {
             return Ok(None);
         };
+
         let poll = Poll {
             isolation,
             partition,
@@ -86,34 +96,41 @@ impl Reader {
             leader_epoch: page.leader_epoch,
             high_watermark: page.high_watermark,
             last_stable_offset: page.last_stable_offset,
-            records: page.records.clone(),
+            records: page.fetched.records.clone(),
         };
         self.shared.record(called, Action::Poll(poll), Outcome::Ok);
-        Ok(Some((page.records, page.next)))
+        Ok(Some(page.fetched))
     }
 
     /// Reads a partition from start to end, after all its transactions have ended.
     pub async fn drain(&mut self, partition: Partition, isolation: Isolation) -> Result<()> {
         let called = self.shared.tick();
+
         // A new leader may return an outdated high watermark, at which the read would end too
         // early. ListOffsets fails until the high watermark is current, so read at least up to the
         // end offset that it returns.
-        let end = if self.shared.is_cluster() {
-            self.latest(partition).await.unwrap_or(0)
+        let end_offset = if self.shared.is_cluster() {
+            self.end_offset(partition).await.unwrap_or(0)
         } else {
             0
         };
-        let (mut next, mut records) = (0, Vec::new());
+
+        let mut position = 0;
+        let mut records = Vec::new();
         loop {
-            let Some(page) = self.page(partition, isolation, next).await? else {
+            let Some(page) = self.fetch(partition, isolation, position).await? else {
                 bail!("partition {partition} cannot be read to its end");
             };
-            let is_stuck = page.next == next;
-            next = page.next;
-            records.extend(page.records);
-            let is_whole = next >= page.high_watermark.max(end)
-                && page.last_stable_offset >= page.high_watermark;
-            if is_whole || (is_stuck && Instant::now() >= self.shared.last_response_by()) {
+            let is_stuck = page.fetched.next_offset == position;
+            position = page.fetched.next_offset;
+            records.extend(page.fetched.records);
+
+            let is_at_end = position >= page.high_watermark.max(end_offset);
+            let is_stable = page.last_stable_offset >= page.high_watermark;
+            let is_complete = is_at_end && is_stable;
+
+            // An incomplete read is recorded too, so that the judge reports a hanging transaction.
+            if is_complete || (is_stuck && Instant::now() >= self.shared.final_deadline()) {
                 let poll = Poll {
                     isolation,
                     partition,
@@ -127,35 +144,31 @@ impl Reader {
                 self.shared.record(called, Action::Poll(poll), Outcome::Ok);
                 return Ok(());
             }
-            sleep(PAUSE).await;
+
+            sleep(BACKOFF).await;
         }
     }
 
     /// Returns the end offset of the partition as ListOffsets reports it for the latest timestamp.
-    async fn latest(&mut self, partition: Partition) -> Option<i64> {
-        let (topic, number) = self.shared.topic_partition(partition);
+    async fn end_offset(&mut self, partition: Partition) -> Option<i64> {
+        let (topic, partition_index) = self.shared.topic_partition(partition);
+        let leader = Destination::Leader(partition);
+        let build_request =
+            |leader_epoch| list_offsets_request(&topic, partition_index, leader_epoch);
+
         let called = self.shared.tick();
-        let request = |leader_epoch| {
-            let partition = ListOffsetsPartition::default()
-                .with_partition_index(number)
-                .with_current_leader_epoch(leader_epoch)
-                .with_timestamp(LATEST_TIMESTAMP);
-            let topic = ListOffsetsTopic::default()
-                .with_name(topic.clone())
-                .with_partitions(vec![partition]);
-            ListOffsetsRequest::default()
-                .with_replica_id(BrokerId(-1))
-                .with_topics(vec![topic])
-        };
         let result = self
             .link
-            .ask_in_epoch(&To::Leader(partition), 7, request, true, |response| {
-                let partitions = response.topics.iter().flat_map(|it| &it.partitions);
-                partitions.map(|it| it.error_code).next().unwrap_or(-1)
-            })
+            .call_with_epoch(
+                &leader,
+                LIST_OFFSETS_VERSION,
+                build_request,
+                Resend::Allowed,
+                list_offsets_error,
+            )
             .await;
-        let response = result.response.filter(|_| result.outcome == Outcome::Ok)?;
-        let offset = response.topics.first()?.partitions.first()?.offset;
+        let offset = result.success()?.topics.first()?.partitions.first()?.offset;
+
         let latest = Action::Latest {
             partition,
             leader_epoch: result.leader_epoch,
@@ -165,72 +178,125 @@ impl Reader {
         Some(offset)
     }
 
-    async fn page(
+    /// Fetches from an offset. Returns `None` after a failure that the faults of the run explain.
+    async fn fetch(
         &mut self,
         partition: Partition,
         isolation: Isolation,
         from: i64,
     ) -> Result<Option<Page>> {
-        let (topic, number) = self.shared.topic_partition(partition);
-        let request = |leader_epoch| {
-            let wanted = FetchPartition::default()
-                .with_partition(number)
-                .with_current_leader_epoch(leader_epoch)
-                .with_fetch_offset(from)
-                .with_partition_max_bytes(PARTITION_BYTES);
-            FetchRequest::default()
-                .with_replica_id(BrokerId(-1))
-                .with_max_wait_ms(WAIT_MS)
-                .with_min_bytes(1)
-                .with_max_bytes(PARTITION_BYTES)
-                .with_isolation_level(i8::from(isolation == Isolation::Committed))
-                .with_session_epoch(-1)
-                .with_topics(vec![
-                    FetchTopic::default()
-                        .with_topic(topic.clone())
-                        .with_partitions(vec![wanted]),
-                ])
-        };
+        let (topic, partition_index) = self.shared.topic_partition(partition);
+        let leader = Destination::Leader(partition);
+        let build_request =
+            |leader_epoch| fetch_request(&topic, partition_index, leader_epoch, isolation, from);
+
         let result = self
             .link
-            .ask_in_epoch(&To::Leader(partition), 12, request, true, |response| {
-                only_partition(response).map_or(-1, |it| it.error_code)
-            })
+            .call_with_epoch(
+                &leader,
+                FETCH_VERSION,
+                build_request,
+                Resend::Allowed,
+                fetch_error,
+            )
             .await;
-        let Some(response) = result.response.filter(|_| result.outcome == Outcome::Ok) else {
-            if result.error == CORRUPT_MESSAGE && self.shared.expects_damage() {
-                sleep(PAUSE).await;
-            } else if result.error > 0
-                && result.error != OFFSET_OUT_OF_RANGE
-                && !is_temporary(result.error)
-            {
-                bail!(
-                    "Fetch of partition {partition} from {from}: error {}",
-                    result.error
-                );
-            }
+        let Some(response) = result.success() else {
+            self.check_fetch_error(partition, from, result.error)
+                .await?;
             return Ok(None);
         };
-        let Some(data) = only_partition(&response) else {
+        let Some(data) = fetched_partition(response) else {
             return Ok(None);
         };
-        let (records, next) = match records::unpack(data, isolation, from) {
+
+        let fetched = match records::decode(data, isolation, from) {
+            Ok(fetched) => fetched,
             Err(_) if self.shared.expects_damage() => {
-                sleep(PAUSE).await;
+                sleep(BACKOFF).await;
                 return Ok(None);
             }
-            unpacked => unpacked?,
+            Err(error) => return Err(error),
         };
+
         Ok(Some(Page {
+            fetched,
             high_watermark: data.high_watermark,
             last_stable_offset: data.last_stable_offset,
-            records,
-            next,
-            leader_epoch: Some(result.leader_epoch).filter(|epoch| *epoch >= 0),
+            leader_epoch: (result.leader_epoch >= 0).then_some(result.leader_epoch),
         }))
+    }
+
+    /// Fails unless the error of a Fetch request is expected in this run. Backs off at a damaged
+    /// batch.
+    async fn check_fetch_error(&self, partition: Partition, from: i64, error: i16) -> Result<()> {
+        if error == CORRUPT_MESSAGE && self.shared.expects_damage() {
+            sleep(BACKOFF).await;
+            return Ok(());
+        }
+
+        if error > 0 && error != OFFSET_OUT_OF_RANGE && !is_temporary(error) {
+            bail!("Fetch of partition {partition} from {from}: error {error}");
+        }
+        Ok(())
     }
 }
 
-fn only_partition(response: &FetchResponse) -> Option<&PartitionData> {
+fn list_offsets_request(
+    topic: &TopicName,
+    partition_index: i32,
+    leader_epoch: i32,
+) -> ListOffsetsRequest {
+    let partition = ListOffsetsPartition::default()
+        .with_partition_index(partition_index)
+        .with_current_leader_epoch(leader_epoch)
+        .with_timestamp(LATEST_TIMESTAMP);
+    let topic = ListOffsetsTopic::default()
+        .with_name(topic.clone())
+        .with_partitions(vec![partition]);
+
+    ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_topics(vec![topic])
+}
+
+fn list_offsets_error(response: &ListOffsetsResponse) -> i16 {
+    response
+        .topics
+        .iter()
+        .find_map(|topic| topic.partitions.first())
+        .map_or(UNKNOWN_SERVER_ERROR, |partition| partition.error_code)
+}
+
+fn fetch_request(
+    topic: &TopicName,
+    partition_index: i32,
+    leader_epoch: i32,
+    isolation: Isolation,
+    from: i64,
+) -> FetchRequest {
+    let partition = FetchPartition::default()
+        .with_partition(partition_index)
+        .with_current_leader_epoch(leader_epoch)
+        .with_fetch_offset(from)
+        .with_partition_max_bytes(FETCH_MAX_BYTES);
+    let topic = FetchTopic::default()
+        .with_topic(topic.clone())
+        .with_partitions(vec![partition]);
+
+    FetchRequest::default()
+        .with_replica_id(BrokerId(-1))
+        .with_max_wait_ms(FETCH_MAX_WAIT_MS)
+        .with_min_bytes(1)
+        .with_max_bytes(FETCH_MAX_BYTES)
+        .with_isolation_level(i8::from(isolation == Isolation::Committed))
+        .with_session_epoch(-1)
+        .with_topics(vec![topic])
+}
+
+fn fetch_error(response: &FetchResponse) -> i16 {
+    fetched_partition(response).map_or(UNKNOWN_SERVER_ERROR, |partition| partition.error_code)
+}
+
+fn fetched_partition(response: &FetchResponse) -> Option<&PartitionData> {
     response.responses.first()?.partitions.first()
 }

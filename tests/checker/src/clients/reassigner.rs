@@ -13,88 +13,126 @@ use kafka_protocol::messages::{
 };
 use tokio::time::sleep;
 
-use super::link::Link;
-use super::routes::To;
+use super::link::{Link, NONE, Resend};
+use super::routes::{Destination, METADATA_VERSION};
 use super::shared::Shared;
 
-const PAUSE_MS_MAX: u64 = 2000;
+const ALTER_PARTITION_REASSIGNMENTS_VERSION: i16 = 0;
+const ELECT_LEADERS_VERSION: i16 = 2;
+
+const PAUSE_MAX_MS: u64 = 2000;
 const TIMEOUT_MS: i32 = 5_000;
 
+/// A partition and its new replicas. The first replica is the preferred leader.
+struct Reassignment {
+    topic: TopicName,
+    partition_index: i32,
+    replicas: Vec<BrokerId>,
+}
+
+/// Reassigns one partition after another until the run is over.
 pub async fn reassign(shared: Shared) -> Result<()> {
     let mut link = Link::new(shared.clone());
     while !shared.is_over() {
-        sleep(Duration::from_millis(shared.below(PAUSE_MS_MAX))).await;
-        let Some((topic, partition, replicas)) = choose(&shared, &mut link).await else {
+        random_pause(&shared).await;
+        let Some(reassignment) = choose(&shared, &mut link).await else {
             continue;
         };
-        move_replicas(&mut link, &topic, partition, replicas).await;
+        move_replicas(&mut link, &reassignment).await;
+
         // Wait, because the preferred leader can be elected only after the new replicas have caught
         // up.
-        sleep(Duration::from_millis(shared.below(PAUSE_MS_MAX))).await;
-        lead_by_the_first(&mut link, topic, partition).await;
+        random_pause(&shared).await;
+        elect_preferred_leader(&mut link, &reassignment).await;
     }
     Ok(())
 }
 
-/// Chooses a random partition and random registered brokers for its replicas. If there are enough
-/// brokers, the replication factor varies by one.
-async fn choose(shared: &Shared, link: &mut Link) -> Option<(TopicName, i32, Vec<BrokerId>)> {
-    let everything = MetadataRequest::default().with_topics(None);
-    let result = link.ask(&To::AnyBroker, 9, &everything, true, |_| 0).await;
-    let response = result.response?;
-    let mut brokers: Vec<BrokerId> = response.brokers.iter().map(|it| it.node_id).collect();
-    let least = usize::try_from(shared.replicas()).ok()?;
-    if brokers.len() < least {
-        return None;
-    }
-    let count = brokers.len().min(least + shared.below(2) as usize);
-    let replicas =
-        (0..count).map(|_| brokers.swap_remove(shared.below(brokers.len() as u64) as usize));
-    let replicas = replicas.collect();
-    let topic = response
-        .topics
-        .get(shared.below(response.topics.len() as u64) as usize)?;
-    let partition = topic
-        .partitions
-        .get(shared.below(topic.partitions.len() as u64) as usize)?;
-    // Topics with fewer replicas do not belong to the checker.
-    (partition.replica_nodes.len() >= least).then_some((
-        topic.name.clone()?,
-        partition.partition_index,
-        replicas,
-    ))
+async fn random_pause(shared: &Shared) {
+    sleep(Duration::from_millis(shared.random_below(PAUSE_MAX_MS))).await;
 }
 
-async fn move_replicas(
-    link: &mut Link,
-    topic: &TopicName,
-    partition: i32,
-    replicas: Vec<BrokerId>,
-) {
+/// Chooses a random partition and random registered brokers for its replicas. If there are enough
+/// brokers, the replication factor varies by one.
+async fn choose(shared: &Shared, link: &mut Link) -> Option<Reassignment> {
+    let all_topics = MetadataRequest::default().with_topics(None);
+    let result = link
+        .call(
+            &Destination::AnyBroker,
+            METADATA_VERSION,
+            &all_topics,
+            Resend::Allowed,
+            |_| NONE,
+        )
+        .await;
+    let metadata = result.response?;
+
+    let mut brokers: Vec<BrokerId> = metadata
+        .brokers
+        .iter()
+        .map(|broker| broker.node_id)
+        .collect();
+    let min_replicas = usize::try_from(shared.replicas()).ok()?;
+    if brokers.len() < min_replicas {
+        return None;
+    }
+
+    let replica_count = brokers.len().min(min_replicas + shared.random_index(2));
+    let mut replicas = Vec::new();
+    for _ in 0..replica_count {
+        let chosen = shared.random_index(brokers.len());
+        replicas.push(brokers.swap_remove(chosen));
+    }
+
+    let topic = shared.random_item(&metadata.topics)?;
+    let partition = shared.random_item(&topic.partitions)?;
+    // Topics with fewer replicas do not belong to the checker.
+    if partition.replica_nodes.len() < min_replicas {
+        return None;
+    }
+
+    Some(Reassignment {
+        topic: topic.name.clone()?,
+        partition_index: partition.partition_index,
+        replicas,
+    })
+}
+
+async fn move_replicas(link: &mut Link, reassignment: &Reassignment) {
     let partition = ReassignablePartition::default()
-        .with_partition_index(partition)
-        .with_replicas(Some(replicas));
+        .with_partition_index(reassignment.partition_index)
+        .with_replicas(Some(reassignment.replicas.clone()));
     let topic = ReassignableTopic::default()
-        .with_name(topic.clone())
+        .with_name(reassignment.topic.clone())
         .with_partitions(vec![partition]);
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(TIMEOUT_MS)
         .with_topics(vec![topic]);
-    link.ask(&To::AnyBroker, 0, &request, false, |response| {
-        response.error_code
-    })
+
+    link.call(
+        &Destination::AnyBroker,
+        ALTER_PARTITION_REASSIGNMENTS_VERSION,
+        &request,
+        Resend::Forbidden,
+        |response| response.error_code,
+    )
     .await;
 }
 
-async fn lead_by_the_first(link: &mut Link, topic: TopicName, partition: i32) {
+async fn elect_preferred_leader(link: &mut Link, reassignment: &Reassignment) {
     let partitions = TopicPartitions::default()
-        .with_topic(topic)
-        .with_partitions(vec![partition]);
+        .with_topic(reassignment.topic.clone())
+        .with_partitions(vec![reassignment.partition_index]);
     let request = ElectLeadersRequest::default()
         .with_timeout_ms(TIMEOUT_MS)
         .with_topic_partitions(Some(vec![partitions]));
-    link.ask(&To::AnyBroker, 2, &request, false, |response| {
-        response.error_code
-    })
+
+    link.call(
+        &Destination::AnyBroker,
+        ELECT_LEADERS_VERSION,
+        &request,
+        Resend::Forbidden,
+        |response| response.error_code,
+    )
     .await;
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
-use bytes::{Bytes, BytesMut};
+use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::records::{
     Compression, NO_PARTITION_LEADER_EPOCH, Record, RecordBatchDecoder, RecordBatchEncoder,
@@ -12,10 +12,13 @@ use kafka_protocol::records::{
 
 use crate::history::{Isolation, Value};
 
+const BASE_OFFSET_BYTES: usize = 8;
 /// Size of the base offset and the batch length.
 const BATCH_PREFIX_BYTES: usize = 12;
-const ABORT: [u8; 4] = [0, 0, 0, 0];
+/// Key of the control record that aborts a transaction: version 0 and type 0.
+const ABORT_MARKER_KEY: [u8; 4] = [0, 0, 0, 0];
 
+/// The producer fields of a batch header.
 #[derive(Clone, Copy, Debug)]
 pub struct Sender {
     pub producer_id: i64,
@@ -23,11 +26,20 @@ pub struct Sender {
     pub is_transactional: bool,
 }
 
-pub fn pack(sender: Sender, first_sequence: i32, values: &[Value], now_ms: i64) -> Result<Bytes> {
+/// The records that a fetch delivers to the application.
+pub struct Fetched {
+    /// Offset and value of each record.
+    pub records: Vec<(i64, Value)>,
+    /// Offset at which to continue. It also advances over markers and aborted records.
+    pub next_offset: i64,
+}
+
+/// Encodes the values as one uncompressed batch.
+pub fn encode(sender: Sender, first_sequence: i32, values: &[Value], now_ms: i64) -> Result<Bytes> {
     let records: Vec<Record> = values
         .iter()
         .zip(0..)
-        .map(|(value, at)| Record {
+        .map(|(value, delta)| Record {
             transactional: sender.is_transactional,
             control: false,
             delete_horizon: false,
@@ -35,14 +47,15 @@ pub fn pack(sender: Sender, first_sequence: i32, values: &[Value], now_ms: i64) 
             producer_id: sender.producer_id,
             producer_epoch: sender.producer_epoch,
             timestamp_type: TimestampType::Creation,
-            offset: i64::from(at),
-            sequence: first_sequence + at,
+            offset: i64::from(delta),
+            sequence: first_sequence + delta,
             timestamp: now_ms,
             key: None,
             value: Some(Bytes::from(value.to_string())),
             headers: Default::default(),
         })
         .collect();
+
     let options = RecordEncodeOptions {
         version: 2,
         compression: Compression::None,
@@ -52,64 +65,74 @@ pub fn pack(sender: Sender, first_sequence: i32, values: &[Value], now_ms: i64) 
     Ok(batch.freeze())
 }
 
-/// Returns the values from offset `from` on that are visible at this isolation level, and the
-/// offset at which to continue.
-pub fn unpack(
-    data: &PartitionData,
-    isolation: Isolation,
-    from: i64,
-) -> Result<(Vec<(i64, Value)>, i64)> {
-    let mut aborted: Vec<(i64, i64)> = data
+/// Returns the records from offset `from` on that are visible at this isolation level.
+///
+/// As in Kafka's consumer, a producer's records are aborted from the first offset of an entry in
+/// the response's list of aborted transactions up to the producer's next abort marker.
+pub fn decode(data: &PartitionData, isolation: Isolation, from: i64) -> Result<Fetched> {
+    let mut aborted_txns: Vec<(i64, i64)> = data
         .aborted_transactions
         .iter()
         .flatten()
-        .map(|it| (it.first_offset, it.producer_id.0))
+        .map(|txn| (txn.first_offset, txn.producer_id.0))
         .collect();
-    aborted.sort_unstable();
-    let mut aborted = aborted.into_iter().peekable();
-    let mut aborting = BTreeSet::new();
-    let (mut values, mut next) = (Vec::new(), from);
-    let mut bytes = complete_batches_bytes(data.records.clone().unwrap_or_default());
-    for record in RecordBatchDecoder::decode_all(&mut bytes)?
-        .into_iter()
-        .flat_map(|set| set.records)
-    {
-        while let Some((_, producer_id)) = aborted.next_if(|(first, _)| *first <= record.offset) {
-            aborting.insert(producer_id);
+    aborted_txns.sort_unstable();
+    let mut aborted_txns = aborted_txns.into_iter().peekable();
+    let mut aborted_producers = BTreeSet::new();
+
+    let mut bytes = complete_batches(data.records.clone().unwrap_or_default());
+    let batches = RecordBatchDecoder::decode_all(&mut bytes)?;
+
+    let mut records = Vec::new();
+    let mut next_offset = from;
+    for record in batches.into_iter().flat_map(|batch| batch.records) {
+        while let Some((_, producer_id)) =
+            aborted_txns.next_if(|(first_offset, _)| *first_offset <= record.offset)
+        {
+            aborted_producers.insert(producer_id);
         }
-        next = next.max(record.offset + 1);
+        next_offset = next_offset.max(record.offset + 1);
+
         if record.control {
-            if record.key.as_deref() == Some(&ABORT) {
-                aborting.remove(&record.producer_id);
+            if record.key.as_deref() == Some(&ABORT_MARKER_KEY) {
+                aborted_producers.remove(&record.producer_id);
             }
             continue;
         }
+
         let is_hidden = isolation == Isolation::Committed
             && record.transactional
-            && aborting.contains(&record.producer_id);
+            && aborted_producers.contains(&record.producer_id);
         if is_hidden || record.offset < from {
             continue;
         }
+
         let text = record
             .value
             .as_deref()
             .context("a record without a value")?;
-        values.push((record.offset, std::str::from_utf8(text)?.parse()?));
+        let value = std::str::from_utf8(text)?.parse()?;
+        records.push((record.offset, value));
     }
-    Ok((values, next))
+
+    Ok(Fetched {
+        records,
+        next_offset,
+    })
 }
 
 /// Removes the partial batch with which a fetch may end.
-fn complete_batches_bytes(bytes: Bytes) -> Bytes {
+fn complete_batches(bytes: Bytes) -> Bytes {
     let mut end = 0;
-    while let Some(prefix) = bytes.get(end..end + BATCH_PREFIX_BYTES) {
-        let length = prefix[8..]
-            .iter()
-            .fold(0usize, |length, byte| length << 8 | usize::from(*byte));
-        if bytes.len() - end - BATCH_PREFIX_BYTES < length {
+    while let Some(mut prefix) = bytes.get(end..end + BATCH_PREFIX_BYTES) {
+        prefix.advance(BASE_OFFSET_BYTES);
+        let batch_length = prefix.get_u32() as usize;
+
+        let remaining_bytes = bytes.len() - end - BATCH_PREFIX_BYTES;
+        if remaining_bytes < batch_length {
             break;
         }
-        end += BATCH_PREFIX_BYTES + length;
+        end += BATCH_PREFIX_BYTES + batch_length;
     }
     bytes.slice(..end)
 }

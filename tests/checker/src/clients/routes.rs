@@ -2,7 +2,6 @@
 //! clients, any node is queried and the result is cached until a request fails or is redirected.
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use kafka_protocol::messages::{
     FindCoordinatorRequest, FindCoordinatorResponse, MetadataRequest, MetadataResponse,
 };
@@ -10,10 +9,19 @@ use kafka_protocol::protocol::StrBytes;
 
 use crate::history::Partition;
 
+use super::link::NONE;
 use super::shared::Shared;
 
+pub const METADATA_VERSION: i16 = 9;
+pub const FIND_COORDINATOR_VERSION: i16 = 4;
+
+/// Key types of FindCoordinator.
+pub const KEY_TYPE_GROUP: i8 = 0;
+pub const KEY_TYPE_TRANSACTION: i8 = 1;
+
+/// The role of the node that must receive a request.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum To {
+pub enum Destination {
     AnyBroker,
     Leader(Partition),
     /// The coordinator of the history's only group.
@@ -22,6 +30,7 @@ pub enum To {
     Transactions(StrBytes),
 }
 
+/// The node that had the role of a [`Destination`] when it was looked up.
 #[derive(Clone, Debug)]
 pub struct Route {
     pub address: String,
@@ -39,48 +48,57 @@ impl Route {
 }
 
 pub fn metadata_request(shared: &Shared, partition: Partition) -> MetadataRequest {
-    let topic =
-        MetadataRequestTopic::default().with_name(Some(shared.topic_partition(partition).0));
+    let (name, _) = shared.topic_partition(partition);
+    let topic = MetadataRequestTopic::default().with_name(Some(name));
     MetadataRequest::default().with_topics(Some(vec![topic]))
 }
 
+/// Returns the leader from the response to [`metadata_request`], if the partition has one.
 pub fn leader(shared: &Shared, partition: Partition, response: &MetadataResponse) -> Option<Route> {
-    let number = shared.topic_partition(partition).1;
+    let (_, partition_index) = shared.topic_partition(partition);
     let partitions = &response.topics.first()?.partitions;
-    let found = partitions.iter().find(|it| it.partition_index == number)?;
+    let metadata = partitions
+        .iter()
+        .find(|metadata| metadata.partition_index == partition_index)?;
     let broker = response
         .brokers
         .iter()
-        .find(|it| it.node_id == found.leader_id)?;
+        .find(|broker| broker.node_id == metadata.leader_id)?;
+
     Some(Route {
-        address: address(broker),
-        leader_epoch: found.leader_epoch,
+        address: address(&broker.host, broker.port),
+        leader_epoch: metadata.leader_epoch,
     })
 }
 
-fn address(broker: &MetadataResponseBroker) -> String {
-    format!("{}:{}", broker.host.as_str(), broker.port)
-}
-
-/// Returns the request that finds the coordinator, or `None` for targets without one.
-pub fn find_coordinator_request(shared: &Shared, to: &To) -> Option<FindCoordinatorRequest> {
-    let (kind, key) = match to {
-        To::Group => (0, shared.group().0),
-        To::Transactions(id) => (1, id.clone()),
-        To::AnyBroker | To::Leader(_) => return None,
+/// Returns the request that finds the coordinator, or `None` for destinations without one.
+pub fn find_coordinator_request(
+    shared: &Shared,
+    to: &Destination,
+) -> Option<FindCoordinatorRequest> {
+    let (key_type, key) = match to {
+        Destination::Group => (KEY_TYPE_GROUP, shared.group().0),
+        Destination::Transactions(id) => (KEY_TYPE_TRANSACTION, id.clone()),
+        Destination::AnyBroker | Destination::Leader(_) => return None,
     };
-    let request = FindCoordinatorRequest::default().with_key_type(kind);
-    Some(request.with_coordinator_keys(vec![key]))
+
+    let request = FindCoordinatorRequest::default()
+        .with_key_type(key_type)
+        .with_coordinator_keys(vec![key]);
+    Some(request)
 }
 
+/// Returns the coordinator from the response to [`find_coordinator_request`], if there is one.
 pub fn coordinator(response: &FindCoordinatorResponse) -> Option<Route> {
-    let found = response
-        .coordinators
-        .first()
-        .filter(|it| it.error_code == 0)?;
-    Some(Route::without_epoch(&format!(
-        "{}:{}",
-        found.host.as_str(),
-        found.port
-    )))
+    let coordinator = response.coordinators.first()?;
+    if coordinator.error_code != NONE {
+        return None;
+    }
+
+    let address = address(&coordinator.host, coordinator.port);
+    Some(Route::without_epoch(&address))
+}
+
+fn address(host: &str, port: i32) -> String {
+    format!("{host}:{port}")
 }

@@ -5,8 +5,12 @@ use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail};
 use clap::Args;
+use kafka_protocol::ResponseError;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::{CreateTopicsRequest, FindCoordinatorRequest, TopicName};
+use kafka_protocol::messages::{
+    CreateTopicsRequest, CreateTopicsResponse, FindCoordinatorRequest, FindCoordinatorResponse,
+    TopicName,
+};
 use kafka_protocol::protocol::{Request, StrBytes};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -14,20 +18,22 @@ use tokio::time::Instant;
 use crate::history::{History, Isolation, Outcome};
 
 use super::copier::Copier;
-use super::link::{Link, is_temporary};
+use super::link::{Link, NONE, Resend, UNKNOWN_SERVER_ERROR, is_temporary};
 use super::offset_poller;
 use super::offsets::WITNESS;
 use super::reader::Reader;
 use super::reassigner;
-use super::routes::To;
+use super::routes::{Destination, FIND_COORDINATOR_VERSION, KEY_TYPE_GROUP, KEY_TYPE_TRANSACTION};
 use super::shared::{Errors, INPUTS, OUTPUTS, Shared};
 use super::writer;
 
 const WRITERS: usize = 2;
+const CREATE_TOPICS_VERSION: i16 = 7;
 const CREATE_TIMEOUT_MS: i32 = 10_000;
-const LEADER_NOT_AVAILABLE: i16 = 5;
-const TOPIC_ALREADY_EXISTS: i16 = 36;
-const INVALID_REPLICATION_FACTOR: i16 = 38;
+
+const LEADER_NOT_AVAILABLE: i16 = ResponseError::LeaderNotAvailable.code();
+const TOPIC_ALREADY_EXISTS: i16 = ResponseError::TopicAlreadyExists.code();
+const INVALID_REPLICATION_FACTOR: i16 = ResponseError::InvalidReplicationFactor.code();
 
 #[derive(Args)]
 pub struct Options {
@@ -77,13 +83,15 @@ pub struct Options {
 /// Returns the history and the errors, even if the run failed. Must be called within a `LocalSet`.
 pub async fn run(options: &Options) -> (History, Errors, Result<()>) {
     let shared = Shared::new(options);
-    let ended = work(&shared, options).await;
+    let result = run_workers(&shared, options).await;
     let (history, errors) = shared.into_history();
-    (history, errors, ended)
+    (history, errors, result)
 }
 
-async fn work(shared: &Shared, options: &Options) -> Result<()> {
-    prepare(shared, &options.topic_config).await?;
+async fn run_workers(shared: &Shared, options: &Options) -> Result<()> {
+    create_topics(shared, &options.topic_config).await?;
+    create_internal_topics(shared).await?;
+
     let mut workers = JoinSet::new();
     for _ in 0..WRITERS {
         workers.spawn_local(writer::write(shared.clone()));
@@ -98,10 +106,14 @@ async fn work(shared: &Shared, options: &Options) -> Result<()> {
     if shared.is_cluster() && !options.no_moves {
         workers.spawn_local(reassigner::reassign(shared.clone()));
     }
-    let mut all = Ok(());
-    while let Some(ended) = workers.join_next().await {
-        all = all.and(ended.context("a worker")?);
+
+    // Wait for all workers, and keep the first error.
+    let mut result = Ok(());
+    while let Some(joined) = workers.join_next().await {
+        let worker_result = joined.context("a worker")?;
+        result = result.and(worker_result);
     }
+
     // Read the partitions even if a worker failed; their contents may explain the failure.
     let mut reader = Reader::new(shared);
     for partition in 0..INPUTS + OUTPUTS {
@@ -109,63 +121,99 @@ async fn work(shared: &Shared, options: &Options) -> Result<()> {
             reader.drain(partition, isolation).await?;
         }
     }
-    all
+
+    result
 }
 
-/// Creates the test topics, and the coordinators' internal topics by sending the first
-/// FindCoordinator request.
-async fn prepare(shared: &Shared, topic_config: &[String]) -> Result<()> {
-    let topic = |name, partitions: u32| {
-        let topic = CreatableTopic::default()
-            .with_name(TopicName(shared.text(name)))
-            .with_num_partitions(partitions.cast_signed())
-            .with_replication_factor(shared.replicas());
-        // Some topics sync records to disk before acknowledging them. This is a different code path
-        // in the broker with the same guarantees.
-        let flush = (shared.below(2) > 0).then_some(("flush.messages", "1"));
-        let settings = topic_config
-            .iter()
-            .filter_map(|setting| setting.split_once('='));
-        let configs = settings.chain(flush).map(|(name, value)| {
+async fn create_topics(shared: &Shared, topic_config: &[String]) -> Result<()> {
+    let mut topics = vec![
+        creatable_topic(shared, "in", INPUTS, topic_config),
+        creatable_topic(shared, "out", OUTPUTS, topic_config),
+    ];
+    if shared.is_cluster() {
+        topics.push(creatable_topic(shared, WITNESS, 1, topic_config));
+    }
+
+    let request = CreateTopicsRequest::default()
+        .with_timeout_ms(CREATE_TIMEOUT_MS)
+        .with_topics(topics);
+    call_until_ok(shared, CREATE_TOPICS_VERSION, &request, create_topics_error)
+        .await
+        .context("CreateTopics")
+}
+
+fn creatable_topic(
+    shared: &Shared,
+    name: &str,
+    partitions: u32,
+    topic_config: &[String],
+) -> CreatableTopic {
+    // Some topics sync records to disk before acknowledging them. This is a different code path
+    // in the broker with the same guarantees.
+    let flush = (!shared.one_in(2)).then_some(("flush.messages", "1"));
+    let configs = topic_config
+        .iter()
+        .filter_map(|setting| setting.split_once('='))
+        .chain(flush)
+        .map(|(name, value)| {
             CreatableTopicConfig::default()
                 .with_name(StrBytes::from_string(name.to_owned()))
                 .with_value(Some(StrBytes::from_string(value.to_owned())))
         });
-        topic.with_configs(configs.collect())
-    };
-    let mut topics = vec![topic("in", INPUTS), topic("out", OUTPUTS)];
-    if shared.is_cluster() {
-        topics.push(topic(WITNESS, 1));
-    }
-    let create = CreateTopicsRequest::default()
-        .with_timeout_ms(CREATE_TIMEOUT_MS)
-        .with_topics(topics);
-    must(shared, 7, &create, |response| {
-        let mut errors = response.topics.iter().map(|it| it.error_code);
-        // The topics may already exist, because the broker was killed after creating them and
-        // before responding.
-        match errors.find(|error| ![0, TOPIC_ALREADY_EXISTS].contains(error)) {
-            // Too many brokers are fenced at the moment.
-            Some(INVALID_REPLICATION_FACTOR) => LEADER_NOT_AVAILABLE,
-            error => error.unwrap_or(0),
+
+    CreatableTopic::default()
+        .with_name(TopicName(shared.prefixed(name)))
+        .with_num_partitions(partitions.cast_signed())
+        .with_replication_factor(shared.replicas())
+        .with_configs(configs.collect())
+}
+
+fn create_topics_error(response: &CreateTopicsResponse) -> i16 {
+    for topic in &response.topics {
+        match topic.error_code {
+            // The topic may already exist, because the broker was killed after creating it and
+            // before responding.
+            NONE | TOPIC_ALREADY_EXISTS => {}
+            // Too many brokers are fenced at the moment, so report a retriable error.
+            INVALID_REPLICATION_FACTOR => return LEADER_NOT_AVAILABLE,
+            error => return error,
         }
-    })
-    .await
-    .context("CreateTopics")?;
-    for (kind, key) in [(0, shared.group().0), (1, shared.text("copier-0"))] {
-        let find = FindCoordinatorRequest::default()
-            .with_key_type(kind)
+    }
+    NONE
+}
+
+/// Creates the coordinators' internal topics by sending the first FindCoordinator requests.
+async fn create_internal_topics(shared: &Shared) -> Result<()> {
+    let keys = [
+        (KEY_TYPE_GROUP, shared.group().0),
+        (KEY_TYPE_TRANSACTION, shared.prefixed("copier-0")),
+    ];
+    for (key_type, key) in keys {
+        let request = FindCoordinatorRequest::default()
+            .with_key_type(key_type)
             .with_coordinator_keys(vec![key]);
-        must(shared, 4, &find, |response| {
-            response.coordinators.first().map_or(-1, |it| it.error_code)
-        })
+        call_until_ok(
+            shared,
+            FIND_COORDINATOR_VERSION,
+            &request,
+            find_coordinator_error,
+        )
         .await
         .context("FindCoordinator")?;
     }
     Ok(())
 }
 
-async fn must<Q: Request + Clone>(
+fn find_coordinator_error(response: &FindCoordinatorResponse) -> i16 {
+    response
+        .coordinators
+        .first()
+        .map_or(UNKNOWN_SERVER_ERROR, |coordinator| coordinator.error_code)
+}
+
+/// Sends a request to any broker until it succeeds. Fails after a permanent error, or at the final
+/// deadline of the run.
+async fn call_until_ok<Q: Request + Clone>(
     shared: &Shared,
     version: i16,
     request: &Q,
@@ -174,14 +222,20 @@ async fn must<Q: Request + Clone>(
     let mut link = Link::new(shared.clone());
     loop {
         let result = link
-            .ask(&To::AnyBroker, version, request, true, error_of)
+            .call(
+                &Destination::AnyBroker,
+                version,
+                request,
+                Resend::Allowed,
+                error_of,
+            )
             .await;
         if result.outcome == Outcome::Ok {
             return Ok(());
         }
-        if !is_temporary(result.error)
-            || (shared.is_over() && Instant::now() >= shared.last_response_by())
-        {
+
+        let is_out_of_time = || shared.is_over() && Instant::now() >= shared.final_deadline();
+        if !is_temporary(result.error) || is_out_of_time() {
             bail!("error {}", result.error);
         }
     }

@@ -15,9 +15,12 @@ use crate::history::{Action, History, Operation, Outcome, Partition};
 
 use super::run::Options;
 
+/// Number of input partitions. They come first in the history's numbering of partitions.
 pub const INPUTS: Partition = 3;
+/// Number of output partitions, to which the inputs are copied.
 pub const OUTPUTS: Partition = 3;
 
+/// Handle to the state of a run.
 #[derive(Clone)]
 pub struct Shared(Rc<Inner>);
 
@@ -29,12 +32,17 @@ struct Inner {
     pause: Duration,
     /// Name of the run, which distinguishes its topics from those of other runs.
     name: String,
-    until: Cell<Instant>,
+
+    /// When the workers stop. It moves earlier if the stop file appears.
+    stop_at: Cell<Instant>,
     stop_file: Option<PathBuf>,
+    /// Time from `stop_at` to the final deadline.
     patience: Duration,
+
     ticks: Cell<u64>,
     numbers: Cell<u64>,
-    random: Cell<u64>,
+    random_state: Cell<u64>,
+
     history: RefCell<History>,
     /// The newest leader epoch seen by any worker, by partition.
     epochs: RefCell<BTreeMap<Partition, i32>>,
@@ -46,7 +54,7 @@ pub type Errors = BTreeMap<(i16, i16), usize>;
 
 impl Shared {
     pub fn new(options: &Options) -> Self {
-        let until = Instant::now() + Duration::from_secs(options.seconds);
+        let stop_at = Instant::now() + Duration::from_secs(options.seconds);
         Self(Rc::new(Inner {
             bootstrap: options.bootstrap.split(',').map(str::to_owned).collect(),
             replicas: options.replicas,
@@ -54,25 +62,24 @@ impl Shared {
             old_transactions: options.old_transactions,
             pause: Duration::from_millis(options.pause_ms),
             name: options.name.clone(),
-            until: Cell::new(until),
+            stop_at: Cell::new(stop_at),
             stop_file: options.stop_file.clone(),
             patience: Duration::from_secs(options.patience),
             ticks: Cell::new(0),
             numbers: Cell::new(0),
-            random: Cell::new(options.seed),
+            random_state: Cell::new(options.seed),
             history: RefCell::default(),
             epochs: RefCell::default(),
             errors: RefCell::default(),
         }))
     }
 
+    /// Returns the address of a random bootstrap server.
     pub fn any_bootstrap(&self) -> &str {
-        let addresses = &self.0.bootstrap;
-        let any = match addresses.len() {
-            1 => 0,
-            several => self.below(several as u64) as usize,
-        };
-        addresses.get(any).map_or("", String::as_str)
+        match self.0.bootstrap.as_slice() {
+            [only] => only,
+            addresses => self.random_item(addresses).map_or("", String::as_str),
+        }
     }
 
     pub fn replicas(&self) -> i16 {
@@ -97,36 +104,44 @@ impl Shared {
         self.0.pause
     }
 
-    /// Returns whether no worker has seen a newer leader epoch. The final read of a partition must
-    /// not use a leader that is known to be replaced.
-    pub fn is_new_enough(&self, partition: Partition, leader_epoch: i32) -> bool {
+    /// Records a leader epoch and returns whether its leader may be used. Once the run is over, no
+    /// worker may have seen a newer epoch, because the final read of a partition must not use a
+    /// leader that is known to be replaced.
+    pub fn observe_leader_epoch(&self, partition: Partition, leader_epoch: i32) -> bool {
         let mut epochs = self.0.epochs.borrow_mut();
         let newest = epochs.entry(partition).or_insert(leader_epoch);
         *newest = leader_epoch.max(*newest);
+
         leader_epoch == *newest || !self.is_over()
     }
 
-    pub fn count_error(&self, key: i16, error: i16) {
+    pub fn count_error(&self, api_key: i16, error: i16) {
         if error != 0 {
-            *self.0.errors.borrow_mut().entry((key, error)).or_default() += 1;
+            let mut errors = self.0.errors.borrow_mut();
+            *errors.entry((api_key, error)).or_default() += 1;
         }
     }
 
     /// Returns whether the time is up; workers then start nothing new.
     pub fn is_over(&self) -> bool {
-        let (now, until) = (Instant::now(), &self.0.until);
-        if now < until.get() && self.0.stop_file.as_ref().is_some_and(|file| file.exists()) {
-            until.set(now);
+        let now = Instant::now();
+        if now < self.0.stop_at.get() && self.stop_file_exists() {
+            self.0.stop_at.set(now);
         }
-        now >= until.get()
+        now >= self.0.stop_at.get()
+    }
+
+    fn stop_file_exists(&self) -> bool {
+        self.0.stop_file.as_ref().is_some_and(|file| file.exists())
     }
 
     /// Time by which the broker, which is no longer killed, must have completed and answered
     /// everything.
-    pub fn last_response_by(&self) -> Instant {
-        self.0.until.get() + self.0.patience
+    pub fn final_deadline(&self) -> Instant {
+        self.0.stop_at.get() + self.0.patience
     }
 
+    /// Advances the logical clock that orders the operations, and returns its time.
     pub fn tick(&self) -> u64 {
         next(&self.0.ticks)
     }
@@ -137,21 +152,53 @@ impl Shared {
     }
 
     /// Returns a reproducible pseudorandom number below `limit` (splitmix64).
-    pub fn below(&self, limit: u64) -> u64 {
-        let state = self.0.random.get().wrapping_add(0x9e37_79b9_7f4a_7c15);
-        self.0.random.set(state);
+    pub fn random_below(&self, limit: u64) -> u64 {
+        let state = self
+            .0
+            .random_state
+            .get()
+            .wrapping_add(0x9e37_79b9_7f4a_7c15);
+        self.0.random_state.set(state);
+
         let bits = (state ^ (state >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let bits = (bits ^ (bits >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (bits ^ (bits >> 31)) % limit.max(1)
     }
 
+    /// Returns `true` with a probability of `1 / n`.
+    pub fn one_in(&self, n: u64) -> bool {
+        self.random_below(n) == 0
+    }
+
+    pub fn random_index(&self, len: usize) -> usize {
+        self.random_below(len as u64) as usize
+    }
+
+    pub fn random_item<'a, T>(&self, items: &'a [T]) -> Option<&'a T> {
+        items.get(self.random_index(items.len()))
+    }
+
+    pub fn random_partition(&self) -> Partition {
+        self.random_below(u64::from(INPUTS + OUTPUTS)) as Partition
+    }
+
+    pub fn random_input(&self) -> Partition {
+        self.random_below(u64::from(INPUTS)) as Partition
+    }
+
+    pub fn random_output(&self) -> Partition {
+        INPUTS + self.random_below(u64::from(OUTPUTS)) as Partition
+    }
+
+    /// Adds an operation that ends now to the history.
     pub fn record(&self, called: u64, action: Action, outcome: Outcome) {
-        self.keep([self.ended(called, action, outcome)]);
+        let operation = self.complete(called, action, outcome);
+        self.add_to_history([operation]);
     }
 
     /// Returns an operation that ends now, without adding it to the history. The caller decides
     /// later whether to add it.
-    pub fn ended(&self, called: u64, action: Action, outcome: Outcome) -> Operation {
+    pub fn complete(&self, called: u64, action: Action, outcome: Outcome) -> Operation {
         Operation {
             called,
             done: self.tick(),
@@ -160,7 +207,7 @@ impl Shared {
         }
     }
 
-    pub fn keep(&self, operations: impl IntoIterator<Item = Operation>) {
+    pub fn add_to_history(&self, operations: impl IntoIterator<Item = Operation>) {
         self.0.history.borrow_mut().operations.extend(operations);
     }
 
@@ -169,20 +216,22 @@ impl Shared {
     }
 
     pub fn group(&self) -> GroupId {
-        GroupId(self.text("group"))
+        GroupId(self.prefixed("group"))
     }
 
-    pub fn text(&self, suffix: &str) -> StrBytes {
+    /// Returns the name of a topic, group or transactional id, prefixed with the name of the run.
+    pub fn prefixed(&self, suffix: &str) -> StrBytes {
         StrBytes::from_string(format!("{}-{suffix}", self.0.name))
     }
 
-    /// Returns the topic of a partition and its number in that topic.
+    /// Returns the topic of a partition and its index in that topic.
     pub fn topic_partition(&self, partition: Partition) -> (TopicName, i32) {
-        let (topic, number) = match partition.checked_sub(INPUTS) {
-            None => ("in", partition),
-            Some(number) => ("out", number),
+        let (topic, index) = if partition < INPUTS {
+            ("in", partition)
+        } else {
+            ("out", partition - INPUTS)
         };
-        (TopicName(self.text(topic)), number.cast_signed())
+        (TopicName(self.prefixed(topic)), index.cast_signed())
     }
 }
 

@@ -6,18 +6,24 @@ use tokio::time::sleep;
 use crate::history::Outcome;
 
 use super::producer::{Producer, TxnProtocol};
-use super::shared::{INPUTS, Shared};
+use super::shared::Shared;
 
-/// Continues with a new producer if the outcome of a batch is unknown.
+const BATCH_RECORDS_MAX: u64 = 3;
+
+/// Writes batches until the run is over. Continues with a new producer if a batch is not
+/// acknowledged, and sometimes without a reason.
 pub async fn write(shared: Shared) -> Result<()> {
     while !shared.is_over() {
         let mut producer = Producer::new(&shared, None, TxnProtocol::Since890);
         if producer.init().await != Outcome::Ok {
             continue;
         }
-        while !shared.is_over() && shared.below(200) > 0 {
-            let partition = u32::try_from(shared.below(u64::from(INPUTS)))?;
-            let values = (0..=shared.below(3)).map(|_| shared.number()).collect();
+
+        while !shared.is_over() && !shared.one_in(200) {
+            let partition = shared.random_input();
+            let record_count = 1 + shared.random_below(BATCH_RECORDS_MAX);
+            let values = (0..record_count).map(|_| shared.number()).collect();
+
             if producer.send(None, partition, values, vec![]).await? != Outcome::Ok {
                 break;
             }

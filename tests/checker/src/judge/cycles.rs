@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Isolation, TxnId, Value};
+use crate::history::{Isolation, TxnId};
 
 use super::index::Index;
 use super::{Findings, Rule};
@@ -16,30 +16,8 @@ use super::{Findings, Rule};
 type Dependencies = BTreeSet<(TxnId, TxnId)>;
 
 pub fn judge(index: &Index, findings: &mut Findings) {
-    let send_of = |value: &Value| Some(index.sends.get(*index.send_of.get(value)?)?.1);
-    let (mut writes, mut reads) = (Dependencies::new(), Dependencies::new());
-    for partition in index.partitions() {
-        let mut last_of_producer = BTreeMap::new();
-        let held = index.last_read(partition, Isolation::Committed);
-        for send in held
-            .iter()
-            .flat_map(|held| held.by_offset.values())
-            .filter_map(send_of)
-        {
-            let Some(txn) = send.txn else { continue };
-            let previous = last_of_producer.insert(send.producer.id, txn);
-            writes.extend(
-                previous
-                    .filter(|previous| *previous != txn)
-                    .map(|previous| (previous, txn)),
-            );
-            reads.extend(
-                send.sources
-                    .iter()
-                    .filter_map(|source| Some((send_of(source)?.txn?, txn))),
-            );
-        }
-    }
+    let (writes, reads) = dependencies(index);
+
     if let Some(txn) = first_unordered(&writes) {
         findings.add(
             Rule::WriteCycle,
@@ -53,26 +31,64 @@ pub fn judge(index: &Index, findings: &mut Findings) {
     }
 }
 
-/// Sorts the transactions topologically, and returns the first one that remains.
+/// Returns the write dependencies and the read dependencies in the final, committed contents of the
+/// partitions.
+fn dependencies(index: &Index) -> (Dependencies, Dependencies) {
+    let mut writes = Dependencies::new();
+    let mut reads = Dependencies::new();
+
+    for log in index.final_reads(Isolation::Committed) {
+        let mut last_txn_of_producer = BTreeMap::new();
+        for value in log.by_offset.values() {
+            let Some((_, send)) = index.send_of(*value) else {
+                continue;
+            };
+            let Some(txn) = send.txn else { continue };
+
+            let previous = last_txn_of_producer.insert(send.producer.id, txn);
+            if let Some(previous) = previous
+                && previous != txn
+            {
+                writes.insert((previous, txn));
+            }
+
+            let source_txns = send
+                .sources
+                .iter()
+                .filter_map(|source| index.txn_of(*source));
+            reads.extend(source_txns.map(|source_txn| (source_txn, txn)));
+        }
+    }
+
+    (writes, reads)
+}
+
+/// Sorts the transactions topologically (Kahn's algorithm), and returns the first one that remains.
+/// It is part of a cycle or depends on one.
 fn first_unordered(dependencies: &Dependencies) -> Option<TxnId> {
     let mut predecessors: BTreeMap<TxnId, usize> = BTreeMap::new();
     for (earlier, later) in dependencies {
         predecessors.entry(*earlier).or_default();
         *predecessors.entry(*later).or_default() += 1;
     }
-    let mut free: Vec<TxnId> = predecessors
+
+    let mut ready: Vec<TxnId> = predecessors
         .iter()
         .filter(|(_, count)| **count == 0)
         .map(|(txn, _)| *txn)
         .collect();
-    while let Some(txn) = free.pop() {
+    while let Some(txn) = ready.pop() {
         for (_, later) in dependencies.range((txn, 0)..=(txn, TxnId::MAX)) {
             let count = predecessors.entry(*later).or_default();
             *count -= 1;
-            free.extend((*count == 0).then_some(*later));
+            if *count == 0 {
+                ready.push(*later);
+            }
         }
     }
+
     predecessors
         .into_iter()
-        .find_map(|(txn, count)| (count > 0).then_some(txn))
+        .find(|(_, count)| *count > 0)
+        .map(|(txn, _)| txn)
 }

@@ -62,13 +62,13 @@ pub enum Rule {
     WriteCycle,
     /// A transaction has read a record of a transaction that depends on it (G1c).
     ReadCycle,
-
     /// In the end, the last stable offset is still below the high watermark.
     Hanging,
     /// A partition with records was not read to its end, so it cannot be checked.
     Unread,
 }
 
+/// One violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Finding {
     pub rule: Rule,
@@ -85,14 +85,14 @@ impl fmt::Display for Finding {
 pub fn judge(history: &History) -> Vec<Finding> {
     let index = Index::new(history);
     let mut findings = Findings::default();
+
     records::judge(&index, &mut findings);
     transactions::judge(&index, &mut findings);
     reads::judge(&index, &mut findings);
     offsets::judge(&index, &mut findings);
     cycles::judge(&index, &mut findings);
-    findings.0.sort();
-    findings.0.dedup();
-    findings.0
+
+    findings.into_sorted()
 }
 
 #[derive(Default)]
@@ -101,6 +101,13 @@ struct Findings(Vec<Finding>);
 impl Findings {
     fn add(&mut self, rule: Rule, text: String) {
         self.0.push(Finding { rule, text });
+    }
+
+    /// Sorts the findings and removes duplicates, which arise if several polls show the same fault.
+    fn into_sorted(mut self) -> Vec<Finding> {
+        self.0.sort();
+        self.0.dedup();
+        self.0
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Isolation, Outcome, Partition, Value};
 
-use super::index::{Index, Span, TxnOutcome, largest_before};
+use super::index::{GroupOffset, Index, Span, TxnOutcome, largest_before};
 use super::{Findings, Rule};
 
 pub fn judge(index: &Index, findings: &mut Findings) {
@@ -17,46 +17,22 @@ pub fn judge(index: &Index, findings: &mut Findings) {
 /// Compares reads and acknowledged commits by their times. The clients never commit a lower offset,
 /// but a commit without a response may be executed at any later time.
 fn offsets_only_rise(index: &Index, findings: &mut Findings) {
-    let late = index.set_offsets.iter();
-    let late = late.filter(|(operation, ..)| operation.outcome == Outcome::Unknown);
-    let late: BTreeSet<(Partition, i64)> = late
-        .map(|(_, partition, offset)| (*partition, *offset))
+    let possibly_late: BTreeSet<(Partition, i64)> = index
+        .set_offsets
+        .iter()
+        .filter(|commit| commit.operation.outcome == Outcome::Unknown)
+        .map(|commit| (commit.partition, commit.offset))
         .collect();
-    let mut by_partition: BTreeMap<Partition, Vec<Span>> = BTreeMap::new();
-    for transaction in index.transactions.values() {
-        let committed = transaction
-            .ends
-            .iter()
-            .find(|(end, commit)| *commit && end.outcome == Outcome::Ok);
-        let Some((end, _)) = committed else { continue };
-        for (operation, partition, offset) in &transaction.offsets {
-            if operation.outcome == Outcome::Ok {
-                by_partition.entry(*partition).or_default().push(Span {
-                    called: end.called,
-                    done: end.done,
-                    figure: *offset,
-                });
-            }
-        }
-    }
-    let set = index.set_offsets.iter();
-    let set = set.filter(|(operation, ..)| operation.outcome == Outcome::Ok);
-    for (operation, partition, offset) in set.chain(&index.offset_reads) {
-        by_partition.entry(*partition).or_default().push(Span {
-            called: operation.called,
-            done: operation.done,
-            figure: *offset,
-        });
-    }
-    for (partition, spans) in by_partition {
+
+    for (partition, spans) in confirmed_offsets(index) {
         for (span, before) in spans.iter().zip(largest_before(&spans)) {
-            let is_late = late.contains(&(partition, span.figure));
-            if !is_late && before.is_some_and(|before| before > span.figure) {
+            let has_decreased = before.is_some_and(|before| before > span.offset);
+            if has_decreased && !possibly_late.contains(&(partition, span.offset)) {
                 findings.add(
                     Rule::OffsetBack,
                     format!(
                         "partition {partition}: offset {} after {before:?}",
-                        span.figure
+                        span.offset
                     ),
                 );
             }
@@ -64,25 +40,54 @@ fn offsets_only_rise(index: &Index, findings: &mut Findings) {
     }
 }
 
-fn offsets_come_from_commits(index: &Index, findings: &mut Findings) {
-    let mut possible: BTreeSet<(Partition, i64)> = BTreeSet::new();
+/// Returns the offsets that the broker acknowledged or returned, by partition.
+fn confirmed_offsets(index: &Index) -> BTreeMap<Partition, Vec<Span>> {
+    let is_ok = |commit: &&GroupOffset| commit.operation.outcome == Outcome::Ok;
+    let mut by_partition: BTreeMap<Partition, Vec<Span>> = BTreeMap::new();
+
+    // A transactional offset takes effect when its transaction is committed.
     for transaction in index.transactions.values() {
-        if transaction.txn_outcome() == TxnOutcome::Aborted {
-            continue;
-        }
-        for (operation, partition, offset) in &transaction.offsets {
-            if operation.outcome != Outcome::Failed {
-                possible.insert((*partition, *offset));
-            }
-        }
-    }
-    for (operation, partition, offset) in &index.set_offsets {
-        if operation.outcome != Outcome::Failed {
-            possible.insert((*partition, *offset));
+        let end = transaction
+            .commits
+            .iter()
+            .find(|end| end.outcome == Outcome::Ok);
+        let Some(end) = end else { continue };
+        for commit in transaction.offsets.iter().filter(is_ok) {
+            let span = Span::new(end, commit.offset);
+            by_partition.entry(commit.partition).or_default().push(span);
         }
     }
-    for (_, partition, offset) in &index.offset_reads {
-        if *offset >= 0 && !possible.contains(&(*partition, *offset)) {
+
+    let commits = index.set_offsets.iter().filter(is_ok);
+    for confirmed in commits.chain(&index.offset_reads) {
+        let span = Span::new(confirmed.operation, confirmed.offset);
+        by_partition
+            .entry(confirmed.partition)
+            .or_default()
+            .push(span);
+    }
+
+    by_partition
+}
+
+/// Every offset that was read must come from a commit that may have taken effect.
+fn offsets_come_from_commits(index: &Index, findings: &mut Findings) {
+    let transactional_commits = index
+        .transactions
+        .values()
+        .filter(|transaction| transaction.outcome() != TxnOutcome::Aborted)
+        .flat_map(|transaction| &transaction.offsets);
+    let possible: BTreeSet<(Partition, i64)> = transactional_commits
+        .chain(&index.set_offsets)
+        .filter(|commit| commit.operation.outcome != Outcome::Failed)
+        .map(|commit| (commit.partition, commit.offset))
+        .collect();
+
+    for &GroupOffset {
+        partition, offset, ..
+    } in &index.offset_reads
+    {
+        if offset >= 0 && !possible.contains(&(partition, offset)) {
             findings.add(
                 Rule::OffsetAborted,
                 format!("partition {partition}: nothing that may count committed offset {offset}"),
@@ -94,65 +99,74 @@ fn offsets_come_from_commits(index: &Index, findings: &mut Findings) {
 /// Below the group's last offset, each input record must have exactly one committed copy; from that
 /// offset on, none.
 fn inputs_are_copied_once(index: &Index, findings: &mut Findings) {
-    let mut last: BTreeMap<Partition, (u64, i64)> = BTreeMap::new();
-    for (operation, partition, offset) in &index.offset_reads {
-        let newest = last
-            .entry(*partition)
-            .or_insert((operation.called, *offset));
-        *newest = (*newest).max((operation.called, *offset));
-    }
-    // Skip these partitions: offsets committed outside of transactions do not show how far the
-    // inputs were copied.
-    for (_, partition, _) in &index.set_offsets {
-        last.remove(partition);
-    }
-    let copies = copies_that_count(index);
-    for (partition, (_, end)) in last {
-        let Some(inputs) = index.last_read(partition, Isolation::Committed) else {
+    let copy_counts = committed_copy_counts(index);
+
+    for (partition, end) in final_input_offsets(index) {
+        let Some(inputs) = index.final_read(partition, Isolation::Committed) else {
             continue;
         };
-        // A copy can be the source of any number of further records.
-        let is_copy = |value| {
-            index
-                .send_of
-                .get(value)
-                .is_some_and(|at| !index.sends[*at].1.sources.is_empty())
-        };
-        for (offset, value) in inputs
-            .by_offset
-            .iter()
-            .filter(|(_, value)| !is_copy(*value))
-        {
-            let found = copies.get(value).copied().unwrap_or(0);
-            if found != u32::from(*offset < end) {
+        for (offset, value) in &inputs.by_offset {
+            // A copy can be the source of any number of further records.
+            if is_copy(index, *value) {
+                continue;
+            }
+
+            let copies = copy_counts.get(value).copied().unwrap_or(0);
+            let expected = if *offset < end { 1 } else { 0 };
+            if copies != expected {
                 findings.add(
-                    Rule::Copy,
-                    format!(
-                        "input {value} at {partition}@{offset} has {found} copies, with offset \
-                         {end} committed"
-                    ),
-                );
+Rule::Copy,
+format!(
+"input {value} at {partition}@{offset} has {copies} copies, with offset {end} committed"
+),
+);
             }
         }
     }
 }
 
-fn copies_that_count(index: &Index) -> BTreeMap<Value, u32> {
-    let mut copies = BTreeMap::new();
-    for partition in index.partitions() {
-        let held = index.last_read(partition, Isolation::Committed);
-        for value in held.into_iter().flat_map(|held| &held.values) {
-            let sent = index.send_of.get(value).and_then(|at| index.sends.get(*at));
-            let Some((_, send)) = sent else { continue };
-            let copied = send
-                .values
-                .iter()
-                .zip(&send.sources)
-                .find(|(it, _)| *it == value);
-            if let Some((_, source)) = copied {
-                *copies.entry(*source).or_insert(0) += 1;
-            }
+/// Returns the group's offset in the last read of each input partition.
+fn final_input_offsets(index: &Index) -> BTreeMap<Partition, i64> {
+    let mut reads: Vec<&GroupOffset> = index.offset_reads.iter().collect();
+    reads.sort_by_key(|read| (read.operation.called, read.offset));
+
+    let mut offsets = BTreeMap::new();
+    for read in reads {
+        offsets.insert(read.partition, read.offset);
+    }
+
+    // Skip these partitions: offsets committed outside of transactions do not show how far the
+    // inputs were copied.
+    for commit in &index.set_offsets {
+        offsets.remove(&commit.partition);
+    }
+    offsets
+}
+
+/// Returns the number of committed copies of each value that has any.
+fn committed_copy_counts(index: &Index) -> BTreeMap<Value, u32> {
+    let mut counts = BTreeMap::new();
+    for log in index.final_reads(Isolation::Committed) {
+        for source in log
+            .values
+            .iter()
+            .filter_map(|value| source_of(index, *value))
+        {
+            *counts.entry(source).or_insert(0) += 1;
         }
     }
-    copies
+    counts
+}
+
+fn is_copy(index: &Index, value: Value) -> bool {
+    index
+        .send_of(value)
+        .is_some_and(|(_, send)| !send.sources.is_empty())
+}
+
+/// Returns the value from which a value was copied.
+fn source_of(index: &Index, value: Value) -> Option<Value> {
+    let (_, send) = index.send_of(value)?;
+    let position = send.values.iter().position(|sent| *sent == value)?;
+    send.sources.get(position).copied()
 }

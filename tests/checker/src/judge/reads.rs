@@ -1,36 +1,37 @@
 //! Rules for single polls and for polls compared with each other.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Isolation, Operation, Partition, Poll};
 
-use super::index::{Index, Span, largest_before};
+use super::index::{EndOffset, Index, Span, largest_before};
 use super::{Findings, Rule};
 
 pub fn judge(index: &Index, findings: &mut Findings) {
     for (_, poll) in &index.polls {
-        goes_forward(poll, findings);
-        leaves_nothing_out(index, poll, findings);
+        offsets_ascend(poll, findings);
+        skips_no_record(index, poll, findings);
     }
     for limit in [&HIGH_WATERMARK, &LAST_STABLE_OFFSET] {
         limits_only_rise(index, limit, findings);
         nothing_lies_beyond(index, limit, findings);
     }
-    ends_only_rise(index, findings);
+    end_offsets_only_rise(index, findings);
 }
 
 /// An offset up to which polls may return records: the high watermark or the last stable offset.
 struct Limit {
     name: &'static str,
-    of: fn(&Poll) -> i64,
+    /// Value of the limit in the response.
+    reported: fn(&Poll) -> i64,
     /// Offset that the limit must have reached for the poll to return its records.
-    shown: fn(&Poll) -> i64,
+    implied: fn(&Poll) -> i64,
 }
 
 const HIGH_WATERMARK: Limit = Limit {
     name: "high watermark",
-    of: |poll| poll.high_watermark,
-    shown: |poll| {
+    reported: |poll| poll.high_watermark,
+    implied: |poll| {
         if poll.last_stable_offset > poll.high_watermark {
             poll.last_stable_offset
         } else {
@@ -41,8 +42,8 @@ const HIGH_WATERMARK: Limit = Limit {
 
 const LAST_STABLE_OFFSET: Limit = Limit {
     name: "last stable offset",
-    of: |poll| poll.last_stable_offset,
-    shown: |poll| match poll.isolation {
+    reported: |poll| poll.last_stable_offset,
+    implied: |poll| match poll.isolation {
         Isolation::Committed => end_of_records(poll),
         Isolation::Uncommitted => 0,
     },
@@ -52,13 +53,17 @@ fn end_of_records(poll: &Poll) -> i64 {
     poll.records.last().map_or(0, |(offset, _)| offset + 1)
 }
 
-fn goes_forward(poll: &Poll, findings: &mut Findings) {
-    let first = poll
+/// The records of a poll must begin at or after its fetch offset, and their offsets must increase.
+fn offsets_ascend(poll: &Poll, findings: &mut Findings) {
+    let starts_early = poll
         .records
         .first()
-        .filter(|(offset, _)| *offset < poll.from);
-    let back = poll.records.windows(2).find(|pair| pair[0].0 >= pair[1].0);
-    if first.is_some() || back.is_some() {
+        .is_some_and(|(offset, _)| *offset < poll.from);
+    let is_ascending = poll
+        .records
+        .is_sorted_by(|(earlier, _), (later, _)| earlier < later);
+
+    if starts_early || !is_ascending {
         findings.add(
             Rule::Skipped,
             format!(
@@ -71,17 +76,21 @@ fn goes_forward(poll: &Poll, findings: &mut Findings) {
 
 /// Between its first offset and its last record, a poll must return every record that the final
 /// read of the partition contains.
-fn leaves_nothing_out(index: &Index, poll: &Poll, findings: &mut Findings) {
-    let held = index.last_read(poll.partition, poll.isolation);
-    let (Some(held), Some((last, _))) = (held, poll.records.last()) else {
+fn skips_no_record(index: &Index, poll: &Poll, findings: &mut Findings) {
+    let Some(log) = index.final_read(poll.partition, poll.isolation) else {
         return;
     };
-    let polled: BTreeMap<i64, u64> = poll.records.iter().copied().collect();
+    let Some((last, _)) = poll.records.last() else {
+        return;
+    };
+    // `offsets_ascend` reports this case.
     if *last < poll.from {
         return;
     }
-    for (offset, value) in held.by_offset.range(poll.from..=*last) {
-        if !polled.contains_key(offset) {
+
+    let polled: BTreeSet<i64> = poll.records.iter().map(|(offset, _)| *offset).collect();
+    for (offset, value) in log.by_offset.range(poll.from..=*last) {
+        if !polled.contains(offset) {
             findings.add(
                 Rule::Skipped,
                 format!(
@@ -97,15 +106,15 @@ fn leaves_nothing_out(index: &Index, poll: &Poll, findings: &mut Findings) {
 /// single node the rule also applies across restarts. That is more than Apache Kafka guarantees:
 /// its leaders may start with the high watermark of a checkpoint (KIP-207).
 fn limits_only_rise(index: &Index, limit: &Limit, findings: &mut Findings) {
-    for ((partition, _), spans) in spans(index, limit.of) {
-        let reported: Vec<Span> = spans.iter().map(|(span, _)| *span).collect();
+    for ((partition, _), polls) in polls_by_leader(index) {
+        let reported = spans(&polls, limit.reported);
         for (span, before) in reported.iter().zip(largest_before(&reported)) {
-            if before.is_some_and(|before| before > span.figure) {
+            if before.is_some_and(|before| before > span.offset) {
                 findings.add(
                     Rule::WatermarkBack,
                     format!(
                         "partition {partition}: the {} is {} after {before:?}",
-                        limit.name, span.figure
+                        limit.name, span.offset
                     ),
                 );
             }
@@ -116,10 +125,10 @@ fn limits_only_rise(index: &Index, limit: &Limit, findings: &mut Findings) {
 /// A poll may return records beyond its own limit: Apache Kafka reads the limit before the records,
 /// so records appended in between are included. Polls that start later must not have a lower limit.
 fn nothing_lies_beyond(index: &Index, limit: &Limit, findings: &mut Findings) {
-    for ((partition, _), spans) in spans(index, limit.shown) {
-        let shown: Vec<Span> = spans.iter().map(|(span, _)| *span).collect();
-        for ((_, poll), before) in spans.iter().zip(largest_before(&shown)) {
-            let reported = (limit.of)(poll);
+    for ((partition, _), polls) in polls_by_leader(index) {
+        let implied = spans(&polls, limit.implied);
+        for ((_, poll), before) in polls.iter().zip(largest_before(&implied)) {
+            let reported = (limit.reported)(poll);
             if before.is_some_and(|before| before > reported) {
                 findings.add(
                     Rule::BeyondStable,
@@ -137,61 +146,76 @@ fn nothing_lies_beyond(index: &Index, limit: &Limit, findings: &mut Findings) {
 /// The end offset of a partition never decreases, even with a new leader (KIP-207), and is not
 /// below any earlier high watermark. A replaced leader that does not know of its successor may
 /// return a lower one.
-fn ends_only_rise(index: &Index, findings: &mut Findings) {
-    let mut reported: BTreeMap<Partition, Vec<(&Operation, i32, i64, bool)>> = BTreeMap::new();
-    for (operation, partition, epoch, offset) in &index.ends {
-        let reported = reported.entry(*partition).or_default();
-        reported.push((operation, *epoch, *offset, true));
+fn end_offsets_only_rise(index: &Index, findings: &mut Findings) {
+    let mut by_partition: BTreeMap<Partition, Vec<EndOffset>> = BTreeMap::new();
+    for end in &index.end_offsets {
+        by_partition.entry(end.partition).or_default().push(*end);
     }
-    for (operation, poll) in &index.polls {
-        if let (Some(epoch), Some(reported)) =
-            (poll.leader_epoch, reported.get_mut(&poll.partition))
-        {
-            reported.push((operation, epoch, poll.high_watermark, false));
-        }
-    }
-    for (partition, mut by_call) in reported {
-        let mut by_end = by_call.clone();
-        by_call.sort_by_key(|(operation, ..)| operation.called);
-        by_end.sort_by_key(|(operation, ..)| operation.done);
-        let mut ended = by_end.into_iter().peekable();
-        let mut largest: BTreeMap<i32, i64> = BTreeMap::new();
-        for (operation, epoch, offset, _) in by_call.into_iter().filter(|(.., is_end)| *is_end) {
-            while let Some((_, epoch, offset, _)) =
-                ended.next_if(|(end, ..)| end.done < operation.called)
-            {
-                let largest = largest.entry(epoch).or_insert(offset);
-                *largest = offset.max(*largest);
+
+    for (partition, mut ends) in by_partition {
+        let mut lower_bounds = high_watermarks(index, partition);
+        lower_bounds.extend(&ends);
+        lower_bounds.sort_by_key(|bound| bound.operation.done);
+        let mut lower_bounds = lower_bounds.into_iter().peekable();
+
+        ends.sort_by_key(|end| end.operation.called);
+        let mut largest_by_epoch: BTreeMap<i32, i64> = BTreeMap::new();
+        for end in ends {
+            let called = end.operation.called;
+            while let Some(bound) = lower_bounds.next_if(|bound| bound.operation.done < called) {
+                let largest = largest_by_epoch
+                    .entry(bound.leader_epoch)
+                    .or_insert(bound.offset);
+                *largest = bound.offset.max(*largest);
             }
-            let before = largest.range(..=epoch).map(|(_, offset)| *offset).max();
-            if before.is_some_and(|before| before > offset) {
+
+            let up_to_epoch = largest_by_epoch.range(..=end.leader_epoch);
+            let before = up_to_epoch.map(|(_, offset)| *offset).max();
+            if before.is_some_and(|before| before > end.offset) {
                 findings.add(
-                    Rule::WatermarkBack,
-                    format!(
-                        "partition {partition}: it ends at {offset} in epoch {epoch}, but \
-                         {before:?} was reported earlier"
-                    ),
-                );
+Rule::WatermarkBack,
+format!(
+"partition {partition}: it ends at {} in epoch {}, but {before:?} was reported earlier",
+end.offset, end.leader_epoch
+),
+);
             }
         }
     }
 }
 
-/// Spans by partition and, in a cluster, by leader epoch.
-type Spans<'h> = BTreeMap<(Partition, Option<i32>), Vec<(Span, &'h Poll)>>;
+/// Returns the high watermarks of the polls of a partition that have a leader epoch.
+fn high_watermarks<'h>(index: &Index<'h>, partition: Partition) -> Vec<EndOffset<'h>> {
+    index
+        .polls
+        .iter()
+        .filter(|(_, poll)| poll.partition == partition)
+        .filter_map(|(operation, poll)| {
+            Some(EndOffset {
+                operation,
+                partition,
+                leader_epoch: poll.leader_epoch?,
+                offset: poll.high_watermark,
+            })
+        })
+        .collect()
+}
 
-fn spans<'h>(index: &Index<'h>, figure: fn(&Poll) -> i64) -> Spans<'h> {
-    let mut by_leader = Spans::new();
-    for (operation, poll) in &index.polls {
-        let span = Span {
-            called: operation.called,
-            done: operation.done,
-            figure: figure(poll),
-        };
-        by_leader
-            .entry((poll.partition, poll.leader_epoch))
-            .or_default()
-            .push((span, *poll));
+/// Polls by partition and, in a cluster, by leader epoch.
+type PollsByLeader<'h> = BTreeMap<(Partition, Option<i32>), Vec<(&'h Operation, &'h Poll)>>;
+
+fn polls_by_leader<'h>(index: &Index<'h>) -> PollsByLeader<'h> {
+    let mut by_leader = PollsByLeader::new();
+    for &(operation, poll) in &index.polls {
+        let leader = (poll.partition, poll.leader_epoch);
+        by_leader.entry(leader).or_default().push((operation, poll));
     }
     by_leader
+}
+
+fn spans(polls: &[(&Operation, &Poll)], offset_of: fn(&Poll) -> i64) -> Vec<Span> {
+    polls
+        .iter()
+        .map(|(operation, poll)| Span::new(operation, offset_of(poll)))
+        .collect()
 }

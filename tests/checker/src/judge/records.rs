@@ -3,20 +3,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::history::{Isolation, Outcome, Partition, Producer};
+use crate::history::{Isolation, Outcome, Partition, Producer, Value};
 
-use super::index::{Index, Span, largest_before};
+use super::index::{Index, NEVER, Span, largest_before};
 use super::{Findings, Rule};
 
 pub fn judge(index: &Index, findings: &mut Findings) {
-    each_value_is_known_and_once(index, findings);
+    values_are_sent_and_unique(index, findings);
     each_offset_has_one_value(index, findings);
     nothing_is_lost(index, findings);
-    what_was_read_stays(index, findings);
-    order_is_kept(index, findings);
+    polled_records_remain(index, findings);
+    producer_order_is_kept(index, findings);
+    real_time_order_is_kept(index, findings);
 }
 
-fn each_value_is_known_and_once(index: &Index, findings: &mut Findings) {
+/// A value that was read has one position, in the partition to which it was sent, and its batch was
+/// not rejected.
+fn values_are_sent_and_unique(index: &Index, findings: &mut Findings) {
     for (value, locations) in &index.locations {
         if locations.len() > 1 {
             findings.add(
@@ -24,8 +27,8 @@ fn each_value_is_known_and_once(index: &Index, findings: &mut Findings) {
                 format!("value {value} stands at {locations:?}"),
             );
         }
-        let sent = index.send_of.get(value).and_then(|at| index.sends.get(*at));
-        let Some((operation, send)) = sent else {
+
+        let Some((operation, send)) = index.send_of(*value) else {
             findings.add(
                 Rule::Phantom,
                 format!("value {value} at {locations:?} was never sent"),
@@ -38,7 +41,11 @@ fn each_value_is_known_and_once(index: &Index, findings: &mut Findings) {
                 format!("value {value} at {locations:?} had been refused"),
             );
         }
-        for (partition, offset) in locations.iter().filter(|(it, _)| *it != send.partition) {
+
+        let misplaced = locations
+            .iter()
+            .filter(|(partition, _)| *partition != send.partition);
+        for (partition, offset) in misplaced {
             findings.add(
                 Rule::Phantom,
                 format!(
@@ -50,24 +57,26 @@ fn each_value_is_known_and_once(index: &Index, findings: &mut Findings) {
     }
 }
 
+/// All reads and acknowledgements must agree on the value at each offset.
 fn each_offset_has_one_value(index: &Index, findings: &mut Findings) {
-    let mut holders: BTreeMap<(Partition, i64), BTreeSet<u64>> = BTreeMap::new();
+    let mut values_at: BTreeMap<(Partition, i64), BTreeSet<Value>> = BTreeMap::new();
     for (value, locations) in &index.locations {
         for location in locations {
-            holders.entry(*location).or_default().insert(*value);
+            values_at.entry(*location).or_default().insert(*value);
         }
     }
+
     for (operation, send) in &index.sends {
-        let (Outcome::Ok, Some(base)) = (operation.outcome, send.offset) else {
+        let (Outcome::Ok, Some(base_offset)) = (operation.outcome, send.offset) else {
             continue;
         };
-        for (value, offset) in send.values.iter().zip(base..) {
-            holders
-                .entry((send.partition, offset))
-                .or_default()
-                .insert(*value);
-            let read = index.locations.get(value);
-            if let Some(read) = read.filter(|read| !read.contains(&(send.partition, offset))) {
+        for (value, offset) in send.values.iter().zip(base_offset..) {
+            let location = (send.partition, offset);
+            values_at.entry(location).or_default().insert(*value);
+
+            if let Some(read) = index.locations.get(value)
+                && !read.contains(&location)
+            {
                 findings.add(
                     Rule::Moved,
                     format!(
@@ -77,34 +86,33 @@ fn each_offset_has_one_value(index: &Index, findings: &mut Findings) {
             }
         }
     }
-    for ((partition, offset), values) in holders.iter().filter(|(_, values)| values.len() > 1) {
-        findings.add(
-            Rule::Moved,
-            format!("{partition}@{offset} is the place of each of {values:?}"),
-        );
+
+    for ((partition, offset), values) in &values_at {
+        if values.len() > 1 {
+            findings.add(
+                Rule::Moved,
+                format!("{partition}@{offset} is the place of each of {values:?}"),
+            );
+        }
     }
 }
 
 /// With read_uncommitted, all acknowledged values must be present; with read_committed, all
 /// committed ones. A partly committed transaction is reported as [`Rule::Torn`] instead.
 fn nothing_is_lost(index: &Index, findings: &mut Findings) {
-    for (operation, send) in index
-        .sends
-        .iter()
-        .filter(|(it, _)| it.outcome == Outcome::Ok)
-    {
-        let Some(held) = index.last_read(send.partition, Isolation::Uncommitted) else {
+    for (operation, send) in &index.sends {
+        if operation.outcome != Outcome::Ok {
+            continue;
+        }
+
+        let Some(log) = index.final_read(send.partition, Isolation::Uncommitted) else {
             findings.add(
                 Rule::Unread,
                 format!("partition {} was written to and not read", send.partition),
             );
             continue;
         };
-        for value in send
-            .values
-            .iter()
-            .filter(|value| !held.values.contains(value))
-        {
+        for value in log.missing_values(send) {
             findings.add(
                 Rule::Lost,
                 format!(
@@ -113,17 +121,15 @@ fn nothing_is_lost(index: &Index, findings: &mut Findings) {
                 ),
             );
         }
-        if send.txn.is_some() || !index.must_count(operation, send) {
+
+        // The rules for transactions check the committed values of transactional batches.
+        if send.txn.is_some() {
             continue;
         }
-        let Some(counted) = index.last_read(send.partition, Isolation::Committed) else {
+        let Some(committed) = index.final_read(send.partition, Isolation::Committed) else {
             continue;
         };
-        for value in send
-            .values
-            .iter()
-            .filter(|value| !counted.values.contains(value))
-        {
+        for value in committed.missing_values(send) {
             findings.add(
                 Rule::Lost,
                 format!("value {value} does not count under read_committed"),
@@ -132,73 +138,93 @@ fn nothing_is_lost(index: &Index, findings: &mut Findings) {
     }
 }
 
-fn what_was_read_stays(index: &Index, findings: &mut Findings) {
+/// Every offset that a poll returned must be in the final read of the same isolation level.
+fn polled_records_remain(index: &Index, findings: &mut Findings) {
     for (_, poll) in &index.polls {
-        let Some(held) = index.last_read(poll.partition, poll.isolation) else {
+        let Some(log) = index.final_read(poll.partition, poll.isolation) else {
             continue;
         };
-        for (offset, value) in poll
-            .records
-            .iter()
-            .filter(|(at, _)| !held.by_offset.contains_key(at))
-        {
-            findings.add(
-                Rule::Lost,
-                format!(
-                    "value {value} was read at {}@{offset} and is gone",
-                    poll.partition
-                ),
-            );
+        for (offset, value) in &poll.records {
+            if !log.by_offset.contains_key(offset) {
+                findings.add(
+                    Rule::Lost,
+                    format!(
+                        "value {value} was read at {}@{offset} and is gone",
+                        poll.partition
+                    ),
+                );
+            }
         }
     }
 }
 
-/// Checks the order of each producer's batches, even those with an unknown outcome, and the order
-/// across producers by the times of the operations.
-fn order_is_kept(index: &Index, findings: &mut Findings) {
-    let mut last_of: BTreeMap<(Producer, Partition), (i64, u64)> = BTreeMap::new();
-    let mut by_partition: BTreeMap<Partition, Vec<(Span, u64)>> = BTreeMap::new();
-    for (operation, send) in &index.sends {
-        let (Some(offset), Some(first)) = (index.offset_of(send), send.values.first()) else {
+/// A producer's batches must be stored in the order of sending, even those with an unknown outcome.
+fn producer_order_is_kept(index: &Index, findings: &mut Findings) {
+    // Offset and first value of the previous batch.
+    let mut previous_batches: BTreeMap<(Producer, Partition), (i64, Value)> = BTreeMap::new();
+
+    for (_, send) in &index.sends {
+        let Some(offset) = index.offset_of(send) else {
             continue;
         };
-        let earlier = last_of.insert((send.producer, send.partition), (offset, *first));
-        if let Some((before, value)) = earlier.filter(|(before, _)| *before >= offset) {
+        let Some(value) = send.values.first() else {
+            continue;
+        };
+
+        let previous = previous_batches.insert((send.producer, send.partition), (offset, *value));
+        if let Some((previous_offset, previous_value)) = previous
+            && previous_offset >= offset
+        {
             findings.add(
-                Rule::Reordered,
-                format!(
-                    "partition {}: its producer sent {value} ({before}) before {first} ({offset})",
-                    send.partition
-                ),
-            );
+Rule::Reordered,
+format!(
+"partition {}: its producer sent {previous_value} ({previous_offset}) before {value} ({offset})",
+send.partition
+),
+);
         }
+    }
+}
+
+/// A batch must be stored after all batches, of any producer, that were acknowledged before it was
+/// sent.
+fn real_time_order_is_kept(index: &Index, findings: &mut Findings) {
+    let mut by_partition: BTreeMap<Partition, Vec<(Span, Value)>> = BTreeMap::new();
+    for (operation, send) in &index.sends {
+        let Some(offset) = index.offset_of(send) else {
+            continue;
+        };
+        let Some(value) = send.values.first() else {
+            continue;
+        };
+
         let done = match operation.outcome {
             Outcome::Ok => operation.done,
             // It is unknown when the batch was written, or whether it was.
-            Outcome::Failed | Outcome::Unknown => u64::MAX,
+            Outcome::Failed | Outcome::Unknown => NEVER,
         };
         let span = Span {
             called: operation.called,
             done,
-            figure: offset,
+            offset,
         };
         by_partition
             .entry(send.partition)
             .or_default()
-            .push((span, *first));
+            .push((span, *value));
     }
-    for (partition, sends) in by_partition {
-        let spans: Vec<Span> = sends.iter().map(|(span, _)| *span).collect();
-        for ((span, value), before) in sends.iter().zip(largest_before(&spans)) {
-            if before.is_some_and(|before| before >= span.figure) {
+
+    for (partition, batches) in by_partition {
+        let spans: Vec<Span> = batches.iter().map(|(span, _)| *span).collect();
+        for ((span, value), before) in batches.iter().zip(largest_before(&spans)) {
+            if before.is_some_and(|before| before >= span.offset) {
                 findings.add(
-                    Rule::Reordered,
-                    format!(
-                        "partition {partition}: {value} got offset {} after {before:?} was \
-                         acknowledged",
-                        span.figure
-                    ),
-                );
+Rule::Reordered,
+format!(
+"partition {partition}: {value} got offset {} after {before:?} was acknowledged",
+span.offset
+),
+);
             }
         }
     }

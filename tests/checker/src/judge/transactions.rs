@@ -3,88 +3,99 @@
 
 use std::collections::BTreeSet;
 
-use crate::history::{Action, Isolation, Outcome, Poll, Producer, Send};
+use crate::history::{Action, Isolation, Operation, Outcome, Poll, Producer, TxnId, Value};
 
 use super::index::{Index, Transaction, TxnOutcome};
 use super::{Findings, Rule};
 
 pub fn judge(index: &Index, findings: &mut Findings) {
     for (id, transaction) in &index.transactions {
-        is_whole_or_absent(index, *id, transaction, findings);
-        ends_by_its_owner(index, *id, transaction, findings);
+        transaction_is_atomic(index, *id, transaction, findings);
+        fenced_producer_commits_nothing(index, *id, transaction, findings);
     }
     fenced_producers_write_nothing(index, findings);
+
     for (operation, poll) in &index.polls {
-        holds_nothing_open(index, operation.done, poll, findings);
+        open_transactions_are_hidden(index, operation, poll, findings);
     }
     stable_offsets_wait(index, findings);
     nothing_hangs(index, findings);
 }
 
-fn is_whole_or_absent(index: &Index, id: u64, transaction: &Transaction, findings: &mut Findings) {
-    let sends: Vec<&Send> = transaction
+/// With read_committed, either all acknowledged values of a transaction are visible or none, as its
+/// outcome requires.
+fn transaction_is_atomic(
+    index: &Index,
+    id: TxnId,
+    transaction: &Transaction,
+    findings: &mut Findings,
+) {
+    let seen: BTreeSet<Value> = transaction
         .sends
         .iter()
-        .filter_map(|at| index.sends.get(*at))
-        .filter(|(operation, _)| operation.outcome == Outcome::Ok)
-        .map(|(_, send)| *send)
-        .collect();
-    let every = transaction
-        .sends
-        .iter()
-        .filter_map(|at| index.sends.get(*at));
-    let seen: BTreeSet<u64> = every
         .flat_map(|(_, send)| &send.values)
         .filter(|value| index.committed_values.contains(value))
         .copied()
         .collect();
-    let txn_outcome = transaction.txn_outcome();
-    if txn_outcome == TxnOutcome::Aborted {
-        if !seen.is_empty() {
-            findings.add(
-                Rule::Aborted,
-                format!("transaction {id} was not committed, and {seen:?} were read"),
-            );
+
+    match transaction.outcome() {
+        // Nothing shows that the transaction was committed.
+        TxnOutcome::Aborted | TxnOutcome::Unknown if seen.is_empty() => {}
+        TxnOutcome::Aborted => findings.add(
+            Rule::Aborted,
+            format!("transaction {id} was not committed, and {seen:?} were read"),
+        ),
+        TxnOutcome::Committed | TxnOutcome::Unknown => {
+            let missing = missing_values(index, transaction);
+            if missing.is_empty() {
+                return;
+            }
+
+            if seen.is_empty() {
+                findings.add(
+                    Rule::Lost,
+                    format!(
+                        "transaction {id} was committed, and nothing of it counts: {missing:?}"
+                    ),
+                );
+            } else {
+                findings.add(
+                    Rule::Torn,
+                    format!("transaction {id}: {seen:?} count, {missing:?} do not"),
+                );
+            }
         }
-        return;
-    }
-    if txn_outcome == TxnOutcome::Unknown && seen.is_empty() {
-        return;
-    }
-    let missing: Vec<u64> = sends
-        .iter()
-        .filter_map(|send| Some((send, index.last_read(send.partition, Isolation::Committed)?)))
-        .flat_map(|(send, held)| {
-            send.values
-                .iter()
-                .filter(|value| !held.values.contains(value))
-        })
-        .copied()
-        .collect();
-    if missing.is_empty() {
-        return;
-    }
-    if seen.is_empty() {
-        findings.add(
-            Rule::Lost,
-            format!("transaction {id} was committed, and nothing of it counts: {missing:?}"),
-        );
-    } else {
-        findings.add(
-            Rule::Torn,
-            format!("transaction {id}: {seen:?} count, {missing:?} do not"),
-        );
     }
 }
 
-fn ends_by_its_owner(index: &Index, id: u64, transaction: &Transaction, findings: &mut Findings) {
+/// Returns the acknowledged values of a transaction that are not in the final reads with
+/// read_committed.
+fn missing_values(index: &Index, transaction: &Transaction) -> Vec<Value> {
+    let mut missing = Vec::new();
+    for (operation, send) in &transaction.sends {
+        if operation.outcome == Outcome::Ok
+            && let Some(log) = index.final_read(send.partition, Isolation::Committed)
+        {
+            missing.extend(log.missing_values(send));
+        }
+    }
+    missing
+}
+
+/// EndTxn and TxnOffsetCommit must not succeed if they are sent after the producer was fenced.
+fn fenced_producer_commits_nothing(
+    index: &Index,
+    id: TxnId,
+    transaction: &Transaction,
+    findings: &mut Findings,
+) {
     let Some(producer) = transaction.producer else {
         return;
     };
     let fenced_at = index.fenced_at(producer);
-    let ends = transaction.ends.iter().map(|(operation, _)| *operation);
-    let offsets = transaction.offsets.iter().map(|(operation, ..)| *operation);
-    for operation in ends.chain(offsets) {
+
+    let offset_commits = transaction.offsets.iter().map(|commit| commit.operation);
+    for operation in transaction.ends().chain(offset_commits) {
         if operation.outcome == Outcome::Ok && operation.called > fenced_at {
             let what = match operation.action {
                 Action::End { .. } => "ended",
@@ -101,16 +112,18 @@ fn ends_by_its_owner(index: &Index, id: u64, transaction: &Transaction, findings
     }
 }
 
+/// A batch that is sent after its producer was fenced must be neither acknowledged nor stored.
 fn fenced_producers_write_nothing(index: &Index, findings: &mut Findings) {
     for (operation, send) in &index.sends {
         if operation.called <= index.fenced_at(send.producer) {
             continue;
         }
-        let read = send
+
+        let was_read = send
             .values
             .iter()
             .any(|value| index.locations.contains_key(value));
-        if read || operation.outcome == Outcome::Ok {
+        if was_read || operation.outcome == Outcome::Ok {
             let Producer { id, incarnation } = send.producer;
             findings.add(
                 Rule::Zombie,
@@ -123,15 +136,29 @@ fn fenced_producers_write_nothing(index: &Index, findings: &mut Findings) {
     }
 }
 
-fn holds_nothing_open(index: &Index, done: u64, poll: &Poll, findings: &mut Findings) {
+/// A poll with read_committed must not return a value before the commit of its transaction is
+/// requested.
+fn open_transactions_are_hidden(
+    index: &Index,
+    operation: &Operation,
+    poll: &Poll,
+    findings: &mut Findings,
+) {
     if poll.isolation == Isolation::Uncommitted {
         return;
     }
+
     for (offset, value) in &poll.records {
-        let sent = index.send_of.get(value).and_then(|at| index.sends.get(*at));
-        let txn = sent.and_then(|(_, send)| index.transactions.get(&send.txn?));
-        let Some(transaction) = txn else { continue };
-        if transaction.txn_outcome() != TxnOutcome::Aborted && transaction.commit_called() > done {
+        let Some(txn) = index.txn_of(*value) else {
+            continue;
+        };
+        let Some(transaction) = index.transactions.get(&txn) else {
+            continue;
+        };
+
+        // `transaction_is_atomic` reports the values of aborted transactions.
+        let is_aborted = transaction.outcome() == TxnOutcome::Aborted;
+        if !is_aborted && transaction.commit_called() > operation.done {
             findings.add(
                 Rule::Unstable,
                 format!(
@@ -154,28 +181,18 @@ fn stable_offsets_wait(index: &Index, findings: &mut Findings) {
         let Some(transaction) = index.transactions.get(&txn) else {
             continue;
         };
-        // A fenced producer cannot end its transaction.
-        let has_ended = transaction
-            .ends
-            .iter()
-            .any(|(end, _)| end.outcome == Outcome::Ok);
+
+        // A delayed InitProducerId request may have aborted the transaction at any time, unless the
+        // producer could still end it: a fenced producer cannot.
+        let has_ended = transaction.ends().any(|end| end.outcome == Outcome::Ok);
         if !has_ended && index.has_unknown_init_before(send.producer) {
             continue;
         }
-        let ends = transaction
-            .ends
-            .iter()
-            .map(|(operation, _)| operation.called);
-        let ended = ends.min().unwrap_or(u64::MAX);
-        let until = ended.min(index.fencing_called(send.producer));
-        let first = index
-            .polls
-            .partition_point(|(poll, _)| poll.called <= operation.done);
-        let meanwhile = index.polls.iter().skip(first);
-        for (_, poll) in meanwhile
-            .take_while(|(poll, _)| poll.called < until)
-            .filter(|(poll, _)| poll.done < until)
-        {
+
+        let open_until = transaction
+            .end_called()
+            .min(index.fencing_called(send.producer));
+        for poll in index.polls_between(operation.done, open_until) {
             if poll.partition == send.partition && poll.last_stable_offset > offset {
                 findings.add(
                     Rule::StablePastOpen,
@@ -190,6 +207,8 @@ fn stable_offsets_wait(index: &Index, findings: &mut Findings) {
     }
 }
 
+/// All transactions have ended before the final reads, so each last stable offset must have reached
+/// the high watermark.
 fn nothing_hangs(index: &Index, findings: &mut Findings) {
     for (_, poll) in index.polls.iter().filter(|(_, poll)| poll.is_final) {
         if poll.last_stable_offset < poll.high_watermark {

@@ -11,32 +11,34 @@ use crate::history::History;
 
 const CASES: &str = include_str!("../cases.txt");
 
+/// One entry of `cases.txt`.
 struct Case<'t> {
     name: &'t str,
     history: &'t str,
+    /// Names of the rules that the history violates.
     expected: BTreeSet<String>,
 }
 
 fn cases() -> Vec<Case<'static>> {
-    let mut found = Vec::new();
-    for text in CASES.split("\n== ").skip(1) {
-        let (name, rest) = text.split_once('\n').expect("a name and a history");
-        let (history, verdict) = rest.split_once("=> ").expect("a verdict");
-        let words = verdict
-            .lines()
-            .next()
-            .into_iter()
-            .flat_map(str::split_whitespace);
-        found.push(Case {
-            name,
-            history,
-            expected: words
-                .filter(|word| *word != "nothing")
-                .map(str::to_owned)
-                .collect(),
-        });
+    CASES.split("\n== ").skip(1).map(parse_case).collect()
+}
+
+fn parse_case(text: &str) -> Case<'_> {
+    let (name, rest) = text.split_once('\n').expect("a name and a history");
+    let (history, rest) = rest.split_once("=> ").expect("a verdict");
+
+    let verdict = rest.lines().next().unwrap_or_default();
+    let expected = verdict
+        .split_whitespace()
+        .filter(|word| *word != "nothing")
+        .map(str::to_owned)
+        .collect();
+
+    Case {
+        name,
+        history,
+        expected,
     }
-    found
 }
 
 #[test]
@@ -46,9 +48,14 @@ fn every_case_has_the_expected_verdict() {
             .history
             .parse()
             .unwrap_or_else(|error| panic!("{}: {error}", case.name));
+
         let findings = judge(&history);
-        let found: BTreeSet<String> = findings.iter().map(|it| format!("{:?}", it.rule)).collect();
-        assert_eq!(found, case.expected, "{}: {findings:#?}", case.name);
+
+        let violated: BTreeSet<String> = findings
+            .iter()
+            .map(|finding| format!("{:?}", finding.rule))
+            .collect();
+        assert_eq!(violated, case.expected, "{}: {findings:#?}", case.name);
     }
 }
 
@@ -77,6 +84,7 @@ fn each_rule_has_a_case_that_breaks_it() {
         Rule::Hanging,
         Rule::Unread,
     ];
+
     let all: BTreeSet<String> = all.iter().map(|rule| format!("{rule:?}")).collect();
     assert_eq!(broken, all);
 }

@@ -7,7 +7,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use crate::history::{Action, History, Isolation, Operation, Outcome, Poll, Producer, Send};
+use crate::history::{
+    Action, History, Isolation, Operation, Outcome, Partition, Poll, Producer, Send, TxnId, Value,
+};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -20,6 +22,7 @@ pub enum Fault {
     KeepsAbortedOffsets,
 }
 
+/// Runs the model for one step per choice, and returns the history with its final reads.
 pub fn run(choices: &[u64], fault: Fault) -> History {
     let mut world = World::new(fault);
     for choice in choices {
@@ -28,6 +31,7 @@ pub fn run(choices: &[u64], fault: Fault) -> History {
     world.finish()
 }
 
+/// Mixes the bits of a number, so that small or consecutive numbers give unrelated choices.
 pub fn scramble(number: u64) -> u64 {
     let bits = number
         .wrapping_add(0x9e37_79b9_7f4a_7c15)
@@ -35,34 +39,43 @@ pub fn scramble(number: u64) -> u64 {
     bits ^ (bits >> 29)
 }
 
+/// Number of input partitions, and of the clients that copy them.
 const INPUTS: u32 = 2;
 const PARTITIONS: u32 = 4;
+const CLIENTS: u32 = 4;
+const BATCH_RECORDS_MAX: u64 = 3;
 
 struct World {
     tick: u64,
     broker: Broker,
     clients: Vec<Client>,
-    late: Vec<Action>,
-    last_value: u64,
-    last_txn: u64,
-    last_plain_id: u32,
+    /// Requests that are still on their way, although their clients have given up.
+    delayed: Vec<Action>,
     history: History,
+
+    last_value: Value,
+    last_txn: TxnId,
+    last_producer_id: u32,
 }
 
 struct Client {
     /// The input partition that this client copies; `None` for clients that write to the inputs.
-    input: Option<u32>,
+    input: Option<Partition>,
     producer: Producer,
+    /// Offset of the next input record to copy.
     position: i64,
+    /// The remaining requests of the open transaction.
     plan: VecDeque<Action>,
     must_init: bool,
     pending: Option<Pending>,
 }
 
+/// A request in flight.
 struct Pending {
     called: u64,
     action: Action,
-    reported: Option<Outcome>,
+    /// `None` until the broker has executed the request.
+    response: Option<Outcome>,
 }
 
 impl World {
@@ -75,69 +88,79 @@ impl World {
             must_init: id < INPUTS,
             pending: None,
         };
+
         Self {
             tick: 0,
             broker: Broker::new(fault),
-            clients: (0..4).map(client).collect(),
-            late: Vec::new(),
+            clients: (0..CLIENTS).map(client).collect(),
+            delayed: Vec::new(),
+            history: History::default(),
             last_value: 0,
             last_txn: 0,
-            last_plain_id: 3,
-            history: History::default(),
+            last_producer_id: CLIENTS - 1,
         }
     }
 
+    /// Advances one client. The low bits of `choice` select the client, and the others make all
+    /// random decisions of the step.
     fn step(&mut self, choice: u64) {
-        let (at, roll) = ((choice % 4) as usize, choice >> 8);
+        let client_index = (choice % u64::from(CLIENTS)) as usize;
+        let roll = choice >> 8;
         self.tick += 1;
+
         if roll.is_multiple_of(7)
-            && let Some(mut action) = self.late.pop()
+            && let Some(mut action) = self.delayed.pop()
         {
             self.broker.apply(&mut action);
         }
-        match self.clients[at].pending.take() {
+
+        match self.clients[client_index].pending.take() {
+            Some(pending) => self.advance_request(client_index, pending, roll),
             None if roll.is_multiple_of(5) => self.poll(roll),
             None => {
-                let action = self.next_action(at, roll);
-                self.clients[at].pending = Some(Pending {
+                let action = self.next_action(client_index, roll);
+                self.clients[client_index].pending = Some(Pending {
                     called: self.tick,
                     action,
-                    reported: None,
+                    response: None,
                 });
-            }
-            Some(Pending {
-                called,
-                action,
-                reported: None,
-            }) if roll.is_multiple_of(10) => {
-                self.late.push(action.clone());
-                self.end(at, called, action, Outcome::Unknown);
-            }
-            Some(mut pending) if pending.reported.is_none() => {
-                pending.reported = Some(self.broker.apply(&mut pending.action));
-                self.clients[at].pending = Some(pending);
-            }
-            Some(pending) => {
-                let reported = pending.reported.filter(|_| !roll.is_multiple_of(10));
-                self.end(
-                    at,
-                    pending.called,
-                    pending.action,
-                    reported.unwrap_or(Outcome::Unknown),
-                );
             }
         }
     }
 
-    fn next_action(&mut self, at: usize, roll: u64) -> Action {
-        let values: Vec<u64> = (1..=1 + roll % 3).map(|n| self.last_value + n).collect();
-        self.last_value += 3;
-        let client = &mut self.clients[at];
+    /// Delivers the request to the broker or the response to the client, or loses it.
+    fn advance_request(&mut self, client_index: usize, mut pending: Pending, roll: u64) {
+        let is_lost = roll.is_multiple_of(10);
+        if is_lost {
+            if pending.response.is_none() {
+                self.delayed.push(pending.action.clone());
+            }
+            self.complete(
+                client_index,
+                pending.called,
+                pending.action,
+                Outcome::Unknown,
+            );
+        } else if let Some(outcome) = pending.response {
+            self.complete(client_index, pending.called, pending.action, outcome);
+        } else {
+            pending.response = Some(self.broker.apply(&mut pending.action));
+            self.clients[client_index].pending = Some(pending);
+        }
+    }
+
+    fn next_action(&mut self, client_index: usize, roll: u64) -> Action {
+        let record_count = 1 + roll % BATCH_RECORDS_MAX;
+        let values: Vec<Value> = (1..=record_count).map(|n| self.last_value + n).collect();
+        self.last_value += BATCH_RECORDS_MAX;
+
+        let client = &mut self.clients[client_index];
         let producer = client.producer;
         let Some(input) = client.input else {
             let partition = (roll >> 4) as u32 % INPUTS;
             return send(producer, None, partition, values, vec![]);
         };
+
         if client.must_init {
             client.producer.incarnation += 1;
             return Action::Init {
@@ -147,6 +170,7 @@ impl World {
         if let Some(action) = client.plan.pop_front() {
             return action;
         }
+
         self.last_txn += 1;
         let txn = self.last_txn;
         if roll.is_multiple_of(6) && producer.incarnation > 1 {
@@ -156,48 +180,63 @@ impl World {
             };
             return send(zombie, Some(txn), INPUTS, values, vec![]);
         }
-        let read = self
+
+        let commit = !roll.is_multiple_of(4);
+        self.plan_transaction(client_index, input, txn, commit)
+    }
+
+    /// Plans a transaction that copies up to two input records, each to its own output partition.
+    /// Returns its first request, which commits the offset.
+    fn plan_transaction(
+        &mut self,
+        client_index: usize,
+        input: Partition,
+        txn: TxnId,
+        commit: bool,
+    ) -> Action {
+        let client = &mut self.clients[client_index];
+        let producer = client.producer;
+        let records = self
             .broker
             .read(input, Isolation::Committed, client.position);
-        let copied: Vec<(i64, u64)> = read.into_iter().take(2).collect();
-        let position = copied
-            .last()
-            .map_or(client.position, |(offset, _)| offset + 1)
-            .max(client.position);
-        for (n, (_, source)) in copied.iter().enumerate() {
+
+        let mut next_offset = client.position;
+        for (output, (offset, source)) in (INPUTS..PARTITIONS).zip(records) {
             self.last_value += 1;
-            let to = INPUTS + n as u32;
-            client.plan.push_back(send(
+            let copy = send(
                 producer,
                 Some(txn),
-                to,
+                output,
                 vec![self.last_value],
-                vec![*source],
-            ));
+                vec![source],
+            );
+            client.plan.push_back(copy);
+            next_offset = offset + 1;
         }
         client.plan.push_back(Action::End {
             producer,
             txn,
-            commit: !roll.is_multiple_of(4),
+            commit,
         });
+
         Action::CommitOffset {
             producer,
             txn,
             partition: input,
-            offset: position,
+            offset: next_offset,
         }
     }
 
-    fn end(&mut self, at: usize, called: u64, action: Action, outcome: Outcome) {
-        self.learn(at, &action, outcome);
+    /// Ends a client's operation and records it.
+    fn complete(&mut self, client_index: usize, called: u64, action: Action, outcome: Outcome) {
+        self.update_client(client_index, &action, outcome);
+        let producer = self.clients[client_index].producer;
+        let is_new_incarnation = outcome == Outcome::Ok && action == Action::Init { producer };
         self.record(called, action, outcome);
-        let client = &mut self.clients[at];
-        if let (Some(input), Some(Action::Init { producer })) = (
-            client.input,
-            self.history.operations.last().map(|it| &it.action),
-        ) && outcome == Outcome::Ok
-            && *producer == client.producer
-        {
+
+        // A new incarnation continues at the group's offset.
+        let client = &mut self.clients[client_index];
+        if is_new_incarnation && let Some(input) = client.input {
             let offset = self.broker.committed(input);
             client.position = offset.max(0);
             self.record_now(Action::Committed {
@@ -207,43 +246,43 @@ impl World {
         }
     }
 
-    fn learn(&mut self, at: usize, action: &Action, outcome: Outcome) {
-        let client = &mut self.clients[at];
+    fn update_client(&mut self, client_index: usize, action: &Action, outcome: Outcome) {
+        let client = &mut self.clients[client_index];
         match (action, outcome) {
+            // The batch of a zombie does not affect the current incarnation.
             (Action::Send(send), _)
                 if client.input.is_some() && send.producer != client.producer => {}
+
             (Action::Init { .. }, Outcome::Ok) => {
                 client.must_init = false;
                 client.plan.clear();
             }
-            (_, Outcome::Ok) => {
-                if let Action::End { commit: true, .. } = action {
-                    let input = client.input.unwrap_or_default();
-                    client.position = self.broker.committed(input).max(0);
-                }
+            (Action::End { commit: true, .. }, Outcome::Ok) => {
+                let input = client.input.unwrap_or_default();
+                client.position = self.broker.committed(input).max(0);
             }
+            (_, Outcome::Ok) => {}
+
             (_, Outcome::Failed | Outcome::Unknown) if client.input.is_some() => {
                 client.must_init = true;
                 client.plan.clear();
             }
             // A client that does not know the outcome of a batch continues with a new producer id.
             (_, Outcome::Failed | Outcome::Unknown) => {
-                self.last_plain_id += 1;
-                client.producer.id = self.last_plain_id;
+                self.last_producer_id += 1;
+                client.producer.id = self.last_producer_id;
             }
         }
     }
 
+    /// Reads a random partition from a random offset.
     fn poll(&mut self, roll: u64) {
         let partition = (roll >> 4) as u32 % PARTITIONS;
         let isolation = [Isolation::Uncommitted, Isolation::Committed][(roll >> 12) as usize % 2];
         let end = self.broker.logs[partition as usize].len() as u64;
-        let poll = self.broker.poll(
-            partition,
-            isolation,
-            ((roll >> 16) % (end + 1)) as i64,
-            false,
-        );
+        let from = ((roll >> 16) % (end + 1)) as i64;
+
+        let poll = self.broker.poll(partition, isolation, from, false);
         self.record_now(Action::Poll(poll));
     }
 
@@ -263,20 +302,27 @@ impl World {
         });
     }
 
+    /// Gives up the requests in flight, aborts the open transactions, and adds the final reads.
     fn finish(mut self) -> History {
-        for at in 0..self.clients.len() {
-            if let Some(pending) = self.clients[at].pending.take() {
-                self.end(at, pending.called, pending.action, Outcome::Unknown);
+        for client_index in 0..self.clients.len() {
+            if let Some(pending) = self.clients[client_index].pending.take() {
+                self.complete(
+                    client_index,
+                    pending.called,
+                    pending.action,
+                    Outcome::Unknown,
+                );
             }
-            if self.clients[at].input.is_some() {
+
+            if self.clients[client_index].input.is_some() {
                 self.tick += 1;
-                self.clients[at].must_init = true;
-                let mut action = self.next_action(at, 0);
-                let outcome = self.broker.apply(&mut action);
-                let called = self.tick;
-                self.end(at, called, action, outcome);
+                self.clients[client_index].must_init = true;
+                let mut init = self.next_action(client_index, 0);
+                let outcome = self.broker.apply(&mut init);
+                self.complete(client_index, self.tick, init, outcome);
             }
         }
+
         for partition in 0..PARTITIONS {
             for isolation in [Isolation::Uncommitted, Isolation::Committed] {
                 let poll = self.broker.poll(partition, isolation, 0, true);
@@ -289,10 +335,10 @@ impl World {
 
 fn send(
     producer: Producer,
-    txn: Option<u64>,
-    partition: u32,
-    values: Vec<u64>,
-    sources: Vec<u64>,
+    txn: Option<TxnId>,
+    partition: Partition,
+    values: Vec<Value>,
+    sources: Vec<Value>,
 ) -> Action {
     Action::Send(Send {
         producer,
@@ -306,20 +352,38 @@ fn send(
 
 struct Broker {
     fault: Fault,
+    /// Number of executed requests. Some faults affect every fifth.
     applied: u64,
-    /// Contents of each partition. An entry consists of a value, or `None` for a marker, and its
-    /// transaction.
-    logs: Vec<Vec<(Option<u64>, Option<u64>)>>,
+    /// Contents of each partition.
+    logs: Vec<Vec<Entry>>,
+    /// Current incarnation by producer id.
     incarnations: BTreeMap<u32, u32>,
-    open: BTreeMap<u32, Open>,
+    /// Open transaction by producer id.
+    open: BTreeMap<u32, OpenTxn>,
     /// Ended transactions, and whether they are committed.
-    ended: BTreeMap<u64, bool>,
-    offsets: BTreeMap<u32, i64>,
+    ended: BTreeMap<TxnId, bool>,
+    /// The group's committed offsets.
+    offsets: BTreeMap<Partition, i64>,
 }
 
-struct Open {
-    txn: u64,
-    offsets: Vec<(u32, i64)>,
+#[derive(Clone, Copy)]
+enum Entry {
+    Record { value: Value, txn: Option<TxnId> },
+    Marker,
+}
+
+impl Entry {
+    fn txn(self) -> Option<TxnId> {
+        match self {
+            Self::Record { txn, .. } => txn,
+            Self::Marker => None,
+        }
+    }
+}
+
+struct OpenTxn {
+    txn: TxnId,
+    offsets: Vec<(Partition, i64)>,
 }
 
 impl Broker {
@@ -335,9 +399,11 @@ impl Broker {
         }
     }
 
+    /// Executes a request, and stores the offset of a batch in `action`.
     fn apply(&mut self, action: &mut Action) -> Outcome {
         self.applied += 1;
-        let done = match action {
+
+        match action {
             Action::Init { producer } => self.init(*producer),
             Action::Send(send) => self.send(send),
             Action::CommitOffset {
@@ -345,93 +411,107 @@ impl Broker {
                 txn,
                 partition,
                 offset,
-            } => self
-                .enter(*producer, *txn)
-                .map(|open| open.offsets.push((*partition, *offset))),
+            } => {
+                let Some(open) = self.open_txn(*producer, *txn) else {
+                    return Outcome::Failed;
+                };
+                open.offsets.push((*partition, *offset));
+                Outcome::Ok
+            }
             Action::End {
                 producer,
                 txn,
                 commit,
             } => {
-                let owned = self.enter(*producer, *txn).is_some();
-                owned.then(|| self.end(producer.id, *commit))
+                if self.open_txn(*producer, *txn).is_none() {
+                    return Outcome::Failed;
+                }
+                self.end_txn(producer.id, *commit);
+                Outcome::Ok
             }
             Action::Poll(_)
             | Action::Latest { .. }
             | Action::Committed { .. }
-            | Action::SetOffset { .. } => None,
-        };
-        done.map_or(Outcome::Failed, |()| Outcome::Ok)
+            | Action::SetOffset { .. } => Outcome::Failed,
+        }
     }
 
-    fn init(&mut self, producer: Producer) -> Option<()> {
+    /// Fences the earlier incarnations and aborts their open transaction.
+    fn init(&mut self, producer: Producer) -> Outcome {
         let current = self.incarnations.entry(producer.id).or_default();
         if *current >= producer.incarnation {
-            return None;
+            return Outcome::Failed;
         }
+
         *current = producer.incarnation;
-        self.end(producer.id, false);
-        Some(())
+        self.end_txn(producer.id, false);
+        Outcome::Ok
     }
 
-    fn send(&mut self, send: &mut Send) -> Option<()> {
-        match send.txn {
-            Some(_) if self.fault == Fault::LetsZombiesWrite => {}
-            Some(txn) => {
-                self.enter(send.producer, txn)?;
-            }
-            None => {}
+    fn send(&mut self, send: &mut Send) -> Outcome {
+        if let Some(txn) = send.txn
+            && self.fault != Fault::LetsZombiesWrite
+            && self.open_txn(send.producer, txn).is_none()
+        {
+            return Outcome::Failed;
         }
-        let log = &mut self.logs[send.partition as usize];
-        send.offset = Some(log.len() as i64);
-        if self.fault == Fault::LosesAcknowledged && self.applied.is_multiple_of(5) {
-            return Some(());
-        }
-        let times = match self.fault {
+
+        let copies = match self.fault {
+            Fault::LosesAcknowledged if self.applied.is_multiple_of(5) => 0,
             Fault::WritesTwice if self.applied.is_multiple_of(5) => 2,
             _ => 1,
         };
-        for _ in 0..times {
-            log.extend(send.values.iter().map(|value| (Some(*value), send.txn)));
+
+        let log = &mut self.logs[send.partition as usize];
+        send.offset = Some(log.len() as i64);
+        let txn = send.txn;
+        for _ in 0..copies {
+            log.extend(
+                send.values
+                    .iter()
+                    .map(|&value| Entry::Record { value, txn }),
+            );
         }
-        Some(())
+        Outcome::Ok
     }
 
     /// Returns the open transaction of the producer, unless it is fenced. The first request opens
     /// the transaction.
-    fn enter(&mut self, producer: Producer, txn: u64) -> Option<&mut Open> {
-        if self.incarnations.get(&producer.id) != Some(&producer.incarnation)
-            || self.ended.contains_key(&txn)
-        {
+    fn open_txn(&mut self, producer: Producer, txn: TxnId) -> Option<&mut OpenTxn> {
+        let is_fenced = self.incarnations.get(&producer.id) != Some(&producer.incarnation);
+        if is_fenced || self.ended.contains_key(&txn) {
             return None;
         }
-        let open = self.open.entry(producer.id).or_insert(Open {
+
+        let open = self.open.entry(producer.id).or_insert(OpenTxn {
             txn,
             offsets: vec![],
         });
         (open.txn == txn).then_some(open)
     }
 
-    fn end(&mut self, id: u32, commit: bool) {
-        let Some(open) = self.open.remove(&id) else {
+    fn end_txn(&mut self, producer_id: u32, commit: bool) {
+        let Some(open) = self.open.remove(&producer_id) else {
             return;
         };
+
         for log in &mut self.logs {
-            if log.iter().any(|(_, txn)| *txn == Some(open.txn)) {
-                log.push((None, None));
+            if log.iter().any(|entry| entry.txn() == Some(open.txn)) {
+                log.push(Entry::Marker);
             }
         }
         self.ended.insert(open.txn, commit);
+
         if commit || self.fault == Fault::KeepsAbortedOffsets {
             self.offsets.extend(open.offsets);
         }
     }
 
-    fn committed(&self, partition: u32) -> i64 {
+    fn committed(&self, partition: Partition) -> i64 {
         self.offsets.get(&partition).copied().unwrap_or(-1)
     }
 
-    fn poll(&self, partition: u32, isolation: Isolation, from: i64, is_final: bool) -> Poll {
+    fn poll(&self, partition: Partition, isolation: Isolation, from: i64, is_final: bool) -> Poll {
         Poll {
             isolation,
             partition,
@@ -439,34 +519,47 @@ impl Broker {
             is_final,
             leader_epoch: None,
             high_watermark: self.logs[partition as usize].len() as i64,
-            last_stable_offset: self.stable(partition),
+            last_stable_offset: self.last_stable_offset(partition),
             records: self.read(partition, isolation, from),
         }
     }
 
-    fn stable(&self, partition: u32) -> i64 {
+    fn last_stable_offset(&self, partition: Partition) -> i64 {
         let log = &self.logs[partition as usize];
-        let open = |txn: &Option<u64>| txn.is_some_and(|txn| !self.ended.contains_key(&txn));
-        log.iter()
-            .position(|(_, txn)| open(txn))
-            .unwrap_or(log.len()) as i64
+        let is_open = |entry: &Entry| {
+            entry
+                .txn()
+                .is_some_and(|txn| !self.ended.contains_key(&txn))
+        };
+        log.iter().position(is_open).unwrap_or(log.len()) as i64
     }
 
-    fn read(&self, partition: u32, isolation: Isolation, from: i64) -> Vec<(i64, u64)> {
+    fn read(&self, partition: Partition, isolation: Isolation, from: i64) -> Vec<(i64, Value)> {
         let log = &self.logs[partition as usize];
-        let counts = |txn: &Option<u64>| match (isolation, txn, self.fault) {
-            (Isolation::Uncommitted, ..) | (_, None, _) | (_, _, Fault::ShowsAborted) => true,
-            (_, Some(_), Fault::TearsCommits) if partition == PARTITIONS - 1 => false,
-            (_, Some(txn), _) => self.ended.get(txn) == Some(&true),
-        };
-        let limit = match isolation {
-            Isolation::Committed => self.stable(partition),
+        let end = match isolation {
+            Isolation::Committed => self.last_stable_offset(partition),
             Isolation::Uncommitted => log.len() as i64,
         };
-        let entries = (0..limit).zip(log).filter(|(offset, _)| *offset >= from);
-        entries
-            .filter(|(_, (_, txn))| counts(txn))
-            .filter_map(|(offset, (value, _))| Some((offset, (*value)?)))
-            .collect()
+
+        let mut records = Vec::new();
+        for offset in from..end {
+            let Entry::Record { value, txn } = log[offset as usize] else {
+                continue;
+            };
+            if isolation == Isolation::Uncommitted || self.appears_committed(partition, txn) {
+                records.push((offset, value));
+            }
+        }
+        records
+    }
+
+    /// Returns whether read_committed shows a record of this transaction.
+    fn appears_committed(&self, partition: Partition, txn: Option<TxnId>) -> bool {
+        let Some(txn) = txn else { return true };
+        match self.fault {
+            Fault::ShowsAborted => true,
+            Fault::TearsCommits if partition == PARTITIONS - 1 => false,
+            _ => self.ended.get(&txn) == Some(&true),
+        }
     }
 }
