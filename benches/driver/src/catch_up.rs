@@ -13,7 +13,7 @@ use nix::fcntl::{PosixFadviseAdvice, posix_fadvise};
 use crate::consume::Reader;
 use crate::floor;
 use crate::process::Work;
-use crate::produce::Shape;
+use crate::produce::Workload;
 use crate::target::Target;
 
 #[derive(Args)]
@@ -22,7 +22,7 @@ pub struct CatchUpOptions {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
-    shape: Shape,
+    workload: Workload,
     /// Topic that is repeatedly read from the beginning.
     #[arg(long)]
     cold_topic: String,
@@ -39,58 +39,73 @@ pub struct CatchUpOptions {
     floor: bool,
 }
 
+/// Prints the latencies of the unrelated traffic, and the bytes that the consumer read meanwhile.
 pub async fn run(options: CatchUpOptions) -> Result<()> {
-    options.shape.prepare(&options.target).await?;
-    forget(&options.cold_dir)?;
+    options.workload.prepare(&options.target).await?;
+    evict_from_page_cache(&options.cold_dir)?;
+
     let is_over = AtomicBool::new(false);
     let meter = options.target.broker.meter()?;
     let (latencies, cold) = thread::scope(|scope| {
-        let reader = scope.spawn(|| {
-            if options.floor {
-                let begin_again = || forget(&options.cold_dir);
-                floor::catch_up(&options.cold_dir, options.max_bytes, begin_again, &is_over)
-            } else {
-                read_cold(&options, &is_over)
-            }
-        });
-        let latencies = options.shape.produce_and_follow(&options.target);
+        let reader = scope.spawn(|| read_cold(&options, &is_over));
+        let latencies = options.workload.produce_and_follow(&options.target);
+
+        // Stop the consumer before returning any error, because the scope waits for its thread.
         is_over.store(true, Ordering::Relaxed);
         let cold = reader
             .join()
             .map_err(|_| anyhow!("the consumer panicked"))?;
-        Ok::<_, anyhow::Error>((latencies?, cold?))
+        anyhow::Ok((latencies?, cold?))
     })?;
     if cold.bytes == 0 {
         bail!("{} is empty", options.cold_topic);
     }
+
     let work = Work {
         bytes: cold.bytes,
-        ..options.shape.work(latencies)
+        ..options.workload.work(latencies)
     };
     meter.end("catch-up", work)
 }
 
+/// Reads the old log from disk repeatedly, until `is_over` is set.
 fn read_cold(options: &CatchUpOptions, is_over: &AtomicBool) -> Result<Work> {
+    if options.floor {
+        let before_next_pass = || evict_from_page_cache(&options.cold_dir);
+        floor::catch_up(
+            &options.cold_dir,
+            options.max_bytes,
+            before_next_pass,
+            is_over,
+        )
+    } else {
+        read_cold_from_broker(options, is_over)
+    }
+}
+
+fn read_cold_from_broker(options: &CatchUpOptions, is_over: &AtomicBool) -> Result<Work> {
     let bootstrap = &options.target.broker.bootstrap;
     let mut reader = Reader::open(bootstrap, &options.cold_topic, options.max_bytes)?;
+
     let mut work = Work::default();
     while !is_over.load(Ordering::Relaxed) {
         let received = reader.fetch()?;
         work.bytes += received as u64;
         work.operations += 1;
+
         if reader.is_at_end() {
             if work.bytes == 0 {
                 break;
             }
-            forget(&options.cold_dir)?;
-            reader.begin_again();
+            evict_from_page_cache(&options.cold_dir)?;
+            reader.rewind();
         }
     }
     Ok(work)
 }
 
 /// Drops the files from the page cache. Syncs them first, because dirty pages cannot be dropped.
-fn forget(dir: &Path) -> Result<()> {
+fn evict_from_page_cache(dir: &Path) -> Result<()> {
     for entry in fs::read_dir(dir).with_context(|| format!("{}", dir.display()))? {
         let file = File::open(entry?.path())?;
         file.sync_data()?;

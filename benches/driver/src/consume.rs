@@ -14,7 +14,7 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use ottla_storage::batch::{BatchHeader, HEADER_BYTES};
 
 use crate::errors;
-use crate::frames::{self, FETCH};
+use crate::frames::{self, FETCH_VERSION};
 use crate::histogram::Histogram;
 use crate::pipeline::{Responses, connect};
 use crate::process::Work;
@@ -55,23 +55,31 @@ pub struct Reader {
     isolation_level: i8,
     stream: TcpStream,
     responses: Responses,
+    /// The next fetch offset.
     offset: i64,
     /// High watermark in the last response.
     high_watermark: i64,
 }
 
+/// Runs each consumer on its own thread, and prints their total.
 pub fn run(options: &ConsumeOptions) -> Result<()> {
     let meter = options.target.broker.meter()?;
-    let all = thread::scope(|scope| {
-        let consumers: Vec<_> = (0..options.consumers)
-            .map(|number| scope.spawn(move || consume(options, number as i64 * options.spacing)))
-            .collect();
-        let ended = consumers.into_iter().map(|consumer| consumer.join());
-        ended.collect::<Result<Vec<_>, _>>()
+    let joined: thread::Result<Vec<_>> = thread::scope(|scope| {
+        let mut consumers = Vec::new();
+        for number in 0..options.consumers {
+            let first_offset = number as i64 * options.spacing;
+            consumers.push(scope.spawn(move || consume(options, first_offset)));
+        }
+        consumers
+            .into_iter()
+            .map(|consumer| consumer.join())
+            .collect()
     });
+    let results = joined.map_err(|_| anyhow!("a consumer panicked"))?;
+
     let mut work = Work::default();
-    for done in all.map_err(|_| anyhow!("a consumer panicked"))? {
-        work.add(done?);
+    for result in results {
+        work.add(result?);
     }
     meter.end("consume", work)
 }
@@ -81,20 +89,23 @@ fn consume(options: &ConsumeOptions, first_offset: i64) -> Result<Work> {
     let mut reader = Reader::open(&target.broker.bootstrap, &target.topic, options.max_bytes)?;
     reader.isolation_level = i8::from(options.read_committed);
     reader.offset = first_offset;
+
     let mut latencies = Histogram::default();
     let mut bytes = 0;
     while bytes < options.bytes {
         let started_at = Instant::now();
         let received = reader.fetch()?;
         latencies.record(started_at.elapsed());
+
         if received == 0 && reader.is_at_end() {
             bail!("{} is empty", target.topic);
         }
         bytes += received as u64;
         if reader.is_at_end() {
-            reader.begin_again();
+            reader.rewind();
         }
     }
+
     Ok(Work {
         bytes,
         ..Work::timed(latencies)
@@ -108,7 +119,7 @@ impl Reader {
             topic: topic.to_owned(),
             max_bytes,
             isolation_level: 0,
-            responses: Responses::of(&stream)?,
+            responses: Responses::new(&stream)?,
             stream,
             offset: 0,
             high_watermark: 0,
@@ -130,9 +141,10 @@ impl Reader {
         batches: u64,
         batch_records: usize,
     ) -> Result<Histogram> {
-        let first = self.offset;
+        let first_offset = self.offset;
         let mut latencies = Histogram::default();
         let mut last_received = Instant::now();
+
         while latencies.count() < batches {
             if self.fetch()? == 0 {
                 if last_received.elapsed() > TIMEOUT {
@@ -140,8 +152,9 @@ impl Reader {
                 }
                 continue;
             }
+
             last_received = Instant::now();
-            let arrived = u64::try_from(self.offset - first)? / batch_records as u64;
+            let arrived = u64::try_from(self.offset - first_offset)? / batch_records as u64;
             schedule.arrived(arrived.min(batches), last_received, &mut latencies)?;
         }
         Ok(latencies)
@@ -151,7 +164,7 @@ impl Reader {
         self.offset >= self.high_watermark
     }
 
-    pub fn begin_again(&mut self) {
+    pub fn rewind(&mut self) {
         self.offset = 0;
     }
 
@@ -159,14 +172,16 @@ impl Reader {
     pub fn fetch(&mut self) -> Result<usize> {
         let request = frames::fetch_request(&self.topic, self.offset, self.max_bytes)
             .with_isolation_level(self.isolation_level);
-        let frame = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
+        let frame = frames::request(FETCH_VERSION, 0, &frames::CLIENT_ID, &request)?;
         self.stream.write_all(&frame)?;
+
         let response = Bytes::from(self.responses.take()?);
-        let partition = partition_of(response.clone())?;
+        let partition = decode_partition(response.clone())?;
         let records = partition.records.unwrap_or_default();
         self.high_watermark = partition.high_watermark;
         self.offset = next_offset(&records)?.unwrap_or(self.offset);
         let received = records.len();
+
         // `records` references the response buffer. Drop it first, so that the buffer can be reused
         // without a copy.
         drop(records);
@@ -175,16 +190,22 @@ impl Reader {
     }
 }
 
-fn partition_of(mut response: Bytes) -> Result<PartitionData> {
-    ResponseHeader::decode(&mut response, FetchResponse::header_version(FETCH))?;
-    let response = FetchResponse::decode(&mut response, FETCH)?;
-    let mut topics = response.responses.into_iter();
-    let mut partitions = topics
+/// Decodes a Fetch response and returns its only partition, or the error of that partition.
+fn decode_partition(mut response: Bytes) -> Result<PartitionData> {
+    ResponseHeader::decode(&mut response, FetchResponse::header_version(FETCH_VERSION))?;
+    let response = FetchResponse::decode(&mut response, FETCH_VERSION)?;
+
+    let topic = response
+        .responses
+        .into_iter()
         .next()
-        .context("no topic in the answer")?
+        .context("no topic in the answer")?;
+    let partition = topic
         .partitions
-        .into_iter();
-    let partition = partitions.next().context("no partition in the answer")?;
+        .into_iter()
+        .next()
+        .context("no partition in the answer")?;
+
     match partition.error_code {
         errors::NONE => Ok(partition),
         error => bail!("Fetch: error {error}"),
@@ -218,6 +239,7 @@ mod tests {
         let mut two = batch.to_vec();
         two.extend_from_slice(&batch);
         two[batch.len()..batch.len() + 8].copy_from_slice(&3_i64.to_be_bytes());
+
         assert_eq!(next_offset(&two).unwrap(), Some(6));
         assert_eq!(next_offset(&two[..two.len() - 1]).unwrap(), Some(3));
         assert_eq!(next_offset(&two[..batch.len() + 20]).unwrap(), Some(3));

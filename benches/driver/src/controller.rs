@@ -30,6 +30,7 @@ use crate::process::{Processes, Work};
 const CLUSTER_ID: &str = "AAECAwQFBgcICQoLDA0ODw";
 const CONTROLLER_ID: i32 = 1_000_000;
 const PARTITIONS_PER_TOPIC: i32 = 100;
+const REPLICATION_FACTOR: i16 = 3;
 const TOPICS_PER_REQUEST: usize = 100;
 
 #[derive(Args)]
@@ -48,17 +49,30 @@ pub struct SimulationOptions {
 }
 
 pub async fn run(options: &SimulationOptions) -> Result<()> {
-    let dir = &options.dir;
     if options.load {
-        let cluster = measure("load", Cluster::open(dir)).await?;
-        let topics = i32::try_from(cluster.image().topics.len())?;
-        ensure!(
-            topics == options.partitions / PARTITIONS_PER_TOPIC,
-            "the snapshot has {topics} topics"
-        );
-        cluster.controller.stop().await;
-        return Ok(());
+        load_snapshot(options).await
+    } else {
+        simulate(options).await
     }
+}
+
+/// Measures the start of a controller from the snapshot that [`simulate`] has written.
+async fn load_snapshot(options: &SimulationOptions) -> Result<()> {
+    let cluster = measure("load", Cluster::open(&options.dir)).await?;
+
+    let topics = i32::try_from(cluster.image().topics.len())?;
+    ensure!(
+        topics == options.partitions / PARTITIONS_PER_TOPIC,
+        "the snapshot has {topics} topics"
+    );
+
+    cluster.controller.stop().await;
+    Ok(())
+}
+
+/// Creates a cluster, and measures one phase after another.
+async fn simulate(options: &SimulationOptions) -> Result<()> {
+    let dir = &options.dir;
     format(&FormatOptions {
         cluster_id: CLUSTER_ID.into(),
         node_id: CONTROLLER_ID,
@@ -67,34 +81,48 @@ pub async fn run(options: &SimulationOptions) -> Result<()> {
         controller_listener: "CONTROLLER".into(),
         ..FormatOptions::default()
     })?;
-    let (cluster, all) = (Cluster::open(dir).await?, 0..options.brokers);
-    cluster.start_brokers(all.clone()).await?;
-    measure(
-        "create",
-        cluster.create_topics(options.partitions / PARTITIONS_PER_TOPIC),
-    )
-    .await?;
-    measure("heartbeats", cluster.send_heartbeats(all.clone())).await?;
-    measure("failover", cluster.activate(all)).await?;
+    let cluster = Cluster::open(dir).await?;
+    let all_brokers = 0..options.brokers;
+    cluster.start_brokers(all_brokers.clone()).await?;
+
+    let topics = options.partitions / PARTITIONS_PER_TOPIC;
+    measure("create", cluster.create_topics(topics)).await?;
+    measure("heartbeats", cluster.send_heartbeats(all_brokers.clone())).await?;
+    measure("failover", cluster.activate(all_brokers)).await?;
+
+    // One broker fails and returns. Building the leaders' requests is not the controller's work, so
+    // it is not measured.
     measure("fence", cluster.fence(0..1)).await?;
     let expansions = isr_expansions(&cluster.image());
     measure("return", cluster.restore(0..1, expansions)).await?;
+
     let image = cluster.image();
-    let mut partitions = image
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.values());
     ensure!(
-        partitions.all(|state| state.isr.len() == 3 && state.leader == state.preferred_leader()),
+        is_balanced(&image),
         "the broker has not returned to all its partitions"
     );
+
     measure("fence-tenth", cluster.fence(0..options.brokers / 10)).await?;
+
     cluster.controller.stop().await;
     measure("snapshot", async { write_snapshot(dir, &cluster.image()) }).await
 }
 
+/// Returns whether every partition has a full ISR and its preferred leader.
+fn is_balanced(image: &Image) -> bool {
+    image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values())
+        .all(|state| {
+            state.isr.len() == REPLICATION_FACTOR as usize
+                && state.leader == state.preferred_leader()
+        })
+}
+
+/// Runs one phase, and prints its duration and the CPU time and memory of this process.
 async fn measure<T>(phase: &str, work: impl Future<Output = Result<T>>) -> Result<T> {
-    let meter = Processes::new(&[std::process::id()]).begin()?;
+    let meter = Processes::new(&[std::process::id()]).start_meter()?;
     let result = work.await?;
     meter.end(phase, Work::of(1))?;
     Ok(result)
@@ -103,6 +131,7 @@ async fn measure<T>(phase: &str, work: impl Future<Output = Result<T>>) -> Resul
 /// Handles a request at a time in milliseconds.
 type Operation<R, T> = fn(&mut Controller, &Image, &R, i64) -> Result<Outcome<T>, Problem>;
 
+/// The running controller, with methods that send the requests of the simulated brokers.
 struct Cluster {
     controller: ControllerHandle,
     _dirs: LogDirs,
@@ -123,13 +152,15 @@ impl Cluster {
                 i64::MAX.to_string(),
             ),
         ];
+
         let config = BrokerConfig::load(&Source {
             file: None,
             overrides: &overrides.map(|(key, value)| (key.to_owned(), value)),
             environment: &|_| None,
         })?;
+
         let dirs = LogDirs::open(&[dir.to_owned()], None)?;
-        let (opened, controller) = ControllerLoop::open(Options {
+        let (controller_loop, controller) = ControllerLoop::open(Options {
             log: dirs.open_metadata_log(Arc::new(log_config(&config)), 0)?,
             config: Arc::new(config),
             cluster_id: CLUSTER_ID.into(),
@@ -144,7 +175,8 @@ impl Cluster {
             )),
             runtime: Handle::current(),
         })?;
-        opened.start(Publisher::default(), Handle::current())?;
+        controller_loop.start(Publisher::default(), Handle::current())?;
+
         // The response follows the publication of the loaded image.
         controller.write(|_, _, _| Outcome::nothing(())).await?;
         Ok(Self {
@@ -163,23 +195,23 @@ impl Cluster {
         requests: impl IntoIterator<Item = R>,
         operation: Operation<R, T>,
     ) -> Result<Vec<T>> {
-        let tasks = JoinSet::from_iter(requests.into_iter().map(|request| {
+        let mut tasks = JoinSet::new();
+        for request in requests {
             let handle = self.controller.clone();
-            async move {
+            tasks.spawn(async move {
                 handle
                     .try_write(move |controller, image, now_ms| {
                         operation(controller, image, &request, now_ms)
                     })
                     .await
-            }
-        }));
-        Ok(tasks
-            .join_all()
-            .await
-            .into_iter()
-            .collect::<Result<_, _>>()?)
+            });
+        }
+
+        let results = tasks.join_all().await;
+        Ok(results.into_iter().collect::<Result<_, _>>()?)
     }
 
+    /// Registers the brokers, and unfences them with a heartbeat.
     async fn start_brokers(&self, ids: Range<i32>) -> Result<()> {
         let features = features::SUPPORTED.iter().map(|feature| FeatureRange {
             name: feature.name.into(),
@@ -194,6 +226,7 @@ impl Cluster {
             previous_broker_epoch: -1,
             ..RegisterBroker::default()
         });
+
         self.submit(requests, Controller::register_broker).await?;
         self.send_heartbeats(ids).await
     }
@@ -207,6 +240,7 @@ impl Cluster {
             report: Some(ReplicaReport::default()),
             ..Heartbeat::default()
         });
+
         let responses = self.submit(requests, Controller::heartbeat).await?;
         ensure!(
             responses.iter().all(|response| !response.is_fenced),
@@ -219,14 +253,18 @@ impl Cluster {
         let topics = Vec::from_iter((0..count).map(|number| CreateTopic {
             name: format!("topic-{number}"),
             partitions: PARTITIONS_PER_TOPIC,
-            replication_factor: 3,
+            replication_factor: REPLICATION_FACTOR,
             ..CreateTopic::default()
         }));
+
         let requests = topics.chunks(TOPICS_PER_REQUEST).map(<[_]>::to_vec);
-        let responses = self.submit(requests, |controller, image, topics, _| {
-            Ok(controller.create_topics(image, topics, false, &mut unlimited))
-        });
-        for (_, created) in responses.await?.into_iter().flatten() {
+        let responses = self
+            .submit(requests, |controller, image, topics, _| {
+                Ok(controller.create_topics(image, topics, false, &mut unlimited))
+            })
+            .await?;
+
+        for (_, created) in responses.into_iter().flatten() {
             created?;
         }
         Ok(())
@@ -235,66 +273,75 @@ impl Cluster {
     /// Does the work of a newly elected controller: starts the sessions, and processes the first
     /// heartbeat of each broker.
     async fn activate(&self, ids: Range<i32>) -> Result<()> {
-        let activated = self.controller.write(|controller, image, now_ms| {
-            controller.activate(image, now_ms);
-            Outcome::nothing(())
-        });
-        activated.await?;
+        self.controller
+            .write(|controller, image, now_ms| {
+                controller.activate(image, now_ms);
+                Outcome::nothing(())
+            })
+            .await?;
+
         self.send_heartbeats(ids).await
     }
 
     async fn fence(&self, ids: Range<i32>) -> Result<()> {
         let image = self.image();
         let brokers = image.brokers.range(ids).map(|(_, broker)| broker.clone());
-        let fenced = self.submit(brokers, |controller, image, broker, _| {
+
+        self.submit(brokers, |controller, image, broker, _| {
             controller.fence(image, broker)
-        });
-        fenced.await.map(drop)
+        })
+        .await?;
+        Ok(())
     }
 
     /// Restarts fenced brokers, adds them to their ISRs, and elects the preferred leaders.
     async fn restore(&self, ids: Range<i32>, expansions: IsrExpansions) -> Result<()> {
         self.start_brokers(ids).await?;
-        let expanded = self.submit(expansions, |controller, image, (leader, changes), _| {
+
+        self.submit(expansions, |controller, image, (leader, changes), _| {
             let epoch = image.brokers.get(leader).map_or(-1, |broker| broker.epoch);
             controller.alter_partition(image, *leader, epoch, changes)
-        });
-        expanded.await?;
-        while self
-            .controller
-            .write(|controller, image, _| controller.balance_leaders(image))
-            .await?
-        {}
-        Ok(())
+        })
+        .await?;
+
+        loop {
+            let has_more = self
+                .controller
+                .write(|controller, image, _| controller.balance_leaders(image))
+                .await?;
+            if !has_more {
+                return Ok(());
+            }
+        }
     }
 }
 
 /// The AlterPartition request of each leader.
 type IsrExpansions = BTreeMap<i32, Vec<AlterPartition>>;
 
+/// Returns the requests that add all missing replicas to the ISRs.
 fn isr_expansions(image: &Image) -> IsrExpansions {
     let mut requests = IsrExpansions::new();
     let member = |id: &i32| IsrMember {
         broker_id: *id,
         broker_epoch: -1,
     };
+
     for topic in image.topics.iter() {
-        for (index, state) in topic
-            .partitions
-            .iter()
-            .filter(|(_, state)| state.isr.len() < state.replicas.len())
-        {
-            requests
-                .entry(state.leader)
-                .or_default()
-                .push(AlterPartition {
-                    topic_id: topic.id,
-                    partition_id: *index,
-                    leader_epoch: state.leader_epoch,
-                    isr: state.replicas.iter().map(member).collect(),
-                    leader_recovery: state.leader_recovery,
-                    partition_epoch: state.partition_epoch,
-                });
+        for (index, state) in topic.partitions.iter() {
+            if state.isr.len() >= state.replicas.len() {
+                continue;
+            }
+
+            let change = AlterPartition {
+                topic_id: topic.id,
+                partition_id: *index,
+                leader_epoch: state.leader_epoch,
+                isr: state.replicas.iter().map(member).collect(),
+                leader_recovery: state.leader_recovery,
+                partition_epoch: state.partition_epoch,
+            };
+            requests.entry(state.leader).or_default().push(change);
         }
     }
     requests
@@ -312,6 +359,7 @@ fn write_snapshot(dir: &Path, image: &Image) -> Result<()> {
         metadata_version: image.features.metadata_version(),
         now_ms: 0,
     };
+
     let path = dir.join("__cluster_metadata-0").join(id.file_name());
     Ok(snapshot_file::write(&path, &head, image.records())?)
 }

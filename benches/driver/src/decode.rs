@@ -10,59 +10,70 @@ use anyhow::{Context, Result};
 use bytes::Buf;
 use clap::Args;
 use ottla_storage::batch::{BatchHeader, Codec, HEADER_BYTES, compression};
-use zstd::bulk::Decompressor;
+use zstd::bulk::{Compressor, Decompressor};
 
 use crate::histogram::Histogram;
 use crate::process::{Cpu, Work};
-use crate::produce::Shape;
+use crate::produce::Workload;
 
 /// Larger than any decompressed batch in the benchmarks.
 const PLAIN_BYTES_MAX: usize = 64 << 20;
 
 /// Decompresses the batches that `produce` would send, without reading the records.
-pub fn run(shape: Shape) -> Result<()> {
-    let requests = shape.pipeline()?.requests;
-    let batch = shape.batch();
+pub fn run(workload: Workload) -> Result<()> {
+    let requests = workload.pipeline()?.requests;
+    let batch = workload.batch();
     let codec = BatchHeader::parse(&batch)?.codec()?;
-    let packed = batch.get(HEADER_BYTES..).context("a short batch")?;
-    let (mut decoder, mut buffer) = (Decompressor::new()?, vec![0; PLAIN_BYTES_MAX]);
-    let (before, started_at) = (Cpu::of_this_thread()?, Instant::now());
+    let compressed = batch.get(HEADER_BYTES..).context("a short batch")?;
+    let mut decoder = Decompressor::new()?;
+    let mut buffer = vec![0; PLAIN_BYTES_MAX];
+
+    let cpu_before = Cpu::of_this_thread()?;
+    let started_at = Instant::now();
     let mut latencies = Histogram::default();
     for _ in 0..requests {
-        let at = Instant::now();
-        black_box(decompress(codec, packed, &mut decoder, &mut buffer)?);
-        latencies.record(at.elapsed());
+        let batch_started_at = Instant::now();
+        black_box(decompress(codec, compressed, &mut decoder, &mut buffer)?);
+        latencies.record(batch_started_at.elapsed());
     }
-    let cpu = Cpu::of_this_thread()?.since(before);
-    shape
-        .work(latencies)
-        .print("floor-decode", started_at.elapsed(), cpu, None)
+    let cpu = Cpu::of_this_thread()?.since(cpu_before);
+
+    let work = workload.work(latencies);
+    work.print("floor-decode", started_at.elapsed(), cpu, None)
 }
 
 /// Returns the decompressed size. For lz4 and zstd, calls the library directly, without an
 /// allocation.
 fn decompress(
     codec: Codec,
-    packed: &[u8],
+    compressed: &[u8],
     decoder: &mut Decompressor<'_>,
     buffer: &mut [u8],
 ) -> Result<usize> {
-    const LZ4_HEADER_BYTES: usize = 7;
     Ok(match codec {
-        Codec::Lz4 => {
-            // The blocks of the benchmarks are all compressed, and have no checksums.
-            let (mut blocks, mut size_bytes) = (&packed[LZ4_HEADER_BYTES..], 0);
-            while let len @ 1.. = blocks.try_get_u32_le()? as usize {
-                size_bytes += lz4_flex::decompress_into(
-                    blocks.split_off(..len).context("a short block")?,
-                    buffer,
-                )?;
-            }
-            size_bytes
-        }
-        Codec::Zstd => decoder.decompress_to_buffer(packed, buffer)?,
-        _ => compression::decompress(codec, packed, PLAIN_BYTES_MAX)?.len(),
+        Codec::Lz4 => decompress_lz4(compressed, buffer)?,
+        Codec::Zstd => decoder.decompress_to_buffer(compressed, buffer)?,
+        _ => compression::decompress(codec, compressed, PLAIN_BYTES_MAX)?.len(),
     })
+}
+
+/// Decompresses each block of an LZ4 frame to the start of `buffer`, and returns the total size.
+/// The blocks of the benchmarks are all compressed, and have no checksums.
+fn decompress_lz4(frame: &[u8], buffer: &mut [u8]) -> Result<usize> {
+    const LZ4_HEADER_BYTES: usize = 7;
+
+    let mut blocks = &frame[LZ4_HEADER_BYTES..];
+    let mut size_bytes = 0;
+    loop {
+        let block_bytes = blocks.try_get_u32_le()? as usize;
+        // A length of 0 marks the end of the frame.
+        if block_bytes == 0 {
+            return Ok(size_bytes);
+        }
+
+        let block = blocks.split_off(..block_bytes).context("a short block")?;
+        size_bytes += lz4_flex::decompress_into(block, buffer)?;
+    }
 }
 
 #[derive(Args)]
@@ -78,39 +89,38 @@ pub struct CleanOptions {
 /// Decompresses each batch twice, for the offset map and for the copy, and compresses the batches
 /// that the compaction has changed. Calls the libraries directly, with one buffer and one context.
 pub fn clean(options: &CleanOptions) -> Result<()> {
-    let (old, new) = (
-        sealed_batches(&options.before)?,
-        sealed_batches(&options.after)?,
-    );
-    let checksums: HashSet<_> = old.iter().map(|(header, _)| header.crc).collect();
-    let changed = new
-        .iter()
-        .filter(|(header, _)| !checksums.contains(&header.crc));
-    let (mut encoder, mut decoder) = (zstd::bulk::Compressor::new(0)?, Decompressor::new()?);
-    let (mut buffer, started_at) = (vec![0; PLAIN_BYTES_MAX], Instant::now());
-    let plain = |(header, body): &(BatchHeader, Vec<u8>)| {
-        Ok((
-            header.codec()?,
-            compression::decompress(header.codec()?, body, PLAIN_BYTES_MAX)?,
-        ))
-    };
-    let changed: Vec<_> = changed.map(plain).collect::<Result<_>>()?;
-    let before = Cpu::of_this_thread()?;
+    let old = sealed_batches(&options.before)?;
+    let new = sealed_batches(&options.after)?;
+    let old_checksums: HashSet<_> = old.iter().map(|(header, _)| header.crc).collect();
+
+    let mut encoder = Compressor::new(0)?;
+    let mut decoder = Decompressor::new()?;
+    let mut buffer = vec![0; PLAIN_BYTES_MAX];
+
+    let started_at = Instant::now();
+    let mut changed = Vec::new();
+    for (header, body) in &new {
+        if !old_checksums.contains(&header.crc) {
+            let codec = header.codec()?;
+            let records = compression::decompress(codec, body, PLAIN_BYTES_MAX)?;
+            changed.push((codec, records));
+        }
+    }
+
+    let cpu_before = Cpu::of_this_thread()?;
     for (header, body) in old.iter().chain(&old) {
-        black_box(decompress(
-            header.codec()?,
-            body,
-            &mut decoder,
-            &mut buffer,
-        )?);
+        let size_bytes = decompress(header.codec()?, body, &mut decoder, &mut buffer)?;
+        black_box(size_bytes);
     }
     for (codec, records) in &changed {
-        black_box(match codec {
+        let size_bytes = match codec {
             Codec::Lz4 => lz4_flex::compress_into(records, &mut buffer)?,
             _ => encoder.compress_to_buffer(records, &mut buffer[..])?,
-        });
+        };
+        black_box(size_bytes);
     }
-    let cpu = Cpu::of_this_thread()?.since(before);
+    let cpu = Cpu::of_this_thread()?.since(cpu_before);
+
     Work::of(1).print("floor-clean", started_at.elapsed(), cpu, None)
 }
 
@@ -121,10 +131,13 @@ fn sealed_batches(dir: &Path) -> Result<Vec<(BatchHeader, Vec<u8>)>> {
         .collect::<Result<Vec<_>>>()?;
     paths.retain(|path| path.extension().is_some_and(|extension| extension == "log"));
     paths.sort();
+    // The last segment is the active one.
     paths.pop();
+
     let mut batches = Vec::new();
     for path in paths {
-        let mut rest = &fs::read(path)?[..];
+        let segment = fs::read(path)?;
+        let mut rest = segment.as_slice();
         while !rest.is_empty() {
             let header = BatchHeader::parse(rest)?;
             let batch = rest

@@ -5,7 +5,7 @@
 //! Also the lower bound for their recovery after a crash.
 
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use anyhow::Result;
@@ -13,7 +13,8 @@ use clap::Args;
 
 use crate::process::{Cpu, Work};
 
-const TOPIC_ID: &str = "version: 0\ntopic_id: pfQHabDoSveVs1T3RkUQXg";
+/// Contents of a `partition.metadata` file.
+const PARTITION_METADATA: &str = "version: 0\ntopic_id: pfQHabDoSveVs1T3RkUQXg";
 
 #[derive(Args)]
 pub struct CreateOptions {
@@ -33,15 +34,19 @@ pub struct CreateOptions {
 pub fn create(options: CreateOptions) -> Result<()> {
     let root = options.dir.join("floor-create");
     fs::create_dir_all(&root)?;
-    let (started_at, before) = (Instant::now(), Cpu::of_this_thread()?);
+
+    let started_at = Instant::now();
+    let cpu_before = Cpu::of_this_thread()?;
     for topic in 0..options.topics {
         for partition in 0..options.partitions {
             let dir = root.join(format!("many-{topic}-{partition}"));
             fs::create_dir(&dir)?;
-            fs::write(dir.join("partition.metadata"), TOPIC_ID)?;
+            fs::write(dir.join("partition.metadata"), PARTITION_METADATA)?;
         }
     }
-    let (elapsed, cpu) = (started_at.elapsed(), Cpu::of_this_thread()?.since(before));
+    let elapsed = started_at.elapsed();
+    let cpu = Cpu::of_this_thread()?.since(cpu_before);
+
     fs::remove_dir_all(&root)?;
     let work = Work::of((options.topics * options.partitions) as u64);
     work.print("floor-create", elapsed, cpu, None)
@@ -56,23 +61,29 @@ pub struct ScanOptions {
 
 /// Lists each partition directory, and reads its topic id and its segments, on one thread.
 pub fn scan(options: &ScanOptions) -> Result<()> {
-    let (started_at, before) = (Instant::now(), Cpu::of_this_thread()?);
+    let started_at = Instant::now();
+    let cpu_before = Cpu::of_this_thread()?;
+
     let mut partitions = 0;
     for entry in fs::read_dir(&options.dir)? {
         let entry = entry?;
         if entry.file_type()?.is_dir() {
             partitions += 1;
-            for file in fs::read_dir(entry.path())? {
-                let path = file?.path();
-                if path
-                    .extension()
-                    .is_some_and(|suffix| suffix == "log" || suffix == "metadata")
-                {
-                    fs::read(path)?;
-                }
-            }
+            read_partition(&entry.path())?;
         }
     }
-    let cpu = Cpu::of_this_thread()?.since(before);
+
+    let cpu = Cpu::of_this_thread()?.since(cpu_before);
     Work::of(partitions).print("floor-scan", started_at.elapsed(), cpu, None)
+}
+
+fn read_partition(dir: &Path) -> Result<()> {
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        let extension = path.extension().unwrap_or_default();
+        if extension == "log" || extension == "metadata" {
+            fs::read(path)?;
+        }
+    }
+    Ok(())
 }

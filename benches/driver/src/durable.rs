@@ -6,7 +6,6 @@
 
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -20,11 +19,11 @@ use tokio::task::JoinSet;
 use crate::connection::Connection;
 use crate::errors;
 use crate::floor::Scratch;
-use crate::frames::{self, PRODUCE};
+use crate::frames::{self, PRODUCE_VERSION};
 use crate::histogram::Histogram;
 use crate::process::{Cpu, Work};
 use crate::target::Target;
-use crate::topics;
+use crate::{produce, topics};
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of threads for the lower bound. More threads do not make a disk sync more files
@@ -37,11 +36,16 @@ pub struct ProduceOptions {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
-    shape: Shape,
+    workload: Workload,
     /// Number of producers. Each has one request in flight, always to the same partition.
     #[arg(long, default_value_t = 64)]
     producers: usize,
-    #[arg(long, default_value_t = -1, allow_negative_numbers = true, value_parser = clap::value_parser!(i16).range(-1..=1))]
+    #[arg(
+        long,
+        default_value_t = -1,
+        allow_negative_numbers = true,
+        value_parser = clap::value_parser!(i16).range(-1..=1)
+    )]
     acks: i16,
 }
 
@@ -51,11 +55,11 @@ pub struct FloorOptions {
     #[arg(long)]
     dir: PathBuf,
     #[command(flatten)]
-    shape: Shape,
+    workload: Workload,
 }
 
 #[derive(Args)]
-struct Shape {
+struct Workload {
     /// Duration of the test.
     #[arg(long, default_value_t = 5.0)]
     seconds: f64,
@@ -65,98 +69,97 @@ struct Shape {
     record_bytes: usize,
 }
 
+impl Workload {
+    /// Returns the work of one record per latency.
+    fn work(&self, latencies: Histogram) -> Work {
+        Work {
+            bytes: latencies.count() * self.record_bytes as u64,
+            ..Work::timed(latencies)
+        }
+    }
+}
+
+/// Runs the producers against a broker. Their connections are opened before the measurement.
 pub async fn run(options: ProduceOptions) -> Result<()> {
-    if options.acks == 0 || options.shape.partitions == 0 {
+    if options.acks == 0 || options.workload.partitions == 0 {
         bail!("every request needs a partition and an answer");
     }
+
     let mut connection = options.target.broker.connect().await?;
-    let partitions = i32::try_from(options.shape.partitions)?;
+    let partitions = i32::try_from(options.workload.partitions)?;
     let topic = std::slice::from_ref(&options.target.topic);
-    topics::create(
-        &mut connection,
-        topic,
-        partitions,
-        &[("flush.messages", "1")],
-    )
-    .await?;
-    let batch = frames::batch(1, options.shape.record_bytes, Codec::None);
+    let configs = [("flush.messages", "1")];
+    topics::create(&mut connection, topic, partitions, &configs).await?;
+
+    let batch = frames::batch(1, options.workload.record_bytes, Codec::None);
     let mut producers = Vec::new();
     for number in 0..options.producers {
-        producers.push(Producer::open(&options, number, batch.clone()).await?);
+        let producer = Producer::open(&options, number, batch.clone()).await?;
+        producers.push(producer);
     }
+
     let meter = options.target.broker.meter()?;
-    let end = Instant::now() + Duration::from_secs_f64(options.shape.seconds);
+    let end = Instant::now() + Duration::from_secs_f64(options.workload.seconds);
     let mut running = JoinSet::new();
     for producer in producers {
         running.spawn_local(producer.run(end));
     }
+
     let mut latencies = Histogram::default();
-    while let Some(ended) = running.join_next().await {
-        latencies.add(&ended??);
+    while let Some(joined) = running.join_next().await {
+        latencies.add(&joined??);
     }
-    meter.end(
-        "durable",
-        Work {
-            bytes: latencies.count() * options.shape.record_bytes as u64,
-            ..Work::timed(latencies)
-        },
-    )
+    meter.end("durable", options.workload.work(latencies))
 }
 
 /// Appends to a separate file in each thread and syncs after each append.
 pub fn floor(options: FloorOptions) -> Result<()> {
-    let shape = &options.shape;
-    let threads = shape.partitions.clamp(1, FLOOR_THREADS_MAX);
+    let workload = &options.workload;
+    let threads = workload.partitions.clamp(1, FLOOR_THREADS_MAX);
     let started_at = Instant::now();
-    let end = started_at + Duration::from_secs_f64(shape.seconds);
-    let (cpu, latencies) = thread::scope(|scope| {
+    let end = started_at + Duration::from_secs_f64(workload.seconds);
+
+    let mut cpu = Cpu::default();
+    let mut latencies = Histogram::default();
+    thread::scope(|scope| {
+        let dir = &options.dir;
         let workers: Vec<_> = (0..threads)
-            .map(|thread| {
-                scope.spawn({
-                    let dir = &options.dir;
-                    move || sync_appends(dir, thread, threads, shape, end)
-                })
-            })
+            .map(|thread| scope.spawn(move || sync_appends(dir, thread, threads, workload, end)))
             .collect();
-        let (mut cpu, mut latencies) = (Cpu::default(), Histogram::default());
+
         for worker in workers {
-            let (used, measured) = worker
+            let (worker_cpu, worker_latencies) = worker
                 .join()
                 .map_err(|_| anyhow!("a thread of the floor panicked"))??;
-            cpu = cpu.and(used);
-            latencies.add(&measured);
+            cpu = cpu.plus(worker_cpu);
+            latencies.add(&worker_latencies);
         }
-        Ok::<_, anyhow::Error>((cpu, latencies))
+        anyhow::Ok(())
     })?;
-    let work = Work {
-        bytes: latencies.count() * shape.record_bytes as u64,
-        ..Work::timed(latencies)
-    };
+
+    let work = workload.work(latencies);
     work.print("floor-durable", started_at.elapsed(), cpu, None)
 }
 
+/// A connection that sends the same request repeatedly.
 struct Producer {
     connection: Connection,
-    request: Rc<ProduceRequest>,
+    request: ProduceRequest,
 }
 
 impl Producer {
     /// Connects and waits for the first acknowledged record, because a new topic may not accept
     /// writes immediately.
     async fn open(options: &ProduceOptions, number: usize, batch: Bytes) -> Result<Self> {
-        let partition = i32::try_from(number % options.shape.partitions)?;
-        let mut request = frames::produce_request(&options.target.topic, options.acks, batch);
-        for data in request
-            .topic_data
-            .iter_mut()
-            .flat_map(|topic| &mut topic.partition_data)
-        {
-            data.index = partition;
-        }
+        let partition = i32::try_from(number % options.workload.partitions)?;
+        let partitions = partition..partition + 1;
+        let request = frames::produce_to(&options.target.topic, partitions, options.acks, &batch);
+
         let mut producer = Self {
             connection: options.target.broker.connect().await?,
-            request: Rc::new(request),
+            request,
         };
+
         let deadline = Instant::now() + TIMEOUT;
         loop {
             match producer.send().await? {
@@ -178,6 +181,7 @@ impl Producer {
             if started_at >= end {
                 return Ok(latencies);
             }
+
             match self.send().await? {
                 errors::NONE => latencies.record(started_at.elapsed()),
                 error => bail!("Produce: error {error}"),
@@ -185,13 +189,10 @@ impl Producer {
         }
     }
 
+    /// Sends the request once and returns the error code of its partition.
     async fn send(&mut self) -> Result<i16> {
-        let response = self.connection.call(PRODUCE, &*self.request).await?;
-        let mut partitions = response
-            .responses
-            .iter()
-            .flat_map(|topic| &topic.partition_responses);
-        Ok(partitions.next().context("empty response")?.error_code)
+        let response = self.connection.call(PRODUCE_VERSION, &self.request).await?;
+        produce::first_error_code(&response).context("empty response")
     }
 }
 
@@ -200,22 +201,26 @@ fn sync_appends(
     dir: &Path,
     thread: usize,
     threads: usize,
-    shape: &Shape,
+    workload: &Workload,
     end: Instant,
 ) -> Result<(Cpu, Histogram)> {
-    let numbers = (thread..shape.partitions.max(1)).step_by(threads);
-    let files = numbers
+    let files = (thread..workload.partitions.max(1))
+        .step_by(threads)
         .map(|number| Scratch::new(dir, number))
         .collect::<Result<Vec<_>>>()?;
-    let record = vec![b'.'; shape.record_bytes];
-    let before = Cpu::of_this_thread()?;
-    let (mut latencies, mut position) = (Histogram::default(), 0);
+    let record = vec![b'.'; workload.record_bytes];
+
+    let cpu_before = Cpu::of_this_thread()?;
+    let mut latencies = Histogram::default();
+    let mut position = 0;
     loop {
         for scratch in &files {
             let started_at = Instant::now();
             if started_at >= end {
-                return Ok((Cpu::of_this_thread()?.since(before), latencies));
+                let cpu = Cpu::of_this_thread()?.since(cpu_before);
+                return Ok((cpu, latencies));
             }
+
             scratch.file.write_all_at(&record, position)?;
             scratch.file.sync_data()?;
             latencies.record(started_at.elapsed());

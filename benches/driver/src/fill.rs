@@ -15,16 +15,22 @@ use tokio::time::Instant;
 
 use crate::connection::Connection;
 use crate::errors;
-use crate::frames::{PRODUCE, produce_request};
+use crate::frames::{PRODUCE_VERSION, produce_request};
 use crate::process::Work;
+use crate::produce::first_error_code;
 use crate::scenario::await_coordinator;
 use crate::target::{Broker, Target};
 
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
 /// Brokers accept records for internal topics only from this client id.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
-/// Batch size before compression. It is below the default `message.max.bytes`.
-const BATCH_BYTES: usize = 900_000;
+/// Size before compression at which a batch of [`keys`] is sent.
+const BATCH_BYTES: usize = 15_000;
+/// Approximate size of a record of [`keys`] without its value.
+const RECORD_OVERHEAD_BYTES: usize = 30;
+
+/// The topic for which the groups have committed offsets.
+pub const TOPIC: &str = "orders.completed.v1";
 
 #[derive(Args)]
 pub struct OffsetsOptions {
@@ -80,39 +86,50 @@ pub async fn offsets(options: OffsetsOptions) -> Result<()> {
     const PARTITIONS: u64 = 100;
     const RECORDS_PER_GROUP_RECORD: u64 = 200;
     const BATCH_RECORDS: i32 = 20;
+
     await_coordinator(&options.broker.bootstrap).await?;
     let mut connection = Connection::open(&options.broker.bootstrap, ADMIN_CLIENT_ID).await?;
+
     let meter = options.broker.meter()?;
-    let (mut random, now_ms) = (Random(1), now_ms());
+    let mut random = Random(1);
+    let now_ms = now_ms();
     let mut sent_bytes = 0;
     let mut number = 0;
     while sent_bytes < options.megabytes * 1_000_000 {
         let mut batch = BatchBuilder::new(BatchOptions::default());
         while batch.record_count() < BATCH_RECORDS {
             let group = random.below(options.groups);
-            let record = match number % RECORDS_PER_GROUP_RECORD {
-                0 => group_record(group, now_ms),
-                _ => commit_record(group, random.below(PARTITIONS), number, now_ms),
+            let record = if number % RECORDS_PER_GROUP_RECORD == 0 {
+                group_record(group, now_ms)
+            } else {
+                commit_record(group, random.below(PARTITIONS), number, now_ms)
             };
             let encoded = record.encode()?;
             batch.append(now_ms, Some(&encoded.key), encoded.value.as_deref(), &[]);
             number += 1;
         }
+
         let batch = batch.build();
         sent_bytes += batch.len();
         send(&mut connection, CONSUMER_OFFSETS, batch).await?;
     }
+
     meter.end("fill", Work::written(number, sent_bytes))
 }
 
 /// Writes records with compressible text.
 pub async fn keys(options: KeysOptions) -> Result<()> {
     let mut connection = options.target.broker.connect().await?;
+
     let meter = options.target.broker.meter()?;
-    let (mut random, now_ms) = (Random(2), now_ms());
-    let record_bytes = options.value_bytes + 30;
+    let mut random = Random(2);
+    let now_ms = now_ms();
+
+    let record_bytes = options.value_bytes + RECORD_OVERHEAD_BYTES;
     let records = (options.megabytes * 1_000_000 / record_bytes) as u64;
-    let keys = (records * (100 - options.duplicates_percent.min(99)) / 100).max(1);
+    let unique_percent = 100 - options.duplicates_percent.min(99);
+    let keys = (records * unique_percent / 100).max(1);
+
     let mut sent_bytes = 0;
     let mut number = 0;
     while number < records {
@@ -120,7 +137,7 @@ pub async fn keys(options: KeysOptions) -> Result<()> {
             codec: options.codec.into(),
             ..BatchOptions::default()
         });
-        while number < records && batch.size_bytes() < BATCH_BYTES / 60 {
+        while number < records && batch.size_bytes() < BATCH_BYTES {
             // Write every key once, then repeat random ones.
             let key = if number < keys {
                 number
@@ -132,10 +149,12 @@ pub async fn keys(options: KeysOptions) -> Result<()> {
             batch.append(now_ms, Some(key.as_bytes()), Some(&value), &[]);
             number += 1;
         }
+
         let batch = batch.build();
         sent_bytes += batch.len();
         send(&mut connection, &options.target.topic, batch).await?;
     }
+
     meter.end("fill", Work::written(number, sent_bytes))
 }
 
@@ -143,13 +162,10 @@ pub async fn keys(options: KeysOptions) -> Result<()> {
 pub async fn send(connection: &mut Connection, topic: &str, batch: Bytes) -> Result<()> {
     let request = produce_request(topic, 1, batch);
     let deadline = Instant::now() + Duration::from_secs(30);
+
     loop {
-        let response = connection.call(PRODUCE, &request).await?;
-        let partitions = response
-            .responses
-            .iter()
-            .flat_map(|topic| &topic.partition_responses);
-        match partitions.map(|partition| partition.error_code).next() {
+        let response = connection.call(PRODUCE_VERSION, &request).await?;
+        match first_error_code(&response) {
             Some(errors::NONE) => return Ok(()),
             // Expected for a new topic: the broker has not created the partition yet.
             Some(errors::UNKNOWN_TOPIC_OR_PARTITION | errors::NOT_LEADER_OR_FOLLOWER)
@@ -166,8 +182,6 @@ pub async fn send(connection: &mut Connection, topic: &str, batch: Bytes) -> Res
 pub fn group_name(number: u64) -> String {
     format!("application-{number:06}-readers")
 }
-
-pub const TOPIC: &str = "orders.completed.v1";
 
 fn commit_record(group: u64, partition: u64, number: u64, now_ms: i64) -> Record {
     let key = OffsetCommitKey {
@@ -197,6 +211,7 @@ fn group_record(group: u64, now_ms: i64) -> Record {
         assignment: Bytes::from_static(&[0; 10]),
         ..MemberMetadata::default()
     };
+
     let value = GroupMetadataValue {
         protocol_type: "consumer".to_owned(),
         generation: 1,
@@ -211,6 +226,8 @@ fn group_record(group: u64, now_ms: i64) -> Record {
     Record::GroupMetadata(key, Some(value))
 }
 
+/// Returns a record value of this size that compresses like text: words from a short list, and some
+/// random digits.
 pub fn value(random: &mut Random, bytes: usize) -> Vec<u8> {
     const WORDS: [&[u8]; 8] = [
         b"order ",
@@ -222,6 +239,7 @@ pub fn value(random: &mut Random, bytes: usize) -> Vec<u8> {
         b"Berlin ",
         b"status=",
     ];
+
     let mut value = Vec::with_capacity(bytes + 16);
     while value.len() < bytes {
         let bits = random.next();
@@ -230,18 +248,20 @@ pub fn value(random: &mut Random, bytes: usize) -> Vec<u8> {
         }
         value.extend_from_slice(format!("{:x} ", bits >> 24).as_bytes());
     }
+
     value.truncate(bytes);
     value
 }
 
 pub fn now_ms() -> i64 {
-    let since = SystemTime::now()
+    let since_epoch = SystemTime::now()
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
-    i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
+    i64::try_from(since_epoch.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Reproducible pseudorandom numbers (splitmix64).
+/// Reproducible pseudorandom numbers (splitmix64). The field is the state, which starts as the
+/// seed.
 pub struct Random(pub u64);
 
 impl Random {

@@ -14,11 +14,11 @@ use clap::Args;
 use crate::histogram::Histogram;
 use crate::pipeline::{Pipeline, connect};
 use crate::process::Work;
-use crate::produce::{self, Shape};
+use crate::produce::{self, Workload};
 use crate::target::Target;
 
 const TIMEOUT: Duration = Duration::from_secs(300);
-const INTERVAL: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 #[derive(Args)]
 pub struct Options {
@@ -27,7 +27,7 @@ pub struct Options {
     target: Target,
     /// The unrelated traffic, which needs a rate.
     #[command(flatten)]
-    shape: Shape,
+    workload: Workload,
     /// Directory of the follower's replica. The measurement starts when its log grows.
     #[arg(long)]
     replica_dir: PathBuf,
@@ -36,51 +36,70 @@ pub struct Options {
     log_bytes: u64,
 }
 
-pub async fn run(options: Options) -> Result<()> {
-    let target = &options.target;
-    options.shape.prepare(target).await?;
-    let pipeline = options.shape.pipeline()?;
-    let mut frame = options.shape.frame(&target.topic)?;
-    let stream = connect(&target.broker.bootstrap)?;
-    let dir = &options.replica_dir;
-    let first = await_growth(dir, log_bytes(dir)? + 1)?;
-    if first >= options.log_bytes {
-        bail!("the follower lacked too few records");
-    }
-    let meter = target.broker.meter()?;
-    let (latencies, last, elapsed) =
-        beside(&pipeline, &stream, &mut frame, produce::check, || {
-            await_growth(dir, options.log_bytes)
-        })?;
-    let work = Work {
-        bytes: last - first,
-        ..Work::timed(latencies)
-    };
-    work.print("follower-catch-up", elapsed, meter.cpu()?, None)
+/// Result of [`produce_during_transfer`].
+pub struct Measured<T> {
+    /// Latencies of the requests.
+    pub latencies: Histogram,
+    /// Return value of the transfer.
+    pub output: T,
+    /// Duration of the transfer.
+    pub elapsed: Duration,
 }
 
-/// Sends requests at a fixed rate while `transfer` runs. Returns their latencies, and the result
-/// and the duration of the transfer.
-pub fn beside<T: Send>(
+/// Measures from the follower's first append until its log has the size of the leader's.
+pub async fn run(options: Options) -> Result<()> {
+    let target = &options.target;
+    options.workload.prepare(target).await?;
+    let pipeline = options.workload.pipeline()?;
+    let mut frame = options.workload.frame(&target.topic)?;
+    let stream = connect(&target.broker.bootstrap)?;
+
+    let dir = &options.replica_dir;
+    let start_bytes = await_growth(dir, log_bytes(dir)? + 1)?;
+    if start_bytes >= options.log_bytes {
+        bail!("the follower lacked too few records");
+    }
+
+    let meter = target.broker.meter()?;
+    let transfer = || await_growth(dir, options.log_bytes);
+    let measured =
+        produce_during_transfer(&pipeline, &stream, &mut frame, produce::check, transfer)?;
+
+    let end_bytes = measured.output;
+    let work = Work {
+        bytes: end_bytes - start_bytes,
+        ..Work::timed(measured.latencies)
+    };
+    work.print("follower-catch-up", measured.elapsed, meter.cpu()?, None)
+}
+
+/// Sends requests at a fixed rate while `transfer` runs on another thread.
+pub fn produce_during_transfer<T: Send>(
     pipeline: &Pipeline,
     stream: &TcpStream,
     frame: &mut [u8],
     check: impl Fn(&[u8]) -> Result<()>,
     transfer: impl FnOnce() -> Result<T> + Send,
-) -> Result<(Histogram, T, Duration)> {
+) -> Result<Measured<T>> {
     let is_over = AtomicBool::new(false);
     thread::scope(|scope| {
         let transfer = scope.spawn(|| {
             let started_at = Instant::now();
-            let done = transfer();
+            let output = transfer();
+            // Stop the requests also if the transfer has failed.
             is_over.store(true, Ordering::Relaxed);
-            Ok::<_, anyhow::Error>((done?, started_at.elapsed()))
+            anyhow::Ok((output?, started_at.elapsed()))
         });
         let latencies = pipeline.run_until(stream, frame, check, &is_over);
-        let (done, elapsed) = transfer
+
+        let (output, elapsed) = transfer
             .join()
             .map_err(|_| anyhow!("the transfer panicked"))??;
-        Ok((latencies?, done, elapsed))
+        Ok(Measured {
+            latencies: latencies?,
+            output,
+            elapsed,
+        })
     })
 }
 
@@ -88,29 +107,28 @@ pub fn beside<T: Send>(
 fn await_growth(dir: &Path, bytes: u64) -> Result<u64> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
-        let found = log_bytes(dir)?;
-        if found >= bytes {
-            return Ok(found);
+        let size = log_bytes(dir)?;
+        if size >= bytes {
+            return Ok(size);
         }
+
         if Instant::now() > deadline {
             bail!(
-                "{}: {found} of {bytes} bytes after {TIMEOUT:?}",
+                "{}: {size} of {bytes} bytes after {TIMEOUT:?}",
                 dir.display()
             );
         }
-        thread::sleep(INTERVAL);
+        thread::sleep(POLL_INTERVAL);
     }
 }
 
+/// Returns the total size of the segments in a partition directory.
 fn log_bytes(dir: &Path) -> Result<u64> {
     let mut bytes = 0;
     for entry in fs::read_dir(dir)? {
         let entry = entry?;
-        if entry
-            .path()
-            .extension()
-            .is_some_and(|extension| extension == "log")
-        {
+        let path = entry.path();
+        if path.extension().is_some_and(|extension| extension == "log") {
             bytes += entry.metadata()?.len();
         }
     }

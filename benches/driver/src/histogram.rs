@@ -9,6 +9,7 @@ const BUCKETS_PER_DOUBLING: usize = 1 << BUCKET_BITS;
 
 #[derive(Default)]
 pub struct Histogram {
+    /// Number of values by bucket. It grows up to the highest bucket in use.
     counts: Vec<u64>,
     count: u64,
     max_ns: u64,
@@ -24,17 +25,20 @@ impl Histogram {
         if let Some(count) = self.counts.get_mut(bucket) {
             *count += 1;
         }
+
         self.count += 1;
         self.max_ns = self.max_ns.max(ns);
     }
 
+    /// Merges the values of another histogram into this one.
     pub fn add(&mut self, other: &Self) {
         if self.counts.len() < other.counts.len() {
             self.counts.resize(other.counts.len(), 0);
         }
-        for (count, more) in self.counts.iter_mut().zip(&other.counts) {
-            *count += more;
+        for (count, other_count) in self.counts.iter_mut().zip(&other.counts) {
+            *count += other_count;
         }
+
         self.count += other.count;
         self.max_ns = self.max_ns.max(other.max_ns);
     }
@@ -46,12 +50,15 @@ impl Histogram {
     /// Returns the percentile `share` (0 to 1) in ms, or `None` if there are no values.
     pub fn percentile_ms(&self, share: f64) -> Option<f64> {
         let rank = ((self.count as f64 * share).ceil() as u64).max(1);
+
         let mut seen = 0;
         let bucket = self.counts.iter().position(|count| {
             seen += count;
             seen >= rank
         })?;
-        Some(highest_of(bucket).min(self.max_ns) as f64 / 1e6)
+
+        let percentile_ns = highest_of(bucket).min(self.max_ns);
+        Some(percentile_ns as f64 / 1e6)
     }
 }
 
@@ -62,10 +69,12 @@ fn bucket_of(ns: u64) -> usize {
     shift as usize * BUCKETS_PER_DOUBLING + (ns >> shift) as usize
 }
 
+/// Returns the highest latency of a bucket, in ns.
 fn highest_of(bucket: usize) -> u64 {
     let shift = (bucket / BUCKETS_PER_DOUBLING).saturating_sub(1);
-    let place = (bucket - shift * BUCKETS_PER_DOUBLING) as u128;
-    u64::try_from(((place + 1) << shift) - 1).unwrap_or(u64::MAX)
+    let leading_bits = (bucket - shift * BUCKETS_PER_DOUBLING) as u128;
+    let next_bucket_start = (leading_bits + 1) << shift;
+    u64::try_from(next_bucket_start - 1).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]
@@ -75,16 +84,15 @@ mod tests {
     #[test]
     fn latencies_are_in_the_right_buckets() {
         let mut last = 0;
-        for ns in (0..100_000)
-            .chain((17..64).map(|bits| (1 << bits) - 1))
-            .chain([u64::MAX])
-        {
+        let large = (17..64).map(|bits| (1 << bits) - 1);
+        for ns in (0..100_000).chain(large).chain([u64::MAX]) {
             let bucket = bucket_of(ns);
             let highest = highest_of(bucket);
             assert!(
                 highest >= ns && (highest - ns) as f64 <= ns as f64 / 100.0,
                 "{ns} {highest}"
             );
+
             assert!(bucket >= last && bucket <= last.max(1) * 2 + BUCKETS_PER_DOUBLING);
             last = bucket;
         }
@@ -94,9 +102,11 @@ mod tests {
     fn percentiles_equal_the_sorted_list() {
         let mut latencies = Histogram::default();
         assert_eq!(latencies.percentile_ms(0.5), None);
+
         for ms in (1..=1000).rev() {
             latencies.record(Duration::from_millis(ms));
         }
+
         assert_eq!(latencies.count(), 1000);
         for (share, expected) in [
             (0.0, 1.0),
@@ -115,14 +125,17 @@ mod tests {
 
     #[test]
     fn two_add_up_to_one_of_both() {
-        let (mut few, mut many) = (Histogram::default(), Histogram::default());
+        let mut few = Histogram::default();
         few.record(Duration::from_micros(3));
+        let mut many = Histogram::default();
         for us in 100..200 {
             many.record(Duration::from_micros(us));
         }
+
         few.add(&many);
         assert_eq!((few.count(), few.percentile_ms(1.0)), (101, Some(0.199)));
         assert_eq!(few.percentile_ms(0.001), few.percentile_ms(0.0));
+
         many.add(&Histogram::default());
         assert_eq!(many.count(), 100);
     }

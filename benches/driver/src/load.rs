@@ -16,9 +16,9 @@ use crate::fill::{TOPIC, group_name};
 use crate::process::Work;
 use crate::target::Launched;
 
-const OFFSET_FETCH: i16 = 8;
+const OFFSET_FETCH_VERSION: i16 = 8;
 const TIMEOUT: Duration = Duration::from_secs(300);
-const INTERVAL: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Args)]
 pub struct LoadOptions {
@@ -36,18 +36,21 @@ pub async fn run(options: LoadOptions) -> Result<()> {
     loop {
         // Errors are expected at first: the broker refuses connections, and later may not know its
         // `__consumer_offsets` partitions yet.
-        if let Ok(true) = is_loaded(&options).await {
+        if await_offsets(&options).await.is_ok() {
             return meter.end("load", Work::of(1));
         }
+
         if Instant::now() > deadline {
             bail!("the groups are not loaded after {TIMEOUT:?}");
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn is_loaded(options: &LoadOptions) -> Result<bool> {
+/// Connects, and repeats an OffsetFetch request for the first group until it has no error.
+async fn await_offsets(options: &LoadOptions) -> Result<()> {
     let mut connection = options.launched.broker.connect().await?;
+
     let topic = OffsetFetchRequestTopics::default()
         .with_name(TopicName(StrBytes::from_static_str(TOPIC)))
         .with_partition_indexes((0..100).collect());
@@ -55,22 +58,22 @@ async fn is_loaded(options: &LoadOptions) -> Result<bool> {
         .with_group_id(GroupId(StrBytes::from_string(group_name(0))))
         .with_topics(Some(vec![topic]));
     let request = OffsetFetchRequest::default().with_groups(vec![group]);
+
     loop {
-        let response = connection.call(OFFSET_FETCH, &request).await?;
+        let response = connection.call(OFFSET_FETCH_VERSION, &request).await?;
         let Some(group) = response.groups.first() else {
             bail!("no group in the answer");
         };
-        let offsets = group.topics.iter().flat_map(|topic| &topic.partitions);
-        let known = offsets
-            .filter(|partition| partition.committed_offset >= 0)
-            .count();
+
         if group.error_code == errors::NONE {
-            return if options.is_filled && known == 0 {
-                bail!("the group's offsets are lost")
-            } else {
-                Ok(true)
-            };
+            let mut partitions = group.topics.iter().flat_map(|topic| &topic.partitions);
+            let has_offsets = partitions.any(|partition| partition.committed_offset >= 0);
+            if options.is_filled && !has_offsets {
+                bail!("the group's offsets are lost");
+            }
+            return Ok(());
         }
-        tokio::time::sleep(INTERVAL).await;
+
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

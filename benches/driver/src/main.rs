@@ -106,7 +106,7 @@ enum Command {
     /// Measure the lower bound for many small requests: receive and send.
     FloorResponses(responses::Options),
     /// Measure the lower bound for compressed batches: decompression.
-    FloorDecode(produce::Shape),
+    FloorDecode(produce::Workload),
     /// Measure the lower bound for `clean`: the codec's library alone.
     FloorClean(decode::CleanOptions),
     /// Measure the lower bound for remote reads: download, checksum, send.
@@ -117,8 +117,11 @@ enum Command {
 
 fn main() -> Result<()> {
     let command = Command::parse();
-    let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
-    setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?;
+
+    // Some benchmarks open thousands of connections.
+    let (_, hard_limit) = getrlimit(Resource::RLIMIT_NOFILE)?;
+    setrlimit(Resource::RLIMIT_NOFILE, hard_limit, hard_limit)?;
+
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -151,7 +154,7 @@ fn main() -> Result<()> {
             Command::FloorReplica(options) => floor::replicated::replica(options),
             Command::FloorConsume(options) => floor::consume(options),
             Command::FloorResponses(options) => responses::run(options).await,
-            Command::FloorDecode(shape) => decode::run(shape),
+            Command::FloorDecode(workload) => decode::run(workload),
             Command::FloorClean(options) => decode::clean(&options),
             Command::FloorDownload(options) => floor::download::run(&options),
             Command::TlsProxy(options) => tls_proxy::run(options).await,

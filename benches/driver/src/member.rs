@@ -22,7 +22,7 @@ use crate::consumer::ConsumerMember;
 use crate::errors;
 use crate::histogram::Histogram;
 
-const OFFSET_COMMIT: i16 = 9;
+const OFFSET_COMMIT_VERSION: i16 = 9;
 
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 pub enum Protocol {
@@ -32,16 +32,18 @@ pub enum Protocol {
 
 /// The group of a member and the topic that it reads.
 #[derive(Clone)]
-pub struct Place {
+pub struct MemberConfig {
     pub group: GroupId,
     pub group_number: u32,
-    pub seat: usize,
+    /// Position of the member in its group.
+    pub member_index: usize,
     pub topic: StrBytes,
     /// Number of partitions of the topic.
     pub partitions: i32,
 }
 
-pub enum Order {
+/// An instruction from the benchmark to a member.
+pub enum Command {
     Join,
     /// Leave the group. The channel is notified when the broker has responded.
     Leave(oneshot::Sender<()>),
@@ -51,9 +53,9 @@ pub enum Order {
 
 /// Handle with which a benchmark controls a member.
 pub struct Member {
-    pub orders: mpsc::UnboundedSender<Order>,
+    pub commands: mpsc::UnboundedSender<Command>,
     /// Makes the member send a heartbeat immediately.
-    pub nudge: Rc<Notify>,
+    pub heartbeat_now: Rc<Notify>,
 }
 
 /// Latency of each commit since its scheduled time.
@@ -63,113 +65,154 @@ pub struct Commits {
     pub changed: Notify,
 }
 
+/// State of the task that a [`Member`] controls.
 pub struct MemberTask {
     pub connection: Connection,
-    pub place: Place,
-    pub role: Role,
-    pub orders: mpsc::UnboundedReceiver<Order>,
-    pub nudge: Rc<Notify>,
+    pub config: MemberConfig,
+    pub state: ProtocolState,
+    pub commands: mpsc::UnboundedReceiver<Command>,
+    pub heartbeat_now: Rc<Notify>,
     pub board: Rc<Board>,
     pub commits: Rc<Commits>,
 }
 
-pub enum Role {
+/// The state of a member that depends on the group protocol.
+pub enum ProtocolState {
     Classic(ClassicMember),
     Consumer(ConsumerMember),
 }
 
+impl ProtocolState {
+    /// Returns the member id, and the generation or member epoch.
+    fn id_and_epoch(&self) -> (&StrBytes, i32) {
+        match self {
+            Self::Classic(member) => (&member.member_id, member.generation),
+            Self::Consumer(member) => (&member.member_id, member.epoch),
+        }
+    }
+
+    fn first_partition(&self) -> Option<i32> {
+        match self {
+            Self::Classic(member) => member.assigned.first().copied(),
+            Self::Consumer(member) => member
+                .owned
+                .iter()
+                .find_map(|topic| topic.partitions.first().copied()),
+        }
+    }
+}
+
 impl MemberTask {
+    /// Executes commands, and sends heartbeats while in the group. Returns when the [`Member`] is
+    /// dropped.
     pub async fn run(mut self) -> Result<()> {
         let mut is_member = false;
-        let mut next_beat = Instant::now();
+        let mut next_heartbeat = Instant::now();
+
         loop {
             tokio::select! {
-                order = self.orders.recv() => match order {
+                command = self.commands.recv() => match command {
                     None => return Ok(()),
-                    Some(Order::Join) => {
+                    Some(Command::Join) => {
                         let member_state = self.join().await?;
-                        self.board.report(self.place.seat, Some(member_state));
+                        self.board.report(self.config.member_index, Some(member_state));
                         is_member = true;
-                        next_beat = Instant::now() + self.heartbeat_interval();
+                        next_heartbeat = Instant::now() + self.heartbeat_interval();
                     }
-                    Some(Order::Leave(done)) => {
+                    Some(Command::Leave(done)) => {
                         self.leave().await?;
-                        self.board.report(self.place.seat, None);
+                        self.board.report(self.config.member_index, None);
                         is_member = false;
                         let _ = done.send(());
                     }
-                    Some(Order::Commit(due)) => {
+                    Some(Command::Commit(due)) => {
                         self.commit().await?;
                         self.commits.latencies.borrow_mut().record(due.elapsed());
                         self.commits.changed.notify_one();
                     }
                 },
-                () = self.nudge.notified(), if is_member => next_beat = self.beat().await?,
-                () = tokio::time::sleep_until(next_beat), if is_member => next_beat = self.beat().await?,
+                () = self.heartbeat_now.notified(), if is_member => {
+                    next_heartbeat = self.heartbeat().await?;
+                }
+                () = tokio::time::sleep_until(next_heartbeat), if is_member => {
+                    next_heartbeat = self.heartbeat().await?;
+                }
             }
         }
     }
 
     async fn join(&mut self) -> Result<MemberState> {
-        match &mut self.role {
-            Role::Classic(member) => member.join(&mut self.connection, &self.place).await,
-            Role::Consumer(member) => member.join(&mut self.connection, &self.place).await,
+        match &mut self.state {
+            ProtocolState::Classic(member) => member.join(&mut self.connection, &self.config).await,
+            ProtocolState::Consumer(member) => {
+                member.join(&mut self.connection, &self.config).await
+            }
         }
     }
 
     /// Sends a heartbeat and returns when the next one is due.
-    async fn beat(&mut self) -> Result<Instant> {
-        let member_state = match &mut self.role {
-            Role::Classic(member) => member.beat(&mut self.connection, &self.place).await?,
-            Role::Consumer(member) => member.beat(&mut self.connection, &self.place).await?,
+    async fn heartbeat(&mut self) -> Result<Instant> {
+        let member_state = match &mut self.state {
+            ProtocolState::Classic(member) => {
+                member.heartbeat(&mut self.connection, &self.config).await?
+            }
+            ProtocolState::Consumer(member) => {
+                member.heartbeat(&mut self.connection, &self.config).await?
+            }
         };
-        self.board.report(self.place.seat, Some(member_state));
+        self.board
+            .report(self.config.member_index, Some(member_state));
         Ok(Instant::now() + self.heartbeat_interval())
     }
 
     async fn leave(&mut self) -> Result<()> {
-        match &mut self.role {
-            Role::Classic(member) => member.leave(&mut self.connection, &self.place).await,
-            Role::Consumer(member) => member.leave(&mut self.connection, &self.place).await,
+        match &mut self.state {
+            ProtocolState::Classic(member) => {
+                member.leave(&mut self.connection, &self.config).await
+            }
+            ProtocolState::Consumer(member) => {
+                member.leave(&mut self.connection, &self.config).await
+            }
         }
     }
 
+    /// Commits an offset for the member's first partition, or for partition 0 if it has none.
     async fn commit(&mut self) -> Result<()> {
-        let (member_id, epoch, partition) = match &self.role {
-            Role::Classic(member) => (
-                &member.member_id,
-                member.generation,
-                member.assigned.first().copied(),
-            ),
-            Role::Consumer(member) => {
-                let owned = member.owned.iter().flat_map(|topic| &topic.partitions);
-                (&member.member_id, member.epoch, owned.copied().next())
-            }
-        };
+        let (member_id, epoch) = self.state.id_and_epoch();
+        let partition_index = self.state.first_partition().unwrap_or(0);
+        let offset = self.commits.latencies.borrow().count() as i64;
+
         let partition = OffsetCommitRequestPartition::default()
-            .with_partition_index(partition.unwrap_or(0))
-            .with_committed_offset(self.commits.latencies.borrow().count() as i64)
+            .with_partition_index(partition_index)
+            .with_committed_offset(offset)
             .with_committed_metadata(Some(StrBytes::new()));
         let topic = OffsetCommitRequestTopic::default()
-            .with_name(TopicName(self.place.topic.clone()))
+            .with_name(TopicName(self.config.topic.clone()))
             .with_partitions(vec![partition]);
         let request = OffsetCommitRequest::default()
-            .with_group_id(self.place.group.clone())
+            .with_group_id(self.config.group.clone())
             .with_member_id(member_id.clone())
             .with_generation_id_or_member_epoch(epoch)
             .with_topics(vec![topic]);
-        let response = self.connection.call(OFFSET_COMMIT, &request).await?;
-        let partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
-        match partitions.map(|partition| partition.error_code).next() {
+
+        let response = self
+            .connection
+            .call(OFFSET_COMMIT_VERSION, &request)
+            .await?;
+        let partition = response
+            .topics
+            .iter()
+            .find_map(|topic| topic.partitions.first());
+        match partition.map(|partition| partition.error_code) {
             Some(errors::NONE) => Ok(()),
             error => bail!("OffsetCommit: error {error:?}"),
         }
     }
 
     fn heartbeat_interval(&self) -> Duration {
-        match &self.role {
-            Role::Classic(_) => classic::HEARTBEAT_INTERVAL,
-            Role::Consumer(member) => member.heartbeat_interval,
+        match &self.state {
+            ProtocolState::Classic(_) => classic::HEARTBEAT_INTERVAL,
+            ProtocolState::Consumer(member) => member.heartbeat_interval,
         }
     }
 }

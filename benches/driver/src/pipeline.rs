@@ -16,11 +16,14 @@ use crate::schedule::Schedule;
 
 /// Larger than any response in the benchmarks.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 /// Duration of the series of requests in `run_until`.
 const SERIES_S: f64 = 0.02;
 
+/// How many requests to send on a connection, and how fast.
 pub struct Pipeline {
     pub requests: u64,
+    /// Maximum number of requests without a response.
     pub in_flight: usize,
     /// Requests per second. `None` sends the next request as soon as the limit of requests in
     /// flight allows it.
@@ -33,6 +36,7 @@ pub struct Responses {
     body: Vec<u8>,
 }
 
+/// Opens a blocking connection without Nagle's algorithm.
 pub fn connect(address: &str) -> Result<TcpStream> {
     let stream = TcpStream::connect(address).context("connect")?;
     stream.set_nodelay(true)?;
@@ -41,7 +45,7 @@ pub fn connect(address: &str) -> Result<TcpStream> {
 
 impl Pipeline {
     /// Returns a schedule whose first request is due now.
-    pub fn begin(&self) -> Schedule {
+    pub fn schedule_from_now(&self) -> Schedule {
         Schedule::new(Instant::now(), self.rate)
     }
 
@@ -54,19 +58,26 @@ impl Pipeline {
         schedule: &Schedule,
         check: impl Fn(&[u8]) -> Result<()>,
     ) -> Result<Histogram> {
-        let (permits, permitted) = sync_channel(self.in_flight);
-        let (due, sent) = channel();
+        // For each request, the writer sends a permit and the scheduled time. The reader takes both
+        // when the response arrives, so the capacity of the first channel limits the requests in
+        // flight.
+        let (permit_sender, permit_receiver) = sync_channel(self.in_flight);
+        let (due_sender, due_receiver) = channel();
+
         thread::scope(|scope| {
-            let writer = scope.spawn(|| self.write(stream, frame, schedule, permits, due));
-            let read = self.read(stream, permitted, sent, check);
-            if read.is_err() {
+            let writer =
+                scope.spawn(|| self.write(stream, frame, schedule, permit_sender, due_sender));
+            let read_result = self.read(stream, permit_receiver, due_receiver, check);
+            if read_result.is_err() {
                 // Close the connection, because the writer may be blocked on it if the server no
                 // longer reads.
                 let _ = stream.shutdown(Shutdown::Both);
             }
-            let written = writer.join().map_err(|_| anyhow!("the writer panicked"))?;
-            let latencies = read?;
-            written?;
+            let write_result = writer.join().map_err(|_| anyhow!("the writer panicked"))?;
+
+            // The reader's error comes first, because it also makes the writer fail.
+            let latencies = read_result?;
+            write_result?;
             Ok(latencies)
         })
     }
@@ -82,7 +93,8 @@ impl Pipeline {
         if self.rate.is_none() {
             bail!("without a rate nothing is due, and nothing can be late");
         }
-        let schedule = self.begin();
+
+        let schedule = self.schedule_from_now();
         thread::scope(|scope| {
             let follower = scope.spawn(|| follow(&schedule));
             self.run(stream, frame, &schedule, check)?;
@@ -107,11 +119,14 @@ impl Pipeline {
             requests: (rate * SERIES_S).ceil() as u64,
             ..*self
         };
+
         let started_at = Instant::now();
         let mut latencies = Histogram::default();
         while !is_over.load(Ordering::Relaxed) {
             let due = started_at + Duration::from_secs_f64(latencies.count() as f64 / rate);
-            latencies.add(&series.run(stream, frame, &Schedule::new(due, self.rate), &check)?);
+            let schedule = Schedule::new(due, self.rate);
+            let series_latencies = series.run(stream, frame, &schedule, &check)?;
+            latencies.add(&series_latencies);
         }
         Ok(latencies)
     }
@@ -122,14 +137,16 @@ impl Pipeline {
         frame: &mut [u8],
         schedule: &Schedule,
         permits: SyncSender<()>,
-        due: Sender<Instant>,
+        due_times: Sender<Instant>,
     ) -> Result<()> {
         // By default, Linux may fire timers up to 50 µs late, which would distort the latencies.
         nix::sys::prctl::set_timerslack(1)?;
+
         for number in 0..self.requests {
             permits.send(()).context("the reader ended")?;
-            due.send(schedule.wait(number))
-                .context("the reader ended")?;
+            let due = schedule.wait(number);
+            due_times.send(due).context("the reader ended")?;
+
             set_correlation_id(frame, number as i32)?;
             stream.write_all(frame)?;
         }
@@ -139,18 +156,21 @@ impl Pipeline {
     fn read(
         &self,
         stream: &TcpStream,
-        permitted: Receiver<()>,
-        sent: Receiver<Instant>,
+        permits: Receiver<()>,
+        due_times: Receiver<Instant>,
         check: impl Fn(&[u8]) -> Result<()>,
     ) -> Result<Histogram> {
-        let mut responses = Responses::of(stream)?;
+        let mut responses = Responses::new(stream)?;
         let mut latencies = Histogram::default();
+
         for number in 0..self.requests {
             let response = responses.next()?;
-            let due = sent.recv().context("response without a request")?;
+            let due = due_times.recv().context("response without a request")?;
             latencies.record(due.elapsed());
-            permitted.recv().context("response without a request")?;
-            if response.get(..LENGTH_BYTES) != Some(&(number as i32).to_be_bytes()) {
+            permits.recv().context("response without a request")?;
+
+            let correlation_id = (number as i32).to_be_bytes();
+            if response.first_chunk() != Some(&correlation_id) {
                 bail!("the answer to request {number} is not the next one");
             }
             check(response)?;
@@ -160,9 +180,9 @@ impl Pipeline {
 }
 
 impl Responses {
-    pub fn of(stream: &TcpStream) -> Result<Self> {
+    pub fn new(stream: &TcpStream) -> Result<Self> {
         Ok(Self {
-            stream: BufReader::with_capacity(64 << 10, stream.try_clone()?),
+            stream: BufReader::with_capacity(READ_BUFFER_BYTES, stream.try_clone()?),
             body: Vec::new(),
         })
     }
@@ -191,6 +211,7 @@ impl Responses {
         if length > RESPONSE_BYTES_MAX {
             bail!("an answer of {length} bytes");
         }
+
         self.body.resize(length, 0);
         self.stream
             .read_exact(&mut self.body)

@@ -13,6 +13,10 @@ use serde::Serialize;
 
 use crate::histogram::Histogram;
 
+/// Number of fields in `/proc/PID/stat` between the command name and the user time, which the
+/// system time follows.
+const STAT_FIELDS_BEFORE_USER_TIME: usize = 11;
+
 /// The processes of a broker or of all nodes of a cluster. Their CPU time and memory are added up.
 #[derive(Clone)]
 pub struct Processes {
@@ -73,16 +77,18 @@ impl Processes {
         }
     }
 
-    pub fn begin(self) -> Result<Meter> {
+    /// Starts the measurement of a phase.
+    pub fn start_meter(self) -> Result<Meter> {
+        let cpu = self.cpu()?;
         Ok(Meter {
-            cpu: self.cpu()?,
+            cpu,
             processes: self,
             started_at: Instant::now(),
         })
     }
 
     /// Returns the measurement of a phase that started when the process was launched.
-    pub fn since_its_start(self, started_at: Instant) -> Meter {
+    pub fn since_launch(self, started_at: Instant) -> Meter {
         Meter {
             processes: self,
             cpu: Cpu::default(),
@@ -93,7 +99,7 @@ impl Processes {
     fn cpu(&self) -> Result<Cpu> {
         let mut cpu = Cpu::default();
         for pid in &self.pids {
-            cpu = cpu.and(Cpu::of_process(*pid)?);
+            cpu = cpu.plus(Cpu::of_process(*pid)?);
         }
         Ok(cpu)
     }
@@ -103,6 +109,7 @@ impl Processes {
     }
 }
 
+/// Returns the resident set size of a process.
 fn rss_mb(pid: u32) -> Result<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
@@ -114,15 +121,18 @@ fn rss_mb(pid: u32) -> Result<f64> {
 
 impl Meter {
     /// Sleeps, and excludes the time and the CPU time of the processes from the phase.
-    pub async fn pause(&mut self, rest: Duration) -> Result<()> {
-        if rest.is_zero() {
+    pub async fn pause(&mut self, duration: Duration) -> Result<()> {
+        if duration.is_zero() {
             return Ok(());
         }
-        let (before, started_at) = (self.processes.cpu()?, Instant::now());
-        tokio::time::sleep(rest).await;
-        let after = self.processes.cpu()?;
-        self.cpu = self.cpu.and(after.since(before));
-        self.started_at += started_at.elapsed();
+
+        let cpu_before = self.processes.cpu()?;
+        let paused_at = Instant::now();
+        tokio::time::sleep(duration).await;
+        let cpu_after = self.processes.cpu()?;
+
+        self.cpu = self.cpu.plus(cpu_after.since(cpu_before));
+        self.started_at += paused_at.elapsed();
         Ok(())
     }
 
@@ -135,7 +145,8 @@ impl Meter {
     pub fn end(self, phase: &str, work: Work) -> Result<()> {
         let elapsed = self.started_at.elapsed();
         let cpu = self.cpu()?;
-        work.print(phase, elapsed, cpu, Some(self.processes.rss_mb()?))
+        let rss_mb = self.processes.rss_mb()?;
+        work.print(phase, elapsed, cpu, Some(rss_mb))
     }
 }
 
@@ -144,18 +155,20 @@ impl Cpu {
     /// time is only available from /proc, in ticks of 10 ms.
     fn of_process(pid: u32) -> Result<Self> {
         let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
+        // The command name is in parentheses, and may itself contain spaces and parentheses.
         let (_, fields) = stat.rsplit_once(')').context("/proc/PID/stat")?;
-        let mut ticks = fields.split_whitespace().skip(11).map(str::parse::<f64>);
-        let mut next = || {
-            ticks
-                .next()
-                .context("/proc/PID/stat is short")?
-                .context("ticks")
+        let mut fields = fields.split_whitespace().skip(STAT_FIELDS_BEFORE_USER_TIME);
+        let mut next_ticks = || {
+            let field = fields.next().context("/proc/PID/stat is short")?;
+            field.parse::<f64>().context("ticks")
         };
-        let (user, system) = (next()?, next()?);
+        let user_ticks = next_ticks()?;
+        let system_ticks = next_ticks()?;
+
         let clock = clock_getcpuclockid(Pid::from_raw(i32::try_from(pid)?))?;
         let total_s = Duration::from(clock.now()?).as_secs_f64();
-        let user_s = total_s * user / (user + system).max(1.0);
+
+        let user_s = total_s * user_ticks / (user_ticks + system_ticks).max(1.0);
         Ok(Self {
             user_s,
             system_s: total_s - user_s,
@@ -172,6 +185,7 @@ impl Cpu {
         })
     }
 
+    /// Returns the CPU time that was used after the reading `before`.
     pub fn since(self, before: Self) -> Self {
         let total_s = self.user_s + self.system_s - before.user_s - before.system_s;
         // The error of the split can exceed the parts of a short phase.
@@ -182,7 +196,7 @@ impl Cpu {
         }
     }
 
-    pub fn and(self, other: Self) -> Self {
+    pub fn plus(self, other: Self) -> Self {
         Self {
             user_s: self.user_s + other.user_s,
             system_s: self.system_s + other.system_s,
@@ -220,6 +234,7 @@ impl Work {
         self.latencies.add(&other.latencies);
     }
 
+    /// Prints the results of a phase as one line of JSON.
     pub fn print(
         self,
         phase: &str,
@@ -230,7 +245,7 @@ impl Work {
         let phase = Phase {
             phase,
             operations: self.operations,
-            bytes: Some(self.bytes).filter(|bytes| *bytes > 0),
+            bytes: (self.bytes > 0).then_some(self.bytes),
             seconds: elapsed.as_secs_f64(),
             cpu_user_s: cpu.user_s,
             cpu_system_s: cpu.system_s,
@@ -240,6 +255,7 @@ impl Work {
             p99_9_ms: self.latencies.percentile_ms(0.999),
             max_ms: self.latencies.percentile_ms(1.0),
         };
+
         println!("{}", serde_json::to_string(&phase)?);
         Ok(())
     }

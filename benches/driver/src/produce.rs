@@ -9,7 +9,7 @@ use kafka_protocol::protocol::{Decodable, HeaderVersion};
 use crate::consume::Reader;
 use crate::errors;
 use crate::fill::{FillCodec, send};
-use crate::frames::{self, PRODUCE};
+use crate::frames::{self, PRODUCE_VERSION};
 use crate::histogram::Histogram;
 use crate::pipeline::{Pipeline, connect};
 use crate::process::Work;
@@ -18,7 +18,7 @@ use crate::topics;
 
 /// Options for the requests to send, to a broker or to the baseline server.
 #[derive(Args)]
-pub struct Shape {
+pub struct Workload {
     /// Total size of the values before compression.
     #[arg(long, default_value_t = 1_000_000_000)]
     bytes: u64,
@@ -30,7 +30,12 @@ pub struct Shape {
     /// Maximum number of requests in flight.
     #[arg(long, default_value_t = 5)]
     in_flight: usize,
-    #[arg(long, default_value_t = 1, allow_negative_numbers = true, value_parser = clap::value_parser!(i16).range(-1..=1))]
+    #[arg(
+        long,
+        default_value_t = 1,
+        allow_negative_numbers = true,
+        value_parser = clap::value_parser!(i16).range(-1..=1)
+    )]
     acks: i16,
     #[arg(long, default_value = "none")]
     codec: FillCodec,
@@ -48,7 +53,7 @@ pub struct ProduceOptions {
     #[command(flatten)]
     target: Target,
     #[command(flatten)]
-    shape: Shape,
+    workload: Workload,
 }
 
 #[derive(Args)]
@@ -64,11 +69,11 @@ pub struct SmallOptions {
 }
 
 pub async fn run(options: ProduceOptions) -> Result<()> {
-    produce("produce", &options.target, &options.shape).await
+    produce("produce", &options.target, &options.workload).await
 }
 
 pub async fn run_small(options: SmallOptions) -> Result<()> {
-    let shape = Shape {
+    let workload = Workload {
         bytes: options.requests * options.record_bytes as u64,
         record_bytes: options.record_bytes,
         batch_records: 1,
@@ -78,21 +83,24 @@ pub async fn run_small(options: SmallOptions) -> Result<()> {
         rate: None,
         end_to_end: false,
     };
-    produce("produce-small", &options.target, &shape).await
+
+    produce("produce-small", &options.target, &workload).await
 }
 
-async fn produce(phase: &str, target: &Target, shape: &Shape) -> Result<()> {
-    shape.prepare(target).await?;
+async fn produce(phase: &str, target: &Target, workload: &Workload) -> Result<()> {
+    workload.prepare(target).await?;
+
     let meter = target.broker.meter()?;
-    let latencies = if shape.end_to_end {
-        shape.produce_and_follow(target)
+    let latencies = if workload.end_to_end {
+        workload.produce_and_follow(target)?
     } else {
-        shape.produce(target)
-    }?;
-    meter.end(phase, shape.work(latencies))
+        workload.produce(target)?
+    };
+
+    meter.end(phase, workload.work(latencies))
 }
 
-impl Shape {
+impl Workload {
     /// Creates the topic if necessary and waits until it accepts writes, so that this is not part
     /// of the measurement.
     pub async fn prepare(&self, target: &Target) -> Result<()> {
@@ -105,7 +113,8 @@ impl Shape {
         let pipeline = self.pipeline()?;
         let mut frame = self.frame(&target.topic)?;
         let stream = connect(&target.broker.bootstrap)?;
-        pipeline.run(&stream, &mut frame, &pipeline.begin(), check)
+
+        pipeline.run(&stream, &mut frame, &pipeline.schedule_from_now(), check)
     }
 
     /// Like `produce`, but also runs a consumer. Returns the latencies until the consumer has
@@ -116,6 +125,7 @@ impl Shape {
         let mut frame = self.frame(&target.topic)?;
         let stream = connect(bootstrap)?;
         let mut reader = Reader::at_end(bootstrap, &target.topic)?;
+
         pipeline.run_followed(&stream, &mut frame, check, |schedule| {
             reader.follow(schedule, pipeline.requests, self.batch_records)
         })
@@ -124,13 +134,16 @@ impl Shape {
     /// Returns the encoded request with its length.
     pub fn frame(&self, topic: &str) -> Result<Vec<u8>> {
         let request = frames::produce_request(topic, self.acks, self.batch());
-        Ok(frames::request(PRODUCE, 0, &frames::CLIENT_ID, &request)?.into())
+        let frame = frames::request(PRODUCE_VERSION, 0, &frames::CLIENT_ID, &request)?;
+        Ok(frame.into())
     }
 
+    /// Converts the options, which count bytes and records, to numbers of requests.
     pub fn pipeline(&self) -> Result<Pipeline> {
         if self.acks == 0 || self.in_flight == 0 || self.request_bytes() == 0 {
             bail!("every request needs a record, room to be under way, and an answer");
         }
+
         Ok(Pipeline {
             requests: self.bytes.div_ceil(self.request_bytes()),
             in_flight: self.in_flight,
@@ -138,6 +151,7 @@ impl Shape {
         })
     }
 
+    /// Returns the work of one request per latency.
     pub fn work(&self, latencies: Histogram) -> Work {
         Work {
             bytes: latencies.count() * self.request_bytes(),
@@ -145,6 +159,7 @@ impl Shape {
         }
     }
 
+    /// Returns the size of the values in one request.
     fn request_bytes(&self) -> u64 {
         self.batch_records as u64 * self.record_bytes as u64
     }
@@ -154,22 +169,34 @@ impl Shape {
     }
 }
 
+/// Decodes a Produce response with its header, and fails unless every batch was accepted.
 pub fn check(response: &[u8]) -> Result<()> {
     let mut bytes = Bytes::copy_from_slice(response);
-    ResponseHeader::decode(&mut bytes, ProduceResponse::header_version(PRODUCE))?;
-    accepted(&ProduceResponse::decode(&mut bytes, PRODUCE)?)
+    ResponseHeader::decode(&mut bytes, ProduceResponse::header_version(PRODUCE_VERSION))?;
+    let response = ProduceResponse::decode(&mut bytes, PRODUCE_VERSION)?;
+    ensure_accepted(&response)
 }
 
 /// Fails unless every batch was accepted.
-pub fn accepted(response: &ProduceResponse) -> Result<()> {
-    let partitions = response
-        .responses
-        .iter()
-        .flat_map(|topic| &topic.partition_responses);
-    let mut codes = partitions.map(|partition| partition.error_code).peekable();
+pub fn ensure_accepted(response: &ProduceResponse) -> Result<()> {
+    let mut codes = error_codes(response).peekable();
     codes.peek().context("an answer about nothing")?;
+
     match codes.find(|code| *code != errors::NONE) {
         Some(error) => bail!("Produce: error {error}"),
         None => Ok(()),
     }
+}
+
+/// Returns the error code of the first partition in the response.
+pub fn first_error_code(response: &ProduceResponse) -> Option<i16> {
+    error_codes(response).next()
+}
+
+fn error_codes(response: &ProduceResponse) -> impl Iterator<Item = i16> {
+    response
+        .responses
+        .iter()
+        .flat_map(|topic| &topic.partition_responses)
+        .map(|partition| partition.error_code)
 }

@@ -7,7 +7,7 @@ use clap::Args;
 
 use crate::histogram::Histogram;
 use crate::pipeline::{Pipeline, connect};
-use crate::produce::{self, Shape};
+use crate::produce::{self, Workload};
 use crate::target::Target;
 
 #[derive(Args)]
@@ -16,7 +16,7 @@ pub struct Options {
     target: Target,
     /// The traffic, which needs a rate.
     #[command(flatten)]
-    shape: Shape,
+    workload: Workload,
     /// A shell command. The measurement ends within a second after it exits.
     #[arg(long)]
     exec: String,
@@ -25,12 +25,15 @@ pub struct Options {
 pub async fn run(options: Options) -> Result<()> {
     let Options {
         target,
-        shape,
+        workload,
         exec,
     } = &options;
-    shape.prepare(target).await?;
-    let (pipeline, mut frame) = (shape.pipeline()?, shape.frame(&target.topic)?);
+
+    workload.prepare(target).await?;
+    let pipeline = workload.pipeline()?;
+    let mut frame = workload.frame(&target.topic)?;
     let stream = connect(&target.broker.bootstrap)?;
+
     let meter = target.broker.meter()?;
     let rate = pipeline.rate.context("the traffic needs a rate")?;
     // Each series lasts a second and has its own schedule. It waits for its last response, which
@@ -39,17 +42,25 @@ pub async fn run(options: Options) -> Result<()> {
         requests: rate.ceil() as u64,
         ..pipeline
     };
+
     let mut command = Command::new("sh")
         .args(["-c", exec])
         .stdout(Stdio::null())
         .spawn()?;
     let mut latencies = Histogram::default();
     let status = loop {
-        latencies.add(&series.run(&stream, &mut frame, &series.begin(), produce::check)?);
+        let series_latencies = series.run(
+            &stream,
+            &mut frame,
+            &series.schedule_from_now(),
+            produce::check,
+        )?;
+        latencies.add(&series_latencies);
         if let Some(status) = command.try_wait()? {
             break status;
         }
     };
+
     ensure!(status.success(), "{exec}: {status}");
-    meter.end("produce-during", shape.work(latencies))
+    meter.end("produce-during", workload.work(latencies))
 }

@@ -23,7 +23,7 @@ use crate::process::{Cpu, Work};
 const REQUEST_BYTES: usize = 120;
 const RESPONSE_BYTES: usize = 60;
 /// Maximum number of connections returned by one poll.
-const EVENTS: usize = 1024;
+const EVENTS_MAX: usize = 1024;
 
 #[derive(Args)]
 pub struct Options {
@@ -43,16 +43,18 @@ pub async fn run(options: Options) -> Result<()> {
     let address = listener.local_addr()?;
     let connections = options.connections;
     let server = thread::spawn(move || serve(&listener, connections));
+
     let (latency_sender, mut latency_receiver) = mpsc::unbounded_channel();
     let mut clients = Vec::with_capacity(connections);
     for _ in 0..connections {
         let stream = tokio::net::TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let (due, dues) = mpsc::unbounded_channel();
-        tokio::task::spawn_local(ask(stream, dues, latency_sender.clone()));
-        clients.push(due);
+        let (due_sender, due_receiver) = mpsc::unbounded_channel();
+        tokio::task::spawn_local(run_client(stream, due_receiver, latency_sender.clone()));
+        clients.push(due_sender);
     }
     drop(latency_sender);
+
     let started_at = Instant::now();
     let mut latencies = Histogram::default();
     let mut sent = 0;
@@ -61,27 +63,25 @@ pub async fn run(options: Options) -> Result<()> {
             Some(rate) => (started_at.elapsed().as_secs_f64() * rate) as usize,
             None => sent + connections,
         };
-        for number in sent..due.min(options.requests) {
+        let due = due.min(options.requests);
+        for number in sent..due {
             let client = clients
                 .get(number % connections)
                 .context("no connections")?;
             client.send(Instant::now())?;
         }
+        sent = due;
+
         match options.rate {
             Some(_) => tokio::time::sleep(Duration::from_millis(1)).await,
-            None => {
-                gather(
-                    &mut latency_receiver,
-                    &mut latencies,
-                    due.min(options.requests),
-                )
-                .await?
-            }
+            None => gather(&mut latency_receiver, &mut latencies, sent).await?,
         }
-        sent = due.min(options.requests);
     }
     gather(&mut latency_receiver, &mut latencies, options.requests).await?;
+
     let elapsed = started_at.elapsed();
+
+    // Wait until the client tasks have ended, which closes their connections and ends the server.
     drop(clients);
     while latency_receiver.recv().await.is_some() {}
     let cpu = server
@@ -90,31 +90,32 @@ pub async fn run(options: Options) -> Result<()> {
     Work::timed(latencies).print("floor-responses", elapsed, cpu, None)
 }
 
-/// Waits for `count` responses.
+/// Records latencies until there are `count` in total.
 async fn gather(
     latency_receiver: &mut mpsc::UnboundedReceiver<Result<Duration>>,
     latencies: &mut Histogram,
     count: usize,
 ) -> Result<()> {
     while (latencies.count() as usize) < count {
-        latencies.record(
-            latency_receiver
-                .recv()
-                .await
-                .context("all clients are gone")??,
-        );
+        let result = latency_receiver
+            .recv()
+            .await
+            .context("all clients are gone")?;
+        latencies.record(result?);
     }
     Ok(())
 }
 
 /// Sends one request for each time received from the channel.
-async fn ask(
+async fn run_client(
     mut stream: tokio::net::TcpStream,
-    mut dues: mpsc::UnboundedReceiver<Instant>,
+    mut due_times: mpsc::UnboundedReceiver<Instant>,
     latency_sender: mpsc::UnboundedSender<Result<Duration>>,
 ) {
-    let (request, mut response) = ([1; REQUEST_BYTES], [0; RESPONSE_BYTES]);
-    while let Some(due) = dues.recv().await {
+    let request = [1; REQUEST_BYTES];
+    let mut response = [0; RESPONSE_BYTES];
+
+    while let Some(due) = due_times.recv().await {
         let exchange = async {
             stream.write_all(&request).await?;
             stream.read_exact(&mut response).await?;
@@ -135,21 +136,24 @@ fn serve(listener: &TcpListener, connections: usize) -> Result<Cpu> {
         epoll.add(&stream, EpollEvent::new(EpollFlags::EPOLLIN, number as u64))?;
         streams.push(stream);
     }
-    let before = Cpu::of_this_thread()?;
-    let mut events = [EpollEvent::empty(); EVENTS];
+
+    let cpu_before = Cpu::of_this_thread()?;
+    let mut events = [EpollEvent::empty(); EVENTS_MAX];
     let mut open = connections;
     while open > 0 {
         let count = epoll.wait(&mut events, EpollTimeout::NONE)?;
         for event in events.iter().take(count) {
             let number = usize::try_from(event.data())?;
             let stream = streams.get_mut(number).context("no such connection")?;
-            if !respond(stream)? {
+            let is_open = respond(stream)?;
+            if !is_open {
                 epoll.delete(&*stream)?;
                 open -= 1;
             }
         }
     }
-    Ok(Cpu::of_this_thread()?.since(before))
+
+    Ok(Cpu::of_this_thread()?.since(cpu_before))
 }
 
 /// Responds to one request. Returns `false` if the connection is closed.

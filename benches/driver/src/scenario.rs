@@ -16,13 +16,16 @@ use crate::connection::Connection;
 use crate::consumer::ConsumerMember;
 use crate::errors;
 use crate::histogram::Histogram;
-use crate::member::{Commits, Member, MemberTask, Order, Place, Protocol, Role};
+use crate::member::{Command, Commits, Member, MemberConfig, MemberTask, Protocol, ProtocolState};
 use crate::process::Work;
 use crate::target::Target;
 
-const FIND_COORDINATOR: i16 = 4;
-/// Maximum duration of a phase.
+const FIND_COORDINATOR_VERSION: i16 = 4;
+/// Maximum duration of all phases together.
 const TIMEOUT: Duration = Duration::from_secs(300);
+/// Time between two rounds of triggered heartbeats in a rebalance.
+const REBALANCE_INTERVAL_MIN: Duration = Duration::from_millis(20);
+const REBALANCE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(250);
 
 #[derive(Args)]
 pub struct GroupOptions {
@@ -58,18 +61,33 @@ pub struct GroupOptions {
     pause_ms: u64,
 }
 
+impl GroupOptions {
+    fn total_members(&self) -> u64 {
+        u64::from(self.groups) * self.members as u64
+    }
+}
+
 struct Group {
     board: Rc<Board>,
     members: Vec<Member>,
 }
 
+/// Runs the phases in order. Fails as soon as the task of any member fails.
 pub async fn run(options: GroupOptions) -> Result<()> {
-    let (failed, mut failures) = mpsc::unbounded_channel();
+    let (failure_sender, mut failures) = mpsc::unbounded_channel();
     let commits = Rc::new(Commits::default());
-    let groups = seat_all(&options, &commits, &failed).await?;
+
+    // Connect all members first, so that the cost of connections is not attributed to a group.
+    await_coordinator(&options.target.broker.bootstrap).await?;
+    let mut groups = Vec::new();
+    for number in 0..options.groups {
+        let group = connect_group(&options, number, &commits, &failure_sender).await?;
+        groups.push(group);
+    }
+
     let scenario = async {
         form(&options, &groups).await?;
-        rest(&options).await?;
+        idle(&options).await?;
         commit(&options, &groups, &commits).await?;
         leave_and_return(&options, &groups).await
     };
@@ -79,72 +97,74 @@ pub async fn run(options: GroupOptions) -> Result<()> {
     }
 }
 
-/// Connects all members first, so that the cost of connections is not attributed to a group.
-async fn seat_all(
+/// Connects the members of a group and starts their tasks. They do not join yet.
+async fn connect_group(
     options: &GroupOptions,
+    number: u32,
     commits: &Rc<Commits>,
-    failed: &mpsc::UnboundedSender<anyhow::Error>,
-) -> Result<Vec<Group>> {
-    await_coordinator(&options.target.broker.bootstrap).await?;
-    let mut groups = Vec::new();
-    for number in 0..options.groups {
-        let board = Rc::new(Board::new(
-            options.members,
-            usize::try_from(options.partitions)?,
-        ));
-        let mut members = Vec::with_capacity(options.members);
-        for seat in 0..options.members {
-            let place = Place {
-                group: GroupId(StrBytes::from_string(format!(
-                    "{}-{number}",
-                    options.prefix
-                ))),
-                group_number: number,
-                seat,
-                topic: StrBytes::from_string(options.target.topic.clone()),
-                partitions: options.partitions,
-            };
-            let role = match options.protocol {
-                Protocol::Classic => Role::Classic(ClassicMember::new(&place)?),
-                Protocol::Consumer => Role::Consumer(ConsumerMember::new(&place)),
-            };
-            let (orders, receiver) = mpsc::unbounded_channel();
-            let nudge = Rc::new(Notify::new());
-            let task = MemberTask {
-                connection: Connection::open(&options.target.broker.bootstrap, "bench").await?,
-                place,
-                role,
-                orders: receiver,
-                nudge: nudge.clone(),
-                board: board.clone(),
-                commits: commits.clone(),
-            };
-            let failed = failed.clone();
-            tokio::task::spawn_local(async move {
-                if let Err(error) = task.run().await {
-                    let _ = failed.send(error);
-                }
-            });
-            members.push(Member { orders, nudge });
-        }
-        groups.push(Group { board, members });
+    failures: &mpsc::UnboundedSender<anyhow::Error>,
+) -> Result<Group> {
+    let group_id = format!("{}-{number}", options.prefix);
+    let partitions = usize::try_from(options.partitions)?;
+    let board = Rc::new(Board::new(options.members, partitions));
+
+    let mut members = Vec::with_capacity(options.members);
+    for member_index in 0..options.members {
+        let config = MemberConfig {
+            group: GroupId(StrBytes::from_string(group_id.clone())),
+            group_number: number,
+            member_index,
+            topic: StrBytes::from_string(options.target.topic.clone()),
+            partitions: options.partitions,
+        };
+        let state = match options.protocol {
+            Protocol::Classic => ProtocolState::Classic(ClassicMember::new(&config)?),
+            Protocol::Consumer => ProtocolState::Consumer(ConsumerMember::new(&config)),
+        };
+
+        let connection = Connection::open(&options.target.broker.bootstrap, "bench").await?;
+        let (commands, receiver) = mpsc::unbounded_channel();
+        let heartbeat_now = Rc::new(Notify::new());
+        let task = MemberTask {
+            connection,
+            config,
+            state,
+            commands: receiver,
+            heartbeat_now: heartbeat_now.clone(),
+            board: board.clone(),
+            commits: commits.clone(),
+        };
+
+        let failures = failures.clone();
+        tokio::task::spawn_local(async move {
+            if let Err(error) = task.run().await {
+                let _ = failures.send(error);
+            }
+        });
+        members.push(Member {
+            commands,
+            heartbeat_now,
+        });
     }
-    Ok(groups)
+
+    Ok(Group { board, members })
 }
 
-/// The first FindCoordinator request makes the broker create `__consumer_offsets`.
+/// Waits until the group coordinator is available. The first FindCoordinator request makes the
+/// broker create `__consumer_offsets`.
 pub async fn await_coordinator(bootstrap: &str) -> Result<()> {
     let mut connection = Connection::open(bootstrap, "bench").await?;
     let request = FindCoordinatorRequest::default()
         .with_coordinator_keys(vec![StrBytes::from_static_str("bench")]);
+
     let deadline = Instant::now() + Duration::from_secs(30);
     while Instant::now() < deadline {
-        let response = connection.call(FIND_COORDINATOR, &request).await?;
-        if response
+        let response = connection.call(FIND_COORDINATOR_VERSION, &request).await?;
+        let is_available = response
             .coordinators
             .iter()
-            .all(|found| found.error_code == errors::NONE)
-        {
+            .all(|coordinator| coordinator.error_code == errors::NONE);
+        if is_available {
             return Ok(());
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -152,30 +172,27 @@ pub async fn await_coordinator(bootstrap: &str) -> Result<()> {
     bail!("no coordinator")
 }
 
+/// Lets all members join at once, and measures until every group is stable.
 async fn form(options: &GroupOptions, groups: &[Group]) -> Result<()> {
     let meter = options.target.broker.meter()?;
     for member in groups.iter().flat_map(|group| &group.members) {
-        member.orders.send(Order::Join)?;
+        member.commands.send(Command::Join)?;
     }
     for group in groups {
-        group.board.settled(options.members, -1).await;
+        group.board.wait_until_stable(options.members, -1).await;
     }
-    meter.end(
-        "form",
-        Work::of(u64::from(options.groups) * options.members as u64),
-    )
+    meter.end("form", Work::of(options.total_members()))
 }
 
-async fn rest(options: &GroupOptions) -> Result<()> {
+/// Measures the broker while the members only send heartbeats.
+async fn idle(options: &GroupOptions) -> Result<()> {
     if options.rest_seconds == 0.0 {
         return Ok(());
     }
+
     let meter = options.target.broker.meter()?;
     tokio::time::sleep(Duration::from_secs_f64(options.rest_seconds)).await;
-    meter.end(
-        "rest",
-        Work::of(u64::from(options.groups) * options.members as u64),
-    )
+    meter.end("rest", Work::of(options.total_members()))
 }
 
 /// Lets the members commit in turn at a fixed rate. Latencies are measured from the scheduled time
@@ -185,20 +202,24 @@ async fn commit(options: &GroupOptions, groups: &[Group], commits: &Commits) -> 
     if total == 0 {
         return Ok(());
     }
+
     let meter = options.target.broker.meter()?;
     let started_at = Instant::now();
     let mut in_turn = groups.iter().flat_map(|group| &group.members).cycle();
     let mut sent = 0;
     while sent < total {
-        let due = (started_at.elapsed().as_secs_f64() * options.commit_rate) as usize;
-        for number in sent..due.min(total) {
+        let due_count = (started_at.elapsed().as_secs_f64() * options.commit_rate) as usize;
+        let due_count = due_count.min(total);
+        for number in sent..due_count {
             let due = started_at + Duration::from_secs_f64(number as f64 / options.commit_rate);
             let member = in_turn.next().context("no members")?;
-            member.orders.send(Order::Commit(due))?;
+            member.commands.send(Command::Commit(due))?;
         }
-        sent = due.min(total);
+        sent = due_count;
+
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+
     while commits.latencies.borrow().count() < total as u64 {
         commits.changed.notified().await;
     }
@@ -209,51 +230,63 @@ async fn commit(options: &GroupOptions, groups: &[Group], commits: &Commits) -> 
 /// members send a heartbeat at once to learn of the rebalance, because the heartbeat interval of
 /// clients is not a cost of the broker.
 async fn leave_and_return(options: &GroupOptions, groups: &[Group]) -> Result<()> {
-    let Some(group) = groups.first().filter(|_| options.leaves > 0) else {
+    if options.leaves == 0 {
+        return Ok(());
+    }
+    let Some(group) = groups.first() else {
         return Ok(());
     };
+
     let mut meter = options.target.broker.meter()?;
-    let mut times = Histogram::default();
+    let mut latencies = Histogram::default();
     let pause = Duration::from_millis(options.pause_ms);
     for round in 0..options.leaves {
         let leaver = round % options.members;
         let member = group.members.get(leaver).context("no members")?;
+
         meter.pause(pause).await?;
-        let epoch = group.board.newest();
+        let epoch = group.board.newest_epoch();
         let started_at = Instant::now();
         let (done, left) = oneshot::channel();
-        member.orders.send(Order::Leave(done))?;
+        member.commands.send(Command::Leave(done))?;
         left.await?;
-        settle(group, options.members - 1, epoch, Some(leaver)).await;
-        times.record(started_at.elapsed());
+        drive_rebalance(group, options.members - 1, epoch, Some(leaver)).await;
+        latencies.record(started_at.elapsed());
+
         meter.pause(pause).await?;
-        let epoch = group.board.newest();
-        member.orders.send(Order::Join)?;
-        settle(group, options.members, epoch, None).await;
+        let epoch = group.board.newest_epoch();
+        member.commands.send(Command::Join)?;
+        drive_rebalance(group, options.members, epoch, None).await;
     }
+
     let work = Work {
         operations: 2 * options.leaves as u64,
-        latencies: times,
+        latencies,
         ..Work::default()
     };
     meter.end("rebalance", work)
 }
 
-/// Triggers heartbeats of members with an old epoch until the group is stable. `gone` is the member
-/// that has left.
-async fn settle(group: &Group, members: usize, epoch: i32, gone: Option<usize>) {
+/// Triggers heartbeats of members with an old epoch until `members` members are stable in an epoch
+/// after `epoch`. `absent` is the member that has left.
+async fn drive_rebalance(group: &Group, members: usize, epoch: i32, absent: Option<usize>) {
     let board = &group.board;
-    let again = Duration::from_millis(20)
-        .max(Duration::from_micros(250) * u32::try_from(members).unwrap_or(0));
+    let interval = REBALANCE_INTERVAL_PER_MEMBER * u32::try_from(members).unwrap_or(0);
+    let interval = interval.max(REBALANCE_INTERVAL_MIN);
+
     loop {
-        let all_are_behind = board.newest() <= epoch || board.members_at_newest() == members;
-        for (seat, member) in group.members.iter().enumerate() {
-            if Some(seat) != gone && (all_are_behind || !board.is_current(seat)) {
-                member.nudge.notify_one();
+        // In both of these cases, the epochs do not show which members are behind: none has the new
+        // epoch yet, or all have it and partitions are still unassigned.
+        let trigger_all = board.newest_epoch() <= epoch || board.members_at_newest() == members;
+        for (member_index, member) in group.members.iter().enumerate() {
+            let is_present = Some(member_index) != absent;
+            if is_present && (trigger_all || !board.is_current(member_index)) {
+                member.heartbeat_now.notify_one();
             }
         }
-        let settled = tokio::time::timeout(again, board.settled(members, epoch));
-        if settled.await.is_ok() {
+
+        let stable = board.wait_until_stable(members, epoch);
+        if tokio::time::timeout(interval, stable).await.is_ok() {
             return;
         }
     }

@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 
 use crate::histogram::Histogram;
 
+/// The times at which the requests of a run are due, by their number.
 pub struct Schedule {
     started_at: Instant,
     /// `None` sends as soon as the number of requests in flight allows it.
@@ -31,6 +32,7 @@ impl Schedule {
         due
     }
 
+    /// Returns the scheduled time of a request, or `None` without a rate.
     pub fn due(&self, number: u64) -> Option<Instant> {
         let per_second = self.per_second?;
         Some(self.started_at + Duration::from_secs_f64(number as f64 / per_second))
@@ -55,6 +57,7 @@ mod tests {
     fn requests_are_due_at_the_rate_whenever_the_last_was_sent() {
         let started_at = Instant::now();
         let schedule = Schedule::new(started_at, Some(2000.0));
+
         assert_eq!(schedule.due(0), Some(started_at));
         assert_eq!(
             schedule.due(3),
@@ -72,6 +75,7 @@ mod tests {
         let Some(started_at) = now.checked_sub(Duration::from_secs(3600)) else {
             return;
         };
+
         let schedule = Schedule::new(started_at, Some(1.0));
         assert_eq!(schedule.wait(60), started_at + Duration::from_secs(60));
         assert!(now.elapsed() < Duration::from_secs(60));
@@ -82,6 +86,7 @@ mod tests {
         let started_at = Instant::now();
         let schedule = Schedule::new(started_at, Some(1000.0));
         let mut latencies = Histogram::default();
+
         let now = started_at + Duration::from_millis(10);
         schedule.arrived(2, now, &mut latencies).unwrap();
         schedule.arrived(2, now, &mut latencies).unwrap();
@@ -89,11 +94,9 @@ mod tests {
             (latencies.count(), latencies.percentile_ms(1.0)),
             (2, Some(10.0))
         );
-        assert!(
-            Schedule::new(started_at, None)
-                .arrived(3, now, &mut latencies)
-                .is_err()
-        );
+
+        let unscheduled = Schedule::new(started_at, None);
+        assert!(unscheduled.arrived(3, now, &mut latencies).is_err());
     }
 
     #[test]

@@ -14,9 +14,10 @@ use crate::histogram::Histogram;
 use crate::pipeline::{Responses, connect};
 use crate::process::Work;
 use crate::target::Target;
-use crate::topics::{LIST_OFFSETS, found, list_offsets_request, offset_at};
+use crate::topics::{LIST_OFFSETS_VERSION, list_offsets_request, offset_and_timestamp, offset_at};
 use crate::{floor, frames};
 
+/// The ListOffsets timestamp that selects the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: i64 = -3;
 
 #[derive(Args)]
@@ -35,62 +36,72 @@ pub async fn run(options: SeekOptions) -> Result<()> {
     let mut connection = target.broker.connect().await?;
     let (_, oldest_ms) = offset_at(&mut connection, &target.topic, 0).await?;
     let (_, newest_ms) = offset_at(&mut connection, &target.topic, MAX_TIMESTAMP).await?;
+
+    // The broker and the baseline server get the same sequence of timestamps.
     let span_ms = u64::try_from(newest_ms - oldest_ms)?;
-    let times = || {
+    let timestamps = || {
         let mut random = Random(4);
         (0..options.count).map(move |_| oldest_ms + random.below(span_ms + 1).cast_signed())
     };
+
     let meter = target.broker.meter()?;
-    let mut response = Vec::new();
-    let latencies = ask(
+    let mut last_response = Vec::new();
+    let keep_and_check = |timestamp_ms, response: &[u8]| {
+        response.clone_into(&mut last_response);
+        check(timestamp_ms, response)
+    };
+    let latencies = look_up(
         &target.broker.bootstrap,
         &target.topic,
-        times(),
-        |timestamp_ms, received| {
-            received.clone_into(&mut response);
-            check(timestamp_ms, received)
-        },
+        timestamps(),
+        keep_and_check,
     )?;
     meter.end("seek", Work::timed(latencies))?;
-    let request_bytes = question(&target.topic, newest_ms)?.len();
+
+    let request_bytes = request_frame(&target.topic, newest_ms)?.len();
     let started_at = Instant::now();
-    let (cpu, latencies) = floor::with_responder(request_bytes, &response, |address| {
-        ask(address, &target.topic, times(), |_, _| Ok(()))
+    let (cpu, latencies) = floor::with_responder(request_bytes, &last_response, |address| {
+        look_up(address, &target.topic, timestamps(), |_, _| Ok(()))
     })?;
     Work::timed(latencies).print("floor-seek", started_at.elapsed(), cpu, None)
 }
 
-fn ask(
+/// Sends a request for each timestamp. The latencies include neither encoding nor `check`.
+fn look_up(
     address: &str,
     topic: &str,
-    times: impl Iterator<Item = i64>,
+    timestamps: impl Iterator<Item = i64>,
     mut check: impl FnMut(i64, &[u8]) -> Result<()>,
 ) -> Result<Histogram> {
     let mut stream = connect(address)?;
-    let mut responses = Responses::of(&stream)?;
+    let mut responses = Responses::new(&stream)?;
+
     let mut latencies = Histogram::default();
-    for timestamp_ms in times {
-        let frame = question(topic, timestamp_ms)?;
+    for timestamp_ms in timestamps {
+        let frame = request_frame(topic, timestamp_ms)?;
+
         let started_at = Instant::now();
         stream.write_all(&frame)?;
         let response = responses.next()?;
         latencies.record(started_at.elapsed());
+
         check(timestamp_ms, response)?;
     }
     Ok(latencies)
 }
 
-fn question(topic: &str, timestamp_ms: i64) -> Result<BytesMut> {
+fn request_frame(topic: &str, timestamp_ms: i64) -> Result<BytesMut> {
     let request = list_offsets_request(&[topic.to_owned()], 1, timestamp_ms);
-    frames::request(LIST_OFFSETS, 0, &frames::CLIENT_ID, &request)
+    frames::request(LIST_OFFSETS_VERSION, 0, &frames::CLIENT_ID, &request)
 }
 
-fn check(timestamp_ms: i64, mut response: &[u8]) -> Result<()> {
-    ResponseHeader::decode(
-        &mut response,
-        ListOffsetsResponse::header_version(LIST_OFFSETS),
-    )?;
-    let (offset, found_ms) = found(&ListOffsetsResponse::decode(&mut response, LIST_OFFSETS)?)?;
+/// Fails unless the response names a record that is not older than `timestamp_ms`.
+fn check(timestamp_ms: i64, mut bytes: &[u8]) -> Result<()> {
+    let header_version = ListOffsetsResponse::header_version(LIST_OFFSETS_VERSION);
+    ResponseHeader::decode(&mut bytes, header_version)?;
+    let response = ListOffsetsResponse::decode(&mut bytes, LIST_OFFSETS_VERSION)?;
+
+    let (offset, found_ms) = offset_and_timestamp(&response)?;
     if offset < 0 || found_ms < timestamp_ms {
         bail!("looking for {timestamp_ms}: offset {offset} of {found_ms}");
     }

@@ -15,9 +15,9 @@ use crate::process::Work;
 use crate::target::{Broker, Launched};
 use crate::{produce, topics};
 
-const API_VERSIONS: i16 = 3;
+const API_VERSIONS_VERSION: i16 = 3;
 const TIMEOUT: Duration = Duration::from_secs(120);
-const INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Args)]
 pub struct FirstAckOptions {
@@ -46,30 +46,31 @@ pub struct ConnectionOptions {
 pub async fn first_ack(options: FirstAckOptions) -> Result<()> {
     let meter = options.launched.meter()?;
     let deadline = Instant::now() + TIMEOUT;
+
     // Errors are expected at first: the broker refuses connections, and then it does not know the
     // topic yet.
-    while let Err(error) = acknowledged(&options).await {
+    while let Err(error) = produce_one(&options).await {
         if Instant::now() > deadline {
             return Err(error.context(format!("no acknowledgement within {TIMEOUT:?}")));
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
+
     meter.end("first-ack", Work::of(1))
 }
 
-async fn acknowledged(options: &FirstAckOptions) -> Result<()> {
+/// Makes one attempt to connect and write a record.
+async fn produce_one(options: &FirstAckOptions) -> Result<()> {
     let mut connection = options.launched.broker.connect().await?;
     if options.create {
-        topics::create(
-            &mut connection,
-            std::slice::from_ref(&options.topic),
-            1,
-            &[],
-        )
-        .await?;
+        let topic = std::slice::from_ref(&options.topic);
+        topics::create(&mut connection, topic, 1, &[]).await?;
     }
-    let request = frames::produce_request(&options.topic, 1, frames::batch(1, 100, Codec::None));
-    produce::accepted(&connection.call(frames::PRODUCE, &request).await?)
+
+    let batch = frames::batch(1, 100, Codec::None);
+    let request = frames::produce_request(&options.topic, 1, batch);
+    let response = connection.call(frames::PRODUCE_VERSION, &request).await?;
+    produce::ensure_accepted(&response)
 }
 
 /// Opens connections one after another, each with the ApiVersions request that every client sends
@@ -78,6 +79,7 @@ pub async fn connections(options: ConnectionOptions) -> Result<()> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("bench"))
         .with_client_software_version(StrBytes::from_static_str("1"));
+
     let meter = options.broker.meter()?;
     let mut open = Vec::with_capacity(options.count);
     for number in 0..options.count {
@@ -86,17 +88,26 @@ pub async fn connections(options: ConnectionOptions) -> Result<()> {
             .connect()
             .await
             .with_context(|| format!("connection {number}; see ulimit -n"))?;
-        let response = connection.call(API_VERSIONS, &request).await?;
+        let response = connection.call(API_VERSIONS_VERSION, &request).await?;
         if response.api_keys.is_empty() {
             bail!("ApiVersions: error {}", response.error_code);
         }
         open.push(connection);
     }
+
     tokio::time::sleep(Duration::try_from_secs_f64(options.rest_seconds)?).await;
     meter.end("connections", Work::of(open.len() as u64))?;
-    let (meter, mut kept) = (options.broker.meter()?, 0);
+
+    let meter = options.broker.meter()?;
+    let mut kept = 0;
     for connection in &mut open {
-        kept += u64::from(connection.call(API_VERSIONS, &request).await.is_ok());
+        if connection
+            .call(API_VERSIONS_VERSION, &request)
+            .await
+            .is_ok()
+        {
+            kept += 1;
+        }
     }
     meter.end("kept", Work::of(kept))
 }

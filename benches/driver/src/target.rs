@@ -43,18 +43,21 @@ impl Broker {
         Connection::open(&self.bootstrap, &CLIENT_ID).await
     }
 
+    /// Starts the measurement of a phase.
     pub fn meter(&self) -> Result<Meter> {
-        Processes::new(&self.pid).begin()
+        Processes::new(&self.pid).start_meter()
     }
 }
 
 impl Launched {
     /// Returns the measurement of a phase that started when the broker was launched.
     pub fn meter(&self) -> Result<Meter> {
-        let now = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
-        let ago = now.saturating_sub(Duration::try_from_secs_f64(self.since)?);
-        let started_at = Instant::now();
-        Ok(Processes::new(&self.broker.pid)
-            .since_its_start(started_at.checked_sub(ago).unwrap_or(started_at)))
+        // An `Instant` cannot be built from a clock value, so go back by the age of the process.
+        let monotonic_now = Duration::from(clock_gettime(ClockId::CLOCK_MONOTONIC)?);
+        let age = monotonic_now.saturating_sub(Duration::try_from_secs_f64(self.since)?);
+        let now = Instant::now();
+        let launched_at = now.checked_sub(age).unwrap_or(now);
+
+        Ok(Processes::new(&self.broker.pid).since_launch(launched_at))
     }
 }

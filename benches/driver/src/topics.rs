@@ -19,12 +19,12 @@ use crate::process::Work;
 use crate::target::Broker;
 use crate::{frames, produce};
 
-const CREATE_TOPICS: i16 = 7;
-pub const LIST_OFFSETS: i16 = 7;
-pub const LATEST: i64 = -1;
+const CREATE_TOPICS_VERSION: i16 = 7;
+pub const LIST_OFFSETS_VERSION: i16 = 7;
+const LATEST_TIMESTAMP: i64 = -1;
 const TIMEOUT_MS: i32 = 60_000;
 const TIMEOUT: Duration = Duration::from_secs(120);
-const INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Args)]
 pub struct CreateOptions {
@@ -50,22 +50,27 @@ pub async fn run(options: CreateOptions) -> Result<()> {
         .map(|number| format!("{}-{number}", options.prefix))
         .collect();
     let mut connection = options.broker.connect().await?;
+
     let meter = options.broker.meter()?;
     create(&mut connection, &names, options.partitions, &[]).await?;
+
     let deadline = Instant::now() + TIMEOUT;
     while !are_served(&mut connection, &names, options.partitions).await? {
         if Instant::now() > deadline {
             bail!("not all partitions are served after {TIMEOUT:?}");
         }
-        tokio::time::sleep(INTERVAL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    let partitions = Work::of(options.topics as u64 * u64::try_from(options.partitions)?);
-    meter.end("create", partitions)?;
+
+    let partitions = options.topics as u64 * u64::try_from(options.partitions)?;
+    meter.end("create", Work::of(partitions))?;
+
     if options.fill {
         let batch = frames::batch(1, 100, Codec::None);
         for name in &names {
             let request = frames::produce_to(name, 0..options.partitions, 1, &batch);
-            produce::accepted(&connection.call(frames::PRODUCE, &request).await?)?;
+            let response = connection.call(frames::PRODUCE_VERSION, &request).await?;
+            produce::ensure_accepted(&response)?;
         }
     }
     Ok(())
@@ -93,20 +98,21 @@ pub async fn create(
     let request = CreateTopicsRequest::default()
         .with_topics(names.iter().map(topic).collect())
         .with_timeout_ms(TIMEOUT_MS);
-    let response = connection.call(CREATE_TOPICS, &request).await?;
-    let is_refused = |error| !matches!(error, errors::NONE | errors::TOPIC_ALREADY_EXISTS);
-    match response
-        .topics
-        .iter()
-        .find(|topic| is_refused(topic.error_code))
-    {
-        Some(refused) => bail!(
-            "CreateTopics: error {} for {:?}",
-            refused.error_code,
-            refused.name
-        ),
-        None => Ok(()),
+
+    let response = connection.call(CREATE_TOPICS_VERSION, &request).await?;
+    for topic in &response.topics {
+        if !matches!(
+            topic.error_code,
+            errors::NONE | errors::TOPIC_ALREADY_EXISTS
+        ) {
+            bail!(
+                "CreateTopics: error {} for {:?}",
+                topic.error_code,
+                topic.name
+            );
+        }
     }
+    Ok(())
 }
 
 /// Returns the offset and timestamp of the first record of partition 0 that is not older than
@@ -116,25 +122,27 @@ pub async fn offset_at(
     topic: &str,
     timestamp_ms: i64,
 ) -> Result<(i64, i64)> {
-    found(&list_offsets(connection, &[topic.to_owned()], 1, timestamp_ms).await?)
+    let response = list_offsets(connection, &[topic.to_owned()], 1, timestamp_ms).await?;
+    offset_and_timestamp(&response)
 }
 
 /// Returns the offset and timestamp of the only partition in the response, or its error.
-pub fn found(response: &ListOffsetsResponse) -> Result<(i64, i64)> {
-    let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
-    let found = results.next().context("empty response")?;
-    match found.error_code {
-        errors::NONE => Ok((found.offset, found.timestamp)),
+pub fn offset_and_timestamp(response: &ListOffsetsResponse) -> Result<(i64, i64)> {
+    let mut partitions = response.topics.iter().flat_map(|topic| &topic.partitions);
+    let partition = partitions.next().context("empty response")?;
+    match partition.error_code {
+        errors::NONE => Ok((partition.offset, partition.timestamp)),
         error => bail!("ListOffsets: error {error}"),
     }
 }
 
+/// Returns whether the broker answers ListOffsets without an error for all partitions.
 async fn are_served(
     connection: &mut Connection,
     names: &[String],
     partitions: i32,
 ) -> Result<bool> {
-    let response = list_offsets(connection, names, partitions, LATEST).await?;
+    let response = list_offsets(connection, names, partitions, LATEST_TIMESTAMP).await?;
     let mut results = response.topics.iter().flat_map(|topic| &topic.partitions);
     Ok(results.all(|partition| partition.error_code == errors::NONE))
 }
@@ -146,9 +154,10 @@ async fn list_offsets(
     timestamp_ms: i64,
 ) -> Result<ListOffsetsResponse> {
     let request = list_offsets_request(names, partitions, timestamp_ms);
-    connection.call(LIST_OFFSETS, &request).await
+    connection.call(LIST_OFFSETS_VERSION, &request).await
 }
 
+/// Returns a request for the first `partitions` partitions of each topic.
 pub fn list_offsets_request(
     names: &[String],
     partitions: i32,
@@ -164,6 +173,7 @@ pub fn list_offsets_request(
             .with_name(frames::topic_name(name))
             .with_partitions((0..partitions).map(partition).collect())
     };
+
     ListOffsetsRequest::default()
         .with_replica_id(BrokerId(-1))
         .with_topics(names.iter().map(topic).collect())

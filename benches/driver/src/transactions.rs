@@ -1,6 +1,7 @@
 //! Transactional producers with one connection each. Each transaction consists of some batches and
 //! an EndTxn request. The requests are sent one at a time, with the protocol of KIP-890.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -20,13 +21,16 @@ use crate::errors;
 use crate::fill::{Random, now_ms, value};
 use crate::histogram::Histogram;
 use crate::process::{Cpu, Processes, Work};
+use crate::produce::first_error_code;
 
-const FIND_COORDINATOR: i16 = 4;
-const INIT_PRODUCER_ID: i16 = 5;
+const FIND_COORDINATOR_VERSION: i16 = 4;
+const INIT_PRODUCER_ID_VERSION: i16 = 5;
 /// The first versions in which the broker adds partitions to transactions itself and EndTxn bumps
 /// the epoch.
-const PRODUCE: i16 = 12;
-const END_TXN: i16 = 5;
+const PRODUCE_VERSION: i16 = 12;
+const END_TXN_VERSION: i16 = 5;
+
+const KEY_TYPE_TRANSACTION: i8 = 1;
 const TIMEOUT_MS: i32 = 60_000;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -77,37 +81,44 @@ struct Producer {
 /// Latencies of complete transactions, and of EndTxn alone.
 #[derive(Default)]
 struct Latencies {
-    whole: Histogram,
+    transactions: Histogram,
     ends: Histogram,
 }
 
+/// Initializes the producers, then measures their transactions. The phase `ends` has latencies
+/// only.
 pub async fn run(options: TransactionOptions) -> Result<()> {
-    let options = std::rc::Rc::new(options);
+    let options = Rc::new(options);
     let mut producers = Vec::new();
     for number in 0..options.producers {
-        producers.push((number, Producer::begin(&options, number).await?));
+        let producer = Producer::init(&options, number).await?;
+        producers.push(producer);
     }
-    let (meter, started_at) = (Processes::new(&[options.pid]).begin()?, Instant::now());
-    let running: Vec<_> = producers
-        .into_iter()
-        .map(|(number, producer)| {
-            let options = options.clone();
-            tokio::task::spawn_local(async move { producer.run(&options, number).await })
-        })
-        .collect();
-    let mut all = Latencies::default();
-    for producer in running {
-        let done = producer.await??;
-        all.whole.add(&done.whole);
-        all.ends.add(&done.ends);
+
+    let meter = Processes::new(&[options.pid]).start_meter()?;
+    let started_at = Instant::now();
+    let mut tasks = Vec::new();
+    for (number, producer) in (0..).zip(producers) {
+        let options = options.clone();
+        let task = tokio::task::spawn_local(async move { producer.run(&options, number).await });
+        tasks.push(task);
+    }
+
+    let mut total = Latencies::default();
+    for task in tasks {
+        let latencies = task.await??;
+        total.transactions.add(&latencies.transactions);
+        total.ends.add(&latencies.ends);
     }
     let elapsed = started_at.elapsed();
-    meter.end("transactions", Work::timed(all.whole))?;
-    Work::timed(all.ends).print("ends", elapsed, Cpu::default(), None)
+
+    meter.end("transactions", Work::timed(total.transactions))?;
+    Work::timed(total.ends).print("ends", elapsed, Cpu::default(), None)
 }
 
 impl Producer {
-    async fn begin(options: &TransactionOptions, number: u64) -> Result<Self> {
+    /// Connects and obtains a producer id.
+    async fn init(options: &TransactionOptions, number: u64) -> Result<Self> {
         let id = StrBytes::from_string(format!("{}-{number}", options.topic));
         let mut producer = Self {
             connection: Connection::open(&options.bootstrap, "bench").await?,
@@ -117,26 +128,34 @@ impl Producer {
             epoch: -1,
             backoff: Duration::from_millis(options.backoff_ms),
         };
+
         let find = FindCoordinatorRequest::default()
-            .with_key_type(1)
+            .with_key_type(KEY_TYPE_TRANSACTION)
             .with_coordinator_keys(vec![id]);
         let init = InitProducerIdRequest::default()
             .with_transactional_id(Some(producer.transactional_id.clone()))
             .with_transaction_timeout_ms(TIMEOUT_MS)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
+
         let deadline = Instant::now() + TIMEOUT;
         loop {
             // The first FindCoordinator request creates the coordinator's internal topic.
-            producer.connection.call(FIND_COORDINATOR, &find).await?;
-            let response = producer.connection.call(INIT_PRODUCER_ID, &init).await?;
+            producer
+                .connection
+                .call(FIND_COORDINATOR_VERSION, &find)
+                .await?;
+            let response = producer
+                .connection
+                .call(INIT_PRODUCER_ID_VERSION, &init)
+                .await?;
             if response.error_code == errors::NONE {
-                (producer.producer_id, producer.epoch) =
-                    (response.producer_id.0, response.producer_epoch);
+                producer.producer_id = response.producer_id.0;
+                producer.epoch = response.producer_epoch;
                 return Ok(producer);
             }
             producer
-                .wait(response.error_code, deadline)
+                .back_off(response.error_code, deadline)
                 .await
                 .context("InitProducerId")?;
         }
@@ -145,6 +164,7 @@ impl Producer {
     async fn run(mut self, options: &TransactionOptions, number: u64) -> Result<Latencies> {
         let mut latencies = Latencies::default();
         let mut random = Random(number);
+
         for transaction in 0..options.transactions {
             let started_at = Instant::now();
             for batch in 0..options.batches {
@@ -153,11 +173,12 @@ impl Producer {
                 let records = self.batch(options, &mut random);
                 self.send(i32::try_from(partition)?, records).await?;
             }
-            let ended = Instant::now();
-            self.end(transaction % 100 >= options.aborted_percent)
-                .await?;
-            latencies.ends.record(ended.elapsed());
-            latencies.whole.record(started_at.elapsed());
+
+            let end_started_at = Instant::now();
+            let commit = transaction % 100 >= options.aborted_percent;
+            self.end(commit).await?;
+            latencies.ends.record(end_started_at.elapsed());
+            latencies.transactions.record(started_at.elapsed());
         }
         Ok(latencies)
     }
@@ -172,67 +193,63 @@ impl Producer {
             transactional: true,
             ..BatchOptions::default()
         });
+
         let now_ms = now_ms();
         for _ in 0..options.records {
-            batch.append(
-                now_ms,
-                None,
-                Some(&value(random, options.record_bytes)),
-                &[],
-            );
+            let value = value(random, options.record_bytes);
+            batch.append(now_ms, None, Some(&value), &[]);
         }
         batch.build()
     }
 
     async fn send(&mut self, partition: i32, records: Bytes) -> Result<()> {
-        let data = PartitionProduceData::default()
+        let partition_data = PartitionProduceData::default()
             .with_index(partition)
             .with_records(Some(records));
-        let data = TopicProduceData::default()
+        let topic_data = TopicProduceData::default()
             .with_name(self.topic.clone())
-            .with_partition_data(vec![data]);
+            .with_partition_data(vec![partition_data]);
         let request = ProduceRequest::default()
             .with_transactional_id(Some(self.transactional_id.clone()))
             .with_acks(-1)
             .with_timeout_ms(TIMEOUT_MS)
-            .with_topic_data(vec![data]);
+            .with_topic_data(vec![topic_data]);
+
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let response = self.connection.call(PRODUCE, &request).await?;
-            let partitions = response
-                .responses
-                .iter()
-                .flat_map(|topic| &topic.partition_responses);
-            let error = partitions.map(|partition| partition.error_code).next();
-            match error.context("an answer about nothing")? {
+            let response = self.connection.call(PRODUCE_VERSION, &request).await?;
+            match first_error_code(&response).context("an answer about nothing")? {
                 errors::NONE => return Ok(()),
-                error => self.wait(error, deadline).await.context("Produce")?,
+                error => self.back_off(error, deadline).await.context("Produce")?,
             }
         }
     }
 
+    /// Commits or aborts the transaction, and adopts the bumped epoch.
     async fn end(&mut self, committed: bool) -> Result<()> {
         let request = EndTxnRequest::default()
             .with_transactional_id(self.transactional_id.clone())
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
             .with_committed(committed);
+
         let deadline = Instant::now() + TIMEOUT;
         loop {
-            let response = self.connection.call(END_TXN, &request).await?;
+            let response = self.connection.call(END_TXN_VERSION, &request).await?;
             if response.error_code == errors::NONE {
-                (self.producer_id, self.epoch) = (response.producer_id.0, response.producer_epoch);
+                self.producer_id = response.producer_id.0;
+                self.epoch = response.producer_epoch;
                 return Ok(());
             }
-            self.wait(response.error_code, deadline)
+            self.back_off(response.error_code, deadline)
                 .await
                 .context("EndTxn")?;
         }
     }
 
     /// Sleeps for the backoff after a retriable error, and returns any other error.
-    async fn wait(&self, error: i16, deadline: Instant) -> Result<()> {
-        let passes = matches!(
+    async fn back_off(&self, error: i16, deadline: Instant) -> Result<()> {
+        let is_retriable = matches!(
             error,
             errors::UNKNOWN_TOPIC_OR_PARTITION
                 | errors::NOT_LEADER_OR_FOLLOWER
@@ -242,9 +259,10 @@ impl Producer {
                 | errors::NOT_ENOUGH_REPLICAS
                 | errors::CONCURRENT_TRANSACTIONS
         );
-        if !passes || Instant::now() > deadline {
+        if !is_retriable || Instant::now() > deadline {
             bail!("error {error}");
         }
+
         sleep(self.backoff).await;
         Ok(())
     }

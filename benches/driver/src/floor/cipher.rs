@@ -9,6 +9,7 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, Nonce, UnboundKey};
 /// Size of a TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 
+/// AES-256-GCM with a fixed key and nonce. It has the cost of encryption, but is not secure.
 pub struct Cipher(LessSafeKey);
 
 impl Cipher {
@@ -20,10 +21,10 @@ impl Cipher {
     pub fn apply(&self, bytes: &mut [u8]) {
         for record in bytes.chunks_mut(RECORD_BYTES) {
             let nonce = Nonce::assume_unique_for_key([0; 12]);
-            let _ = black_box(
-                self.0
-                    .seal_in_place_separate_tag(nonce, Aad::empty(), record),
-            );
+            let tag = self
+                .0
+                .seal_in_place_separate_tag(nonce, Aad::empty(), record);
+            let _ = black_box(tag);
         }
     }
 }

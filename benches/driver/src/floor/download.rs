@@ -10,7 +10,7 @@ use std::time::Instant;
 use anyhow::{Result, ensure};
 use clap::Args;
 
-use super::{Place, announce, joined, metered, read_all};
+use super::{ServerConfig, announce, joined, metered, read_all};
 use crate::pipeline::connect;
 
 /// The default of `max.partition.fetch.bytes`.
@@ -19,7 +19,7 @@ const RANGE_BYTES: usize = 1 << 20;
 #[derive(Args)]
 pub struct Options {
     #[command(flatten)]
-    place: Place,
+    config: ServerConfig,
     /// Address of an object store that accepts anonymous requests.
     #[arg(long)]
     store: String,
@@ -31,31 +31,41 @@ pub struct Options {
 }
 
 pub fn run(options: &Options) -> Result<()> {
-    let (listener, address) = options.place.listen(0)?;
-    let (ranges, started_at) = (options.object_bytes / RANGE_BYTES, Instant::now());
+    let (listener, address) = options.config.listen(0)?;
+    let ranges = options.object_bytes / RANGE_BYTES;
+
+    let started_at = Instant::now();
     thread::scope(|scope| {
         let server =
             scope.spawn(|| metered(&listener, |consumer| relay(options, ranges, consumer)));
         let work = read_all(&address, &[0], (ranges * RANGE_BYTES) as u64);
         let cpu = joined(server.join())?;
+
         work?.print("floor-download", started_at.elapsed(), cpu, None)
     })
 }
 
+/// Downloads one range at a time, and sends it in response to the consumer's next one-byte request.
 fn relay(options: &Options, ranges: usize, mut consumer: TcpStream) -> Result<()> {
     let Options { store, object, .. } = options;
-    let (mut responses, mut buffer) = (BufReader::new(connect(store)?), vec![0; RANGE_BYTES]);
+    let mut responses = BufReader::new(connect(store)?);
+    let mut buffer = vec![0; RANGE_BYTES];
+
     for first in (0..).step_by(RANGE_BYTES).take(ranges) {
         let last = first + RANGE_BYTES - 1;
         let request = format!(
             "GET /{object} HTTP/1.1\r\nHost: {store}\r\nRange: bytes={first}-{last}\r\n\r\n"
         );
         responses.get_mut().write_all(request.as_bytes())?;
+
+        // The head of an HTTP response ends with an empty line.
         let mut head = String::new();
         while responses.read_line(&mut head)? > "\r\n".len() {}
         ensure!(head.starts_with("HTTP/1.1 206"), "{object}: {head}");
+
         responses.read_exact(&mut buffer)?;
         black_box(crc_fast::crc32_iscsi(&buffer));
+
         consumer.read_exact(&mut [0])?;
         announce(&consumer, RANGE_BYTES)?;
         consumer.write_all(&buffer)?;

@@ -23,16 +23,17 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, bail};
+use bytes::BytesMut;
 use clap::Args;
 use nix::sys::sendfile::sendfile64;
 use nix::sys::socket::{MsgFlags, send, setsockopt, sockopt};
 
 use self::cipher::Cipher;
-use crate::frames::{self, FETCH};
+use crate::frames::{self, CORRELATION_ID_AT, FETCH_VERSION};
 use crate::histogram::Histogram;
 use crate::pipeline::{Pipeline, Responses, connect};
 use crate::process::{Cpu, Work};
-use crate::produce::Shape;
+use crate::produce::Workload;
 use crate::schedule::Schedule;
 
 const TOPIC: &str = "floor";
@@ -44,9 +45,11 @@ const RELAY_MAX_BYTES: i32 = 1 << 20;
 const RECEIVE_BYTES: usize = 256 << 10;
 /// Length, API key, API version and correlation id.
 const FRAME_HEAD_BYTES: usize = 12;
+/// Size of a response to a producer, after its length: the correlation id and four zero bytes.
+const ACK_BYTES: u32 = 8;
 
 #[derive(Args)]
-struct Place {
+struct ServerConfig {
     /// Directory for the file, on the same disk as the brokers' data, so that the file system and
     /// the page cache are the same.
     #[arg(long)]
@@ -62,15 +65,15 @@ struct Place {
 #[derive(Args)]
 pub struct ProduceOptions {
     #[command(flatten)]
-    place: Place,
+    config: ServerConfig,
     #[command(flatten)]
-    shape: Shape,
+    workload: Workload,
 }
 
 #[derive(Args)]
 pub struct ConsumeOptions {
     #[command(flatten)]
-    place: Place,
+    config: ServerConfig,
     /// Bytes to receive, and size of the file.
     #[arg(long, default_value_t = 1_000_000_000)]
     bytes: u64,
@@ -88,11 +91,13 @@ struct Appender<'a> {
     log: &'a File,
     frame_bytes: usize,
     buffer: Vec<u8>,
-    /// Number of bytes in the buffer that have been appended to the file (`done`) and received
-    /// (`received`).
-    done: usize,
+    /// Number of bytes at the start of the buffer that have been received.
     received: usize,
+    /// Number of those bytes that have been appended to the file.
+    appended: usize,
+    /// End of the file.
     position: u64,
+    /// Acknowledgements that have not been sent yet.
     responses: Vec<u8>,
     /// With TLS, one for each connection that the records pass.
     ciphers: Vec<Cipher>,
@@ -104,107 +109,118 @@ pub struct Scratch {
     pub file: File,
 }
 
+/// Measures the lower bound for a producer, or with `--end-to-end` for a producer and a consumer.
 pub fn produce(options: ProduceOptions) -> Result<()> {
-    let pipeline = options.shape.pipeline()?;
-    let mut frame = options.shape.frame(TOPIC)?;
-    Scratch::filled(&options.place.dir, pipeline.requests * frame.len() as u64)?;
-    let log = Scratch::new(&options.place.dir, 0)?;
+    let pipeline = options.workload.pipeline()?;
+    let mut frame = options.workload.frame(TOPIC)?;
+
+    warm_up_memory(&options.config.dir, pipeline.requests * frame.len() as u64)?;
+    let log = Scratch::new(&options.config.dir, 0)?;
+
     let started_at = Instant::now();
-    let (cpu, latencies) = if options.shape.end_to_end {
-        relayed(&options.place, &pipeline, &mut frame, &log.file)
+    let (cpu, latencies) = if options.workload.end_to_end {
+        run_with_consumer(&options.config, &pipeline, &mut frame, &log.file)?
     } else {
-        appended(&options.place, &pipeline, &mut frame, &log.file)
-    }?;
-    let work = options.shape.work(latencies);
+        run_producer(&options.config, &pipeline, &mut frame, &log.file)?
+    };
+
+    let work = options.workload.work(latencies);
     work.print("floor-produce", started_at.elapsed(), cpu, None)
 }
 
-fn appended(
-    place: &Place,
+/// Writes and deletes a file, so that the measurement does not pay for the first use of the memory.
+fn warm_up_memory(dir: &Path, bytes: u64) -> Result<()> {
+    Scratch::filled(dir, bytes).map(drop)
+}
+
+/// Returns the CPU time of the server and the latencies of the producer.
+fn run_producer(
+    config: &ServerConfig,
     pipeline: &Pipeline,
     frame: &mut [u8],
     log: &File,
 ) -> Result<(Cpu, Histogram)> {
-    let (listener, address) = place.listen(0)?;
+    let (listener, address) = config.listen(0)?;
     let frame_bytes = frame.len();
+    let serve = |stream| append_all(stream, config.appender(log, frame_bytes, 1)?);
+
     thread::scope(|scope| {
-        let server = scope.spawn(|| {
-            metered(&listener, |stream| {
-                append_all(stream, place.appender(log, frame_bytes, 1)?)
-            })
-        });
+        let server = scope.spawn(|| metered(&listener, serve));
         let stream = connect(&address)?;
-        let latencies = pipeline.run(&stream, frame, &pipeline.begin(), |_| Ok(()));
+        let latencies = pipeline.run(&stream, frame, &pipeline.schedule_from_now(), |_| Ok(()));
+
+        // The server returns when the connection closes.
         drop(stream);
-        Ok((joined(server.join())?, latencies?))
+        let cpu = joined(server.join())?;
+        Ok((cpu, latencies?))
     })
 }
 
 /// Runs a producer and a consumer at the same time. Returns the CPU time of the server and the
 /// latencies of the consumer.
-fn relayed(
-    place: &Place,
+fn run_with_consumer(
+    config: &ServerConfig,
     pipeline: &Pipeline,
     frame: &mut [u8],
     log: &File,
 ) -> Result<(Cpu, Histogram)> {
-    let (listener, address) = place.listen(frame.len())?;
+    let (listener, address) = config.listen(frame.len())?;
     let frame_bytes = frame.len();
-    let request = frames::fetch_request(TOPIC, 0, RELAY_MAX_BYTES);
-    let request = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
+    let request = fetch_frame(RELAY_MAX_BYTES)?;
     let serve = |producer| {
-        relay_all(
-            producer,
-            accept(&listener)?,
-            log,
-            frame_bytes,
-            request.len(),
-        )
+        let consumer = accept(&listener)?;
+        relay_all(producer, consumer, log, frame_bytes, request.len())
     };
+
     thread::scope(|scope| {
         let server = scope.spawn(|| metered(&listener, serve));
-        let (producer, consumer) = (connect(&address)?, connect(&address)?);
+        // The server tells the two clients apart by the order of their connections.
+        let producer = connect(&address)?;
+        let consumer = connect(&address)?;
+
         let batches = pipeline.requests;
         let follow =
             |schedule: &Schedule| read_relayed(&consumer, &request, schedule, batches, frame_bytes);
         let latencies = pipeline.run_followed(&producer, frame, |_| Ok(()), follow);
+
         drop(producer);
-        Ok((joined(server.join())?, latencies?))
+        let cpu = joined(server.join())?;
+        Ok((cpu, latencies?))
     })
 }
 
+/// Measures the lower bound for consumers. Each has its own thread and its own server thread.
 pub fn consume(options: ConsumeOptions) -> Result<()> {
-    let log = Scratch::filled(
-        &options.place.dir,
-        options.bytes.max(options.max_bytes as u64),
-    )?;
-    let (listener, address) = options.place.listen(0)?;
-    let request = frames::fetch_request(TOPIC, 0, i32::try_from(options.max_bytes)?);
-    let frame = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
-    let started_at = Instant::now();
-    let send = if options.place.tls {
+    let log_bytes = options.bytes.max(options.max_bytes as u64);
+    let log = Scratch::filled(&options.config.dir, log_bytes)?;
+    let (listener, address) = options.config.listen(0)?;
+    let frame = fetch_frame(i32::try_from(options.max_bytes)?)?;
+
+    let send = if options.config.tls {
         send_encrypted
     } else {
         send_all
     };
     let serve = |stream| send(stream, &log.file, frame.len(), options.max_bytes);
-    let (cpu, work) = thread::scope(|scope| {
-        let pairs: Vec<_> = (0..options.consumers)
-            .map(|_| {
-                let server = scope.spawn(|| metered(&listener, serve));
-                (
-                    server,
-                    scope.spawn(|| read_all(&address, &frame, options.bytes)),
-                )
-            })
-            .collect();
-        let (mut cpu, mut work) = (Cpu::default(), Work::default());
-        for (server, client) in pairs {
-            work.add(joined(client.join())?);
-            cpu = cpu.and(joined(server.join())?);
+
+    let started_at = Instant::now();
+    let mut cpu = Cpu::default();
+    let mut work = Work::default();
+    thread::scope(|scope| {
+        let mut threads = Vec::new();
+        for _ in 0..options.consumers {
+            let server = scope.spawn(|| metered(&listener, serve));
+            let client = scope.spawn(|| read_all(&address, &frame, options.bytes));
+            threads.push((server, client));
         }
-        Ok::<_, anyhow::Error>((cpu, work))
+
+        for (server, client) in threads {
+            work.add(joined(client.join())?);
+            cpu = cpu.plus(joined(server.join())?);
+        }
+        anyhow::Ok(())
     })?;
+
     work.print("floor-consume", started_at.elapsed(), cpu, None)
 }
 
@@ -213,36 +229,38 @@ pub fn consume(options: ConsumeOptions) -> Result<()> {
 pub fn catch_up(
     dir: &Path,
     max_bytes: i32,
-    begin_again: impl Fn() -> Result<()>,
+    before_next_pass: impl Fn() -> Result<()>,
     is_over: &AtomicBool,
 ) -> Result<Work> {
     let log = largest_segment(dir)?;
-    let place = Place {
+    let config = ServerConfig {
         dir: dir.to_owned(),
         tls: false,
         socket_buffer_bytes: SOCKET_BUFFER_BYTES,
     };
-    let (listener, address) = place.listen(0)?;
-    let request = frames::fetch_request(TOPIC, 0, max_bytes);
-    let frame = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
+    let (listener, address) = config.listen(0)?;
+    let frame = fetch_frame(max_bytes)?;
+
+    // The server sends only full responses, so a pass leaves out the rest of the file.
     let max_bytes = usize::try_from(max_bytes)?;
-    let round = (log.metadata()?.len() / max_bytes as u64).max(1) * max_bytes as u64;
+    let responses_per_pass = (log.metadata()?.len() / max_bytes as u64).max(1);
+    let pass_bytes = responses_per_pass * max_bytes as u64;
+    let serve = |stream| send_all(stream, &log, frame.len(), max_bytes);
+
     thread::scope(|scope| {
-        let server = scope.spawn(|| {
-            metered(&listener, |stream| {
-                send_all(stream, &log, frame.len(), max_bytes)
-            })
-        });
+        let server = scope.spawn(|| metered(&listener, serve));
         let mut stream = connect(&address)?;
-        let mut responses = Responses::of(&stream)?;
+        let mut responses = Responses::new(&stream)?;
+
         let mut work = Work::default();
         while !is_over.load(Ordering::Relaxed) {
             stream.write_all(&frame)?;
             work.bytes += responses.next()?.len() as u64;
-            if work.bytes.is_multiple_of(round) {
-                begin_again()?;
+            if work.bytes.is_multiple_of(pass_bytes) {
+                before_next_pass()?;
             }
         }
+
         stream.shutdown(Shutdown::Both)?;
         joined(server.join())?;
         Ok(work)
@@ -258,7 +276,9 @@ pub fn with_responder<T: Send>(
 ) -> Result<(Cpu, T)> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?.to_string();
-    let frame = [&u32::try_from(response.len())?.to_be_bytes()[..], response].concat();
+
+    let length = u32::try_from(response.len())?.to_be_bytes();
+    let frame = [&length[..], response].concat();
     let serve = |mut stream: TcpStream| {
         let mut request = vec![0; request_bytes];
         while stream.read_exact(&mut request).is_ok() {
@@ -266,11 +286,19 @@ pub fn with_responder<T: Send>(
         }
         Ok(())
     };
+
     thread::scope(|scope| {
         let server = scope.spawn(|| metered(&listener, serve));
-        let done = client(&address)?;
-        Ok((joined(server.join())?, done))
+        let result = client(&address)?;
+        let cpu = joined(server.join())?;
+        Ok((cpu, result))
     })
+}
+
+/// Returns an encoded Fetch request. The servers use only its size.
+fn fetch_frame(max_bytes: i32) -> Result<BytesMut> {
+    let request = frames::fetch_request(TOPIC, 0, max_bytes);
+    frames::request(FETCH_VERSION, 0, &frames::CLIENT_ID, &request)
 }
 
 fn largest_segment(dir: &Path) -> Result<File> {
@@ -279,8 +307,12 @@ fn largest_segment(dir: &Path) -> Result<File> {
         let path = entry?.path();
         let file = File::open(&path)?;
         let bytes = file.metadata()?.len();
-        let is_larger = largest.as_ref().is_none_or(|(most, _)| bytes > *most);
-        if path.extension().is_some_and(|extension| extension == "log") && is_larger {
+
+        let is_segment = path.extension().is_some_and(|extension| extension == "log");
+        let is_larger = largest
+            .as_ref()
+            .is_none_or(|(largest_bytes, _)| bytes > *largest_bytes);
+        if is_segment && is_larger {
             largest = Some((bytes, file));
         }
     }
@@ -290,9 +322,9 @@ fn largest_segment(dir: &Path) -> Result<File> {
 /// Serves one connection and returns the CPU time of this thread.
 fn metered(listener: &TcpListener, serve: impl Fn(TcpStream) -> Result<()>) -> Result<Cpu> {
     let stream = accept(listener)?;
-    let before = Cpu::of_this_thread()?;
+    let cpu_before = Cpu::of_this_thread()?;
     serve(stream)?;
-    Ok(Cpu::of_this_thread()?.since(before))
+    Ok(Cpu::of_this_thread()?.since(cpu_before))
 }
 
 fn accept(listener: &TcpListener) -> Result<TcpStream> {
@@ -320,18 +352,23 @@ fn relay_all(
 ) -> Result<()> {
     let mut appender = Appender::new(log, frame_bytes);
     let mut request = vec![0; request_bytes];
+
     while let Some(frames) = appender.receive(&mut producer)? {
         if frames.is_empty() {
             continue;
         }
+
         consumer.read_exact(&mut request)?;
         announce(&consumer, frames.len())?;
         consumer.write_all(frames)?;
+
         appender.respond(&mut producer)?;
     }
     Ok(())
 }
 
+/// Answers each request with the next `max_bytes` of the file, until the connection closes. Starts
+/// again when less than that is left.
 fn send_all(
     mut stream: TcpStream,
     log: &File,
@@ -341,24 +378,33 @@ fn send_all(
     let log_bytes = log.metadata()?.len();
     let mut request = vec![0; request_bytes];
     let mut position = 0;
+
     loop {
+        // Read the first byte separately, to tell a closed connection from a truncated request.
         if stream.read(&mut request[..1])? == 0 {
             return Ok(());
         }
         stream.read_exact(&mut request[1..])?;
+
         if position + max_bytes as u64 > log_bytes {
             position = 0;
         }
         announce(&stream, max_bytes)?;
-        let (mut at, mut left) = (i64::try_from(position)?, max_bytes);
-        while left > 0 {
-            match sendfile64(&stream, log, Some(&mut at), left)? {
-                0 => bail!("the file is shorter than it was"),
-                count => left -= count,
-            }
-        }
+        send_range(&stream, log, position, max_bytes)?;
         position += max_bytes as u64;
     }
+}
+
+fn send_range(stream: &TcpStream, log: &File, position: u64, bytes: usize) -> Result<()> {
+    let mut position = i64::try_from(position)?;
+    let mut remaining = bytes;
+    while remaining > 0 {
+        match sendfile64(stream, log, Some(&mut position), remaining)? {
+            0 => bail!("the file is shorter than it was"),
+            sent => remaining -= sent,
+        }
+    }
+    Ok(())
 }
 
 /// Like [`send_all`], but reads and encrypts the file in pieces that fit into the cache of the
@@ -370,15 +416,17 @@ fn send_encrypted(
     max_bytes: usize,
 ) -> Result<()> {
     const PIECE_BYTES: usize = 128 << 10;
-    let (cipher, mut request, mut buffer) =
-        (Cipher::new()?, vec![0; request_bytes], vec![0; PIECE_BYTES]);
-    for position in (0..=log.metadata()?.len() - max_bytes as u64)
-        .step_by(max_bytes)
-        .cycle()
-    {
+
+    let cipher = Cipher::new()?;
+    let mut request = vec![0; request_bytes];
+    let mut buffer = vec![0; PIECE_BYTES];
+
+    let last_position = log.metadata()?.len() - max_bytes as u64;
+    for position in (0..=last_position).step_by(max_bytes).cycle() {
         if stream.read_exact(&mut request).is_err() {
             break;
         }
+
         announce(&stream, max_bytes)?;
         for sent in (0..max_bytes).step_by(PIECE_BYTES) {
             let piece = &mut buffer[..PIECE_BYTES.min(max_bytes - sent)];
@@ -392,18 +440,17 @@ fn send_encrypted(
 
 /// Sends the length of a response with `MSG_MORE`, so that it does not become a separate packet.
 fn announce(stream: &TcpStream, bytes: usize) -> Result<()> {
-    let more = MsgFlags::from_bits_retain(nix::libc::MSG_MORE);
-    send(
-        stream.as_raw_fd(),
-        &u32::try_from(bytes)?.to_be_bytes(),
-        more,
-    )?;
+    let length = u32::try_from(bytes)?.to_be_bytes();
+    let flags = MsgFlags::from_bits_retain(nix::libc::MSG_MORE);
+    send(stream.as_raw_fd(), &length, flags)?;
     Ok(())
 }
 
+/// Sends the same request, one at a time, until `bytes` bytes have been received.
 fn read_all(address: &str, frame: &[u8], bytes: u64) -> Result<Work> {
     let mut stream = connect(address)?;
-    let mut responses = Responses::of(&stream)?;
+    let mut responses = Responses::new(&stream)?;
+
     let mut latencies = Histogram::default();
     let mut received = 0;
     while received < bytes {
@@ -412,6 +459,7 @@ fn read_all(address: &str, frame: &[u8], bytes: u64) -> Result<Work> {
         received += responses.next()?.len() as u64;
         latencies.record(started_at.elapsed());
     }
+
     Ok(Work {
         bytes: received,
         ..Work::timed(latencies)
@@ -427,33 +475,34 @@ fn read_relayed(
     batches: u64,
     batch_bytes: usize,
 ) -> Result<Histogram> {
-    let mut responses = Responses::of(stream)?;
+    let mut responses = Responses::new(stream)?;
+
     let mut latencies = Histogram::default();
     let mut received = 0;
     while latencies.count() < batches {
         stream.write_all(request)?;
         received += responses.next()?.len();
-        schedule.arrived(
-            (received / batch_bytes) as u64,
-            Instant::now(),
-            &mut latencies,
-        )?;
+
+        let received_batches = (received / batch_bytes) as u64;
+        schedule.arrived(received_batches, Instant::now(), &mut latencies)?;
     }
     Ok(latencies)
 }
 
-fn joined<T>(ended: thread::Result<Result<T>>) -> Result<T> {
-    ended.map_err(|_| anyhow!("a thread of the floor panicked"))?
+/// Returns the result of a thread, with a panic as an error.
+fn joined<T>(result: thread::Result<Result<T>>) -> Result<T> {
+    result.map_err(|_| anyhow!("a thread of the floor panicked"))?
 }
 
 impl<'a> Appender<'a> {
     fn new(log: &'a File, frame_bytes: usize) -> Self {
+        let buffered_frames = (RECEIVE_BYTES / frame_bytes).max(1);
         Self {
             log,
             frame_bytes,
-            buffer: vec![0; frame_bytes * (RECEIVE_BYTES / frame_bytes).max(1)],
-            done: 0,
+            buffer: vec![0; frame_bytes * buffered_frames],
             received: 0,
+            appended: 0,
             position: 0,
             responses: Vec::new(),
             ciphers: Vec::new(),
@@ -463,29 +512,42 @@ impl<'a> Appender<'a> {
     /// Receives once, appends the requests that are now complete, and returns them. Returns `None`
     /// if the connection is closed.
     fn receive(&mut self, stream: &mut TcpStream) -> Result<Option<&[u8]>> {
-        if self.done == self.buffer.len() {
-            (self.done, self.received) = (0, 0);
+        if self.appended == self.buffer.len() {
+            self.appended = 0;
+            self.received = 0;
         }
-        let count = stream.read(self.buffer.get_mut(self.received..).unwrap_or_default())?;
+
+        let free = self.buffer.get_mut(self.received..).unwrap_or_default();
+        let count = stream.read(free)?;
         if count == 0 {
             return Ok(None);
         }
+
         self.received += count;
-        let begin = self.done;
-        let whole = (self.received - begin) / self.frame_bytes * self.frame_bytes;
-        self.done += whole;
-        let frames = self.buffer.get_mut(begin..self.done).unwrap_or_default();
+
+        let start = self.appended;
+        let complete_frames = (self.received - start) / self.frame_bytes;
+        self.appended += complete_frames * self.frame_bytes;
+
+        let frames = self
+            .buffer
+            .get_mut(start..self.appended)
+            .unwrap_or_default();
         for frame in frames.chunks_exact_mut(self.frame_bytes) {
             let (head, body) = frame
                 .split_at_mut_checked(FRAME_HEAD_BYTES)
                 .context("a short frame")?;
-            self.ciphers.iter().for_each(|cipher| cipher.apply(body));
+            for cipher in &self.ciphers {
+                cipher.apply(body);
+            }
             black_box(crc_fast::crc32_iscsi(body));
+
             self.log.write_all_at(body, self.position)?;
             self.position += body.len() as u64;
-            self.responses.extend_from_slice(&8_u32.to_be_bytes());
-            self.responses
-                .extend_from_slice(head.get(8..).unwrap_or_default());
+
+            let correlation_id = head.get(CORRELATION_ID_AT..).unwrap_or_default();
+            self.responses.extend_from_slice(&ACK_BYTES.to_be_bytes());
+            self.responses.extend_from_slice(correlation_id);
             self.responses.extend_from_slice(&[0; 4]);
         }
         Ok(Some(frames))
@@ -499,20 +561,25 @@ impl<'a> Appender<'a> {
     }
 }
 
-impl Place {
+impl ServerConfig {
+    /// Returns an appender for records that pass this number of connections.
     fn appender<'a>(
         &self,
         log: &'a File,
         frame_bytes: usize,
         connections: usize,
     ) -> Result<Appender<'a>> {
-        let ciphers = (0..connections).filter(|_| self.tls).map(|_| Cipher::new());
-        Ok(Appender {
-            ciphers: ciphers.collect::<Result<_>>()?,
-            ..Appender::new(log, frame_bytes)
-        })
+        let mut appender = Appender::new(log, frame_bytes);
+        if self.tls {
+            for _ in 0..connections {
+                appender.ciphers.push(Cipher::new()?);
+            }
+        }
+        Ok(appender)
     }
 
+    /// Listens on a free local port, and returns its address too.
+    ///
     /// The socket buffer must hold a complete request. The kernel uses half of the buffer itself,
     /// and a sender whose receiver has no space left waits for a window update.
     fn listen(&self, request_bytes: usize) -> Result<(TcpListener, String)> {
@@ -523,6 +590,7 @@ impl Place {
             setsockopt(&listener, sockopt::RcvBuf, &buffer_bytes)?;
             setsockopt(&listener, sockopt::SndBuf, &buffer_bytes)?;
         }
+
         let address = listener.local_addr()?.to_string();
         Ok((listener, address))
     }
@@ -532,8 +600,7 @@ impl Scratch {
     /// Creates a scratch file. `number` distinguishes the files of one run.
     pub fn new(dir: &Path, number: usize) -> Result<Self> {
         let path = dir.join(format!("floor-{}-{number}", std::process::id()));
-        let mut options = File::options();
-        let file = options
+        let file = File::options()
             .read(true)
             .write(true)
             .create_new(true)
@@ -541,14 +608,16 @@ impl Scratch {
         Ok(Self { path, file })
     }
 
+    /// Creates a scratch file of this size.
     fn filled(dir: &Path, bytes: u64) -> Result<Self> {
         let scratch = Self::new(dir, 0)?;
+
         let chunk = vec![b'.'; 1 << 20];
-        let mut left = bytes;
-        while left > 0 {
-            let count = left.min(chunk.len() as u64) as usize;
+        let mut remaining = bytes;
+        while remaining > 0 {
+            let count = remaining.min(chunk.len() as u64) as usize;
             (&scratch.file).write_all(chunk.get(..count).unwrap_or_default())?;
-            left -= count as u64;
+            remaining -= count as u64;
         }
         Ok(scratch)
     }
@@ -566,20 +635,22 @@ mod tests {
 
     #[test]
     fn consumer_and_file_contain_every_batch() {
-        let place = Place {
+        let config = ServerConfig {
             dir: std::env::temp_dir(),
             tls: false,
             socket_buffer_bytes: SOCKET_BUFFER_BYTES,
         };
-        let log = Scratch::new(&place.dir, 0).unwrap();
-        let mut frame =
-            frames::request(4, 0, &frames::CLIENT_ID, &frames::fetch_request("t", 0, 1)).unwrap();
+        let log = Scratch::new(&config.dir, 0).unwrap();
+        let request = frames::fetch_request("t", 0, 1);
+        let mut frame = frames::request(4, 0, &frames::CLIENT_ID, &request).unwrap();
         let pipeline = Pipeline {
             requests: 300,
             in_flight: 300,
             rate: Some(100_000.0),
         };
-        let (_, latencies) = relayed(&place, &pipeline, &mut frame, &log.file).unwrap();
+
+        let (_, latencies) = run_with_consumer(&config, &pipeline, &mut frame, &log.file).unwrap();
+
         assert_eq!(latencies.count(), 300);
         let bytes = 300 * (frame.len() - FRAME_HEAD_BYTES) as u64;
         assert_eq!(log.file.metadata().unwrap().len(), bytes);
@@ -590,17 +661,19 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let log = Scratch::new(&std::env::temp_dir(), 1).unwrap();
-        let (mut producer, mut consumer) = (connect(&address).unwrap(), connect(&address).unwrap());
+        let mut producer = connect(&address).unwrap();
+        let mut consumer = connect(&address).unwrap();
+
         // Send two requests before the server reads, so that it receives both at once.
         producer.write_all(&[7; 2 * 40]).unwrap();
         producer.shutdown(Shutdown::Write).unwrap();
         consumer.write_all(&[1; 9]).unwrap();
-        let (from_producer, from_consumer) =
-            (accept(&listener).unwrap(), accept(&listener).unwrap());
+
+        let from_producer = accept(&listener).unwrap();
+        let from_consumer = accept(&listener).unwrap();
         relay_all(from_producer, from_consumer, &log.file, 40, 9).unwrap();
-        assert_eq!(
-            Responses::of(&consumer).unwrap().next().unwrap(),
-            [7; 2 * 40]
-        );
+
+        let mut responses = Responses::new(&consumer).unwrap();
+        assert_eq!(responses.next().unwrap(), [7; 2 * 40]);
     }
 }

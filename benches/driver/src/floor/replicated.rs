@@ -15,12 +15,14 @@ use std::thread;
 use anyhow::{Context, Result};
 use clap::Args;
 
-use super::{Appender, Place, ProduceOptions, Scratch, TOPIC, accept, joined, metered, send_all};
+use super::{
+    Appender, ProduceOptions, Scratch, ServerConfig, TOPIC, accept, fetch_frame, joined, metered,
+    send_all, warm_up_memory,
+};
 use crate::follower_catch_up;
-use crate::frames::{self, FETCH};
 use crate::pipeline::{Responses, connect};
 use crate::process::{Cpu, Meter, Processes, Work};
-use crate::produce::Shape;
+use crate::produce::Workload;
 
 const FOLLOWERS: usize = 2;
 /// Length, correlation id and an empty body, as written by [`Appender`].
@@ -31,7 +33,7 @@ const FETCH_MAX_BYTES: usize = 1 << 20;
 #[derive(Args)]
 pub struct ReplicaOptions {
     #[command(flatten)]
-    place: Place,
+    config: ServerConfig,
     /// Size of every request.
     #[arg(long)]
     frame_bytes: usize,
@@ -43,10 +45,10 @@ pub struct ReplicaOptions {
 #[derive(Args)]
 pub struct CatchUpOptions {
     #[command(flatten)]
-    place: Place,
+    config: ServerConfig,
     /// The unrelated traffic, which needs a rate.
     #[command(flatten)]
-    shape: Shape,
+    workload: Workload,
     /// Size of the file that is copied.
     #[arg(long)]
     missing_bytes: u64,
@@ -59,65 +61,71 @@ struct Replicas {
     leader: String,
 }
 
+/// Measures the lower bound for a producer whose records are written by three replicas.
 pub fn produce(options: ProduceOptions) -> Result<()> {
-    let pipeline = options.shape.pipeline()?;
-    let mut frame = options.shape.frame(TOPIC)?;
-    let written = pipeline.requests * frame.len() as u64;
-    drop(Scratch::filled(
-        &options.place.dir,
-        written * (FOLLOWERS + 1) as u64,
-    )?);
-    let replicas = Replicas::start(&options.place, frame.len())?;
+    let pipeline = options.workload.pipeline()?;
+    let mut frame = options.workload.frame(TOPIC)?;
+    let log_bytes = pipeline.requests * frame.len() as u64;
+    warm_up_memory(&options.config.dir, log_bytes * (FOLLOWERS + 1) as u64)?;
+
+    let replicas = Replicas::start(&options.config, frame.len())?;
     let stream = connect(&replicas.leader)?;
+
     let meter = replicas.meter()?;
-    let latencies = pipeline.run(&stream, &mut frame, &pipeline.begin(), |_| Ok(()))?;
-    meter.end("floor-replicated", options.shape.work(latencies))
+    let latencies = pipeline.run(&stream, &mut frame, &pipeline.schedule_from_now(), |_| {
+        Ok(())
+    })?;
+    meter.end("floor-replicated", options.workload.work(latencies))
 }
 
 /// Copies a file over a connection, as a follower does that was away, while the replicas serve
 /// unrelated traffic.
 pub fn catch_up(options: CatchUpOptions) -> Result<()> {
-    let dir = &options.place.dir;
-    let request = frames::fetch_request(TOPIC, 0, i32::try_from(FETCH_MAX_BYTES)?);
-    let request = frames::request(FETCH, 0, &frames::CLIENT_ID, &request)?;
-    drop(Scratch::filled(dir, 2 * options.missing_bytes)?);
-    let (old, copy) = (
-        Scratch::filled(dir, options.missing_bytes)?,
-        Scratch::new(dir, 1)?,
-    );
-    let (listener, address) = options.place.listen(0)?;
-    let pipeline = options.shape.pipeline()?;
-    let mut frame = options.shape.frame(TOPIC)?;
-    let replicas = Replicas::start(&options.place, frame.len())?;
+    let dir = &options.config.dir;
+    let request = fetch_frame(i32::try_from(FETCH_MAX_BYTES)?)?;
+    warm_up_memory(dir, 2 * options.missing_bytes)?;
+    let source = Scratch::filled(dir, options.missing_bytes)?;
+    let copy = Scratch::new(dir, 1)?;
+    let (listener, address) = options.config.listen(0)?;
+
+    let pipeline = options.workload.pipeline()?;
+    let mut frame = options.workload.frame(TOPIC)?;
+    let replicas = Replicas::start(&options.config, frame.len())?;
     let stream = connect(&replicas.leader)?;
+
     let meter = replicas.meter()?;
+    let serve = |stream| send_all(stream, &source.file, request.len(), FETCH_MAX_BYTES);
     let transfer = || {
-        let serve = |stream| send_all(stream, &old.file, request.len(), FETCH_MAX_BYTES);
         thread::scope(|scope| {
             let sender = scope.spawn(|| metered(&listener, serve));
-            let received = receive(&address, &request, options.missing_bytes, &copy.file)?;
-            Ok(received.and(joined(sender.join())?))
+            let receiver_cpu = receive(&address, &request, options.missing_bytes, &copy.file)?;
+            let sender_cpu = joined(sender.join())?;
+            Ok(receiver_cpu.plus(sender_cpu))
         })
     };
-    let (latencies, cpu, elapsed) =
-        follower_catch_up::beside(&pipeline, &stream, &mut frame, |_| Ok(()), transfer)?;
+    let measured = follower_catch_up::produce_during_transfer(
+        &pipeline,
+        &stream,
+        &mut frame,
+        |_| Ok(()),
+        transfer,
+    )?;
+
+    let transfer_cpu = measured.output;
+    let cpu = transfer_cpu.plus(meter.cpu()?);
     let work = Work {
         bytes: options.missing_bytes,
-        ..Work::timed(latencies)
+        ..Work::timed(measured.latencies)
     };
-    work.print(
-        "floor-follower-catch-up",
-        elapsed,
-        cpu.and(meter.cpu()?),
-        None,
-    )
+    work.print("floor-follower-catch-up", measured.elapsed, cpu, None)
 }
 
 /// Fetches `bytes` bytes and appends them to a file. Returns the CPU time of this thread.
 fn receive(address: &str, request: &[u8], bytes: u64, copy: &File) -> Result<Cpu> {
-    let before = Cpu::of_this_thread()?;
+    let cpu_before = Cpu::of_this_thread()?;
     let mut stream = connect(address)?;
-    let mut responses = Responses::of(&stream)?;
+    let mut responses = Responses::new(&stream)?;
+
     let mut position = 0;
     while position < bytes {
         stream.write_all(request)?;
@@ -126,24 +134,34 @@ fn receive(address: &str, request: &[u8], bytes: u64, copy: &File) -> Result<Cpu
         copy.write_all_at(records, position)?;
         position += records.len() as u64;
     }
-    Ok(Cpu::of_this_thread()?.since(before))
+
+    Ok(Cpu::of_this_thread()?.since(cpu_before))
 }
 
 /// Runs one replica for one connection. Prints its address first.
 pub fn replica(options: ReplicaOptions) -> Result<()> {
-    let followers = options.follower.iter().map(|address| connect(address));
-    let followers = followers.collect::<Result<Vec<_>>>()?;
-    let log = Scratch::new(&options.place.dir, 0)?;
+    let followers = options
+        .follower
+        .iter()
+        .map(|address| connect(address))
+        .collect::<Result<Vec<_>>>()?;
+
+    let log = Scratch::new(&options.config.dir, 0)?;
     // The process that started this one may kill it, so the file must not have a name.
     fs::remove_file(&log.path)?;
-    let (listener, address) = options.place.listen(0)?;
+
+    let (listener, address) = options.config.listen(0)?;
     println!("{address}");
+
+    let connections = 1 + followers.len();
     let appender = options
-        .place
-        .appender(&log.file, options.frame_bytes, 1 + followers.len())?;
-    append_replicated(accept(&listener)?, followers, appender)
+        .config
+        .appender(&log.file, options.frame_bytes, connections)?;
+    let producer = accept(&listener)?;
+    append_replicated(producer, followers, appender)
 }
 
+/// Appends requests and forwards them. Acknowledges them when all followers have done so.
 fn append_replicated(
     mut producer: TcpStream,
     mut followers: Vec<TcpStream>,
@@ -151,64 +169,74 @@ fn append_replicated(
 ) -> Result<()> {
     let frame_bytes = appender.frame_bytes;
     let mut responses = Vec::new();
+
     while let Some(frames) = appender.receive(&mut producer)? {
         for follower in &mut followers {
             follower.write_all(frames)?;
         }
+
         responses.resize(frames.len() / frame_bytes * RESPONSE_BYTES, 0);
         for follower in &mut followers {
             follower.read_exact(&mut responses)?;
         }
+
         appender.respond(&mut producer)?;
     }
     Ok(())
 }
 
 impl Replicas {
-    fn start(place: &Place, frame_bytes: usize) -> Result<Self> {
+    /// Starts the followers first, because the leader connects to them.
+    fn start(config: &ServerConfig, frame_bytes: usize) -> Result<Self> {
         let mut replicas = Self {
             processes: Vec::new(),
             leader: String::new(),
         };
+
         let mut followers = Vec::new();
         for _ in 0..FOLLOWERS {
-            followers.push(replicas.launch(place, frame_bytes, &[])?);
+            let address = replicas.launch(config, frame_bytes, &[])?;
+            followers.push(address);
         }
-        replicas.leader = replicas.launch(place, frame_bytes, &followers)?;
+        replicas.leader = replicas.launch(config, frame_bytes, &followers)?;
         Ok(replicas)
     }
 
     /// Starts a process and returns its address.
     fn launch(
         &mut self,
-        place: &Place,
+        config: &ServerConfig,
         frame_bytes: usize,
         followers: &[String],
     ) -> Result<String> {
         let mut command = Command::new(std::env::current_exe()?);
-        command.arg("floor-replica").arg("--dir").arg(&place.dir);
+        command.arg("floor-replica").arg("--dir").arg(&config.dir);
         command.arg(format!(
             "--socket-buffer-bytes={}",
-            place.socket_buffer_bytes
+            config.socket_buffer_bytes
         ));
         command.arg(format!("--frame-bytes={frame_bytes}"));
-        command.args(place.tls.then_some("--tls"));
-        command.args(
-            followers
-                .iter()
-                .map(|address| format!("--follower={address}")),
-        );
+        if config.tls {
+            command.arg("--tls");
+        }
+        for address in followers {
+            command.arg(format!("--follower={address}"));
+        }
+
+        // Keep the process before anything else can fail, so that `drop` kills it.
         let mut process = command.stdout(Stdio::piped()).spawn()?;
         let output = process.stdout.take();
         self.processes.push(process);
+
+        let output = output.context("no output")?;
         let mut address = String::new();
-        BufReader::new(output.context("no output")?).read_line(&mut address)?;
+        BufReader::new(output).read_line(&mut address)?;
         Ok(address.trim().to_owned())
     }
 
     fn meter(&self) -> Result<Meter> {
         let pids: Vec<_> = self.processes.iter().map(Child::id).collect();
-        Processes::new(&pids).begin()
+        Processes::new(&pids).start_meter()
     }
 }
 
@@ -235,25 +263,26 @@ mod tests {
         let listeners = [(); 3].map(|()| TcpListener::bind("127.0.0.1:0").unwrap());
         let dial =
             |number: usize| connect(&listeners[number].local_addr().unwrap().to_string()).unwrap();
+
         thread::scope(|scope| {
             // A failed assertion drops the producer, which ends the threads.
             let mut producer = dial(0);
             producer.write_all(&FRAME.repeat(3)).unwrap();
+
             let followers = vec![dial(1), dial(2)];
             for (number, followers) in [(0, followers), (1, Vec::new()), (2, Vec::new())] {
-                let (listener, log) = (&listeners[number], &logs[number].file);
+                let listener = &listeners[number];
+                let appender = Appender::new(&logs[number].file, FRAME.len());
                 scope.spawn(move || {
-                    append_replicated(
-                        accept(listener).unwrap(),
-                        followers,
-                        Appender::new(log, FRAME.len()),
-                    )
+                    append_replicated(accept(listener).unwrap(), followers, appender)
                 });
             }
-            let mut responses = Responses::of(&producer).unwrap();
+
+            let mut responses = Responses::new(&producer).unwrap();
             for _ in 0..3 {
                 assert_eq!(responses.next().unwrap(), [7, 7, 7, 7, 0, 0, 0, 0]);
             }
+
             for log in &logs {
                 let body = (FRAME.len() - super::super::FRAME_HEAD_BYTES) as u64;
                 assert_eq!(log.file.metadata().unwrap().len(), 3 * body);
