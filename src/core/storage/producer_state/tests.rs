@@ -38,13 +38,12 @@ fn end(
     let bytes = control::end_txn_marker(kind, producer_id, epoch, coordinator_epoch, 2000);
     let mut header = BatchHeader::parse(&bytes).unwrap();
     header.base_offset = offset;
-    (
-        header,
-        Some(Marker {
-            kind,
-            coordinator_epoch,
-        }),
-    )
+
+    let marker = Marker {
+        kind,
+        coordinator_epoch,
+    };
+    (header, Some(marker))
 }
 
 #[test]
@@ -55,9 +54,11 @@ fn the_last_five_batches_are_recognised() {
     }
     let check =
         |sequence, count| state.check(&data(99, 1, 0, sequence, count, false), None, CLIENT, true);
+
     assert_eq!(check(12, 2).unwrap().unwrap().first_offset(), 12);
     assert_eq!(check(4, 2).unwrap().unwrap().first_offset(), 4);
     assert_eq!(check(14, 1), Ok(None));
+
     // As in Kafka, the sixth batch back is out of order. A client with five requests in flight
     // never retries it.
     for (sequence, count) in [(12, 1), (15, 1), (2, 2)] {
@@ -81,6 +82,7 @@ fn duplicates_of_requests_to_the_previous_leader_are_detected() {
     };
     (0..7).for_each(|offset| write(offset, 3));
     (7..20).for_each(|offset| write(offset, 4));
+
     let known = |state: &ProducerState| {
         let is_known = |sequence: &i32| {
             state
@@ -98,6 +100,7 @@ fn new_epochs_fence_and_start_with_sequence_zero() {
     state.apply(&data(0, 1, 3, 7, 1, false), None);
     let check =
         |epoch, sequence| state.check(&data(1, 1, epoch, sequence, 1, false), None, CLIENT, true);
+
     assert!(matches!(
         check(2, 8),
         Err(ProducerError::InvalidEpoch { current: 3, .. })
@@ -108,6 +111,7 @@ fn new_epochs_fence_and_start_with_sequence_zero() {
     ));
     assert_eq!(check(4, 0), Ok(None));
     assert_eq!(check(3, 8), Ok(None));
+
     // An unknown producer may start with any sequence, because its records may have been deleted.
     assert_eq!(
         state.check(&data(1, 2, 5, 77, 1, false), None, CLIENT, true),
@@ -119,6 +123,7 @@ fn new_epochs_fence_and_start_with_sequence_zero() {
 fn sequences_wrap_and_are_still_recognised() {
     let mut state = ProducerState::default();
     state.apply(&data(0, 1, 0, i32::MAX - 1, 3, false), None);
+
     let retry = state
         .check(&data(9, 1, 0, i32::MAX - 1, 3, false), None, CLIENT, true)
         .unwrap();
@@ -145,6 +150,7 @@ fn transactions_hold_the_stable_offset_until_the_high_watermark_passes_their_mar
     let txn = state.aborted_by(&header, marker).unwrap();
     assert_eq!((txn.first_offset, txn.last_offset), (0, 10));
     assert_eq!(txn.last_stable_offset, 5);
+
     state.apply(&header, marker);
     assert_eq!(state.first_unstable_offset(), Some(0));
     state.on_high_watermark(10);
@@ -153,13 +159,9 @@ fn transactions_hold_the_stable_offset_until_the_high_watermark_passes_their_mar
     assert_eq!(state.first_unstable_offset(), Some(5));
 
     let (header, marker) = end(11, 2, 0, EndTxn::Abort, 4);
-    assert_eq!(
-        state
-            .aborted_by(&header, marker)
-            .unwrap()
-            .last_stable_offset,
-        12
-    );
+    let txn = state.aborted_by(&header, marker).unwrap();
+    assert_eq!(txn.last_stable_offset, 12);
+
     state.apply(&header, marker);
     state.on_high_watermark(12);
     assert_eq!(state.first_unstable_offset(), None);
@@ -173,10 +175,12 @@ fn markers_are_fenced_by_epoch_and_coordinator() {
         let (header, marker) = end(1, 1, epoch, EndTxn::Commit, coordinator);
         state.check(&header, marker, origin, true)
     };
+
     assert!(check(&state, 2, 0, TV1).is_err());
     assert!(check(&state, 3, 0, TV1).is_ok());
     assert!(check(&state, 3, 0, TV2).is_err());
     assert!(check(&state, 4, 0, TV2).is_ok());
+
     let (header, marker) = end(1, 1, 4, EndTxn::Commit, 7);
     state.apply(&header, marker);
     // The same marker from the same coordinator is a retry (KAFKA-19999); a marker from an older
@@ -186,17 +190,12 @@ fn markers_are_fenced_by_epoch_and_coordinator() {
         check(&state, 4, 6, TV2),
         Err(ProducerError::CoordinatorFenced { current: 7, .. })
     ));
+
     // The marker has raised the epoch, so the next transaction must start with sequence 0.
-    assert!(
-        state
-            .check(&data(2, 1, 4, 1, 1, true), None, CLIENT, true)
-            .is_err()
-    );
-    assert!(
-        state
-            .check(&data(2, 1, 4, 0, 1, true), None, CLIENT, true)
-            .is_ok()
-    );
+    let check_sequence =
+        |sequence| state.check(&data(2, 1, 4, sequence, 1, true), None, CLIENT, true);
+    assert!(check_sequence(1).is_err());
+    assert!(check_sequence(0).is_ok());
 }
 
 #[test]
@@ -204,6 +203,7 @@ fn silent_producers_expire_unless_a_transaction_is_open() {
     let mut state = ProducerState::default();
     state.apply(&data(0, 1, 0, 0, 1, false), None);
     state.apply(&data(1, 2, 0, 0, 1, true), None);
+
     assert_eq!(state.expire(1999, 1000), 0);
     assert_eq!(state.expire(2000, 1000), 1);
     assert!(state.get(1).is_none() && state.get(2).is_some());
@@ -214,6 +214,7 @@ fn the_snapshot_is_kafkas_byte_for_byte() {
     let golden = include_bytes!("../../../../tests/golden/storage/producers.snapshot");
     let state = ProducerState::from_snapshot(golden, 13).unwrap();
     assert_eq!(state.to_snapshot(), golden);
+
     assert_eq!(state.first_unstable_offset(), Some(12));
     let third = state.get(9).unwrap();
     assert_eq!((third.epoch, third.last_sequence()), (0, 0));

@@ -25,14 +25,9 @@ pub(super) fn tiered() -> Arc<LogConfig> {
 
 /// Appends the batch of an idempotent producer. Each leader epoch has ten of them.
 fn write(log: &Log, sequence: i32) -> Appended {
-    committed(
-        log,
-        produce(
-            log,
-            built(idempotent(PRODUCER, 0, sequence), 1000, &["0123456789"]),
-            sequence / 10,
-        ),
-    )
+    let batch = built(idempotent(PRODUCER, 0, sequence), 1000, &["0123456789"]);
+    let leader_epoch = sequence / 10;
+    committed(log, produce(log, batch, leader_epoch))
 }
 
 fn filled(disk: Disk) -> Arc<Log> {
@@ -48,6 +43,7 @@ fn delete_all_local_records(log: &Log) {
     log.apply_retention(2000).unwrap();
 }
 
+/// Checks that the log still knows the offsets, leader epochs and producer of its remote records.
 fn assert_has_prefix(log: &Log) {
     assert_eq!((log.log_start_offset(), log.local_start_offset()), (0, END));
     assert_eq!(
@@ -67,15 +63,20 @@ fn local_retention_deletes_only_copied_segments() {
         END,
         "the active segment is rolled"
     );
+
     let second = log.segments()[1].base_offset();
+
+    // A tiered end counts only if it was determined for the current number of truncations.
     log.set_tiered_end(second + 1, log.truncations() + 1);
     assert_eq!(log.apply_retention(2000).unwrap(), 0);
+
     log.set_tiered_end(second + 1, log.truncations());
     assert_eq!(log.apply_retention(2000).unwrap(), 1);
     assert_eq!(
         (log.log_start_offset(), log.local_start_offset()),
         (0, second)
     );
+
     let read = |offset| log.read(&ReadOptions::new(offset, 100, ReadBound::LogEnd));
     assert!(matches!(read(second - 1), Err(ReadError::Tiered)));
     log.delete_records_before(1).unwrap();
@@ -88,6 +89,7 @@ fn epochs_and_producers_of_remote_records_survive_a_power_failure() {
     let dir = tempfile::tempdir().unwrap();
     let twin = Arc::new(Twin::default());
     delete_all_local_records(&filled(Disk::with_faults(dir.path(), twin.clone())));
+
     let remains = twin.remains(dir.path(), 0);
     assert_has_prefix(&open(remains.path(), &tiered(), Checkpointed::NOTHING));
 }
@@ -98,11 +100,13 @@ fn a_lost_snapshot_is_rebuilt_before_its_records_are_deleted() {
         let dir = tempfile::tempdir().unwrap();
         let log = filled(Disk::new(dir.path()));
         log.apply_retention(2000).unwrap();
+
         let snapshot = log.path().join(format!("{END:020}.snapshot"));
         std::fs::remove_file(&snapshot).unwrap();
         if is_damaged {
             std::fs::write(&snapshot, [1; 10]).unwrap();
         }
+
         delete_all_local_records(&log);
         assert_has_prefix(&open(dir.path(), &tiered(), Checkpointed::NOTHING));
     }
@@ -115,6 +119,7 @@ fn without_copies_local_segments_expire_after_the_remote_ones() {
     let second = log.segments()[1].base_offset();
     log.set_tiered_end(second, log.truncations());
     log.apply_retention(2000).unwrap();
+
     let remote = tiered().remote.map(|remote| RemoteConfig {
         is_copy_disabled: true,
         ..remote
@@ -128,6 +133,7 @@ fn without_copies_local_segments_expire_after_the_remote_ones() {
         (log.apply_retention(2000).unwrap(), log.log_start_offset()),
         (0, 0)
     );
+
     log.delete_records_before(second).unwrap();
     log.apply_retention(2000).unwrap();
     assert_eq!(log.log_start_offset(), END);
@@ -138,6 +144,7 @@ fn a_truncation_into_remote_records_restarts_at_the_log_start() {
     let dir = tempfile::tempdir().unwrap();
     let log = filled(Disk::new(dir.path()));
     delete_all_local_records(&log);
+
     log.truncate_to(15).unwrap();
     assert_eq!(
         (
@@ -154,6 +161,7 @@ fn a_rebuild_of_the_epochs_keeps_those_of_remote_records() {
     let dir = tempfile::tempdir().unwrap();
     let log = filled(Disk::new(dir.path()));
     delete_all_local_records(&log);
+
     log.rebuild_epochs(&log.epoch_entries()).unwrap();
     assert_has_prefix(&log);
 }
@@ -164,6 +172,7 @@ fn a_restart_after_remote_records_is_atomic() {
     let source = filled(Disk::new(source.path()));
     delete_all_local_records(&source);
     let prefix = source.prefix_before(END).unwrap();
+
     for allowed in 0.. {
         let dir = tempfile::tempdir().unwrap();
         let faults = FailFrom::new(io::ErrorKind::Other, false);
@@ -175,8 +184,10 @@ fn a_restart_after_remote_records_is_atomic() {
         )
         .unwrap();
         write(&log, 0).unwrap();
+
         faults.allow(allowed);
         let is_done = log.restart_after(0, &prefix).is_ok() && !faults.has_failed();
+
         let log = open(dir.path(), &tiered(), Checkpointed::NOTHING);
         assert!(
             log.damaged_ranges().is_empty() && log.log_start_offset() == 0,
@@ -185,6 +196,7 @@ fn a_restart_after_remote_records_is_atomic() {
         if is_done || log.log_end_offset() > 1 {
             assert_has_prefix(&log);
         }
+
         if is_done {
             return;
         }

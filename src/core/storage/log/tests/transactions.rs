@@ -4,6 +4,8 @@ use super::*;
 use crate::batch::control::EndTxn;
 use crate::producer_state::TransactionStart;
 
+/// Appends and commits the batch of an idempotent producer. With `txn`, the batch is transactional
+/// and is verified first.
 pub(super) fn data(
     bench: &Bench,
     id: i64,
@@ -16,6 +18,7 @@ pub(super) fn data(
         let batch = built(idempotent(id, epoch, sequence), 1000, values);
         return committed(&bench.log, produce(&bench.log, batch, 0));
     }
+
     let start = TransactionStart {
         producer_id: id,
         producer_epoch: epoch,
@@ -24,6 +27,7 @@ pub(super) fn data(
     };
     let guard = bench.log.start_verification(&start, 1000)?;
     let origin = guard.map_or(AppendOrigin::Client, AppendOrigin::VerifiedClient);
+
     let batch = built(transactional(id, epoch, sequence), 1000, values);
     committed(
         &bench.log,
@@ -45,6 +49,7 @@ fn duplicate_batches_are_written_once_even_after_a_restart() {
     for sequence in 0..20 {
         data(&bench, 7, 0, sequence, &["0123456789"], false).unwrap();
     }
+
     let again = data(&bench, 7, 0, 18, &["0123456789"], false).unwrap();
     assert!(again.duplicate);
     assert_eq!((again.first_offset, bench.log.log_end_offset()), (18, 20));
@@ -52,15 +57,14 @@ fn duplicate_batches_are_written_once_even_after_a_restart() {
         data(&bench, 7, 0, 25, &["x"], false),
         Err(AppendError::OutOfOrderSequence(_))
     ));
+
     for restart in [Bench::restart_cleanly, Bench::restart_after_kill] {
         restart(&mut bench);
-        assert!(
-            data(&bench, 7, 0, 19, &["0123456789"], false)
-                .unwrap()
-                .duplicate
-        );
+        let retry = data(&bench, 7, 0, 19, &["0123456789"], false).unwrap();
+        assert!(retry.duplicate);
         assert!(data(&bench, 7, 0, 25, &["x"], false).is_err());
     }
+
     assert!(!data(&bench, 7, 0, 20, &["x"], false).unwrap().duplicate);
 }
 
@@ -73,12 +77,15 @@ fn read_committed_returns_stable_records_and_aborted_transactions() {
         (bench.log.last_stable_offset(), bench.log.high_watermark()),
         (0, 3)
     );
+
     end(&bench, 1, 1, EndTxn::Abort);
     assert_eq!(bench.log.last_stable_offset(), 2);
     end(&bench, 2, 1, EndTxn::Commit);
     assert_eq!(bench.log.last_stable_offset(), 5);
+
     data(&bench, 3, 0, 0, &["c0"], true).unwrap();
     assert_eq!(bench.log.last_stable_offset(), 5);
+
     for restart in [Bench::restart_cleanly, Bench::restart_after_kill] {
         let read = bench
             .log
@@ -89,8 +96,10 @@ fn read_committed_returns_stable_records_and_aborted_transactions() {
             first_offset: 0,
         }];
         assert_eq!(read.aborted, Some(aborted));
+
         let seen = read_from(&bench.log, 0, 1000, ReadBound::LastStable);
         assert_eq!(seen.last().unwrap().0, 4);
+
         restart(&mut bench);
         bench.log.raise_high_watermark(6);
         assert_eq!(bench.log.last_stable_offset(), 5);
@@ -113,6 +122,7 @@ fn an_abort_in_a_later_segment_is_found_and_rebuilt() {
     }
     end(&bench, 1, 1, EndTxn::Abort);
     assert!(bench.log.segments().len() > 3);
+
     let aborted = |bench: &Bench| {
         bench
             .log
@@ -126,9 +136,11 @@ fn an_abort_in_a_later_segment_is_found_and_rebuilt() {
         first_offset: 0,
     }];
     assert_eq!(aborted(&bench), expected);
+
     let last = bench.log.segments().last().unwrap().base_offset();
     let index = bench.file(&format!("{last:020}.txnindex"));
     let before = std::fs::read(&index).unwrap();
+
     // Without producer snapshots and transaction indexes, recovery must read all segments, not only
     // the last one.
     bench.log.flush().unwrap();
@@ -136,6 +148,7 @@ fn an_abort_in_a_later_segment_is_found_and_rebuilt() {
         let _ = std::fs::remove_file(bench.file(&format!("{base:020}.snapshot")));
     }
     std::fs::remove_file(&index).unwrap();
+
     bench.restart_after_kill();
     assert_eq!(std::fs::read(&index).unwrap(), before);
     assert_eq!(aborted(&bench), expected);
@@ -145,6 +158,7 @@ fn an_abort_in_a_later_segment_is_found_and_rebuilt() {
 fn fenced_producers_get_an_error() {
     let bench = Bench::new(small());
     data(&bench, 1, 3, 0, &["x"], true).unwrap();
+
     assert!(matches!(
         data(&bench, 1, 2, 1, &["x"], true),
         Err(AppendError::InvalidProducerEpoch(_))
@@ -153,6 +167,7 @@ fn fenced_producers_get_an_error() {
         data(&bench, 1, 3, 1, &["x"], false),
         Err(AppendError::InvalidTxnState(_))
     ));
+
     end(&bench, 1, 4, EndTxn::Commit);
     data(&bench, 1, 4, 0, &["x"], true).unwrap();
 }
@@ -176,6 +191,8 @@ fn producers_with_old_timestamps_survive_a_restart() {
 fn silent_producers_are_forgotten() {
     let bench = Bench::new(small());
     data(&bench, 1, 0, 0, &["x"], false).unwrap();
+
+    // By default, a producer expires after one day.
     assert_eq!(bench.log.expire_producers(1000 + 86_399_999), 0);
     assert_eq!(bench.log.expire_producers(1000 + 86_400_000), 1);
 }
@@ -186,6 +203,7 @@ fn truncating_a_marker_reopens_the_transaction() {
     data(&bench, 1, 0, 0, &["a0", "a1"], true).unwrap();
     end(&bench, 1, 1, EndTxn::Abort);
     data(&bench, 1, 1, 0, &["b0"], true).unwrap();
+
     bench.log.truncate_to(2).unwrap();
     let open: Vec<(i16, i64)> = bench
         .log
@@ -196,6 +214,7 @@ fn truncating_a_marker_reopens_the_transaction() {
     assert_eq!(open, [(0, 0)]);
     assert_eq!(bench.log.last_stable_offset(), 0);
     assert_eq!(bench.log.aborted_transactions(0, 100).unwrap(), []);
+
     end(&bench, 1, 1, EndTxn::Commit);
     assert_eq!(bench.log.last_stable_offset(), 3);
 }
@@ -207,14 +226,17 @@ fn transactions_remain_open_after_delete_records() {
     for sequence in 0..20 {
         data(&bench, 9, 0, sequence, &["0123456789"], false).unwrap();
     }
+
     bench.log.delete_records_before(10).unwrap();
     bench.log.apply_retention(2000).unwrap();
     // The open transaction starts below the log start offset, so the last stable offset stays at
     // the log start offset until the transaction ends.
     assert_eq!(bench.log.last_stable_offset(), 10);
+
     bench.restart_cleanly();
     bench.log.raise_high_watermark(22);
     assert_eq!(bench.log.last_stable_offset(), 10);
+
     end(&bench, 1, 1, EndTxn::Abort);
     assert_eq!(bench.log.last_stable_offset(), 23);
     let aborted = bench.log.aborted_transactions(10, 23).unwrap();
@@ -250,11 +272,8 @@ fn a_retry_is_recognized_after_its_batch_is_deleted() {
 
             restart(&mut bench);
 
-            assert!(
-                data(&bench, 7, 0, 0, &["deleted"], false)
-                    .unwrap()
-                    .duplicate
-            );
+            let retry = data(&bench, 7, 0, 0, &["deleted"], false).unwrap();
+            assert!(retry.duplicate);
             assert!(data(&bench, 9, 0, 0, &["active"], false).unwrap().duplicate);
 
             // The open transaction has no records left.

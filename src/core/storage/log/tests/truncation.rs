@@ -19,6 +19,7 @@ fn damaged(between_segments: bool) -> (Bench, DamagedRange) {
             bytes[170] ^= 1
         }
     });
+
     bench.restart(Checkpointed::NOTHING);
     let range = bench.log.damaged_ranges()[0];
     (bench, range)
@@ -30,21 +31,24 @@ fn damage_is_forgotten_with_the_records_around_it() {
         for beside in [-3, -2, -1, 0, 1, 2, 3] {
             let (bench, range) = damaged(between_segments);
             let wanted = range.first_offset + beside;
+
             bench.log.truncate_to(wanted).unwrap();
             let end = bench.log.log_end_offset();
-            let is_behind = wanted >= range.next_offset;
+            let keeps_damage = wanted >= range.next_offset;
             assert_eq!(
                 bench.log.damaged_ranges().len(),
-                usize::from(is_behind),
+                usize::from(keeps_damage),
                 "{range:?} {wanted}"
             );
-            if is_behind {
+            if keeps_damage {
                 continue;
             }
             assert!(
                 end <= wanted && end <= range.first_offset,
                 "{range:?} {wanted} {end}"
             );
+
+            // New records take the offsets of the damaged range, and all of them must be readable.
             for i in 0..30 {
                 bench.append(100 + i, &["another", "c"]);
             }
@@ -70,6 +74,7 @@ fn follow(log: &Log) -> BTreeMap<i64, String> {
             let mut batch = batch_of(n, &[&value, &value]);
             batch.assign_offsets(end, epoch);
             let bytes = [batch.header_bytes().as_slice(), &batch.body].concat();
+
             let appended = log.append_as_follower(&bytes, epoch, n);
             if appended.is_ok() || log.is_offline() {
                 taken.extend([(end, value.clone()), (end + 1, value)]);
@@ -78,6 +83,7 @@ fn follow(log: &Log) -> BTreeMap<i64, String> {
                 return taken;
             }
         }
+
         let _ = log.flush();
         let _ = log.truncate_to(cut_to);
         if log.is_offline() {
@@ -87,12 +93,14 @@ fn follow(log: &Log) -> BTreeMap<i64, String> {
     taken
 }
 
+/// Checks that the log is undamaged, has no holes, and contains the values that `follow` returned.
 fn check(log: &Log, taken: &BTreeMap<i64, String>, fault: i64) {
     assert!(
         log.damaged_ranges().is_empty(),
         "fault {fault}: {:?}",
         log.damaged_ranges()
     );
+
     let found = read_from(log, 0, 400, ReadBound::LogEnd);
     for (expected, (offset, value)) in (0..).zip(&found) {
         assert_eq!(
@@ -104,6 +112,8 @@ fn check(log: &Log, taken: &BTreeMap<i64, String>, fault: i64) {
     assert_eq!(found.len() as i64, log.log_end_offset(), "fault {fault}");
 }
 
+/// Runs `follow` on a disk that fails with `kind` after more and more operations, until a run
+/// completes without a failure.
 fn run(kind: io::ErrorKind) {
     let is_full = kind == io::ErrorKind::StorageFull;
     for n in (0..).step_by(campaign_size(7, 1)) {
@@ -114,17 +124,20 @@ fn run(kind: io::ErrorKind) {
             faults.clone()
         };
         let Bench { log, dir, .. } = Bench::with_faults(small(), disk);
+
         faults.allow(n);
         let taken = follow(&log);
         if !log.is_offline() {
             check(&log, &taken, n);
         }
+
         let recovery_point = log.recovery_checkpoint();
         drop(log);
         for recovery_point in [0, recovery_point] {
             let known = synced_to(recovery_point);
             check(&open(dir.path(), &Arc::new(small()), known), &taken, n);
         }
+
         if !faults.has_failed() {
             assert!(n > 30, "there is too little to fail: {n}");
             return;

@@ -46,6 +46,7 @@ pub(super) fn live(log: &Log) -> Result<(), AppendError> {
             data(log, 9, round / 3, 0)?;
         }
         data(log, 0, round, 2)?;
+
         for producer_id in [2, 0, 3, 1] {
             let kind = match (i64::from(round) + producer_id) % 2 {
                 0 => EndTxn::Commit,
@@ -56,11 +57,13 @@ pub(super) fn live(log: &Log) -> Result<(), AppendError> {
         if round % 3 == 2 {
             end(log, 9, round / 3 + 1, EndTxn::Abort)?;
         }
+
         log.raise_high_watermark(log.log_end_offset());
         if round % 2 == 1 {
             log.flush()?;
         }
     }
+
     log.close()?;
     Ok(())
 }
@@ -74,6 +77,7 @@ fn state_from_batches(log: &Log) -> (ProducerState, Vec<AbortedTxn>) {
         let bytes = std::fs::read(segment.log().path()).unwrap_or_default();
         let file = tempfile::tempfile().unwrap();
         std::os::unix::fs::FileExt::write_all_at(&file, &bytes, 0).unwrap();
+
         let mut walk = BatchIter::batches(&file, 0, bytes.len() as u64);
         while let Some(Ok((positioned, batch))) = walk.next_complete() {
             let batch::AnyBatch::Current(header) = positioned.batch else {
@@ -82,15 +86,15 @@ fn state_from_batches(log: &Log) -> (ProducerState, Vec<AbortedTxn>) {
             aborted.extend(replay::apply_batch(&mut state, &header, batch));
         }
     }
+
     (state, aborted)
 }
 
 pub(super) fn in_the_indexes(log: &Log) -> Vec<AbortedTxn> {
-    let segments = log.segments();
-    let entries = segments
+    log.segments()
         .iter()
-        .flat_map(|segment| segment.txn_index().entries().unwrap());
-    entries.collect()
+        .flat_map(|segment| segment.txn_index().entries().unwrap())
+        .collect()
 }
 
 fn summaries(state: &ProducerState) -> Vec<ProducerSummary> {
@@ -99,6 +103,7 @@ fn summaries(state: &ProducerState) -> Vec<ProducerSummary> {
     all
 }
 
+/// Reopens the log and compares its transaction state with the state that its batches imply.
 fn check(dir: &Path, clean: bool, n: i64) {
     let known = Checkpointed {
         clean_shutdown: clean,
@@ -107,6 +112,7 @@ fn check(dir: &Path, clean: bool, n: i64) {
     let log = open(dir, &config(), known);
     let end = log.log_end_offset();
     log.raise_high_watermark(end);
+
     let (mut expected, aborted) = state_from_batches(&log);
     expected.on_high_watermark(end);
     assert_eq!(
@@ -117,6 +123,7 @@ fn check(dir: &Path, clean: bool, n: i64) {
     assert_eq!(in_the_indexes(&log), aborted, "after {n} changes");
     let stable = expected.first_unstable_offset().unwrap_or(end);
     assert_eq!(log.last_stable_offset(), stable, "after {n} changes");
+
     // When all open transactions are completed, the last stable offset must reach the log end
     // offset.
     let open: Vec<ProducerEntry> = expected.entries().cloned().collect();
@@ -144,6 +151,7 @@ fn transactions_survive_a_crash_at_any_disk_operation() {
             // After a clean shutdown, the log is opened without recovery.
             return check(dir.path(), true, n);
         }
+
         check(dir.path(), false, n);
     }
 }

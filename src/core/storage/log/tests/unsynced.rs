@@ -5,6 +5,7 @@ use super::transactions::{data, end};
 use super::*;
 use crate::batch::control::EndTxn;
 
+/// Restarts the log as the only replica of its partition, which drops unsynced damage.
 fn restart_alone(bench: &mut Bench, known: Checkpointed) {
     bench.restart(known);
     bench
@@ -21,8 +22,13 @@ fn zero_batch(bench: &Bench, base: i64, index: usize) {
                 .unwrap()
                 .size_bytes()
         };
-        let start = (0..index).fold(0, |position, _| position + size_at(position));
+
+        let mut start = 0;
+        for _ in 0..index {
+            start += size_at(start);
+        }
         let end = start + size_at(start);
+
         bytes[start..end].fill(0);
     });
 }
@@ -32,11 +38,11 @@ fn aborted(log: &Log) -> Vec<i64> {
     log.raise_high_watermark(log.log_end_offset());
     assert_eq!(log.last_stable_offset(), log.log_end_offset());
 
-    let segments = log.segments();
-    let entries = segments
+    log.segments()
         .iter()
-        .flat_map(|segment| segment.txn_index().entries().unwrap());
-    entries.map(|txn| txn.first_offset).collect()
+        .flat_map(|segment| segment.txn_index().entries().unwrap())
+        .map(|txn| txn.first_offset)
+        .collect()
 }
 
 #[test]
@@ -52,6 +58,7 @@ fn the_log_is_truncated_at_a_hole_and_the_quarantine_keeps_the_rest() {
         (hole, 0)
     );
     assert_eq!(bench.log.disk().quarantined_files().len(), bases.len() - 2);
+
     bench.append(99, &["next"]);
     bench.restart_cleanly();
     assert_eq!(
@@ -188,6 +195,7 @@ fn a_transaction_whose_marker_is_dropped_is_aborted() {
         restart_alone(&mut bench, Checkpointed::NOTHING);
 
         assert_eq!(aborted(&bench.log), [0]);
+
         data(&bench, 7, 2, 0, &["third"], true).unwrap();
         end(&bench, 7, 3, EndTxn::Commit);
         assert_eq!(aborted(&bench.log), [0]);
@@ -273,6 +281,7 @@ fn a_hole_that_grows_into_synced_records_is_not_unsynced() {
             bytes[index * size..(index + 1) * size].fill(0);
         });
     };
+
     zero(&bench, 1);
     bench.restart(Checkpointed::NOTHING);
     bench.restart_cleanly();
@@ -290,6 +299,7 @@ fn restored_copy(change: impl Fn(&mut Vec<u8>, usize)) -> Bench {
     for _ in 0..3 {
         bench.append(0, &["a value that is longer than the removed bytes"]);
     }
+
     bench.log.flush().unwrap();
     mutate(&bench, 0, |bytes| {
         let last = bytes.len() / 3 * 2;
@@ -338,6 +348,7 @@ fn a_crash_does_not_turn_a_known_loss_of_synced_records_into_an_unsynced_one() {
             bench.append(0, &["value"]);
         }
         bench.log.close().unwrap();
+
         mutate(&bench, 0, |bytes| {
             bytes.truncate(bytes.len() / 3 * 2 + partial_bytes)
         });

@@ -85,6 +85,7 @@ fn kip_890_a_batch_that_is_late_by_one_transaction_opens_none() {
     let producer = Producer::new(false);
     producer.send(0, 0, producer.verify(0, 0)).unwrap();
     producer.end(0, 1).unwrap();
+
     assert!(is_unverified(&producer.send(0, 1, None)));
     assert!(producer.is_stable());
 }
@@ -97,10 +98,12 @@ fn kip_890_a_response_that_was_overtaken_by_the_marker_proves_nothing() {
     let overtaken = producer.verify(0, 0);
     producer.end(0, 1).unwrap();
     assert!(is_unverified(&producer.send(0, 0, overtaken)));
+
     let fresh = producer.verify(0, 0);
     assert_ne!(fresh, overtaken);
     assert!(is_unverified(&producer.send(0, 0, overtaken)));
     producer.send(0, 0, fresh).unwrap();
+
     // A guard is valid for one transaction only.
     producer.end(0, 1).unwrap();
     assert!(is_unverified(&producer.send(0, 1, fresh)));
@@ -114,12 +117,14 @@ fn kip_890_markers_fence_delayed_batches() {
     let producer = Producer::new(true);
     producer.send(0, 0, producer.verify(0, 0)).unwrap();
     producer.end(1, 1).unwrap();
+
     let late = producer.send(0, 1, None);
     assert!(matches!(late, Err(AppendError::InvalidProducerEpoch(_))));
     assert!(matches!(
         producer.try_verify(0, 1),
         Err(AppendError::InvalidProducerEpoch(_))
     ));
+
     producer.send(1, 0, producer.verify(1, 0)).unwrap();
 }
 
@@ -130,6 +135,7 @@ fn kip_890_markers_fence_delayed_batches() {
 fn kip_890_the_next_transaction_may_be_verified_before_the_marker_of_the_one_before() {
     let producer = Producer::new(true);
     producer.send(0, 0, producer.verify(0, 0)).unwrap();
+
     let next = producer.verify(1, 0);
     assert!(next.is_some());
     producer.end(1, 1).unwrap();
@@ -144,11 +150,13 @@ fn delayed_markers_do_not_end_later_transactions() {
     producer.send(0, 0, producer.verify(0, 0)).unwrap();
     producer.end(1, 1).unwrap();
     producer.send(1, 0, producer.verify(1, 0)).unwrap();
+
     assert!(matches!(
         producer.end(1, 1),
         Err(AppendError::InvalidProducerEpoch(_))
     ));
     assert!(!producer.is_stable());
+
     producer.end(2, 1).unwrap();
     assert!(producer.is_stable());
 }
@@ -159,21 +167,17 @@ fn delayed_markers_do_not_end_later_transactions() {
 fn kafka_19999_a_marker_that_is_written_again_is_no_error() {
     let producer = Producer::new(true);
     producer.send(0, 0, producer.verify(0, 0)).unwrap();
+
     producer.end(1, 1).unwrap();
     producer.end(1, 1).unwrap();
     producer.end(1, 2).unwrap();
     assert!(producer.is_stable());
+
     // Although the marker was written repeatedly, the index contains the aborted transaction only
     // once.
-    assert_eq!(
-        producer
-            .bench
-            .log
-            .aborted_transactions(0, 100)
-            .unwrap()
-            .len(),
-        1
-    );
+    let aborted = producer.bench.log.aborted_transactions(0, 100).unwrap();
+    assert_eq!(aborted.len(), 1);
+
     // A marker from a coordinator with an older epoch is rejected.
     assert!(matches!(
         producer.end(1, 1),
@@ -198,6 +202,7 @@ fn kafka_18660_a_transaction_in_the_last_epoch_can_be_ended() {
 fn an_older_epoch_of_the_same_producer_is_fenced() {
     let producer = Producer::new(false);
     producer.send(3, 0, producer.verify(3, 0)).unwrap();
+
     for sequence in [0, 1] {
         let zombie = producer.send(2, sequence, None);
         assert!(matches!(zombie, Err(AppendError::InvalidProducerEpoch(_))));
@@ -215,9 +220,11 @@ fn a_batch_that_is_sent_again_gets_its_first_offset() {
     let producer = Producer::new(false);
     producer.send(0, 0, producer.verify(0, 0)).unwrap();
     producer.send(0, 1, None).unwrap();
+
     let again = producer.send(0, 0, None).unwrap();
     assert!(again.duplicate);
     assert_eq!(again.first_offset, 0);
+
     producer.end(0, 1).unwrap();
     let again = producer.send(0, 1, None).unwrap();
     assert_eq!((again.duplicate, again.first_offset), (true, 1));
@@ -230,8 +237,10 @@ fn kip_360_new_epochs_start_with_sequence_zero() {
     let producer = Producer::new(false);
     producer.send(0, 0, producer.verify(0, 0)).unwrap();
     producer.end(0, 1).unwrap();
+
     let skipped = producer.send(1, 5, producer.verify(1, 5));
     assert!(matches!(skipped, Err(AppendError::OutOfOrderSequence(_))));
+
     producer.send(1, 0, producer.verify(1, 0)).unwrap();
     producer.send(1, 1, None).unwrap();
 }
@@ -246,8 +255,10 @@ fn batches_wait_for_an_unverified_predecessor() {
         let first = producer.verify(0, 0);
         let second = producer.verify(0, 1);
         assert_eq!(first, second);
+
         let ahead = producer.send(0, 1, second);
         assert!(matches!(ahead, Err(AppendError::OutOfOrderSequence(_))));
+
         producer.send(0, 0, first).unwrap();
         producer.send(0, 1, None).unwrap();
     }
@@ -260,6 +271,7 @@ fn unknown_producers_start_with_sequence_zero() {
     let producer = Producer::new(true);
     let skipped = producer.send(4, 3, producer.verify(4, 3));
     assert!(matches!(skipped, Err(AppendError::OutOfOrderSequence(_))));
+
     let producer = Producer::new(false);
     producer.send(4, 3, producer.verify(4, 3)).unwrap();
 }
@@ -274,6 +286,7 @@ fn verification_can_be_disabled() {
         bench,
         raises_epoch: false,
     };
+
     producer.send(0, 0, None).unwrap();
     producer.end(0, 1).unwrap();
     assert!(producer.is_stable());
