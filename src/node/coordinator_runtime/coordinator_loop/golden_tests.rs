@@ -31,6 +31,7 @@ impl GoldenLog {
             "/../../../tests/golden/coordinator/kafka-4.3.1-consumer-offsets.log"
         );
         let mut bytes = Bytes::from(fs::read(path).unwrap());
+
         let mut batches = Vec::new();
         while !bytes.is_empty() {
             let size = AnyBatch::parse(&bytes).unwrap().size_bytes();
@@ -80,6 +81,7 @@ const NOW: Now = Now {
     uptime_ms: 0,
 };
 
+/// A group shard that has loaded a golden log.
 struct Loaded(GroupShard);
 
 impl Loaded {
@@ -95,6 +97,7 @@ impl Loaded {
             commit_timeout: Duration::from_secs(5),
             load_buffer_bytes: 1 << 20,
         };
+
         let new_machine = || GroupShard::new(Arc::new(GroupConfig::default()));
         let (mut machine, _) = load(new_machine, log, log.end_offset(), &options).unwrap();
         machine.loaded(NOW);
@@ -103,14 +106,12 @@ impl Loaded {
 
     fn ask(&mut self, command: Command) -> Response {
         let outcome = self.0.handle(command, Token(1), NOW);
-        let responses = outcome
+        let mut responses = outcome
             .responses
             .into_iter()
             .chain(outcome.delayed_responses);
-        responses
-            .map(|(_, response)| response)
-            .next()
-            .expect("an answer")
+        let (_, response) = responses.next().expect("an answer");
+        response
     }
 
     /// Returns each topic and partition with its committed offset, or with an error.
@@ -125,6 +126,7 @@ impl Loaded {
         let Response::FetchedOffsets(topics) = self.ask(Command::FetchOffsets(fetch)) else {
             panic!("no offsets")
         };
+
         let mut offsets = Vec::new();
         for topic in topics {
             for partition in topic.partitions {
@@ -148,11 +150,13 @@ fn every_record_is_understood_and_written_back_byte_for_byte() {
         if matches!(parsed, AnyBatch::Current(header) if header.is_control()) {
             continue;
         }
+
         for record in records_shared(&batch, 1 << 20).unwrap() {
             let record = record.unwrap();
             let decoded =
                 Record::decode(record.key.as_deref().unwrap(), record.value.as_deref()).unwrap();
             let encoded = decoded.encode().unwrap();
+
             // Ottla leaves out the topic id only for Apache Kafka 3.3 and 3.4, which need version
             // 3.
             if matches!(&decoded, Record::OffsetCommit(_, Some(value)) if value.topic_id.is_nil()) {
@@ -168,9 +172,11 @@ fn every_record_is_understood_and_written_back_byte_for_byte() {
                     "{decoded:?}"
                 );
             }
+
             *types.entry(decoded.type_number()).or_insert(0) += 1;
         }
     }
+
     // Number of records of each type, as printed by `kafka-dump-log --offsets-decoder`.
     let expected = [
         (1, 26),
@@ -227,6 +233,8 @@ fn a_transaction_that_is_open_keeps_its_offset_unstable_and_an_aborted_one_leave
     let mut log = GoldenLog::open();
     let stable = [at("numbers", 0, 30), at("numbers", 1, 31)];
     assert_eq!(Loaded::from(&log).offsets("transactional"), stable);
+
+    // Without that marker, the last transaction is still open.
     log.0
         .retain(|batch| AnyBatch::parse(batch).unwrap().last_offset() < TIMED_OUT_AT);
     let unstable = (
@@ -251,6 +259,7 @@ fn groups_with_members_are_stable_and_others_empty() {
         .iter()
         .map(|group| (group.group_id.as_str(), group.group_type, group.state))
         .collect();
+
     let expected = [
         ("classic-empty", "classic", "Empty"),
         ("classic-live", "classic", "Stable"),
@@ -262,6 +271,7 @@ fn groups_with_members_are_stable_and_others_empty() {
         ("transactional", "classic", "Empty"),
     ];
     assert_eq!(listed, expected);
+
     let Response::Described(groups) = loaded.ask(Command::Describe(vec!["static".to_owned()]))
     else {
         panic!("no description")
@@ -293,6 +303,7 @@ fn groups_of_other_protocols_go_only_when_empty() {
             ErrorCode::None, // its members have left
         ),
     ];
+
     for (group_id, joining, deletion) in groups {
         let join = JoinGroup {
             requires_known_member_id: true,
@@ -302,12 +313,14 @@ fn groups_of_other_protocols_go_only_when_empty() {
             panic!("another answer")
         };
         assert_eq!(joined.error, joining, "{group_id}");
+
         let deleted = loaded.ask(Command::DeleteGroups(vec![group_id.to_owned()]));
         assert_eq!(
             deleted,
             Response::DeletedGroups(vec![(group_id.to_owned(), deletion)])
         );
     }
+
     let deleted = loaded.ask(Command::DeleteGroups(vec!["consumer-empty".to_owned()]));
     let expected = vec![("consumer-empty".to_owned(), ErrorCode::None)];
     assert_eq!(deleted, Response::DeletedGroups(expected));

@@ -27,23 +27,30 @@ fn the_topic_must_be_meant_for_dead_letters() {
     let find = |node: &TestNode| Queue::find(&node.manager.config(), &node.image, "g", 5);
     let mut node = TestNode::new(1);
     assert_eq!(find(&node), Err(QueueError::NotConfigured));
+
+    // Each step meets one more requirement, and reveals the next one.
     name_queue(&mut node, "q");
     assert!(matches!(find(&node), Err(QueueError::Prefix { .. })));
+
     node.set_broker_config("errors.deadletterqueue.topic.name.prefix", "");
     assert_eq!(find(&node), Err(QueueError::Missing("q".into())));
+
     node.set_broker_config("errors.deadletterqueue.auto.create.topics.enable", "true");
     assert_eq!(find(&node), Err(QueueError::NotCreated("q".into())));
+
     node.create_topic(
         "q",
         Uuid::from_u128(7),
         vec![partition(&[NODE_ID], &[NODE_ID]); 3],
     );
     assert_eq!(find(&node), Err(QueueError::NotEnabled("q".into())));
+
     node.set_config("q", "errors.deadletterqueue.group.enable", "true");
     node.set_config("q", "max.message.bytes", "5000");
     let queue = find(&node).unwrap();
     assert_eq!((queue.partition.partition, queue.leader), (2, NODE_ID));
     assert_eq!((queue.batch_bytes_max, queue.copies_records), (5000, false));
+
     name_queue(&mut node, "__consumer_offsets");
     assert!(matches!(find(&node), Err(QueueError::Internal(_))));
 }
@@ -92,6 +99,7 @@ fn batches_are_filled_up_to_the_limit_of_the_topic() {
         .build(|_| original(64))
         .bytes
         .len();
+
     for (bytes_max, count) in [(exact, 70), (exact - 1, 69)] {
         let batch = spec(&[(0, 9), (10, 99), (200, 200)], bytes_max).build(|_| original(64));
         assert_eq!(batch.record_count, count);
@@ -100,6 +108,7 @@ fn batches_are_filled_up_to_the_limit_of_the_topic() {
             spec(&[(count as i64, 99), (200, 200)], 0).ranges
         );
     }
+
     let large = spec(&[(0, 99)], usize::MAX).build(|_| original(400_000));
     assert_eq!(large.record_count, 2);
 }
@@ -110,6 +119,7 @@ fn a_record_that_is_too_large_is_written_without_key_and_value() {
         .build(|_| original(5000))
         .bytes
         .len();
+
     for (bytes_max, has_key, has_value) in [
         (exact, true, true),
         (exact - 1, false, false),
@@ -133,6 +143,7 @@ fn append(partition: &Arc<Partition>, codec: Codec, values: &[&[u8]]) {
     for value in values {
         builder.append(0, None, Some(value), &[]);
     }
+
     let batch = ValidBatch::trusted(&builder.build()).unwrap();
     let appended = partition.append_blocking(batch, AppendOrigin::Client, Acks::All, 0);
     appended.unwrap();
@@ -154,6 +165,7 @@ fn originals_are_read_from_batches_of_every_codec() {
             &[b"first", b"skipped", codec.name().as_bytes()],
         );
     }
+
     let log = source.log();
     let mut originals = Originals::new(&log, Bytes::new(), 1000);
     let values =
@@ -174,6 +186,7 @@ fn deleted_records_markers_and_huge_batches_are_not_copied() {
         Codec::Zstd,
         &[b"small", &vec![0; DECOMPRESSED_BYTES_MAX]],
     );
+
     let marker = ValidBatch::trusted(&end_txn_marker(EndTxn::Abort, 1, 0, 0, 0)).unwrap();
     let origin = AppendOrigin::TxnMarker {
         transaction_version: 1,
@@ -181,13 +194,16 @@ fn deleted_records_markers_and_huge_batches_are_not_copied() {
     source
         .append_blocking(marker, origin, Acks::All, 0)
         .unwrap();
+
     append(&source, Codec::None, &[b"last"]);
     source.delete_records_before(1).unwrap();
+
     let log = source.log();
     let copied = |queue_bytes_max| {
         let mut originals = Originals::new(&log, Bytes::new(), queue_bytes_max);
-        let offsets = (0..8).filter(|offset| originals.get(*offset).is_some());
-        offsets.collect::<Vec<i64>>()
+        (0..8)
+            .filter(|offset| originals.get(*offset).is_some())
+            .collect::<Vec<i64>>()
     };
     assert_eq!(copied(1000), [1, 5]);
     assert_eq!(copied(2 * DECOMPRESSED_BYTES_MAX), [1, 2, 3, 5]);
@@ -201,11 +217,13 @@ async fn only_temporary_errors_are_retried() {
     ] {
         let start = Instant::now();
         let mut seconds = Vec::new();
+
         let result: Result<(), _> = with_retries(|| {
             seconds.push(start.elapsed().as_secs());
             std::future::ready(Err(WriteError::Produce(error)))
         })
         .await;
+
         assert!(result.is_err());
         assert_eq!(seconds, expected);
     }

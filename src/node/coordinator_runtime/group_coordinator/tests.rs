@@ -60,6 +60,7 @@ impl Fixture {
             expiry_interval: Duration::from_secs(600),
             background_threads: 1,
         };
+
         let clock = Arc::new(TestClock::default());
         let groups = GroupCoordinator::new(options, clock.clone(), Handle::current());
         Self {
@@ -89,6 +90,7 @@ impl Fixture {
             let offset = self.node.image.offset + 1;
             self.node.image.apply(record, offset, &mut delta).unwrap();
         }
+
         self.node.manager.apply(&self.node.image, &delta);
         self.publish(&delta);
     }
@@ -132,6 +134,7 @@ impl Fixture {
             is_transactional: false,
             topics: vec![topic],
         });
+
         self.submit(group, command).await
     }
 
@@ -174,6 +177,7 @@ async fn without_the_offsets_topic_there_is_no_coordinator() {
 async fn groups_are_spread_over_the_partitions_that_there_are() {
     let fixture = Fixture::with_topic(3);
     assert_eq!(fixture.groups.led_partitions(), [0, 1, 2]);
+
     for i in 0..20 {
         let group = format!("group-{i}");
         assert!(matches!(
@@ -182,6 +186,7 @@ async fn groups_are_spread_over_the_partitions_that_there_are() {
         ));
         assert_eq!(fixture.offset(&group).await, Some(i));
     }
+
     let written: Vec<i64> = (0..3)
         .map(|i| fixture.node.partition(i).log().log_end_offset())
         .collect();
@@ -193,11 +198,13 @@ async fn groups_are_spread_over_the_partitions_that_there_are() {
 async fn offsets_survive_leadership_changes() {
     let mut fixture = Fixture::with_topic(1);
     fixture.commit("g", "t", Uuid::nil(), 7).await;
+
     fixture.set_leader(0, -1);
     assert_eq!(
         fixture.fetch("g").await,
         Response::Failed(ErrorCode::NotCoordinator)
     );
+
     fixture.set_leader(0, NODE_ID);
     assert_eq!(fixture.offset("g").await, Some(7));
 }
@@ -209,11 +216,14 @@ async fn deleting_a_topic_removes_its_offsets() {
         .node
         .create_topic("t", OTHER_TOPIC, vec![partition(&[NODE_ID], &[NODE_ID])]);
     fixture.commit("g", "t", OTHER_TOPIC, 7).await;
-    fixture.change(&[RemoveTopicRecord {
+
+    let removal = RemoveTopicRecord {
         topic_id: OTHER_TOPIC,
-    }
-    .into()]);
+    };
+    fixture.change(&[removal.into()]);
+
     assert_eq!(fixture.offset("g").await, None);
+    // The log contains the commit and its tombstone.
     assert_eq!(fixture.node.partition(0).log().log_end_offset(), 2);
 }
 
@@ -221,6 +231,7 @@ async fn deleting_a_topic_removes_its_offsets() {
 async fn deleting_the_offsets_topic_removes_all_groups() {
     let mut fixture = Fixture::with_topic(1);
     fixture.commit("g", "t", Uuid::nil(), 7).await;
+
     fixture.change(&[RemoveTopicRecord { topic_id: TOPIC_ID }.into()]);
     assert_eq!(
         fixture.fetch("g").await,
@@ -233,6 +244,7 @@ async fn a_shard_that_panics_is_reloaded_from_its_log() {
     let fixture = Fixture::with_topic(1);
     fixture.commit("g", "t", Uuid::nil(), 7).await;
     let panicked = fixture.groups.shards.get(0).unwrap();
+
     fixture.clock.panics_once.store(true, Ordering::SeqCst);
     let failed = fixture.commit("g", "t", Uuid::nil(), 8).await;
     assert_eq!(failed, Response::Failed(ErrorCode::NotCoordinator));
@@ -240,6 +252,7 @@ async fn a_shard_that_panics_is_reloaded_from_its_log() {
         panicked.submit(Command::CountOffsets).await,
         Response::Failed(ErrorCode::CoordinatorLoadInProgress)
     );
+
     assert_eq!(fixture.offset("g").await, Some(7));
     fixture.commit("g", "t", Uuid::nil(), 9).await;
     assert_eq!(fixture.offset("g").await, Some(9));

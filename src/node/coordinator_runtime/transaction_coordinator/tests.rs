@@ -18,6 +18,7 @@ fn golden_records() -> Vec<Record> {
         "/../../../tests/golden/coordinator/kafka-4.3.1-transaction-state.log"
     );
     let mut bytes = Bytes::from(fs::read(path).unwrap());
+
     let mut all = Vec::new();
     while !bytes.is_empty() {
         let size = AnyBatch::parse(&bytes).unwrap().size_bytes();
@@ -31,18 +32,22 @@ fn golden_records() -> Vec<Record> {
 fn kafkas_records_would_be_written_again_byte_for_byte() {
     let records = golden_records();
     assert!(records.len() > 50, "{}", records.len());
+
     for record in records {
         let key = record.key.unwrap();
         let value = record.value.unwrap();
         let read = TransactionShard::decode(&key, Some(&value)).unwrap();
         let value_version = records::value_version(&value).unwrap();
+
         let written = TransactionShard::encode(&StateRecord {
             value_version,
             ..read.clone()
-        });
-        let written = written.unwrap();
+        })
+        .unwrap();
+
         let again = TransactionShard::decode(&written.key, written.value.as_deref()).unwrap();
         assert_eq!((&written.key, again), (&key, read.clone()));
+
         // The bytes can only be compared if there is at most one partition, because Kafka writes
         // the partitions in the order of its hash table.
         let partitions = &read.transaction.unwrap().partitions;
@@ -63,9 +68,10 @@ fn transactions_written_by_kafka_are_loaded() {
         let state = (transaction.state, transaction.client_version);
         last.insert(read.transactional_id.to_string(), state);
     }
-    let of = |id: &str| last.get(id).copied();
-    assert_eq!(of("open"), Some((State::Ongoing, 0)));
-    assert_eq!(of("empty"), Some((State::Empty, 0)));
-    assert_eq!(of("e"), Some((State::CompleteCommit, 2)));
-    assert_eq!(of("a"), Some((State::CompleteAbort, 0)));
+
+    let state_of = |id: &str| last.get(id).copied();
+    assert_eq!(state_of("open"), Some((State::Ongoing, 0)));
+    assert_eq!(state_of("empty"), Some((State::Empty, 0)));
+    assert_eq!(state_of("e"), Some((State::CompleteCommit, 2)));
+    assert_eq!(state_of("a"), Some((State::CompleteAbort, 0)));
 }

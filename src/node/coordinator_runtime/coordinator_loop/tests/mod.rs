@@ -28,10 +28,13 @@ struct Inner {
     batches: Vec<Bytes>,
     end_offset: i64,
     committed: i64,
+    /// Stops `committed` from following `end_offset`.
     is_lagging: bool,
     /// Another node has become leader.
     has_resigned: bool,
+    /// The error that every append returns.
     failure: Option<ErrorCode>,
+    /// Blocks reads, and with them the load of a shard.
     reads_are_held: bool,
     /// Error numbers of the next reads, last first. `None` lets a read succeed.
     read_errors: Vec<Option<i32>>,
@@ -39,6 +42,7 @@ struct Inner {
 }
 
 impl MemoryLog {
+    /// Changes the state, commits all records unless the log is lagging, and wakes the waiters.
     fn set(&self, change: impl FnOnce(&mut Inner)) {
         let mut inner = self.0.lock();
         change(&mut inner);
@@ -66,6 +70,7 @@ impl CoordinatorLog for MemoryLog {
         if let Some(error) = self.0.lock().failure {
             return Err(error);
         }
+
         batch.assign_offsets(first_offset, 0);
         let mut bytes = BytesMut::from(&batch.header_bytes()[..]);
         bytes.extend_from_slice(&batch.body);
@@ -73,6 +78,7 @@ impl CoordinatorLog for MemoryLog {
             inner.end_offset += i64::from(batch.header.record_count);
             inner.batches.push(bytes.freeze());
         });
+
         Ok(first_offset)
     }
 
@@ -111,15 +117,18 @@ impl CoordinatorLog for MemoryLog {
         while self.0.lock().reads_are_held {
             std::thread::sleep(Duration::from_millis(1));
         }
+
         let mut inner = self.0.lock();
         if let Some(errno) = inner.read_errors.pop().flatten() {
             return Err(std::io::Error::from_raw_os_error(errno).into());
         }
-        let holds = |batch: &&Bytes| AnyBatch::parse(batch).unwrap().last_offset() >= offset;
-        let mut found = inner.batches.iter().filter(holds);
+
+        let reaches_offset =
+            |batch: &&Bytes| AnyBatch::parse(batch).unwrap().last_offset() >= offset;
+        let mut batches = inner.batches.iter().filter(reaches_offset);
         into.clear();
-        into.extend_from_slice(found.next().unwrap());
-        if let Some(next) = found.next() {
+        into.extend_from_slice(batches.next().unwrap());
+        if let Some(next) = batches.next() {
             into.extend_from_slice(&next[..next.len() - 1]);
         }
         Ok(())
@@ -140,6 +149,7 @@ fn open(log: &MemoryLog) -> Shard {
         commit_timeout: Duration::from_secs(5),
         load_buffer_bytes: 1 << 20,
     };
+
     let new_machine = move || GroupShard::new(Arc::new(config.clone()));
     ShardHandle::open(
         new_machine,
@@ -231,14 +241,13 @@ pub(super) fn join_group(group_id: &str, member_id: &str) -> JoinGroup {
 async fn a_response_waits_until_its_record_is_committed() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     log.set(|inner| inner.is_lagging = true);
     let mut response = Box::pin(shard.submit(commit("g", 5, "")));
-    assert!(
-        tokio::time::timeout(Duration::from_secs(1), &mut response)
-            .await
-            .is_err()
-    );
+    let waited = tokio::time::timeout(Duration::from_secs(1), &mut response).await;
+    assert!(waited.is_err());
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), None);
+
     log.set(|inner| inner.is_lagging = false);
     assert!(is_committed(&response.await));
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(5));
@@ -248,13 +257,12 @@ async fn a_response_waits_until_its_record_is_committed() {
 async fn a_closed_shard_does_not_trust_the_high_watermark() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     log.set(|inner| inner.is_lagging = true);
     let mut response = Box::pin(shard.submit(commit("g", 5, "")));
-    assert!(
-        tokio::time::timeout(Duration::from_secs(1), &mut response)
-            .await
-            .is_err()
-    );
+    let waited = tokio::time::timeout(Duration::from_secs(1), &mut response).await;
+    assert!(waited.is_err());
+
     shard.close();
     log.set(|inner| inner.is_lagging = false);
     assert!(!is_committed(&response.await));
@@ -264,12 +272,14 @@ async fn a_closed_shard_does_not_trust_the_high_watermark() {
 async fn commands_that_wait_together_are_one_batch() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     let responses: Vec<_> = (0..10)
         .map(|i| shard.submit(commit(&format!("g{i}"), i, "")))
         .collect();
     for response in responses {
         assert!(is_committed(&response.await));
     }
+
     assert_eq!(log.batch_sizes(), [10]);
 }
 
@@ -277,6 +287,7 @@ async fn commands_that_wait_together_are_one_batch() {
 async fn queued_requests_are_processed_before_timers() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     let first = shard.submit(commit("g", 1, ""));
     let second = tokio::spawn(async move { shard.submit(commit("h", 2, "")).await });
     assert!(is_committed(&first.await) && is_committed(&second.await.unwrap()));
@@ -287,6 +298,8 @@ async fn queued_requests_are_processed_before_timers() {
 async fn a_batch_is_never_larger_than_the_topic_allows() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
+    // Two of these records fit into the log's limit of 1000 bytes per batch.
     let responses: Vec<_> = (0..4)
         .map(|i| shard.submit(commit("g", i, &"m".repeat(400))))
         .collect();
@@ -294,6 +307,7 @@ async fn a_batch_is_never_larger_than_the_topic_allows() {
         assert!(is_committed(&response.await));
     }
     assert_eq!(log.batch_sizes(), [2, 2]);
+
     let too_large = shard.submit(commit("g", 9, &"m".repeat(1000))).await;
     assert_eq!(too_large, Response::Failed(ErrorCode::UnknownServerError));
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(3));
@@ -304,10 +318,10 @@ async fn tombstones_are_split_into_batches() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
     for i in 0..40 {
-        assert!(is_committed(
-            &shard.submit(commit(&format!("group-{i}"), i, "")).await
-        ));
+        let response = shard.submit(commit(&format!("group-{i}"), i, "")).await;
+        assert!(is_committed(&response));
     }
+
     let deleted = shard
         .submit(Command::TopicsDeleted(vec![(Uuid::nil(), "t".to_owned())]))
         .await;
@@ -322,6 +336,7 @@ async fn failed_appends_return_kafkas_error_and_change_nothing() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
     assert!(is_committed(&shard.submit(commit("g", 1, "")).await));
+
     for (failure, expected) in [
         (
             ErrorCode::NotEnoughReplicas,
@@ -337,6 +352,7 @@ async fn failed_appends_return_kafkas_error_and_change_nothing() {
             Response::Failed(expected)
         );
     }
+
     log.set(|inner| inner.failure = None);
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(1));
 }
@@ -345,9 +361,11 @@ async fn failed_appends_return_kafkas_error_and_change_nothing() {
 async fn commit_timeouts_keep_the_record() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     log.set(|inner| inner.is_lagging = true);
     let late = shard.submit(commit("g", 5, "")).await;
     assert_eq!(late, Response::Failed(ErrorCode::CoordinatorNotAvailable));
+
     log.set(|inner| inner.is_lagging = false);
     tokio::time::sleep(Duration::from_millis(1)).await;
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(5));
@@ -357,6 +375,7 @@ async fn commit_timeouts_keep_the_record() {
 async fn deletions_are_exclusive() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     log.set(|inner| inner.is_lagging = true);
     let first = shard.submit(commit("g", 5, ""));
     let delete = shard.submit(Command::DeleteGroups(vec!["g".to_owned()]));
@@ -366,6 +385,7 @@ async fn deletions_are_exclusive() {
         log.set(|inner| inner.is_lagging = false);
     };
     let (first, deleted, second, ()) = tokio::join!(first, delete, second, unlag);
+
     assert!(is_committed(&first));
     assert_eq!(
         deleted,
@@ -380,6 +400,7 @@ async fn deletions_are_exclusive() {
 async fn timers_fire_without_anybody_asking() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     let joined = tokio::time::timeout(Duration::from_millis(101), shard.submit(join("")))
         .await
         .unwrap();
@@ -394,21 +415,20 @@ async fn a_load_brings_everything_back() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
     for i in 0..20 {
-        assert!(is_committed(
-            &shard.submit(commit(&format!("g{i}"), i, "")).await
-        ));
+        let response = shard.submit(commit(&format!("g{i}"), i, "")).await;
+        assert!(is_committed(&response));
     }
+
     shard
         .submit(Command::DeleteGroups(vec!["g7".to_owned()]))
         .await;
     shard.close();
+
     let shard = loaded(&log).await;
     for i in 0..20 {
-        let expected = Some(i).filter(|i| *i != 7);
-        assert_eq!(
-            offset_in(&shard.submit(fetch(&format!("g{i}"))).await),
-            expected
-        );
+        let expected = if i == 7 { None } else { Some(i) };
+        let response = shard.submit(fetch(&format!("g{i}"))).await;
+        assert_eq!(offset_in(&response), expected);
     }
 }
 
@@ -418,13 +438,16 @@ async fn requests_during_loading_get_load_in_progress() {
     assert!(is_committed(
         &loaded(&log).await.submit(commit("g", 1, "")).await
     ));
+
     log.set(|inner| inner.reads_are_held = true);
+
     let shard = open(&log);
     let early = shard.submit(commit("g", 2, "")).await;
     assert_eq!(
         early,
         Response::Failed(ErrorCode::CoordinatorLoadInProgress)
     );
+
     log.set(|inner| inner.reads_are_held = false);
     while shard.is_loading() {
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -437,6 +460,8 @@ async fn uncommitted_state_is_not_returned() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
     assert!(is_committed(&shard.submit(commit("g", 1, "")).await));
+
+    // The shard closes while the second commit is appended but not committed.
     log.set(|inner| inner.is_lagging = true);
     let in_flight = shard.submit(commit("g", 2, ""));
     tokio::time::sleep(Duration::from_millis(10)).await;
@@ -444,6 +469,7 @@ async fn uncommitted_state_is_not_returned() {
     drop(in_flight);
     shard.close();
 
+    // The next shard is loading until that record is committed.
     let shard = open(&log);
     tokio::time::sleep(Duration::from_secs(1)).await;
     let early = shard.submit(fetch("g")).await;
@@ -451,13 +477,17 @@ async fn uncommitted_state_is_not_returned() {
         early,
         Response::Failed(ErrorCode::CoordinatorLoadInProgress)
     );
+
     log.set(|inner| inner.is_lagging = false);
     while shard.is_loading() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(2));
 
-    log.set(|inner| (inner.is_lagging, inner.committed) = (true, 1));
+    log.set(|inner| {
+        inner.is_lagging = true;
+        inner.committed = 1;
+    });
     let shard = open(&log);
     tokio::time::sleep(Duration::from_millis(10)).await;
     // The log detects the new leader before the shard is closed.
@@ -479,14 +509,20 @@ async fn committed_groups_are_listed_while_the_end_of_the_log_is_uncommitted() {
     for group in ["committed", "uncommitted"] {
         assert!(is_committed(&shard.submit(commit(group, 1, "")).await));
     }
-    log.set(|inner| (inner.is_lagging, inner.committed) = (true, 1));
+
+    log.set(|inner| {
+        inner.is_lagging = true;
+        inner.committed = 1;
+    });
     let shard = open(&log);
     tokio::time::sleep(Duration::from_secs(60)).await;
+
     let Response::Listed(groups) = shard.submit(Command::List(Arc::default())).await else {
         panic!("no list");
     };
     let ids: Vec<_> = groups.iter().map(|group| group.group_id.as_str()).collect();
     assert_eq!(ids, ["committed"]);
+
     let fetched = shard.submit(fetch("committed")).await;
     assert_eq!(
         fetched,
@@ -501,12 +537,14 @@ async fn metadata_changes_during_loading_are_applied() {
         &loaded(&log).await.submit(commit("g", 1, "")).await
     ));
     log.set(|inner| inner.reads_are_held = true);
+
     let shard = open(&log);
     shard.notify(Command::TopicsDeleted(vec![(Uuid::nil(), "t".to_owned())]));
     log.set(|inner| inner.reads_are_held = false);
     while shard.is_loading() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+
     assert_eq!(offset_in(&shard.submit(fetch("g")).await), None);
 }
 
@@ -518,11 +556,13 @@ async fn a_partition_that_loads_slowly_delays_no_other() {
     ));
     slow.set(|inner| inner.reads_are_held = true);
     let loading = open(&slow);
+
     let other = loaded(&MemoryLog::default()).await;
     for i in 0..1000 {
         assert!(is_committed(&other.submit(commit("h", i, "")).await));
     }
     assert!(loading.is_loading(), "the test has shown nothing");
+
     slow.set(|inner| inner.reads_are_held = false);
 }
 
@@ -532,6 +572,7 @@ async fn a_damaged_log_is_not_served() {
     assert!(is_committed(
         &loaded(&log).await.submit(commit("g", 1, "")).await
     ));
+
     log.set(|inner| {
         let mut bytes = BytesMut::from(&inner.batches[0][..]);
         // The version field of the value, after 61 bytes of batch header, 7 of the record, 11 of
@@ -539,6 +580,7 @@ async fn a_damaged_log_is_not_served() {
         bytes[61 + 7 + 11 + 1] = 0x7f;
         inner.batches[0] = bytes.freeze();
     });
+
     let shard = loaded(&log).await;
     assert_eq!(
         shard.submit(fetch("g")).await,
@@ -553,12 +595,14 @@ async fn pending_requests_fail_when_the_partition_moves() {
     log.set(|inner| inner.is_lagging = true);
     let commit = shard.submit(commit("g", 1, ""));
     let join = shard.submit(join(""));
+
     let later = shard.clone();
     let close = async {
         tokio::time::sleep(Duration::from_millis(10)).await;
         shard.close();
     };
     let (commit, join, ()) = tokio::join!(commit, join, close);
+
     assert_eq!(commit, Response::Failed(ErrorCode::NotCoordinator));
     assert_eq!(join, Response::Failed(ErrorCode::NotCoordinator));
     assert_eq!(
@@ -572,22 +616,27 @@ async fn loading_is_repeated_only_after_transient_errors() {
     const EIO: i32 = 5;
     const ENOMEM: i32 = 12;
     const EMFILE: i32 = 24;
+
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
     for offset in [5, 6] {
         assert!(is_committed(&shard.submit(commit("g", offset, "")).await));
     }
     shard.close();
+
+    // A lack of memory or of file descriptors is transient.
     log.set(|inner| inner.read_errors = vec![Some(ENOMEM), Some(EMFILE), None]);
     assert_eq!(
         offset_in(&open(&log).submit_after_load(fetch("g")).await),
         Some(6)
     );
 
+    // An I/O error is not.
     let refused = Response::Failed(ErrorCode::NotCoordinator);
     log.set(|inner| inner.read_errors = vec![Some(EIO)]);
     assert_eq!(open(&log).submit_after_load(fetch("g")).await, refused);
 
+    // The attempts are spaced out, and end when the shard is closed.
     log.set(|inner| inner.read_errors = vec![Some(EMFILE); 1000]);
     let shard = open(&log);
     tokio::time::sleep(Duration::from_secs(10)).await;

@@ -21,7 +21,6 @@ fn stable_fetch(group: &str) -> Command {
 }
 
 fn sync(member_id: &str, assignments: &[&str]) -> Command {
-    let assignments = assignments.iter();
     Command::Sync(SyncGroup {
         group_id: "g".to_owned(),
         member_id: member_id.to_owned(),
@@ -30,6 +29,7 @@ fn sync(member_id: &str, assignments: &[&str]) -> Command {
         protocol_type: None,
         protocol_name: None,
         assignments: assignments
+            .iter()
             .map(|id| ((*id).to_owned(), Bytes::from_static(b"a")))
             .collect(),
     })
@@ -56,11 +56,13 @@ async fn queued_heartbeats_prevent_session_expiry() {
     let shard = loaded(&log).await;
     let id = joined(shard.submit(join("")).await).member_id;
     assert!(is_assigned(&shard.submit(sync(&id, &[&id])).await));
+
     log.set(|inner| inner.is_lagging = true);
     let commit = shard.submit(commit("h", 1, ""));
     // A request for stable offsets waits until all earlier records are committed, and blocks the
     // commands after it.
     let fetch = shard.submit(stable_fetch("h"));
+
     let mut responses = Vec::new();
     for _ in 0..10 {
         tokio::time::sleep(Duration::from_secs(3)).await;
@@ -74,6 +76,7 @@ async fn queued_heartbeats_prevent_session_expiry() {
             }))
         }));
     }
+
     log.set(|inner| inner.is_lagging = false);
     assert_eq!(
         commit.await,
@@ -81,6 +84,7 @@ async fn queued_heartbeats_prevent_session_expiry() {
     );
     let late = Response::Failed(ErrorCode::CoordinatorNotAvailable);
     assert_eq!(fetch.await, late);
+
     // The last two groups of commands have waited for less than the timeout of five seconds, so
     // they succeed.
     for (at, response) in responses.into_iter().enumerate() {
@@ -94,6 +98,7 @@ async fn queued_heartbeats_prevent_session_expiry() {
             )
         }
     }
+
     // The session of a member without heartbeats still expires.
     tokio::time::sleep(Duration::from_millis(SESSION_MS + 1)).await;
     let Response::Described(groups) = shard.submit(Command::Describe(vec!["g".to_owned()])).await
@@ -107,6 +112,7 @@ async fn queued_heartbeats_prevent_session_expiry() {
 async fn groups_continue_after_a_slow_first_record() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     log.set(|inner| inner.is_lagging = true);
     let second = JoinGroup {
         fresh_id: Uuid::from_u128(2),
@@ -115,12 +121,14 @@ async fn groups_continue_after_a_slow_first_record() {
     let (first, second) = tokio::join!(shard.submit(join("")), shard.submit(Command::Join(second)));
     let first = joined(first).member_id;
     let second = joined(second).member_id;
-    let waits = shard.submit(sync(&second, &[]));
+
+    let follower_sync = shard.submit(sync(&second, &[]));
     tokio::time::sleep(Duration::from_secs(6)).await;
     log.set(|inner| inner.is_lagging = false);
-    let leads = shard.submit(sync(&first, &[&first, &second]));
-    assert!(is_assigned(&leads.await));
-    assert!(is_assigned(&waits.await));
+    let leader_sync = shard.submit(sync(&first, &[&first, &second]));
+
+    assert!(is_assigned(&leader_sync.await));
+    assert!(is_assigned(&follower_sync.await));
 }
 
 fn beat(member_id: &str) -> Command {
@@ -149,15 +157,18 @@ async fn requests_behind_a_slow_record_time_out_but_take_effect() {
     let shard = loaded(&log).await;
     let topics = Topics::new(1, [topic()]);
     shard.submit(Command::SetTopics(Arc::new(topics))).await;
+
     log.set(|inner| inner.is_lagging = true);
     let first = shard.submit(beat("a"));
     tokio::time::sleep(Duration::from_secs(2)).await;
+
     let started = tokio::time::Instant::now();
     let late = Response::Failed(ErrorCode::CoordinatorNotAvailable);
     assert_eq!(shard.submit(beat("b")).await, late);
     let waited = started.elapsed();
     assert!((5..=6).contains(&waited.as_secs()), "{waited:?}");
     assert_eq!(first.await, late);
+
     log.set(|inner| inner.is_lagging = false);
     tokio::time::sleep(Duration::from_millis(10)).await;
     let both = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
@@ -196,14 +207,17 @@ async fn late_commits_determine_the_group_state() {
     shard
         .submit(Command::SetTopics(Arc::new(Topics::new(1, [topic()]))))
         .await;
+
     log.set(|inner| inner.is_lagging = true);
     let late = shard.submit(beat("a")).await;
     assert_eq!(late, Response::Failed(ErrorCode::CoordinatorNotAvailable));
+
     log.set(|inner| inner.is_lagging = false);
     let Response::ConsumerHeartbeat(response) = shard.submit(beat("b")).await else {
         panic!("no heartbeat")
     };
     assert_eq!(response.err(), None);
+
     let both = BTreeSet::from(["a".to_owned(), "b".to_owned()]);
     assert_eq!(members(&loaded(&log).await).await, both, "in the log");
     assert_eq!(members(&shard).await, both, "in memory");

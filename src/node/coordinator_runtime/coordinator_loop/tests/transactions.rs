@@ -42,18 +42,19 @@ async fn stable(shard: &Shard, group: &str) -> Result<i64, ErrorCode> {
         name: "t".to_owned(),
         partitions: vec![0],
     };
-    let response = shard
-        .submit(Command::FetchOffsets(FetchOffsets {
-            group_id: group.to_owned(),
-            topics: Some(vec![topic]),
-            require_stable: true,
-            member_id: None,
-            member_epoch: -1,
-        }))
-        .await;
+    let fetch = FetchOffsets {
+        group_id: group.to_owned(),
+        topics: Some(vec![topic]),
+        require_stable: true,
+        member_id: None,
+        member_epoch: -1,
+    };
+
+    let response = shard.submit(Command::FetchOffsets(fetch)).await;
     let Response::FetchedOffsets(topics) = response else {
         panic!("{response:?}")
     };
+
     match topics[0].partitions[0].error {
         ErrorCode::None => Ok(topics[0].partitions[0].offset),
         error => Err(error),
@@ -66,9 +67,11 @@ async fn transactional_offsets_apply_on_commit_only() {
         let log = MemoryLog::default();
         let shard = loaded(&log).await;
         shard.submit(commit("g", 5, "")).await;
+
         let response = shard.submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7));
         assert!(is_committed(&response.await));
         assert_eq!(offset_in(&shard.submit(fetch("g")).await), Some(5));
+
         // A newly loaded shard has the same state.
         for shard in [&shard, &loaded(&log).await] {
             assert_eq!(
@@ -76,10 +79,12 @@ async fn transactional_offsets_apply_on_commit_only() {
                 Err(ErrorCode::UnstableOffsetCommit)
             );
         }
+
         assert_eq!(shard.end_transaction(marker(PRODUCER, kind)).await, Ok(()));
         for shard in [&shard, &loaded(&log).await] {
             assert_eq!(stable(shard, "g").await, Ok(expected), "{kind:?}");
         }
+
         // The coordinator may send the marker again.
         assert_eq!(shard.end_transaction(marker(PRODUCER, kind)).await, Ok(()));
         assert_eq!(stable(&shard, "g").await, Ok(expected));
@@ -90,6 +95,7 @@ async fn transactional_offsets_apply_on_commit_only() {
 async fn each_transaction_has_batches_of_its_own() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     let responses = [
         shard.submit_in(None, commit("own", 1, "")),
         shard.submit_in(in_transaction(1), commit_in_transaction("a", 1)),
@@ -100,6 +106,7 @@ async fn each_transaction_has_batches_of_its_own() {
     for response in responses {
         assert!(is_committed(&response.await));
     }
+
     let producers: Vec<(i64, bool, i32)> = log
         .0
         .lock()
@@ -124,11 +131,13 @@ async fn each_transaction_has_batches_of_its_own() {
 async fn markers_follow_earlier_records() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     log.set(|inner| inner.is_lagging = true);
     let committed = shard.submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7));
     let mut ended = Box::pin(shard.end_transaction(marker(PRODUCER, EndTxn::Commit)));
     let waited = tokio::time::timeout(Duration::from_secs(1), &mut ended).await;
     assert!(waited.is_err());
+
     log.set(|inner| inner.is_lagging = false);
     assert_eq!(ended.await, Ok(()));
     assert!(is_committed(&committed.await));
@@ -142,11 +151,13 @@ async fn late_markers_take_effect() {
     shard
         .submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7))
         .await;
+
     log.set(|inner| inner.is_lagging = true);
     let late = shard
         .end_transaction(marker(PRODUCER, EndTxn::Commit))
         .await;
     assert_eq!(late, Err(ErrorCode::CoordinatorNotAvailable));
+
     log.set(|inner| inner.is_lagging = false);
     assert_eq!(stable(&shard, "g").await, Ok(7));
 }
@@ -156,6 +167,7 @@ async fn rejected_offsets_are_not_pending() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
     shard.submit(commit("g", 5, "")).await;
+
     log.set(|inner| inner.failure = Some(ErrorCode::InvalidProducerEpoch));
     let refused = shard.submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7));
     assert_eq!(
@@ -164,6 +176,7 @@ async fn rejected_offsets_are_not_pending() {
     );
     let refused = shard.end_transaction(marker(PRODUCER, EndTxn::Commit));
     assert_eq!(refused.await, Err(ErrorCode::InvalidProducerEpoch));
+
     log.set(|inner| inner.failure = None);
     assert_eq!(stable(&shard, "g").await, Ok(5));
 }
@@ -172,6 +185,7 @@ async fn rejected_offsets_are_not_pending() {
 async fn later_commits_outside_the_transaction_are_kept() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
+
     shard
         .submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7))
         .await;
@@ -180,6 +194,7 @@ async fn later_commits_outside_the_transaction_are_kept() {
         .end_transaction(marker(PRODUCER, EndTxn::Commit))
         .await
         .unwrap();
+
     for shard in [&shard, &loaded(&log).await] {
         assert_eq!(stable(shard, "g").await, Ok(9));
     }
@@ -192,6 +207,7 @@ async fn deleting_a_group_removes_pending_offsets() {
     shard
         .submit_in(in_transaction(PRODUCER), commit_in_transaction("g", 7))
         .await;
+
     let deleted = shard
         .submit(Command::DeleteGroups(vec!["g".to_owned()]))
         .await;
@@ -199,6 +215,7 @@ async fn deleting_a_group_removes_pending_offsets() {
         deleted,
         Response::DeletedGroups(vec![("g".to_owned(), ErrorCode::None)])
     );
+
     shard
         .end_transaction(marker(PRODUCER, EndTxn::Commit))
         .await
@@ -213,6 +230,7 @@ async fn pending_markers_fail_when_the_partition_moves() {
     let log = MemoryLog::default();
     let shard = loaded(&log).await;
     log.set(|inner| inner.is_lagging = true);
+
     let ended = shard.end_transaction(marker(PRODUCER, EndTxn::Commit));
     let close = async {
         tokio::time::sleep(Duration::from_millis(10)).await;
