@@ -33,6 +33,7 @@ fn follower(dir: &Path) -> Follower {
         overrides: &overrides,
         environment: &|_| None,
     };
+
     let options = Options {
         config: Arc::new(BrokerConfig::load(&source).unwrap()),
         cluster_id: "c".to_owned(),
@@ -72,6 +73,7 @@ async fn take(follower: &mut Follower, records: Bytes) -> Result<Option<Delta>, 
         partitions: vec![partition],
         endpoints: Vec::new(),
     };
+
     follower.handle_fetched(&sender, fetched).await
 }
 
@@ -79,6 +81,7 @@ async fn take(follower: &mut Follower, records: Bytes) -> Result<Option<Delta>, 
 async fn damaged_metadata_is_refetched_a_limited_number_of_times() {
     let dir = tempfile::tempdir().unwrap();
     let mut follower = follower(dir.path());
+
     let options = BatchOptions {
         leader_epoch: 1,
         ..BatchOptions::default()
@@ -87,18 +90,17 @@ async fn damaged_metadata_is_refetched_a_limited_number_of_times() {
     let mut damaged = intact.to_vec();
     *damaged.last_mut().unwrap() ^= 1;
     let damaged = Bytes::from(damaged);
+
     for _ in 0..3 {
-        assert!(
-            take(&mut follower, damaged.clone())
-                .await
-                .unwrap()
-                .is_none()
-        );
+        let delta = take(&mut follower, damaged.clone()).await.unwrap();
+        assert!(delta.is_none());
     }
     assert_eq!(follower.metadata.log.log().log_end_offset(), 0);
+
     take(&mut follower, intact).await.unwrap();
     assert_eq!(follower.metadata.offset(), 0);
 
+    // Damage that persists becomes an error.
     let started = tokio::time::Instant::now();
     while take(&mut follower, damaged.clone()).await.is_ok() {}
     let tried = started.elapsed().as_secs();

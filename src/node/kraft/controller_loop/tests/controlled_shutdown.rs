@@ -10,12 +10,10 @@ async fn other_brokers_report_new_leaders_without_waiting_for_the_next_heartbeat
     let dir = tempfile::tempdir().unwrap();
     formatted(dir.path(), true);
     let node = Node::start(dir.path(), &[("broker.session.timeout.ms", "3600000")]).await;
+
     let register = async |id: i32| {
-        let mut identity = identity(
-            id,
-            Uuid::from_u128(7000 + u128::from(id.unsigned_abs())),
-            -1,
-        );
+        let directory_id = Uuid::from_u128(7000 + u128::from(id.unsigned_abs()));
+        let mut identity = identity(id, directory_id, -1);
         identity.heartbeat_interval_ms = 3_600_000;
         let link = ControllerLink::Local(node.handle.clone());
         let lifecycle = BrokerLifecycle::register(link, identity).await.unwrap();
@@ -24,6 +22,7 @@ async fn other_brokers_report_new_leaders_without_waiting_for_the_next_heartbeat
     };
     let staying = register(2).await;
     let leaving = register(3).await;
+
     let topic = CreateTopic {
         name: "t".into(),
         partitions: -1,
@@ -54,6 +53,7 @@ async fn other_brokers_report_new_leaders_without_waiting_for_the_next_heartbeat
             stopped = tokio::time::timeout(limit, leaving.controlled_shutdown()) => stopped,
         }
     };
+
     assert_eq!(stopped, Ok(Ok(())));
     node.stop().await;
 }

@@ -15,14 +15,17 @@ async fn with_other_broker(dir: &Path, is_enabled: &str) -> (Node, i64, TcpSocke
         ("ottla.broker.early.fencing.enable", is_enabled),
     ];
     let node = Node::start(dir, &settings).await;
+
     let port = TcpSocket::new_v4().unwrap();
     port.bind("127.0.0.1:0".parse().unwrap()).unwrap();
+
     let mut other = identity(2, Uuid::from_u128(7000), -1);
     other.endpoints[0].host = "127.0.0.1".into();
     other.endpoints[0].port = port.local_addr().unwrap().port();
     let other = BrokerLifecycle::register(ControllerLink::Local(node.handle.clone()), other).await;
     let other = other.unwrap();
     unfence(&other).await;
+
     (node, other.epoch(), port)
 }
 
@@ -40,10 +43,13 @@ async fn a_broker_has_ended_only_if_it_accepted_connections_and_sends_no_heartbe
     let (node, epoch, port) = with_other_broker(dir.path(), "true").await;
     assert!(!is_fenced_by_check(&node, epoch).await);
 
+    // The controller reaches the port once.
     let port = port.listen(1).unwrap();
     while node.handle.broker_connections.reached.lock().is_empty() {
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+
+    // The port closes, but one heartbeat connection remains open.
     let mut old = HeartbeatConnection::default();
     let mut new = HeartbeatConnection::default();
     old.record(&node.handle, 2, epoch);
@@ -64,10 +70,12 @@ async fn a_broker_has_ended_only_if_it_accepted_connections_and_sends_no_heartbe
 async fn early_fencing_can_be_disabled() {
     let dir = tempfile::tempdir().unwrap();
     let (node, epoch, port) = with_other_broker(dir.path(), "false").await;
+
     let port = port.listen(1).unwrap();
     // With early fencing, the controller would connect during this time.
     let accepted = tokio::time::timeout(Duration::from_millis(300), port.accept()).await;
     assert!(accepted.is_err());
+
     drop(port);
     assert!(!is_fenced_by_check(&node, epoch).await);
     node.stop().await;

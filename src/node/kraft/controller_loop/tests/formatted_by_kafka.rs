@@ -55,6 +55,7 @@ async fn the_log_starts_with_the_bootstrap_snapshot() {
         node.create("t", 1).await;
         assert_eq!(levels(&node.image()), expected, "{kind}");
         node.stop().await;
+
         let image = replayed(dir.path());
         assert_eq!(levels(&image), expected, "{kind}");
         let has_users = has_user(&image, "alice") && has_user(&image, "bob");
@@ -79,6 +80,8 @@ async fn a_log_without_levels_gets_them_and_keeps_later_changes() {
         name: "bob".into(),
         mechanism: ScramMechanism::Sha256.code(),
     };
+
+    // The log has later changes to the users, but none of the bootstrap records.
     {
         let dirs = LogDirs::open(&[dir.path().to_owned()], None).unwrap();
         let (log, _) =
@@ -94,6 +97,7 @@ async fn a_log_without_levels_gets_them_and_keeps_later_changes() {
         );
         log.close().unwrap();
     }
+
     for _ in 0..2 {
         let node = Node::start(dir.path(), &[]).await;
         let image = node.image();
@@ -102,11 +106,13 @@ async fn a_log_without_levels_gets_them_and_keeps_later_changes() {
         assert_eq!(alice.iterations, 8192);
         assert!(!has_user(&image, "bob"));
         node.stop().await;
+
         let dirs = LogDirs::open(&[dir.path().to_owned()], None).unwrap();
         let (log, _) =
             MetadataLog::open(dirs.open_metadata_log(Arc::default(), 0).unwrap()).unwrap();
         assert!(log.missing_bootstrap_records().unwrap().is_empty());
     }
+
     let image = replayed(dir.path());
     assert_eq!(levels(&image), [30, 1, 1]);
     assert!(has_user(&image, "alice") && !has_user(&image, "bob"));
@@ -128,10 +134,12 @@ async fn a_directory_of_a_newer_release_is_refused_before_anything_is_written() 
         now_ms: 0,
     };
     snapshot_file::write(&path, &head, [newer.into()].into_iter()).unwrap();
+
     let dirs = LogDirs::open(&[dir.path().to_owned()], None).unwrap();
     let options = options(dir.path(), &dirs, &[], Arc::new(SystemClock));
     let log = options.log.clone();
     let refused = ControllerLoop::open(options).err().unwrap().to_string();
+
     assert!(refused.contains("metadata.version=99"), "{refused}");
     assert!(refused.contains("--release-version 4.4"), "{refused}");
     assert_eq!(log.log_end_offset(), 0);

@@ -33,6 +33,7 @@ impl Faults for FullDisk {
             (Space::Exhausted, DiskOp::Write) | (Space::Overcommitted, DiskOp::Sync) => true,
             _ => false,
         };
+
         if fails {
             self.failures.fetch_add(1, Ordering::SeqCst);
             return Err(io::ErrorKind::StorageFull.into());
@@ -53,6 +54,7 @@ async fn start(dir: &Path) -> (Node, Arc<FullDisk>, Arc<ClockSetBy>) {
         Disk::with_faults(path, disk.clone())
     })
     .await;
+
     advance(&node, &clock).await;
     assert_eq!(disk.reserve.metadata().unwrap().len(), RESERVE_BYTES);
     (node, disk, clock)
@@ -90,6 +92,7 @@ async fn until_blocked(disk: &FullDisk) {
         disk.reserve.metadata().unwrap().len() == 0
     })
     .await;
+
     let before = disk.failures.load(Ordering::SeqCst);
     test_dirs::until("retry", || {
         disk.failures.load(Ordering::SeqCst) > before + 1
@@ -101,6 +104,7 @@ async fn until_blocked(disk: &FullDisk) {
 async fn changes_use_the_reserve_and_no_op_records_do_not() {
     let dir = tempfile::tempdir().unwrap();
     let (node, disk, clock) = start(dir.path()).await;
+
     *disk.space.lock() = Space::OnlyReserve;
     node.create("t", 1).await;
     let end = node.handle.quorum().log_end_offset;
@@ -119,13 +123,16 @@ async fn changes_use_the_reserve_and_no_op_records_do_not() {
 async fn changes_wait_for_space_once_the_reserve_is_used_up() {
     let dir = tempfile::tempdir().unwrap();
     let (node, disk, _) = start(dir.path()).await;
+
     *disk.space.lock() = Space::Exhausted;
     let created = spawn_create(&node);
     until_blocked(&disk).await;
     assert!(!created.is_finished() && node.image().topics.by_name("t").is_none());
+
     *disk.space.lock() = Space::Free;
     assert_eq!(created.await.unwrap(), Ok(()));
     node.stop().await;
+
     let node = Node::start(dir.path(), &[]).await;
     assert!(node.image().topics.by_name("t").is_some());
     node.stop().await;
@@ -138,6 +145,7 @@ async fn a_controller_that_waits_for_space_can_be_stopped() {
     *disk.space.lock() = Space::Exhausted;
     let created = spawn_create(&node);
     until_blocked(&disk).await;
+
     node.handle.stop().await;
     assert_eq!(created.await.unwrap(), Err(ErrorCode::NotController));
 }
@@ -146,6 +154,7 @@ async fn a_controller_that_waits_for_space_can_be_stopped() {
 async fn a_sync_that_fails_for_lack_of_space_is_not_repeated() {
     let dir = tempfile::tempdir().unwrap();
     let (node, disk, _) = start(dir.path()).await;
+
     *disk.space.lock() = Space::Overcommitted;
     assert_eq!(
         spawn_create(&node).await.unwrap(),

@@ -13,7 +13,7 @@ use ottla_tasks::run_blocking;
 use super::*;
 use crate::metadata_log::batches::data_batch;
 
-const OF_TWO: [(&str, &str); 1] = [(
+const TWO_VOTERS: [(&str, &str); 1] = [(
     "controller.quorum.voters",
     "1@localhost:9093,2@localhost:9094",
 )];
@@ -40,7 +40,7 @@ fn member_with_clock(dir: &Path, extra: &[(&str, &str)], clock: Arc<dyn Clock>) 
 
 /// Returns one of two voters, after it has learned that the other one is the leader.
 fn follower(dir: &Path) -> QuorumMember {
-    let mut member = member(dir, &OF_TWO);
+    let mut member = member(dir, &TWO_VOTERS);
     take(
         &mut member,
         ErrorCode::NotLeaderOrFollower,
@@ -79,6 +79,7 @@ fn take(
         partitions: records.map(partition).into_iter().collect(),
         endpoints: Vec::new(),
     };
+
     member.handle_fetched(&sender, fetched)
 }
 
@@ -96,6 +97,7 @@ async fn heartbeats_are_processed_before_brokers_are_fenced() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = member(dir.path(), &[]);
     let (sender, mut commands) = mpsc::channel(QUEUED_MAX);
+
     let (done, is_done) = oneshot::channel();
     let job: Job = Box::new(move |_, _, _| {
         let _ = done.send(());
@@ -103,8 +105,10 @@ async fn heartbeats_are_processed_before_brokers_are_fenced() {
     });
     let heartbeat = Command::Write(job, RespondAfter::Committed, Instant::now());
     assert!(sender.try_send(heartbeat).is_ok());
+
     assert!(member.round(None, &mut commands).is_ok());
     drop(commands);
+
     assert_eq!(is_done.await, Ok(()));
 }
 
@@ -116,12 +120,10 @@ async fn slow_commands_end_a_round_and_do_not_expire_queued_heartbeats() {
     let (sender, mut commands) = mpsc::channel(QUEUED_MAX);
     let submit = |job: Job, age_s| {
         let submitted = Instant::now() - Duration::from_secs(age_s);
-        assert!(
-            sender
-                .try_send(Command::Write(job, RespondAfter::Committed, submitted))
-                .is_ok()
-        );
+        let command = Command::Write(job, RespondAfter::Committed, submitted);
+        assert!(sender.try_send(command).is_ok());
     };
+
     let registered = |broker_id| {
         RegisterBrokerRecord {
             broker_id,
@@ -130,10 +132,9 @@ async fn slow_commands_end_a_round_and_do_not_expire_queued_heartbeats() {
         }
         .into()
     };
-    submit(
-        Box::new(move |_, _, _| ([2, 3, 4].map(registered).into(), Box::new(|_| {}))),
-        0,
-    );
+    let register: Job =
+        Box::new(move |_, _, _| ([2, 3, 4].map(registered).into(), Box::new(|_| {})));
+    submit(register, 0);
     assert!(member.round(None, &mut commands).is_ok());
     member.active.as_mut().unwrap().activate();
 
@@ -150,16 +151,13 @@ async fn slow_commands_end_a_round_and_do_not_expire_queued_heartbeats() {
             broker_id: 2,
             ..Heartbeat::default()
         };
-        (
-            controller
-                .heartbeat(image, &request, now_ms)
-                .unwrap()
-                .records,
-            Box::new(|_| {}),
-        )
+        let outcome = controller.heartbeat(image, &request, now_ms).unwrap();
+        (outcome.records, Box::new(|_| {}))
     });
     submit(slow, 10);
     submit(heartbeat, 10);
+
+    // Runs a round, and returns the number of queued commands and which brokers are fenced.
     let mut round = || {
         assert!(member.round(None, &mut commands).is_ok());
         let fenced = [2, 3, 4].map(|id| member.metadata.image().brokers[&id].fenced);
@@ -177,8 +175,10 @@ async fn damaged_metadata_is_fetched_again() {
     let mut member = follower(dir.path());
     let mut damaged = batch().to_vec();
     *damaged.last_mut().unwrap() ^= 1;
+
     take(&mut member, ErrorCode::None, Some(damaged.into())).unwrap();
     assert_eq!(member.now().end_offset, 0);
+
     take(&mut member, ErrorCode::None, Some(batch())).unwrap();
     assert_eq!(member.now().end_offset, 1);
 }
@@ -187,8 +187,10 @@ async fn damaged_metadata_is_fetched_again() {
 async fn controllers_of_another_cluster_only_stop_new_nodes() {
     let dir = tempfile::tempdir().unwrap();
     let mut member = follower(dir.path());
+
     let refused = take(&mut member, ErrorCode::InconsistentClusterId, None);
     assert!(matches!(refused, Err(OpenError::OtherCluster(_))));
+
     take(&mut member, ErrorCode::None, Some(batch())).unwrap();
     take(&mut member, ErrorCode::InconsistentClusterId, None).unwrap();
 }
@@ -200,6 +202,7 @@ async fn commands_of_brokers_overtake_those_of_clients() {
     let mut member = member_with_clock(dir.path(), &[], clock.clone());
     let (sender, mut commands) = mpsc::channel(QUEUED_MAX);
     let (ran, order) = std::sync::mpsc::channel();
+
     let slow_job = |name: &'static str| -> Job {
         let clock = clock.clone();
         let ran = ran.clone();
@@ -209,13 +212,12 @@ async fn commands_of_brokers_overtake_those_of_clients() {
             (Vec::new(), Box::new(|_| {}))
         })
     };
+
     for name in ["first", "second"] {
-        assert!(
-            sender
-                .try_send(Command::AdminWrite(slow_job(name), Instant::now()))
-                .is_ok()
-        );
+        let command = Command::AdminWrite(slow_job(name), Instant::now());
+        assert!(sender.try_send(command).is_ok());
     }
+
     for (name, has_more) in [("first", true), ("second", false)] {
         let heartbeat = Command::Write(
             slow_job("heartbeat"),
@@ -223,6 +225,7 @@ async fn commands_of_brokers_overtake_those_of_clients() {
             Instant::now(),
         );
         assert!(sender.try_send(heartbeat).is_ok());
+
         assert!(member.round(None, &mut commands).is_ok());
         assert_eq!(Vec::from_iter(order.try_iter()), ["heartbeat", name]);
         assert_eq!(member.active.as_ref().unwrap().wait_ms() == 0, has_more);
@@ -235,6 +238,7 @@ async fn a_leader_processes_all_queued_events_between_two_rounds() {
     let mut member = member(dir.path(), &[]);
     let (_handle, mut commands) = mpsc::channel(QUEUED_MAX);
     let (sender, mut events) = mpsc::channel(QUEUED_MAX);
+
     for id in 2..100 {
         let observer = ReplicaKey {
             id,
@@ -243,6 +247,7 @@ async fn a_leader_processes_all_queued_events_between_two_rounds() {
         let fetch = Event::Confirmed(member.quorum.leader().0, observer, Some(0));
         assert!(sender.try_send(fetch).is_ok());
     }
+
     assert!(run_blocking(|| member.process(&mut commands, &mut events)).is_ok());
     assert!(events.is_empty());
 }

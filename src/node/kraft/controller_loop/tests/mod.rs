@@ -38,6 +38,7 @@ fn config(dir: &Path, extra: &[(&str, &str)]) -> Arc<BrokerConfig> {
         .chain(extra)
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
         .collect();
+
     let source = Source {
         file: None,
         overrides: &overrides,
@@ -120,22 +121,25 @@ fn options(dir: &Path, dirs: &LogDirs, extra: &[(&str, &str)], clock: Arc<dyn Cl
     }
 }
 
+/// Sends heartbeats until the controller has unfenced the broker.
 async fn unfence(lifecycle: &BrokerLifecycle) {
     let heartbeat = Heartbeat::default();
     let limit = Duration::from_secs(60);
-    while lifecycle
-        .heartbeat(&heartbeat, limit)
-        .await
-        .unwrap()
-        .is_fenced
-    {}
+    loop {
+        let response = lifecycle.heartbeat(&heartbeat, limit).await.unwrap();
+        if !response.is_fenced {
+            return;
+        }
+    }
 }
 
 /// The metadata components of a node: a controller, and the registration of a broker.
 struct Node {
     dirs: LogDirs,
     handle: ControllerHandle,
+    /// The image that the controller published last.
     image: Arc<Mutex<Arc<Image>>>,
+    /// Number of published images.
     published: Arc<AtomicUsize>,
     thread: JoinHandle<()>,
     lifecycle: BrokerLifecycle,
@@ -158,6 +162,7 @@ impl Node {
         let options = options(dir, &dirs, extra, clock);
         let (controller, handle) = ControllerLoop::open(options).unwrap();
         test_dirs::load(&dirs);
+
         let image = Arc::new(Mutex::new(controller.image()));
         let published = Arc::new(AtomicUsize::new(0));
         let seen = Arc::clone(&image);
@@ -167,11 +172,13 @@ impl Node {
             count.fetch_add(1, Ordering::SeqCst);
         });
         let thread = controller.start(publisher, Handle::current()).unwrap();
+
         let identity = identity(1, directory_id, previous);
         let lifecycle = BrokerLifecycle::register(ControllerLink::Local(handle.clone()), identity)
             .await
             .unwrap();
         unfence(&lifecycle).await;
+
         Self {
             dirs,
             handle,
@@ -216,6 +223,7 @@ async fn acknowledged_changes_survive_a_restart() {
         formatted(dir.path(), is_dynamic);
         let static_voters = [("controller.quorum.voters", "1@localhost:9093")];
         let extra: &[(&str, &str)] = if is_dynamic { &[] } else { &static_voters };
+
         let node = Node::start(dir.path(), extra).await;
         node.create("t", 3).await;
         // The response was sent after the image was published.
@@ -224,6 +232,7 @@ async fn acknowledged_changes_survive_a_restart() {
         assert_eq!(node.image().features.kraft_version, i16::from(is_dynamic));
         assert_eq!(node.handle.quorum().leader_epoch, 1);
         node.stop().await;
+
         let node = Node::start(dir.path(), extra).await;
         assert_eq!(node.handle.quorum().leader_epoch, 2);
         let partition = node.image().partition("t", 2).unwrap().as_ref().clone();
@@ -235,6 +244,7 @@ async fn acknowledged_changes_survive_a_restart() {
             ),
             (1, 2, 0)
         );
+
         assert!(node.published.load(Ordering::SeqCst) > 1);
         let quorum = node.handle.quorum();
         assert_eq!(quorum.high_watermark, quorum.log_end_offset);
@@ -253,17 +263,20 @@ async fn a_crash_costs_no_session_timeout_and_no_topic() {
     formatted(dir.path(), true);
     let node = Node::start(dir.path(), &[]).await;
     node.create("t", 1).await;
+
     let copy = tempfile::tempdir().unwrap();
     copy_tree(dir.path(), copy.path());
     let started = std::time::Instant::now();
     let after = Node::start(copy.path(), &[("broker.session.timeout.ms", "300000")]).await;
     assert!(started.elapsed().as_secs() < 100);
+
     let partition = after.image().partition("t", 0).unwrap().as_ref().clone();
     assert_eq!(
         (partition.leader, partition.leader_recovery),
         (1, 1),
         "an unclean stop is known as one"
     );
+
     after.stop().await;
     node.stop().await;
 }
@@ -274,13 +287,16 @@ async fn snapshots_replace_the_log() {
     formatted(dir.path(), true);
     let small = [("metadata.log.max.record.bytes.between.snapshots", "2000")];
     let node = Node::start(dir.path(), &small).await;
+
     for i in 0..40 {
         node.create(&format!("t{i}"), 2).await;
     }
     let before = node.image();
     node.stop().await;
+
     let snapshots = list_snapshots(&dir.path().join("__cluster_metadata-0")).unwrap();
     assert!(snapshots.len() > 2, "{snapshots:?}");
+
     let node = Node::start(dir.path(), &[]).await;
     assert_eq!(node.image().topics.len(), 40);
     assert_eq!(node.image().voters, before.voters);
@@ -299,6 +315,7 @@ async fn a_start_from_a_snapshot_publishes_it_as_committed() {
         ("metadata.log.max.snapshot.interval.ms", "2000"),
     ];
     let node = Node::start(dir.path(), &idle).await;
+
     let ask = async |offset, last_epoch| {
         let request = FollowerFetch {
             leader_epoch: 1,
@@ -312,12 +329,14 @@ async fn a_start_from_a_snapshot_publishes_it_as_committed() {
         let led = node.handle.known_leader().led.unwrap();
         led.fetch(request).await.unwrap()
     };
+
     let id = loop {
         if let FetchResult::Snapshot(id) = ask(0, 0).await.result {
             break id;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
+
     let committed = ask(id.end_offset, id.epoch).await.high_watermark;
     assert!(committed >= id.end_offset, "{committed} {id:?}");
     node.stop().await;
@@ -330,11 +349,14 @@ async fn a_clock_that_is_set_neither_fences_brokers_nor_keeps_them() {
     let clock = Arc::new(ClockSetBy::default());
     let short = [("broker.session.timeout.ms", "4000")];
     let node = Node::start_on(dir.path(), &short, clock.clone(), |path| Disk::new(path)).await;
+
     let other = identity(2, Uuid::from_u128(7000), -1);
     let other = BrokerLifecycle::register(ControllerLink::Local(node.handle.clone()), other).await;
     let last_response = Instant::now();
     unfence(&other.unwrap()).await;
     let is_fenced = || node.image().brokers.get(&2).unwrap().fenced;
+
+    // A jump forward by an hour does not expire the session.
     clock.0.store(3_600_000, Ordering::SeqCst);
     // The check for expired sessions runs every second.
     tokio::time::sleep(Duration::from_millis(1500)).await;
@@ -345,12 +367,15 @@ async fn a_clock_that_is_set_neither_fences_brokers_nor_keeps_them() {
         was_silent || !is_fenced(),
         "it has not been silent for long"
     );
+
+    // A jump backward does not extend it.
     clock.0.store(-3_600_000, Ordering::SeqCst);
     let set = Instant::now();
     while !is_fenced() {
         assert!(set.elapsed() < Duration::from_secs(60), "it is gone");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
+
     node.stop().await;
 }
 
@@ -361,18 +386,23 @@ async fn a_clock_that_is_set_during_a_command_fences_no_broker() {
     let clock = Arc::new(ClockSetBy::default());
     let long = [("broker.session.timeout.ms", "3600000")];
     let node = Node::start_on(dir.path(), &long, clock.clone(), |path| Disk::new(path)).await;
+
     let other = identity(2, Uuid::from_u128(7000), -1);
     let other = BrokerLifecycle::register(ControllerLink::Local(node.handle.clone()), other).await;
     unfence(&other.unwrap()).await;
+
     let set_clock = node.handle.write(move |_, _, _| {
         clock.0.store(7_200_000, Ordering::SeqCst);
         Outcome::nothing(())
     });
     set_clock.await.unwrap();
+
+    // Once a second command has run, the controller has seen the new time.
     node.handle
         .write(|_, _, _| Outcome::nothing(()))
         .await
         .unwrap();
+
     assert!(!node.image().brokers.get(&2).unwrap().fenced);
     node.stop().await;
 }
@@ -382,11 +412,13 @@ async fn rejected_operations_return_a_reason() {
     let dir = tempfile::tempdir().unwrap();
     formatted(dir.path(), true);
     let node = Node::start(dir.path(), &[]).await;
+
     let refused = node
         .handle
         .try_write(|c, image, now_ms| c.unregister_broker(image, 9, now_ms))
         .await;
     assert_eq!(refused.unwrap_err().code, ErrorCode::BrokerIdNotRegistered);
+
     let handle = node.handle.clone();
     node.stop().await;
     let late = handle.write(|_, _, _| Outcome::nothing(())).await;
@@ -420,11 +452,13 @@ async fn oversized_operations_fail_and_large_ones_are_atomic() {
                 .await
         }
     };
+
     let unwritable = config_of(7, "k".into(), "v".repeat(40_000));
     assert_eq!(
         write(vec![unwritable]).await,
         Err(ErrorCode::InvalidRequest)
     );
+
     let contradiction = ottla_metadata::records::RemoveTopicRecord {
         topic_id: Uuid::from_u128(9),
     };
@@ -432,11 +466,13 @@ async fn oversized_operations_fail_and_large_ones_are_atomic() {
         write(vec![contradiction.into()]).await,
         Err(ErrorCode::UnknownServerError)
     );
+
     let many = (0..25_000).map(|i| config_of(7, format!("k{i}"), "v".into()));
     assert_eq!(write(many.collect()).await, Ok(()));
     let large = (0..400).map(|i| config_of(8, format!("k{i}"), "v".repeat(30_000)));
     assert_eq!(write(large.collect()).await, Ok(()));
     node.stop().await;
+
     let node = Node::start(dir.path(), &[]).await;
     let image = node.image();
     let count = |broker_id| {
@@ -473,6 +509,7 @@ async fn changes_are_not_acknowledged_after_a_failed_sync() {
     let disk = move |path: &PathBuf| Disk::with_faults(path, disk.clone());
     let node = Node::start_on(dir.path(), &[], Arc::new(SystemClock), disk).await;
     node.create("kept", 1).await;
+
     faults.0.store(true, Ordering::SeqCst);
     let topic = CreateTopic {
         name: "lost".into(),
@@ -484,6 +521,7 @@ async fn changes_are_not_acknowledged_after_a_failed_sync() {
         .handle
         .write(move |c, image, _| c.create_topics(image, &[topic], false, &mut unlimited));
     let led = node.handle.known_leader().led.unwrap();
+
     assert_eq!(made.await.err(), Some(ErrorCode::NotController));
     node.handle.stopped().await;
     node.thread.join().unwrap();
@@ -516,9 +554,11 @@ async fn commands_during_shutdown_get_an_error() {
                 }
             }
         });
+
         assert!(queue.recv().await.is_some());
         drain(&mut queue).await;
         drop(queue);
+
         let (last, _commands) = requests.join().unwrap();
         let result = last.map(|mut receiver| receiver.try_recv());
         assert_eq!(result, Some(Err(oneshot::error::TryRecvError::Closed)));

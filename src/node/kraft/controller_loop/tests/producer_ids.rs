@@ -9,8 +9,10 @@ async fn exhausted_producer_ids_return_a_retriable_error() {
     formatted(dir.path(), true);
     let node = Node::start(dir.path(), &[]).await;
     let of_broker = |id| ProducerIds::new(id, ControllerLink::Local(node.handle.clone()));
+
     assert!(of_broker(1).next().await.is_ok());
     let unregistered = of_broker(9).next().await;
     assert_eq!(unregistered, Err(ErrorCode::CoordinatorLoadInProgress));
+
     node.stop().await;
 }

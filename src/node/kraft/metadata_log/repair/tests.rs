@@ -70,11 +70,13 @@ impl Controller {
         };
         let config = BrokerConfig::load(&source).unwrap();
         let this = Self { root, config };
+
         let log = this.start().unwrap();
         log.write_quorum_state(&state()).unwrap();
         log.append_fetched(&golden(LOG), END.epoch, 0).unwrap();
         log.sync().unwrap();
         fs::write(this.path(SNAPSHOT), golden(SNAPSHOT)).unwrap();
+
         this
     }
 
@@ -82,6 +84,7 @@ impl Controller {
         log_dir(&self.config).join(name)
     }
 
+    /// Flips one bit of a file. A second call restores it.
     fn flip(&self, name: &str, position: usize) {
         let mut bytes = fs::read(self.path(name)).unwrap();
         bytes[position] ^= 1;
@@ -105,7 +108,9 @@ impl Controller {
 fn every_damaged_header_byte_is_found() {
     let controller = Controller::new(THREE_VOTERS);
     assert_eq!(controller.plan().scan.end(), END);
+
     for (header, positions) in batches() {
+        // The base offset, length, leader epoch, magic and CRC are in the first 24 bytes.
         for position in positions.take(24).step_by(campaign_size(5, 1)) {
             controller.flip(LOG, position);
             let plan = controller.plan();
@@ -120,6 +125,7 @@ fn every_damaged_header_byte_is_found() {
                 assert!(plan.scan.has_old_damage, "{position}");
                 assert_eq!((plan.scan.end(), plan.lost_end), (END, None), "{position}");
             }
+
             controller.flip(LOG, position);
         }
     }
@@ -132,6 +138,7 @@ fn a_batch_with_a_zeroed_offset_does_not_become_the_first_one() {
     bytes[..batches()[5].1.start + 8].fill(0);
     fs::write(controller.path(LOG), bytes).unwrap();
     fs::remove_file(controller.path(SNAPSHOT)).unwrap();
+
     assert_eq!(controller.plan().scan.end().end_offset, 0);
 }
 
@@ -146,12 +153,15 @@ fn a_batch_may_overtake_the_leader_change_of_its_epoch() {
             .unwrap();
         let (change, first) = &batches[index];
         let (next, second) = &batches[index + 1];
+
+        // Exchanges the two batches, and adjusts their base offsets.
         let mut bytes = golden(LOG);
-        bytes[first.start..][..8]
-            .copy_from_slice(&(change.base_offset + i64::from(next.record_count)).to_be_bytes());
+        let moved_offset = change.base_offset + i64::from(next.record_count);
+        bytes[first.start..][..8].copy_from_slice(&moved_offset.to_be_bytes());
         bytes[second.start..][..8].copy_from_slice(&change.base_offset.to_be_bytes());
         bytes[first.start..second.end].rotate_left(first.len());
         fs::write(controller.path(LOG), bytes).unwrap();
+
         let plan = controller.plan();
         assert_eq!(
             (plan.scan.end(), plan.lost_end, plan.scan.has_old_damage),
@@ -164,12 +174,14 @@ fn a_batch_may_overtake_the_leader_change_of_its_epoch() {
 fn damage_that_the_snapshot_covers_is_removed_without_loss() {
     let controller = Controller::new(ONE_VOTER);
     controller.flip(LOG, 70);
+
     let log = controller.start().unwrap();
     assert_eq!(log.log().log_start_offset(), SNAPSHOT_END);
     assert_eq!(
         (log.log().log_end_offset(), log.lost_end()),
         (END.end_offset, None)
     );
+
     let rest = fs::read(controller.path("00000000000000000049.log")).unwrap();
     assert!(golden(LOG).ends_with(&rest) && !controller.path(LOG).exists());
 }
@@ -182,6 +194,8 @@ fn no_damage_remains_after_a_start() {
             let controller = Controller::new(THREE_VOTERS);
             let mut bytes = original.clone();
             let end = original.len().min(at + 512);
+            // A flipped bit, a zeroed sector, a truncation, and a sector that is overwritten with
+            // the start or the end of the file.
             match kind {
                 0 => bytes[at] ^= 1,
                 1 => bytes[at..end].fill(0),
@@ -190,6 +204,7 @@ fn no_damage_remains_after_a_start() {
                 _ => bytes.copy_within(original.len() - (end - at).., at),
             }
             fs::write(controller.path(LOG), bytes).unwrap();
+
             let log = controller.start().unwrap();
             assert_eq!(**log.log().damaged_ranges(), [], "damage {kind} at {at}");
             assert!(
@@ -205,12 +220,12 @@ struct FailsAfter(AtomicUsize);
 
 impl Faults for FailsAfter {
     fn before(&self, _: DiskOp, _: &Path) -> io::Result<()> {
-        let counted = self
-            .0
+        self.0
             .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| {
                 left.checked_sub(1)
-            });
-        counted.map(drop).map_err(|_| io::Error::other("injected"))
+            })
+            .map(drop)
+            .map_err(|_| io::Error::other("injected"))
     }
 }
 
@@ -223,6 +238,7 @@ fn the_loss_is_remembered_until_the_records_are_back_wherever_the_repair_stops()
         controller.flip(LOG, positions.end - 1);
         // Apache Kafka does not write this file.
         fs::remove_file(controller.path(SYNCED)).unwrap();
+
         let faults = Arc::new(FailsAfter(AtomicUsize::new(usize::MAX)));
         let dirs = test_dirs::open_on(&[controller.root.path()], |path| {
             Disk::with_faults(path, faults.clone())
@@ -230,10 +246,12 @@ fn the_loss_is_remembered_until_the_records_are_back_wherever_the_repair_stops()
         faults.0.store(operations, Ordering::SeqCst);
         let is_complete = controller.start_on(&dirs).is_ok();
         drop(dirs);
+
         controller.start().unwrap().sync().unwrap();
         let log = controller.start().unwrap();
         assert_eq!(log.log().log_end_offset(), damaged.base_offset);
         assert_eq!(log.lost_end(), Some(END), "after {operations} operations");
+
         if is_complete {
             log.append_fetched(&golden(LOG)[positions.start..], END.epoch, 0)
                 .unwrap();
@@ -270,6 +288,7 @@ fn only_unsynced_records_count_as_a_torn_tail() {
             )
             .unwrap();
         }
+
         let log = controller.start().unwrap();
         assert_eq!(log.log().log_end_offset(), last.base_offset);
         assert_eq!(log.lost_end(), is_synced.then_some(END));
@@ -396,22 +415,18 @@ fn the_only_voter_keeps_the_records_after_damage_in_a_log_of_apache_kafka() {
     for name in [SYNCED, "quorum-state.copy"] {
         fs::remove_file(controller.path(name)).unwrap();
     }
-    controller.flip(LOG, batches().into_iter().rev().nth(3).unwrap().1.end - 1);
+    let (_, positions) = batches().into_iter().rev().nth(3).unwrap();
+    controller.flip(LOG, positions.end - 1);
 
-    assert!(
-        controller
-            .start()
-            .err()
-            .unwrap()
-            .to_string()
-            .contains("--accept-loss")
-    );
+    let refusal = controller.start().err().unwrap().to_string();
+    assert!(refusal.contains("--accept-loss"));
 }
 
 #[test]
 fn a_truncation_by_the_leader_is_no_loss() {
     let controller = Controller::new(THREE_VOTERS);
     let log = controller.start().unwrap();
+
     log.truncate_diverging(1, SNAPSHOT_END, 0).unwrap();
     drop(log);
     assert_eq!(controller.start().unwrap().lost_end(), None);
@@ -425,6 +440,7 @@ fn a_damaged_snapshot_is_replaced_by_the_log_or_fetched_again() {
             controller.flip(LOG, 70);
             controller.start().unwrap();
         }
+
         controller.flip(SNAPSHOT, 300);
         let log = controller.start().unwrap();
         let expected = if has_whole_log {
@@ -445,6 +461,7 @@ fn files_without_a_checksum_are_rebuilt() {
     )
     .unwrap();
     controller.flip("partition.metadata", 3);
+
     let log = controller.start().unwrap();
     assert_eq!(log.log().latest_epoch(), Some(END.epoch));
     assert_eq!(read_topic_id(log.dir()).unwrap(), Some(METADATA_TOPIC_ID));
@@ -453,6 +470,7 @@ fn files_without_a_checksum_are_rebuilt() {
 #[test]
 fn no_damage_to_the_quorum_state_allows_a_second_vote() {
     let controller = Controller::new(THREE_VOTERS);
+
     for name in ["quorum-state", "quorum-state.copy"] {
         for position in 0..fs::read(controller.path(name)).unwrap().len() {
             controller.flip(name, position);
@@ -464,6 +482,7 @@ fn no_damage_to_the_quorum_state_allows_a_second_vote() {
             controller.flip(name, position);
         }
     }
+
     fs::write(controller.path("quorum-state"), "").unwrap();
     assert_eq!(
         QuorumState::read(controller.start().unwrap().dir()).unwrap(),
@@ -482,6 +501,7 @@ fn a_quorum_state_without_a_current_copy_needs_the_epoch_of_the_quorum() {
         .write_quorum_state(&outdated)
         .unwrap();
     fs::write(controller.path("quorum-state"), "").unwrap();
+
     let refusal = controller.start().err().unwrap().to_string();
     assert!(refusal.contains("--leader-epoch EPOCH"), "{refusal}");
     for epoch in [-1, 1, i32::MAX - 1000, i32::MAX] {
@@ -490,6 +510,7 @@ fn a_quorum_state_without_a_current_copy_needs_the_epoch_of_the_quorum() {
             "{epoch}"
         );
     }
+
     manual::set_leader_epoch(&controller.config, 7).unwrap();
     let restored = QuorumState::read(controller.start().unwrap().dir()).unwrap();
     assert_eq!(
@@ -504,6 +525,7 @@ fn the_epoch_of_the_quorum_is_at_least_that_of_the_damaged_records() {
     for name in ["quorum-state", "quorum-state.copy", LOG] {
         fs::write(controller.path(name), "").unwrap();
     }
+
     assert!(manual::set_leader_epoch(&controller.config, END.epoch - 1).is_err());
     manual::set_leader_epoch(&controller.config, END.epoch).unwrap();
 }
@@ -514,11 +536,13 @@ fn the_only_voter_gives_up_records_only_on_request() {
     let (_, positions) = batches().into_iter().rev().nth(3).unwrap();
     controller.flip(LOG, positions.end - 1);
     let damaged = fs::read(controller.path(LOG)).unwrap();
+
     let refusal = controller.start().err().unwrap().to_string();
     assert!(refusal.contains(&format!("{LOG} is damaged")) && refusal.contains("--accept-loss"));
     let refusal = manual::fetch_from_quorum(&controller.config).unwrap_err();
     assert!(refusal.to_string().contains("the only voter"), "{refusal}");
     assert_eq!(fs::read(controller.path(LOG)).unwrap(), damaged);
+
     manual::accept_loss(&controller.config).unwrap();
     let log = controller.start().unwrap();
     assert_eq!(
@@ -536,7 +560,9 @@ fn the_operator_can_declare_other_voters() {
     let mut controller = Controller::new(ONE_VOTER);
     controller.config.bootstrap_controllers =
         vec![("localhost".to_owned(), 9093), ("b".to_owned(), 9093)];
+
     assert!(manual::fetch_from_quorum(&controller.config).is_err());
+
     controller.flip(LOG, golden(LOG).len() - 1);
     manual::fetch_from_quorum(&controller.config).unwrap();
     assert_eq!(controller.start().unwrap().lost_end(), Some(END));
