@@ -13,8 +13,10 @@ use super::*;
 fn scrape(exporter: &mut Exporter, write: impl FnOnce(&mut Page<'_>)) -> Vec<String> {
     let mut rates = Rates::default();
     rates.start_scrape(Duration::from_secs(10));
+
     let mut page = Page::new(exporter, &mut rates);
     write(&mut page);
+
     let text = page.into_text(&MetricsAllowlist::default());
     text.lines()
         .filter(|line| !line.starts_with('#'))
@@ -23,12 +25,8 @@ fn scrape(exporter: &mut Exporter, write: impl FnOnce(&mut Page<'_>)) -> Vec<Str
 }
 
 fn catalog(mut exporter: Exporter) -> Catalog {
-    Catalog::of_page(&example_page(
-        &mut exporter,
-        ALL,
-        &MetricsAllowlist::default(),
-    ))
-    .unwrap()
+    let page = example_page(&mut exporter, ALL, &MetricsAllowlist::default());
+    Catalog::of_page(&page).unwrap()
 }
 
 #[test]
@@ -36,18 +34,20 @@ fn the_version_of_the_exporter_decides_suffixes_and_duplicates() {
     let rules = "rules: [{pattern: LeaderCount, name: a, type: COUNTER}, {pattern: \
                  PartitionCount, name: b_total}, {pattern: current-, name: c}]";
     let write = |page: &mut Page<'_>| {
-        [
+        for family in [
             &LEADER_COUNT,
             &PARTITION_COUNT,
             &RAFT_EPOCH,
             &RAFT_VOTE,
             &BROKERS,
-        ]
-        .into_iter()
-        .for_each(|family| page.one(family, 1))
+        ] {
+            page.one(family, 1);
+        }
     };
     let lines = |dialect| scrape(&mut Exporter::parse(rules, dialect).unwrap(), write);
+
     assert_eq!(lines(Dialect::Version0), ["a 1", "b_total 1", "c 1"]);
+
     let duplicate =
         |name| format!(r#"c{{_objectname="kafka.server<type=raft-metrics><>current-{name}"}} 1"#);
     assert_eq!(
@@ -64,6 +64,7 @@ fn rules_that_read_the_value_are_not_cached() {
         "{pattern: Value, name: other}]",
     );
     let mut exporter = Exporter::parse(rules, Dialect::Version1).unwrap();
+
     for (value, expected) in [
         (6, "other 6"),
         (3, "running 3"),
@@ -81,11 +82,13 @@ fn rules_that_read_the_value_are_not_cached() {
 #[test]
 fn only_rule_files_see_tags_in_the_encoding_of_kafka() {
     let write = |page: &mut Page<'_>| page.family(&FETCH_QUOTA_RATE).with(&["CN=a b", "\"\n"], 7);
+
     let built_in = scrape(&mut Exporter::built_in(Names::JmxExporter).unwrap(), write);
     assert_eq!(
         built_in,
         [r#"kafka_server_fetch_byte_rate{user="CN=a b",client_id="\"\n"} 7"#]
     );
+
     let from_file = scrape(&mut Exporter::parse("", Dialect::Version1).unwrap(), write);
     assert_eq!(
         from_file,
@@ -119,12 +122,16 @@ fn invalid_and_unsupported_files_are_rejected() {
 #[test]
 fn rates_do_not_depend_on_the_scrape_interval() {
     for interval_s in [1, 15, 60] {
-        let (mut rates, mut last) = (Rates::default(), [0.0; 4]);
+        let mut rates = Rates::default();
+        let mut last = [0.0; 4];
+
         // 100 events per second for a minute, and then none.
         for uptime_s in (60..=120).step_by(interval_s) {
             rates.start_scrape(Duration::from_secs(uptime_s));
             last = rates.update("meter", &[], 6000.0);
         }
+
+        // The mean rate, and the rates over 1, 5 and 15 minutes.
         assert_eq!(last.map(f64::round), [50.0, 37.0, 82.0, 94.0]);
     }
 }
@@ -143,9 +150,11 @@ data:
     - {alert: Label, expr: 'kafka_server_ReplicaManager_Value{job="}", name="Unknown"}'}
 "#,
     );
+
     let report = catalog(Exporter::parse("", Dialect::Version1).unwrap())
         .check(alerts)
         .unwrap();
+
     let expected = concat!(
         r#"[("alert Name", {"jvm_threads", "kafka_server_x"}), "#,
         r#"("alert Label", {"kafka_server_ReplicaManager_Value{name=\"Unknown\"}"})]"#,
@@ -181,6 +190,7 @@ fn selectors_are_compared_with_names_and_labels() {
             .unwrap();
         assert_eq!(report.without_data.is_empty(), has_data, "{query}");
     }
+
     assert!(catalog.check("{expr: up, alerts.yml: 'expr: ['}").is_err());
 }
 
@@ -188,14 +198,13 @@ fn selectors_are_compared_with_names_and_labels() {
 fn our_alerts_and_our_dashboard_have_data() {
     let catalog = catalog(Exporter::built_in(Names::JmxExporter).unwrap());
     let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operating/prometheus");
+
     for file in ["alerts.yml", "dashboard.json"] {
         let report = catalog.check_file(&dir.join(file)).unwrap();
+        let is_from_prometheus = |name: &String| name == "up" || name == "ALERTS";
+        assert!(report.without_data.is_empty(), "{report:?}");
         assert!(
-            report.without_data.is_empty()
-                && report
-                    .other_metrics
-                    .iter()
-                    .all(|name| name == "up" || name == "ALERTS"),
+            report.other_metrics.iter().all(is_from_prometheus),
             "{report:?}"
         );
     }
@@ -205,9 +214,11 @@ fn our_alerts_and_our_dashboard_have_data() {
 fn metrics_page_matches_the_table() {
     const BEGIN: &str = "<!-- metrics: begin -->\n";
     const END: &str = "<!-- metrics: end -->";
+
     let mut exporter = Exporter::built_in(Names::JmxExporter).unwrap();
     let mut all_names = BTreeSet::new();
     let mut table = "| default name and type | labels | MBean | meaning |\n|-|-|-|-|\n".to_owned();
+
     for family in ALL {
         let page = example_page(&mut exporter, &[family], &MetricsAllowlist::default());
         let declared = page
@@ -220,8 +231,11 @@ fn metrics_page_matches_the_table() {
             !names.is_empty() && names.iter().all(|name| all_names.insert(name.clone())),
             "{family:?}"
         );
-        let labels = family.labels.iter().filter(|key| !key.contains('='));
-        let labels: Vec<_> = labels
+
+        let labels: Vec<_> = family
+            .labels
+            .iter()
+            .filter(|key| !key.contains('='))
             .map(|key| format!("`{}`", exporter.label_name(key)))
             .collect();
         let mbean = if family.name.contains(':') {
@@ -229,6 +243,7 @@ fn metrics_page_matches_the_table() {
         } else {
             ""
         };
+
         table += &format!(
             "| {} | {} | {mbean} | {} |\n",
             names.join(", "),
@@ -236,10 +251,12 @@ fn metrics_page_matches_the_table() {
             family.help
         );
     }
+
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/operating/metrics.md");
     let page = std::fs::read_to_string(&path).unwrap();
     let (head, rest) = page.split_once(BEGIN).unwrap();
     let (old, tail) = rest.split_once(END).unwrap();
+
     if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
         std::fs::write(&path, format!("{head}{BEGIN}{table}{END}{tail}")).unwrap();
     } else {
