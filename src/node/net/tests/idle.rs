@@ -9,12 +9,16 @@ async fn idle_connections_are_closed_but_not_waiting_ones() {
         ..NetLimits::default()
     })
     .await;
+
     let mut waiting = node.connect().await;
     send(&mut waiting, &[b"hold"]).await;
+
     let mut idle = node.connect().await;
     send(&mut idle, &[b"word"]).await;
     assert_eq!(receive(&mut idle).await, b"word");
     assert!(is_closed(&mut idle).await);
+
+    // The connection with a request in flight outlasts the idle time.
     sleep(SHORT * 2).await;
     let released = std::time::Instant::now();
     node.release();
@@ -34,6 +38,7 @@ async fn a_full_pipeline_does_not_keep_an_idle_connection_open() {
         ..NetLimits::default()
     })
     .await;
+
     let mut stream = node.connect().await;
     send(&mut stream, &[b"hold"]).await;
     assert!(is_closed(&mut stream).await);

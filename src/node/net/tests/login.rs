@@ -46,9 +46,11 @@ async fn unauthenticated_clients_have_a_memory_limit_of_their_own() {
         ..NetLimits::default()
     })
     .await;
+
     let mut authenticated = node.connect().await;
     send(&mut authenticated, &[b"word"]).await;
     assert_eq!(receive(&mut authenticated).await, b"word");
+
     node.words.wants_login.store(true, Ordering::SeqCst);
     node.words.has_large_logins.store(true, Ordering::SeqCst);
 
@@ -70,6 +72,7 @@ async fn unauthenticated_clients_have_a_memory_limit_of_their_own() {
         assert!(is_closed);
         incomplete.remove(index);
     }
+
     send(&mut authenticated, &[&[b'x'; 100_000]]).await;
     assert_eq!(receive(&mut authenticated).await.len(), 100_000);
 }

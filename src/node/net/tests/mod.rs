@@ -36,10 +36,13 @@ const LONG: Duration = Duration::from_secs(10);
 /// A test service whose requests are words that determine the response.
 #[derive(Default)]
 struct Words {
+    /// Number of requests that the service has received.
     started: AtomicUsize,
     /// Requests that wait until the test completes them.
     held: Mutex<Vec<oneshot::Sender<()>>>,
+    /// The slice that the response to "file" contains.
     file: Mutex<Option<FileSlice>>,
+    /// Number of "finish" requests that have run to their end.
     finished: Arc<AtomicUsize>,
     /// Whether the first request of a connection must be "login".
     wants_login: Arc<AtomicBool>,
@@ -63,6 +66,7 @@ impl Service for Words {
 
     fn call(&self, _connection: &Arc<ConnectionInfo>, frame: Bytes) -> MaybeReady<Response> {
         self.started.fetch_add(1, Ordering::SeqCst);
+
         match &frame[..] {
             b"hold"
             | b"alone, hold"
@@ -71,6 +75,7 @@ impl Service for Words {
             | [b'k', b'e', b'e', b'p', ..] => {
                 let (release, released) = oneshot::channel();
                 self.held.lock().push(release);
+
                 let is_exclusive = frame.starts_with(b"alone") || frame.ends_with(b"all");
                 let response = released.map(move |_| {
                     let then = if frame.ends_with(b"throttle") {
@@ -80,6 +85,7 @@ impl Service for Words {
                     };
                     respond(frame, then)
                 });
+
                 if is_exclusive {
                     MaybeReady::exclusive(response)
                 } else {
@@ -144,6 +150,7 @@ async fn node(limits: NetLimits) -> Node {
     server
         .serve(&(words.clone() as Arc<dyn Service>), |_| true, |_| None)
         .unwrap();
+
     Node {
         words,
         server,
@@ -172,6 +179,7 @@ impl Node {
             .expect("the requests are started");
     }
 
+    /// Completes all held requests.
     fn release(&self) {
         self.words
             .held
@@ -181,6 +189,7 @@ impl Node {
     }
 }
 
+/// Returns the words as request frames, each with its size prefix.
 fn framed(words: &[&[u8]]) -> Vec<u8> {
     let frame = |word: &&[u8]| [&u32::try_from(word.len()).unwrap().to_be_bytes(), *word].concat();
     words.iter().flat_map(frame).collect()
@@ -213,12 +222,14 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 async fn requests_start_in_order_and_get_responses_in_order() {
     let node = node(NetLimits::default()).await;
     let mut stream = node.connect().await;
+
     send(&mut stream, &[b"hold", b"second", b"silence", b"third"]).await;
     node.until_started(4).await;
     assert!(
         timeout(SHORT, stream.read_u8()).await.is_err(),
         "the first answer is not there yet"
     );
+
     node.release();
     for expected in ["hold", "second", "third"] {
         assert_eq!(receive(&mut stream).await, expected.as_bytes());
@@ -231,6 +242,7 @@ async fn non_overlapping_requests_run_alone() {
     let mut stream = node.connect().await;
     let requests: [&[u8]; 6] = [b"hold", b"hold", b"alone, hold", b"word", b"alone", b"word"];
     send(&mut stream, &requests).await;
+
     for (started, released) in [(2, 2), (3, 1), (6, 0)] {
         node.until_started(started).await;
         sleep(SHORT / 3).await;
@@ -240,6 +252,7 @@ async fn non_overlapping_requests_run_alone() {
         );
         node.release();
     }
+
     for expected in requests {
         assert_eq!(receive(&mut stream).await, expected);
     }
@@ -251,12 +264,14 @@ async fn requests_after_an_exclusive_one_wait() {
     let mut stream = node.connect().await;
     let requests: [&[u8]; 4] = [b"hold", b"hold all", b"word", b"hold"];
     send(&mut stream, &requests).await;
+
     for started in [2, 4] {
         node.until_started(started).await;
         sleep(SHORT / 3).await;
         assert_eq!(node.started(), started);
         node.release();
     }
+
     for expected in requests {
         assert_eq!(receive(&mut stream).await, expected);
     }
@@ -269,6 +284,8 @@ async fn a_frame_may_arrive_in_any_pieces() {
     stream.set_nodelay(true).unwrap();
     let long = vec![b'x'; 100_000];
     let bytes = framed(&[b"one", b"", &long]);
+
+    // The pieces end inside size prefixes and inside bodies.
     for piece in [
         &bytes[..2],
         &bytes[2..5],
@@ -279,6 +296,7 @@ async fn a_frame_may_arrive_in_any_pieces() {
         stream.write_all(piece).await.unwrap();
         sleep(Duration::from_millis(5)).await;
     }
+
     for expected in [b"one".to_vec(), Vec::new(), long] {
         assert_eq!(receive(&mut stream).await, expected);
     }
@@ -291,11 +309,13 @@ async fn invalid_sizes_close_the_connection() {
         ..NetLimits::default()
     })
     .await;
+
     for size in [1001, i32::MAX, -1, i32::MIN] {
         let mut stream = node.connect().await;
         stream.write_all(&size.to_be_bytes()).await.unwrap();
         assert!(is_closed(&mut stream).await, "size {size}");
     }
+
     let mut stream = node.connect().await;
     send(&mut stream, &[&[b'x'; 1000]]).await;
     assert_eq!(receive(&mut stream).await.len(), 1000);
@@ -307,6 +327,7 @@ async fn many_pipelined_requests_all_get_responses() {
     let mut stream = node.connect().await;
     let words: Vec<String> = (0..1000).map(|number| format!("word {number}")).collect();
     let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+
     send(&mut stream, &words).await;
     for word in words {
         assert_eq!(receive(&mut stream).await, word);
@@ -323,6 +344,7 @@ async fn a_pipeline_is_bounded() {
         in_flight_bytes_max: 5 * b"hold".len(),
         ..NetLimits::default()
     };
+
     for limits in [by_number, by_size] {
         let node = node(limits).await;
         let mut stream = node.connect().await;
@@ -330,6 +352,7 @@ async fn a_pipeline_is_bounded() {
         node.until_started(5).await;
         sleep(SHORT).await;
         assert_eq!(node.started(), 5);
+
         for received in 0..50 {
             node.until_started((received + 1).clamp(5, 50)).await;
             node.release();
@@ -354,8 +377,10 @@ async fn memory_and_files_reach_a_slow_reader_whole() {
         len: 2_000_000,
     });
     let expected = [b"head", &content[100..2_000_100], b"tail"].concat();
+
     let mut stream = node.connect().await;
     send(&mut stream, &[b"file", b"between", b"file"]).await;
+
     let size = stream.read_u32().await.unwrap() as usize;
     let mut received = Vec::new();
     while received.len() < size {
@@ -364,6 +389,7 @@ async fn memory_and_files_reach_a_slow_reader_whole() {
         received.extend_from_slice(&piece[..read]);
         tokio::task::yield_now().await;
     }
+
     assert!(received == expected, "{size} bytes differ");
     assert_eq!(receive(&mut stream).await, b"between");
     assert!(receive(&mut stream).await == expected);
@@ -373,6 +399,7 @@ async fn memory_and_files_reach_a_slow_reader_whole() {
 async fn missing_pages_are_loaded_and_sent() {
     let node = node(NetLimits::default()).await;
     let content: Vec<u8> = (0..3_000_000u32).map(|i| (i / 1000) as u8).collect();
+
     // The temporary directory may be in memory, and the source tree may be read-only.
     let on_disk = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR"));
     let mut file = on_disk.or_else(|_| tempfile::tempfile()).unwrap();
@@ -383,8 +410,10 @@ async fn missing_pages_are_loaded_and_sent() {
         position: 1,
         len: 2_999_000,
     });
+
     let mut stream = node.connect().await;
     send(&mut stream, &[b"file", b"file", b"word"]).await;
+
     let expected = [b"head", &content[1..2_999_001], b"tail"].concat();
     for _ in 0..2 {
         assert!(receive(&mut stream).await == expected);
@@ -402,13 +431,17 @@ async fn a_truncated_file_closes_the_connection() {
         position: 0,
         len: 20,
     });
+
     let mut stream = node.connect().await;
     send(&mut stream, &[b"file"]).await;
+
     let mut all = Vec::new();
     timeout(LONG, stream.read_to_end(&mut all))
         .await
         .unwrap()
         .unwrap();
+
+    // The size prefix, "head", and the bytes that the file really has.
     assert_eq!(all.len(), 4 + 4 + 10);
 }
 
@@ -416,9 +449,11 @@ async fn a_truncated_file_closes_the_connection() {
 async fn earlier_responses_are_sent_before_the_close() {
     let node = node(NetLimits::default()).await;
     let mut stream = node.connect().await;
+
     send(&mut stream, &[b"hold", b"close", b"never"]).await;
     node.until_started(2).await;
     node.release();
+
     assert_eq!(receive(&mut stream).await, b"hold");
     assert!(is_closed(&mut stream).await);
 }
@@ -427,8 +462,10 @@ async fn earlier_responses_are_sent_before_the_close() {
 async fn requests_are_completed_after_a_disconnect() {
     let node = node(NetLimits::default()).await;
     let mut stream = node.connect().await;
+
     send(&mut stream, &[b"finish", b"finish"]).await;
     drop(stream);
+
     let finished = async {
         while node.words.finished.load(Ordering::SeqCst) < 2 {
             sleep(Duration::from_millis(5)).await;
@@ -441,8 +478,10 @@ async fn requests_are_completed_after_a_disconnect() {
 async fn a_throttled_connection_gets_its_response_first_and_is_read_later() {
     let node = node(NetLimits::default()).await;
     let mut stream = node.connect().await;
+
     send(&mut stream, &[b"throttle"]).await;
     assert_eq!(receive(&mut stream).await, b"throttle");
+
     send(&mut stream, &[b"next"]).await;
     sleep(Duration::from_millis(100)).await;
     assert_eq!(node.started(), 1);
@@ -459,12 +498,16 @@ async fn too_many_connections_are_refused() {
         ..NetLimits::default()
     })
     .await;
+
     let mut open = [node.connect().await, node.connect().await];
     for stream in &mut open {
         send(stream, &[b"word"]).await;
         assert_eq!(receive(stream).await, b"word");
     }
+
     assert!(is_closed(&mut node.connect().await).await);
+
+    // The server notices the closed connections only after a moment.
     drop(open);
     let admitted = async {
         loop {

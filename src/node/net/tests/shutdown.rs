@@ -11,10 +11,13 @@ async fn shutdown_completes_requests_in_flight() {
     assert_eq!(receive(&mut idle).await, b"word");
     send(&mut busy, &[b"hold"]).await;
     node.until_started(2).await;
+
     let words = node.words.clone();
     let address = node.address;
     let stop = tokio::spawn(node.server.shutdown());
     assert!(is_closed(&mut idle).await);
+
+    // The request in flight is answered, but a new one is not started.
     send(&mut busy, &[b"late"]).await;
     words
         .held
@@ -23,6 +26,7 @@ async fn shutdown_completes_requests_in_flight() {
         .for_each(|held| _ = held.send(()));
     assert_eq!(receive(&mut busy).await, b"hold");
     assert!(is_closed(&mut busy).await);
+
     timeout(LONG, stop).await.expect("the stop ends").unwrap();
     assert!(TcpStream::connect(address).await.is_err());
     assert_eq!(words.started.load(Ordering::SeqCst), 2);
@@ -38,6 +42,7 @@ async fn a_stop_does_not_wait_for_ever() {
     let mut stream = node.connect().await;
     send(&mut stream, &[b"hold"]).await;
     node.until_started(1).await;
+
     timeout(LONG, node.server.shutdown())
         .await
         .expect("the stop ends");

@@ -25,6 +25,7 @@ async fn slow_clients_stay_while_no_request_waits_for_memory() {
     let node = node(limits()).await;
     let request = framed(&[&[b'x'; LARGE]]);
     let (start, end) = request.split_at(LARGE - 1000);
+
     let mut sender = node.connect().await;
     sender.write_all(start).await.unwrap();
     let mut reader = node.connect().await;
@@ -41,6 +42,7 @@ async fn slow_clients_stay_while_no_request_waits_for_memory() {
 async fn an_incomplete_request_is_closed_when_its_memory_is_needed() {
     let node = node(limits()).await;
     let request = framed(&[&[b'x'; LARGE]]);
+
     let mut slow = node.connect().await;
     slow.write_all(&request[..LARGE - 50_000]).await.unwrap();
     let mut short = node.connect().await;
@@ -70,6 +72,7 @@ async fn an_incomplete_request_is_closed_when_its_memory_is_needed() {
 async fn a_client_that_does_not_read_is_closed_when_its_memory_is_needed() {
     let node = node(limits()).await;
     let held = [b"keep".as_slice(), &[0; LARGE]].concat();
+
     let mut slow = node.connect().await;
     send(&mut slow, &[b"big, mute"]).await;
     let mut stalled = node.connect().await;
@@ -111,6 +114,7 @@ async fn clients_without_progress_are_closed_as_idle() {
         ..limits()
     })
     .await;
+
     let mut sender = node.connect().await;
     sender.write_all(&[0, 0, 0, 9, b'h']).await.unwrap();
     let mut reader = node.connect().await;
