@@ -46,11 +46,13 @@ fn loads(
             *loads.get_mut(&broker).unwrap() += figure(partition) as f64;
         }
     }
+
     let mut groups: BTreeMap<_, Vec<f64>> = BTreeMap::new();
     for (id, load) in loads {
         let rack = cluster.brokers[&id].rack.clone().filter(|_| !of_leaders);
         groups.entry(rack).or_default().push(load);
     }
+
     let largest = cluster.partitions().map(figure).max().unwrap_or(0);
     (groups.into_values().collect(), largest as f64)
 }
@@ -60,17 +62,19 @@ fn mean(loads: &[f64]) -> f64 {
 }
 
 pub(crate) fn lower_bound_bytes(cluster: &Cluster) -> f64 {
-    let racks = loads(cluster, false, Partition::size_bytes).0.into_iter();
-    let bounds = racks.map(|loads| {
-        let missing = loads
-            .iter()
-            .map(|load| (0.95 * mean(&loads) - load).max(0.0));
-        let surplus = loads
-            .iter()
-            .map(|load| (load - 1.05 * mean(&loads)).max(0.0));
-        missing.sum::<f64>().max(surplus.sum())
-    });
-    bounds.sum()
+    let (racks, _) = loads(cluster, false, Partition::size_bytes);
+    racks
+        .iter()
+        .map(|loads| rack_lower_bound_bytes(loads))
+        .sum()
+}
+
+/// Returns the bytes that have to be copied to bring each broker of a rack within 5 % of the mean.
+fn rack_lower_bound_bytes(loads: &[f64]) -> f64 {
+    let mean = mean(loads);
+    let missing = loads.iter().map(|load| (0.95 * mean - load).max(0.0));
+    let surplus = loads.iter().map(|load| (load - 1.05 * mean).max(0.0));
+    missing.sum::<f64>().max(surplus.sum())
 }
 
 /// Returns the largest deviation from the mean in any goal, as a multiple of the target: 5 %, the
@@ -83,6 +87,7 @@ pub(crate) fn unevenness(cluster: &Cluster) -> f64 {
             .map_or(0, |it| it.produced_bytes_per_s + it.consumed_bytes_per_s)
     };
     let written: Figure = |partition| partition.traffic.map_or(0, |it| it.produced_bytes_per_s);
+    // Each goal has: whether only leaders count, the figure, and a negligible deviation.
     let goals: [(bool, Figure, u64); 5] = [
         (false, Partition::size_bytes, 0),
         (false, written, MIB),
@@ -90,6 +95,7 @@ pub(crate) fn unevenness(cluster: &Cluster) -> f64 {
         (true, client, MIB),
         (true, |_| 1, 0),
     ];
+
     let mut worst = 0.0_f64;
     for (of_leaders, figure, negligible) in goals {
         let (groups, largest) = loads(cluster, of_leaders, figure);
@@ -115,6 +121,7 @@ pub(crate) fn check_targets(results: &[(f64, f64)], misses_max: usize) {
     let worst = results.iter().map(|result| result.1).fold(0.0, f64::max);
     let runs = results.len();
     let uneven = results.iter().filter(|result| result.1 > 1.0).count();
+
     println!(
         "at most {ratio:.3} times the lower bound; {uneven} of {runs} miss the deviation, by a \
          factor of {worst:.2} at most"
@@ -125,6 +132,7 @@ pub(crate) fn check_targets(results: &[(f64, f64)], misses_max: usize) {
 #[test]
 fn new_brokers_are_filled_with_few_bytes() {
     let results = for_each_seed(campaign_size(8, 24), |seed| {
+        // Numbers of existing brokers, added brokers and partitions.
         let shapes = [
             (3, 1, 600),
             (3, 6, 900),
@@ -141,14 +149,17 @@ fn new_brokers_are_filled_with_few_bytes() {
             [1.5, 2.0][seed as usize % 2],
         );
         let before = unevenness(&cluster);
+
         grow(&mut cluster, added);
         cluster.directives.insert(Directive::Balance);
         let plan = plan(&cluster);
+
         let bound = lower_bound_bytes(&cluster);
         assert!(
             (plan.lower_bound_bytes as f64 / bound.min(plan.copied_bytes as f64) - 1.0).abs()
                 < 1e-6
         );
+
         cluster.apply(&plan);
         (
             plan.copied_bytes as f64 / bound,
@@ -183,24 +194,29 @@ fn cost_of_a_large_cluster() {
             .unwrap();
         line.split_whitespace().next().unwrap().parse().unwrap()
     };
+
     // The CPU time of this thread does not depend on other processes.
     let cpu_s = || {
         std::thread::yield_now();
         field("/proc/thread-self/schedstat", "") / 1e9
     };
+
     let mut cluster = balanced(&mut Rng::with_seed(1), 180, 200_000, 2.0);
     cluster
         .settings
         .auto
         .extend(ottla_config::balancer::Automation::ALL);
+
     let start_s = cpu_s();
     assert!(crate::Balancer::default().round(&cluster, 0).status.is_idle);
     println!("round without work: {:.0} ms", 1000.0 * (cpu_s() - start_s));
+
     grow(&mut cluster, 20);
     cluster.directives.insert(Directive::Balance);
     let start_s = cpu_s();
     let plan = plan(&cluster);
     let time_s = cpu_s() - start_s;
+
     let ratio = plan.copied_bytes as f64 / lower_bound_bytes(&cluster);
     println!(
         "180 to 200 brokers: {} moves, {ratio:.3} times the lower bound, {time_s:.2} s",
@@ -210,6 +226,7 @@ fn cost_of_a_large_cluster() {
         "peak memory, with the input: {:.0} MB",
         field("/proc/self/status", "VmHWM:") / 1000.0
     );
+
     cluster.apply(&plan);
     assert!(unevenness(&cluster) <= 1.0);
 }

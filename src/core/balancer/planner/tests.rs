@@ -57,12 +57,14 @@ fn a_seventh_broker_gets_a_seventh_of_each_topic() {
     for _ in 0..5 {
         cluster.add_assignment(&replicas.iter().map(Vec::as_slice).collect::<Vec<_>>(), 0);
     }
+
     let plan = planned(&cluster, [Directive::Balance]);
     let mut copies: BTreeMap<&str, usize> = BTreeMap::new();
     for change in &plan.moves {
         assert!(change.added().all(|broker| broker == 7));
         *copies.entry(&change.topic).or_default() += change.added().count();
     }
+
     assert!(
         (86..=90).contains(&copies.values().sum::<usize>()),
         "{copies:?}"
@@ -80,6 +82,7 @@ fn sizes_follow_the_capacities() {
     cluster.add_brokers("-", 3 * TIB);
     cluster.add_assignment(&[&[1][..]; 40], 10 * GIB);
     cluster.add_assignment(&[&[2][..]; 40], MIB);
+
     let plan = planned(&cluster, [Directive::Balance]);
     assert_eq!(plan.brokers[0].after.size_bytes / GIB, 100);
     assert!((38..=42).contains(&plan.brokers[0].after.replicas));
@@ -98,6 +101,7 @@ fn excluded_topics_move_only_for_drains() {
     cluster.settings.exclude_topics = "t\\d".to_owned();
     assert!(planned(&cluster, [Directive::Balance]).moves.is_empty());
     assert_eq!(planned(&cluster, [Directive::Drain(1)]).moves.len(), 12);
+
     cluster.settings.exclude_topics = "(".to_owned();
     let plan = planned(&cluster, [Directive::Balance]);
     assert!(plan.moves.is_empty() && plan.warnings[0].contains("exclude.topics is invalid"));
@@ -146,9 +150,11 @@ fn impossible_drains_are_refused() {
     };
     assert_eq!(refusals(&cluster("abc", &STRIPED)), [Reason::TooFewBrokers]);
     assert_eq!(refusals(&cluster("abca", &STRIPED)), [Reason::Racks]);
+
     let mut small = cluster("abc", &STRIPED);
     small.add_brokers("c", 12 * GIB);
     assert_eq!(refusals(&small), [Reason::NoSpace]);
+
     let mut cordoned = cluster("abcc", &STRIPED);
     cordoned.brokers.get_mut(&1).unwrap().dirs[0].is_cordoned = true;
     assert_eq!(refusals(&cordoned), [Reason::Cordoned]);
@@ -168,6 +174,7 @@ fn a_file_system_that_is_full_of_other_files_takes_small_logs() {
         targets(&planned(&cluster, [Directive::Drain(3)])),
         [[1, 2, 4]]
     );
+
     cluster.brokers.get_mut(&4).unwrap().dirs[0].usable_bytes = TIB / 10;
     assert_eq!(
         reasons(&planned(&cluster, [Directive::Drain(3)])),
@@ -180,11 +187,13 @@ fn the_replication_factor_changes_with_as_few_copies_as_possible() {
     let resized = |cluster: &Cluster, factor| {
         planned(cluster, [Directive::Replicas(cluster.topics[0].id, factor)])
     };
+
     assert_eq!(targets(&resized(&cluster("aab", &[&[1]]), 2)), [[1, 3]]);
     assert_eq!(
         reasons(&resized(&cluster("aab", &[&[1]]), 4)),
         [Reason::TooFewBrokers]
     );
+
     let mut three = cluster("aba", &[&[1, 2, 3]]);
     assert_eq!(targets(&resized(&three, 2)), [[1, 2]]);
     assert_eq!(reasons(&resized(&three, 1)), [Reason::MinIsr]);
@@ -196,6 +205,7 @@ fn the_replication_factor_changes_with_as_few_copies_as_possible() {
 fn no_copy_is_removed_while_a_replica_is_damaged() {
     let mut cluster = cluster("----", &[&[1, 2, 3]]);
     cluster.topics[0].partitions[0].replicas[0].is_damaged = true;
+
     for directive in [
         Directive::Drain(3),
         Directive::Replicas(cluster.topics[0].id, 2),
@@ -250,6 +260,7 @@ fn changes_wait_for_a_broker_that_is_restarting() {
         reasons(&planned(&cluster, [factor, Directive::Maintenance(4)])),
         [Reason::Waiting]
     );
+
     cluster.brokers.get_mut(&3).unwrap().dirs.clear();
     assert_eq!(
         reasons(&planned(
@@ -267,6 +278,7 @@ fn a_lower_factor_waits_until_the_remaining_replicas_are_in_sync() {
     cluster.topics[0].partitions[0].replicas[2..]
         .iter_mut()
         .for_each(|replica| replica.is_in_sync = false);
+
     assert_eq!(
         reasons(&planned(
             &cluster,
@@ -284,6 +296,7 @@ fn no_move_exceeds_a_replica_limit() {
         let plan = planned(&cluster, [directive]);
         assert_eq!((replicas_after(&plan)[3], reasons(&plan)), (3, vec![]));
     }
+
     cluster.brokers.get_mut(&5).unwrap().replicas_max = Some(26);
     for directive in [
         Directive::Drain(1),
@@ -306,6 +319,7 @@ fn a_broker_with_a_hanging_disk_gets_no_replica_and_replaces_none() {
         replicas_after(&planned(&idle, [Directive::Drain(1)]))[3..],
         [0, 12]
     );
+
     let mut pair = cluster("--", &[&[1, 2]]);
     pair.brokers.get_mut(&2).unwrap().has_hanging_disk = true;
     let plan = planned(
@@ -339,6 +353,7 @@ fn a_broker_with_a_full_disk_gets_no_leader() {
             .after
             .leaders
     };
+
     assert_eq!(leaders(&cluster), 4);
     cluster.brokers.get_mut(&3).unwrap().dirs[0].is_full = true;
     assert_eq!(leaders(&cluster), 0);
@@ -349,6 +364,7 @@ fn a_lower_factor_keeps_the_replica_whose_disk_is_not_full() {
     let mut pair = cluster("--", &[&[1, 2]]);
     pair.brokers.get_mut(&1).unwrap().dirs[0].is_full = true;
     let single = Directive::Replicas(pair.topics[0].id, 1);
+
     assert_eq!(targets(&planned(&pair, [single.clone()])), [[2]]);
     assert_eq!(
         reasons(&planned(&pair, [single, Directive::Drain(2)])),

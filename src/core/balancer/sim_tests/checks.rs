@@ -7,9 +7,11 @@ use ottla_base::TopicPartition;
 use ottla_config::balancer::{Automation, Directive};
 
 use super::world::{CORDONED, FOLLOWER_RATE, LEADER_RATE, World, in_sync};
-use crate::{Action, Cause, Cluster, Move, Partition, Reason, Reassignment, Replica, Round};
+use crate::{Action, Cause, Cluster, Move, Partition, Reason, Reassignment, Replica, Round, Topic};
 
+/// The history that the invariants depend on.
 pub struct Checks {
+    /// Whether an operator has made a request or enabled an automation.
     pub has_command: bool,
     /// Configs of brokers that an operator has set.
     pub foreign_configs: BTreeMap<(i32, String), String>,
@@ -41,6 +43,7 @@ impl Checks {
         self.copied_ms.clear();
     }
 
+    /// A new request of an operator ends the cooldown of invariant 6.
     fn forget_copies_after_command(&mut self, observed: &Cluster, round: &Round) {
         let copies =
             |directive: &&Directive| matches!(directive, Directive::Balance | Directive::Fill(_));
@@ -49,6 +52,7 @@ impl Checks {
         if !requests.is_subset(&self.known_requests) {
             self.forget_copies();
         }
+
         for action in &round.actions {
             if let Action::AlterDefaults(changes) = action {
                 requests.extend(changes.iter().map(|change| change.name.clone()));
@@ -65,11 +69,13 @@ impl Checks {
             .collect()
     }
 
+    /// Checks a planned round before its actions are executed.
     pub fn round(&mut self, world: &World, observed: &Cluster, round: &Round, stops: bool) {
         assert!(
             self.has_command || round.actions.is_empty(),
             "invariant 1: {round:#?}"
         );
+
         let fenced = world
             .cluster
             .brokers
@@ -82,8 +88,10 @@ impl Checks {
                 .unwrap_or(world.now_ms)
         };
         self.fenced_since_ms = fenced.map(|(id, _)| (*id, since(id))).collect();
+
         self.load_moves.clear();
         self.forget_copies_after_command(observed, round);
+
         let mut incoming = BTreeMap::new();
         for change in &round.started {
             let name = TopicPartition::new(change.topic.as_str(), change.partition);
@@ -92,15 +100,18 @@ impl Checks {
             check_racks(world, change);
             check_space(world, partition, change, &mut incoming);
             self.check_cause(world, partition, change);
-            self.load_moves
-                .extend((change.cause == Cause::Load).then_some(name));
+            if change.cause == Cause::Load {
+                self.load_moves.insert(name);
+            }
         }
+
         check_full_destinations(world, round);
         if !stops {
             check_progress(observed, round);
         }
     }
 
+    /// Checks that the state of the cluster allows a move with this cause to start.
     fn check_cause(&self, world: &World, partition: &Partition, change: &Move) {
         let cluster = &world.cluster;
         let has_waited = |id: &i32| {
@@ -108,10 +119,12 @@ impl Checks {
                 .get(id)
                 .is_none_or(|since| world.now_ms - since >= 30 * 60_000)
         };
+
         let is_draining = |id: i32| {
-            cluster.directives.iter().any(
-                |it| matches!(it, Directive::Drain(of) | Directive::DrainDir(of, _) if *of == id),
-            )
+            cluster.directives.iter().any(|directive| match directive {
+                Directive::Drain(broker) | Directive::DrainDir(broker, _) => *broker == id,
+                _ => false,
+            })
         };
         let has_factor = cluster
             .directives
@@ -122,10 +135,12 @@ impl Checks {
             has_factor || removed.all(|id| has_waited(id) || is_draining(*id)),
             "repaired too early: {change:?}"
         );
+
         assert!(
             !cluster.directives.contains(&Directive::Paused),
             "started while paused: {change:?}"
         );
+
         if change.cause >= Cause::Racks {
             let listed: BTreeSet<i32> = cluster.partitions().flat_map(Partition::brokers).collect();
             let in_maintenance = cluster
@@ -135,6 +150,7 @@ impl Checks {
             let reassignments = cluster
                 .partitions()
                 .filter(|partition| partition.is_reassigning());
+
             assert!(
                 !in_maintenance && listed.iter().all(has_waited),
                 "invariant 6: {change:?}"
@@ -180,35 +196,37 @@ impl Checks {
 
     fn check_reassignment(&mut self, world: &World, change: &Reassignment) {
         let partition = world.partition(&change.partition).unwrap();
+        // The world ignores a change that is based on outdated replicas.
         if partition.brokers() != change.expected {
             return;
         }
+
         let context = format!("{change:?} of {partition:?}");
         let target = change.target.as_ref();
         let replicas = partition.replicas.iter();
         let stays = |replica: &&Replica| {
             target.map_or(!replica.is_adding, |to| to.contains(&replica.broker))
         };
-        let added = target
+        let added: Vec<i32> = target
             .into_iter()
             .flatten()
+            .copied()
             .filter(|id| !change.expected.contains(id))
-            .count();
-        let least =
-            in_sync(replicas.clone()).min(world.topic(&change.partition.topic).unwrap().min_isr);
-        let is_safe =
-            partition.leader.is_some() && in_sync(replicas.filter(stays)) + added >= least;
+            .collect();
+
+        let min_isr = world.topic(&change.partition.topic).unwrap().min_isr;
+        let required_isr = in_sync(replicas.clone()).min(min_isr);
+        let future_isr = in_sync(replicas.filter(stays)) + added.len();
+        let is_safe = partition.leader.is_some() && future_isr >= required_isr;
         assert!(is_safe, "invariant 2: {context}");
-        let is_running = partition.is_reassigning();
-        let is_own = world.own.contains(&change.partition);
-        assert!(
-            if target.is_some() {
-                !is_running
-            } else {
-                is_own
-            },
-            "invariant 3: {context}"
-        );
+
+        let is_allowed = match target {
+            Some(_) => !partition.is_reassigning(),
+            // A change without a target is a cancellation.
+            None => world.own.contains(&change.partition),
+        };
+        assert!(is_allowed, "invariant 3: {context}");
+
         // The Admin API does not show the cordons of a broker that does not respond.
         let is_accepted = |id: &i32| {
             world.takes_replicas(*id)
@@ -219,17 +237,12 @@ impl Checks {
             target.into_iter().flatten().all(is_accepted),
             "cordoned: {context}"
         );
-        for added in target
-            .into_iter()
-            .flatten()
-            .filter(|id| !change.expected.contains(id))
-        {
-            assert!(
-                is_throttled(world, change, *added),
-                "not throttled: {context}"
-            );
+
+        for &id in &added {
+            assert!(is_throttled(world, change, id), "not throttled: {context}");
         }
-        if self.load_moves.contains(&change.partition) && added > 0 {
+
+        if self.load_moves.contains(&change.partition) && !added.is_empty() {
             let last_ms = self
                 .copied_ms
                 .insert(change.partition.clone(), world.now_ms);
@@ -243,54 +256,63 @@ impl Checks {
         for ((id, key), value) in &self.foreign_configs {
             let found = world.cluster.brokers[id].configs.as_ref().unwrap().get(key);
             assert!(
-                found.is_some_and(|found| found.split(',').any(|it| it == value)),
+                found.is_some_and(|found| found.split(',').any(|entry| entry == value)),
                 "invariant 3: {key} of {id}"
             );
         }
+
         for topic in &world.cluster.topics {
-            for (is_leaders, list) in [
-                (true, &topic.throttled_leaders),
-                (false, &topic.throttled_followers),
-            ] {
-                let mut entries: BTreeSet<&str> = list.split_terminator(',').collect();
-                for foreign in self
-                    .foreign_lists
-                    .get(&topic.name)
-                    .into_iter()
-                    .flat_map(|list| list.split(','))
-                {
-                    assert!(
-                        entries.remove(foreign),
-                        "invariant 3: {foreign} of {}",
-                        topic.name
-                    );
-                }
-                for directive in &world.cluster.directives {
-                    let Directive::Move(directive) = directive else {
-                        continue;
-                    };
-                    let brokers = if is_leaders {
-                        &directive.throttled_leaders
-                    } else {
-                        &directive.throttled_followers
-                    };
-                    for broker in brokers
-                        .iter()
-                        .filter(|_| directive.partition.topic_id == topic.id)
-                    {
-                        entries
-                            .remove(format!("{}:{broker}", directive.partition.partition).as_str());
-                    }
-                }
+            self.check_throttle_list(world, topic, true);
+            self.check_throttle_list(world, topic, false);
+        }
+    }
+
+    /// Each entry in a topic's list of throttled leaders or followers belongs to the operator or to
+    /// a move.
+    fn check_throttle_list(&self, world: &World, topic: &Topic, is_leaders: bool) {
+        let list = if is_leaders {
+            &topic.throttled_leaders
+        } else {
+            &topic.throttled_followers
+        };
+        let mut entries: BTreeSet<&str> = list.split_terminator(',').collect();
+
+        if let Some(foreign_list) = self.foreign_lists.get(&topic.name) {
+            for foreign in foreign_list.split(',') {
                 assert!(
-                    entries.is_empty(),
-                    "invariant 5: {entries:?} of {}",
+                    entries.remove(foreign),
+                    "invariant 3: {foreign} of {}",
                     topic.name
                 );
             }
         }
+
+        for directive in &world.cluster.directives {
+            let Directive::Move(directive) = directive else {
+                continue;
+            };
+            if directive.partition.topic_id != topic.id {
+                continue;
+            }
+
+            let brokers = if is_leaders {
+                &directive.throttled_leaders
+            } else {
+                &directive.throttled_followers
+            };
+            for broker in brokers {
+                entries.remove(format!("{}:{broker}", directive.partition.partition).as_str());
+            }
+        }
+
+        assert!(
+            entries.is_empty(),
+            "invariant 5: {entries:?} of {}",
+            topic.name
+        );
     }
 
+    /// A move directive survives a complete round only if its reassignment was running.
     pub fn after_round(&self, world: &World, observed: &Cluster) {
         for directive in observed.directives.intersection(&world.cluster.directives) {
             if let Directive::Move(directive) = directive {
@@ -319,29 +341,29 @@ impl Checks {
     }
 }
 
+/// Returns whether both the leader and the added replica have a throttle entry and a rate.
 fn is_throttled(world: &World, change: &Reassignment, added: i32) -> bool {
     let topic = world.topic(&change.partition.topic).unwrap();
     let partition = world.partition(&change.partition).unwrap();
-    let source = (
-        &topic.throttled_leaders,
-        partition.leader.unwrap(),
-        LEADER_RATE,
-    );
-    [source, (&topic.throttled_followers, added, FOLLOWER_RATE)]
-        .into_iter()
-        .all(|(list, id, rate)| {
-            let is_listed = list
-                .split(',')
-                .any(|entry| entry == "*" || entry == format!("{}:{id}", partition.index));
-            is_listed
-                && world.cluster.brokers[&id]
-                    .configs
-                    .as_ref()
-                    .unwrap()
-                    .contains_key(rate)
-        })
+    let leader = partition.leader.unwrap();
+
+    let has_throttle = |list: &str, id: i32, rate: &str| {
+        let own_entry = format!("{}:{id}", partition.index);
+        let is_listed = list
+            .split(',')
+            .any(|entry| entry == "*" || entry == own_entry);
+        is_listed
+            && world.cluster.brokers[&id]
+                .configs
+                .as_ref()
+                .unwrap()
+                .contains_key(rate)
+    };
+    has_throttle(&topic.throttled_leaders, leader, LEADER_RATE)
+        && has_throttle(&topic.throttled_followers, added, FOLLOWER_RATE)
 }
 
+/// A move does not increase the number of pairs of replicas that share a rack.
 fn check_racks(world: &World, change: &Move) {
     let pairs = |brokers: &[i32]| {
         let racks: Vec<_> = brokers
@@ -353,6 +375,7 @@ fn check_racks(world: &World, change: &Move) {
             .map(|rack| racks.iter().filter(|other| *other == rack).count())
             .sum::<usize>()
     };
+
     let is_relaxed = change.from.iter().any(|id| {
         world
             .cluster
@@ -366,6 +389,8 @@ fn check_racks(world: &World, change: &Move) {
     );
 }
 
+/// Checks that each destination of a move is usable and has enough space.
+///
 /// `incoming` has the bytes of the earlier moves of this round, by broker and directory.
 fn check_space(
     world: &World,
@@ -386,6 +411,7 @@ fn check_space(
             .enumerate()
             .find(|(_, dir)| dir.path == path)
             .unwrap();
+
         let directives = [
             Directive::Drain(id),
             Directive::DrainDir(id, path.to_owned()),
@@ -398,49 +424,30 @@ fn check_space(
             !broker.is_fenced && !dir.is_cordoned && !dir.is_offline && !is_excluded,
             "bad destination: {change:?}"
         );
-        let running = world.cluster.partitions().flat_map(|moving| {
-            let replicas = moving
-                .replicas
-                .iter()
-                .filter(|replica| replica.broker == id);
-            let copies = replicas.flat_map(|replica| {
-                [
-                    replica.log.filter(|_| replica.is_adding),
-                    replica.future_log,
-                ]
-            });
-            let online = moving.replicas.iter().filter(|replica| !replica.is_offline);
-            let size_bytes = online
-                .map(|replica| replica.log.unwrap().size_bytes)
-                .max()
-                .unwrap_or(0);
-            copies
-                .flatten()
-                .filter(|log| log.dir == index)
-                .map(move |log| size_bytes.saturating_sub(log.size_bytes))
-        });
+
+        let running_bytes = bytes_to_copy(&world.cluster, id, index);
         let started = incoming.entry((id, index)).or_default();
         *started += partition.size_bytes();
-        let used_bytes = dir.total_bytes - dir.usable_bytes + running.sum::<u64>() + *started;
+        let used_bytes = dir.total_bytes - dir.usable_bytes + running_bytes + *started;
         let percent = if change.cause == Cause::Repair {
             90
         } else {
             80
         };
+
         // Other files, here the removed logs, do not make a directory full whose logs are tiny
         // (decision 30).
-        let replicas = world
+        let log_bytes: u64 = world
             .cluster
             .partitions()
-            .flat_map(|partition| &partition.replicas);
-        let logs = replicas
+            .flat_map(|partition| &partition.replicas)
             .filter(|replica| replica.broker == id)
-            .filter_map(|replica| replica.log);
-        let log_bytes: u64 = logs
+            .filter_map(|replica| replica.log)
             .filter(|log| log.dir == index)
             .map(|log| log.size_bytes)
             .sum();
         let is_tiny = 10 * (log_bytes + *started) < dir.total_bytes.saturating_sub(used_bytes);
+
         assert!(
             used_bytes * 100 < dir.total_bytes * percent || is_tiny,
             "invariant 4: {change:?} into {dir:?}"
@@ -448,6 +455,34 @@ fn check_space(
     }
 }
 
+/// Returns the bytes that the running moves have yet to copy into a directory of a broker.
+fn bytes_to_copy(cluster: &Cluster, broker: i32, dir: usize) -> u64 {
+    let mut missing_bytes = 0;
+    for partition in cluster.partitions() {
+        let size_bytes = partition
+            .replicas
+            .iter()
+            .filter(|replica| !replica.is_offline)
+            .map(|replica| replica.log.unwrap().size_bytes)
+            .max()
+            .unwrap_or(0);
+
+        for replica in partition
+            .replicas
+            .iter()
+            .filter(|replica| replica.broker == broker)
+        {
+            let new_log = if replica.is_adding { replica.log } else { None };
+            let copies = [new_log, replica.future_log].into_iter().flatten();
+            for log in copies.filter(|log| log.dir == dir) {
+                missing_bytes += size_bytes.saturating_sub(log.size_bytes);
+            }
+        }
+    }
+    missing_bytes
+}
+
+/// The round cancels each of the balancer's moves whose destination is over 95 % full.
 fn check_full_destinations(world: &World, round: &Round) {
     for name in &world.own {
         let replicas = world.partition(name).unwrap().replicas.iter();
@@ -457,16 +492,18 @@ fn check_full_destinations(world: &World, round: &Round) {
                 let dir = &world.cluster.brokers[&replica.broker].dirs[replica.log.unwrap().dir];
                 dir.usable_bytes * 20 < dir.total_bytes
             });
+
         let is_cancelled = round.actions.iter().any(|action| match action {
             Action::Reassign(changes) => changes
                 .iter()
                 .any(|change| change.partition == *name && change.target.is_none()),
             _ => false,
         });
+
         // Invariant 2 comes first.
-        let mut blocked = round.status.plan.blocked.iter();
-        let is_unsafe = blocked
-            .any(|it| it.reason == Reason::NoLeader || it.message.contains("cannot be cancelled"));
+        let is_unsafe = round.status.plan.blocked.iter().any(|blocked| {
+            blocked.reason == Reason::NoLeader || blocked.message.contains("cannot be cancelled")
+        });
         assert!(
             !is_full || is_cancelled || is_unsafe,
             "invariant 4: {name} continues"
@@ -474,6 +511,7 @@ fn check_full_destinations(world: &World, round: &Round) {
     }
 }
 
+/// Checks invariant 8.
 fn check_progress(cluster: &Cluster, round: &Round) {
     let status = &round.status;
     let planned = status
@@ -488,6 +526,7 @@ fn check_progress(cluster: &Cluster, round: &Round) {
                 .map(|running| (&running.topic, running.partition)),
         )
         .collect();
+
     let is_blocked = !status.plan.blocked.is_empty();
     assert!(
         status.plan.moves.is_empty()
@@ -509,11 +548,13 @@ fn check_required_work(cluster: &Cluster, round: &Round, moving: &BTreeSet<(&Str
         .iter()
         .filter(|blocked| blocked.cause <= Cause::ReplicationFactor);
     let mut explained: usize = required.clone().map(|blocked| blocked.partitions).sum();
+
     // Failed brokers that have to wait are reported without their partitions.
     let is_delayed = required
         .clone()
         .any(|blocked| blocked.cause == Cause::Repair && blocked.partitions == 0);
     let repairs = cluster.settings.auto.contains(&Automation::DeadBrokers) && !is_delayed;
+
     for topic in &cluster.topics {
         for partition in &topic.partitions {
             let must_leave = |replica: &&Replica| {
@@ -532,6 +573,7 @@ fn check_required_work(cluster: &Cluster, round: &Round, moving: &BTreeSet<(&Str
                         && replica.is_offline
                         && !has(Directive::Maintenance(replica.broker)))
             };
+
             let is_resized = |directive: &Directive| {
                 matches!(
                     directive,
@@ -539,6 +581,7 @@ fn check_required_work(cluster: &Cluster, round: &Round, moving: &BTreeSet<(&Str
                         if *of == topic.id && *n != partition.target_replicas().len()
                 )
             };
+
             let mut remaining = partition
                 .replicas
                 .iter()

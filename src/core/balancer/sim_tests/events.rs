@@ -14,6 +14,7 @@ pub fn cluster(random: &mut Rng) -> Cluster {
         supports_cordon: random.u8(..4) > 0,
         ..Cluster::default()
     };
+
     let racks = random.usize(..=3);
     for _ in 0..random.usize(3..=8) {
         add_broker(&mut cluster, racks, random);
@@ -30,6 +31,7 @@ fn add_broker(cluster: &mut Cluster, racks: usize, random: &mut Rng) {
         .map(|_| random.u64(60..400) * GIB)
         .collect();
     let rack = (racks > 0).then(|| ["a", "b", "c"][id as usize % racks]);
+
     let mut broker = broker(rack, &dirs);
     broker.is_ottla = random.u8(..4) > 0;
     cluster.brokers.insert(id, broker);
@@ -42,9 +44,11 @@ fn add_topic(cluster: &mut Cluster, random: &mut Rng) {
         .iter()
         .filter(|(_, broker)| !broker.dirs[0].is_cordoned && !broker.is_fenced);
     let mut brokers: Vec<i32> = usable.map(|(id, _)| *id).collect();
+
     let factor = [1, 2, 3, 3, 3][random.usize(..5)].min(brokers.len());
     let size_bytes = random.u64(..8 * GIB) >> random.u8(..6);
     let written = random.u64(..2 * MIB) >> random.u8(..6);
+
     let partitions = (0..random.usize(1..=12))
         .filter(|_| factor > 0)
         .map(|index| {
@@ -73,6 +77,7 @@ fn any_partition(world: &World, random: &mut Rng) -> Option<TopicPartition> {
     ))
 }
 
+/// May fail a directory, damage replicas, fence a broker or make it unresponsive.
 pub fn failure(world: &mut World, random: &mut Rng) {
     let id = any_broker(world, random);
     match (random.u8(..8), world.cluster.brokers.get_mut(&id)) {
@@ -80,11 +85,11 @@ pub fn failure(world: &mut World, random: &mut Rng) {
             broker.dirs[random.usize(..2)].is_offline = true
         }
         (1, _) => {
-            let replicas = world
-                .cluster
-                .partitions_mut()
-                .flat_map(|partition| &mut partition.replicas);
-            replicas.for_each(|replica| replica.is_damaged |= random.u8(..30) == 0);
+            for partition in world.cluster.partitions_mut() {
+                for replica in &mut partition.replicas {
+                    replica.is_damaged |= random.u8(..30) == 0;
+                }
+            }
         }
         (2..=4, _) => world.set_fenced(id, true),
         (5, _) => world.unresponsive = Some(id),
@@ -93,17 +98,21 @@ pub fn failure(world: &mut World, random: &mut Rng) {
     world.settle();
 }
 
+/// Makes the unresponsive broker respond again, and may unfence a broker.
 pub fn recovery(world: &mut World, random: &mut Rng) {
     world.unresponsive = None;
-    let fenced = world
+
+    let fenced: Vec<i32> = world
         .cluster
         .brokers
         .iter()
-        .filter(|(_, broker)| broker.is_fenced);
-    if let Some(id) = random
-        .choice(fenced.map(|(id, _)| *id).collect::<Vec<_>>())
-        .filter(|_| random.bool())
-    {
+        .filter(|(_, broker)| broker.is_fenced)
+        .map(|(id, _)| *id)
+        .collect();
+    let Some(id) = random.choice(fenced) else {
+        return;
+    };
+    if random.bool() {
         world.withdraw(&Directive::Maintenance(id));
         world.set_fenced(id, false);
     }
@@ -116,24 +125,26 @@ pub fn heal(simulation: &mut Simulation) {
         world.withdraw(&Directive::Maintenance(id));
         let broker = world.cluster.brokers.get_mut(&id).unwrap();
         broker.is_fenced = false;
-        broker
-            .dirs
-            .iter_mut()
-            .for_each(|dir| dir.is_offline = false);
+        for dir in &mut broker.dirs {
+            dir.is_offline = false;
+        }
     }
-    let replicas = world
-        .cluster
-        .partitions_mut()
-        .flat_map(|partition| &mut partition.replicas);
-    replicas.for_each(|replica| replica.is_damaged = false);
+
+    for partition in world.cluster.partitions_mut() {
+        for replica in &mut partition.replicas {
+            replica.is_damaged = false;
+        }
+    }
     world.withdraw(&Directive::Paused);
     world.unresponsive = None;
+
     // An operator's rate that equals the one in a directive would count as the balancer's.
     for (id, key) in simulation.checks.foreign_rates() {
         set_broker_config(simulation, id, &key, (50 * MIB + 1).to_string());
     }
 }
 
+/// Sets a config as the operator, and records that the balancer must not change it.
 fn set_broker_config(simulation: &mut Simulation, id: i32, key: &str, value: String) {
     simulation
         .checks
@@ -157,6 +168,7 @@ pub fn operator(simulation: &mut Simulation, random: &mut Rng) {
     else {
         return;
     };
+
     match random.u8(..9) {
         0 | 1 if world.cluster.brokers.len() < 10 => {
             let racks = if broker.rack.is_some() { 3 } else { 0 };
@@ -166,23 +178,15 @@ pub fn operator(simulation: &mut Simulation, random: &mut Rng) {
         3 if world.cluster.topics.len() > 2 => drop(world.cluster.topics.remove(0)),
         4 => {
             let rate = [1000, 50 * MIB + 1][random.usize(..2)].to_string();
-            set_broker_config(
-                simulation,
-                id,
-                [LEADER_RATE, FOLLOWER_RATE][random.usize(..2)],
-                rate,
-            );
+            let key = [LEADER_RATE, FOLLOWER_RATE][random.usize(..2)];
+            set_broker_config(simulation, id, key, rate);
         }
         5 if world.cluster.supports_cordon
             && !broker.dirs.iter().any(|dir| dir.is_cordoned)
             && random.bool() =>
         {
-            set_broker_config(
-                simulation,
-                id,
-                CORDONED,
-                ["*", "/data/0"][random.usize(..2)].to_owned(),
-            );
+            let dirs = ["*", "/data/0"][random.usize(..2)];
+            set_broker_config(simulation, id, CORDONED, dirs.to_owned());
         }
         6 => {
             let topic = random.choice(&mut world.cluster.topics).unwrap();
@@ -199,16 +203,19 @@ pub fn operator(simulation: &mut Simulation, random: &mut Rng) {
                 } else {
                     format!("0:{id},1:{id}")
                 };
-                (topic.throttled_leaders, topic.throttled_followers) = (list.clone(), list.clone());
+                topic.throttled_leaders = list.clone();
+                topic.throttled_followers = list.clone();
                 simulation
                     .checks
                     .foreign_lists
                     .insert(topic.name.clone(), list);
             }
         }
-        7 => any_partition(world, random)
-            .into_iter()
-            .for_each(|partition| reassign(world, partition, id)),
+        7 => {
+            if let Some(partition) = any_partition(world, random) {
+                reassign(world, partition, id);
+            }
+        }
         _ => {}
     }
     simulation.world.settle();
@@ -216,12 +223,15 @@ pub fn operator(simulation: &mut Simulation, random: &mut Rng) {
 
 /// Another tool reassigns a partition between the balancer's observation and its actions.
 pub fn competing_reassignment(world: &mut World, round: &Round, random: &mut Rng) {
-    if let Some(change) = random.choice(&round.started) {
-        // With the same target, the balancer cannot tell whose reassignment it is.
-        let id = Some(any_broker(world, random)).filter(|id| !change.to.contains(id));
+    let Some(change) = random.choice(&round.started) else {
+        return;
+    };
+
+    // With the same target, the balancer cannot tell whose reassignment it is.
+    let id = any_broker(world, random);
+    if !change.to.contains(&id) {
         let partition = TopicPartition::new(change.topic.as_str(), change.partition);
-        id.into_iter()
-            .for_each(|id| reassign(world, partition.clone(), id));
+        reassign(world, partition, id);
     }
 }
 
@@ -235,6 +245,7 @@ fn reassign(world: &mut World, partition: TopicPartition, broker: i32) {
             Directive::Move(directive) if directive.target == target
         )
     };
+
     if !expected.contains(&broker) && !world.cluster.directives.iter().any(is_marked) {
         let target = Some(target);
         world.reassign(&Reassignment {
@@ -246,6 +257,7 @@ fn reassign(world: &mut World, partition: TopicPartition, broker: i32) {
     }
 }
 
+/// An operator makes or withdraws a request to the balancer, or changes its automations.
 pub fn command(simulation: &mut Simulation, random: &mut Rng) {
     simulation.checks.has_command = true;
     let world = &mut simulation.world;
@@ -256,6 +268,7 @@ pub fn command(simulation: &mut Simulation, random: &mut Rng) {
         .directives
         .iter()
         .any(|it| matches!(it, Directive::Replicas(of, _) if *of == topic));
+
     let directive = match random.u8(..14) {
         0 => Directive::Drain(id),
         1 => Directive::DrainDir(id, "/data/0".to_owned()),
@@ -289,10 +302,10 @@ pub fn command(simulation: &mut Simulation, random: &mut Rng) {
                 .filter(is_request)
                 .cloned()
                 .collect();
-            return random
-                .choice(&requests)
-                .into_iter()
-                .for_each(|directive| world.withdraw(directive));
+            if let Some(directive) = random.choice(&requests) {
+                world.withdraw(directive);
+            }
+            return;
         }
     };
     world.request(&directive);

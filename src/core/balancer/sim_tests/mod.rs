@@ -48,6 +48,7 @@ impl Simulation {
         }
     }
 
+    /// Plans a round and checks it. With `stops`, the balancer is asked to stop its work.
     fn plan(&mut self, observed: &Cluster, stops: bool) -> Round {
         let decide = if stops {
             Balancer::stop
@@ -66,6 +67,7 @@ impl Simulation {
             self.world.execute(action);
             self.checks.after_action(&self.world);
         }
+
         if count >= round.actions.len() {
             self.checks.after_round(&self.world, observed);
         }
@@ -100,12 +102,13 @@ impl Simulation {
     }
 }
 
-/// Returns the names of the causes and reasons that have occurred.
+/// Runs one random history. Returns the names of the causes and reasons that have occurred.
 fn play(seed: u64) -> BTreeSet<String> {
     let mut random = Rng::with_seed(seed);
     let mut simulation = Simulation::new(events::cluster(&mut random));
     simulation.world.grows = random.bool();
     let mut seen = BTreeSet::new();
+
     for step in 0..160 {
         match random.u8(..10) {
             0 => events::failure(&mut simulation.world, &mut random),
@@ -114,43 +117,42 @@ fn play(seed: u64) -> BTreeSet<String> {
             3 => events::recovery(&mut simulation.world, &mut random),
             _ => {}
         }
+
         let observed = simulation.world.observe();
         let round = simulation.plan(&observed, false);
         if random.u8(..10) == 0 {
             events::competing_reassignment(&mut simulation.world, &round, &mut random);
         }
+
+        // A killed driver executes only the first actions of its round.
         let is_killed = random.u8(..12) == 0;
-        simulation.execute(
-            &observed,
-            &round,
-            if is_killed {
-                random.usize(..=round.actions.len())
-            } else {
-                usize::MAX
-            },
-        );
+        let executed = if is_killed {
+            random.usize(..=round.actions.len())
+        } else {
+            usize::MAX
+        };
+        simulation.execute(&observed, &round, executed);
         if is_killed && random.bool() {
             simulation.restart_driver();
         }
-        simulation
-            .world
-            .advance([1, 10, 10, 10, 60, 600][random.usize(..6)]);
+
+        let seconds = [1, 10, 10, 10, 60, 600][random.usize(..6)];
+        simulation.world.advance(seconds);
+
         seen.extend(round.started.iter().map(|change| change.cause.to_string()));
-        seen.extend(
-            round
-                .status
-                .plan
-                .blocked
-                .iter()
-                .map(|blocked| blocked.reason.to_string()),
-        );
+        let blocked = &round.status.plan.blocked;
+        seen.extend(blocked.iter().map(|blocked| blocked.reason.to_string()));
     }
+
+    // Without failures, the balancer finishes its work.
     simulation.world.grows = false;
     if random.bool() {
         events::heal(&mut simulation);
         let last = simulation.run_until_quiet(600, false);
         assert!(last.status.plan.moves.is_empty(), "{last:#?}");
     }
+
+    // A stop leaves none of the balancer's configs behind.
     events::heal(&mut simulation);
     assert!(simulation.run_until_quiet(60, true).status.is_idle);
     simulation

@@ -84,10 +84,12 @@ fn executed_plans_copy_few_bytes() {
         );
         grow(&mut cluster, added);
         let bound = lower_bound_bytes(&cluster);
+
         let mut simulation = Simulation::with_fast_copies(cluster);
         simulation.request(&Directive::Balance);
         assert!(simulation.run_until_quiet(HOUR_S, false).status.is_idle);
         assert!(simulation.world.cluster.directives.is_empty());
+
         (
             simulation.world.copied_bytes as f64 / bound,
             unevenness(&simulation.world.cluster),
@@ -108,10 +110,12 @@ fn noise_and_daily_cycles_cause_no_oscillation() {
         let peaks: Vec<f64> = cluster.topics.iter().map(|_| 6.0 * random.f64()).collect();
         let mut simulation = Simulation::with_fast_copies(cluster);
         simulation.enable(ALL);
+
         let mut departures = BTreeSet::new();
         let mut seconds = 0;
         let days = campaign_size(2, 7);
         while simulation.world.now_ms < days * 24 * HOUR_S * 1000 {
+            // Scale the observed traffic by the daily cycle and by noise.
             let mut observed = simulation.world.observe();
             let hour = (simulation.world.now_ms / 1000 - seconds) as f64 / HOUR_S as f64;
             for (topic, peak) in observed.topics.iter_mut().zip(&peaks) {
@@ -128,8 +132,10 @@ fn noise_and_daily_cycles_cause_no_oscillation() {
                         (traffic.consumed_bytes_per_s as f64 * factor) as u64;
                 }
             }
+
             let round = simulation.plan(&observed, false);
             simulation.execute(&observed, &round, usize::MAX);
+
             for change in &round.started {
                 let replica = |broker: i32| (change.topic.clone(), change.partition, broker);
                 assert!(
@@ -148,9 +154,11 @@ fn noise_and_daily_cycles_cause_no_oscillation() {
                         .map(|id| replica(*id)),
                 );
             }
+
             seconds = if round.status.is_idle { 1200 } else { 60 };
             simulation.world.advance(seconds);
         }
+
         assert!(
             departures.len() > 100,
             "the new brokers have not been filled"
@@ -164,7 +172,9 @@ fn a_repair_waits_and_copies_only_the_lost_bytes() {
         Simulation::with_fast_copies(balanced(&mut Rng::with_seed(1), 9, 300, 1.5));
     simulation.enable("new-brokers,dead-brokers,disks,racks,leaders");
     let lost_bytes = simulation.world.cluster.bytes_on(5);
+
     simulation.world.set_fenced(5, true);
+    // The repair starts after 30 minutes.
     for _ in 0..30 {
         let round = simulation.step(60, false);
         assert_eq!(
@@ -172,6 +182,7 @@ fn a_repair_waits_and_copies_only_the_lost_bytes() {
             (vec![Reason::Waiting], vec![])
         );
     }
+
     assert!(simulation.run_until_quiet(600, false).status.is_idle);
     assert_eq!(
         (
@@ -198,7 +209,8 @@ fn other_moves_do_not_delay_a_repair() {
         let mut directives = vec![Directive::Drain(3)];
         for moving in &mut topic.partitions {
             moving.leader = Some(1);
-            (moving.replicas[0].is_adding, moving.replicas[0].is_in_sync) = (true, false);
+            moving.replicas[0].is_adding = true;
+            moving.replicas[0].is_in_sync = false;
             directives.push(Directive::Move(MoveDirective {
                 partition: TopicIdPartition {
                     topic_id,
@@ -210,6 +222,7 @@ fn other_moves_do_not_delay_a_repair() {
             }));
         }
         cluster.directives.extend(directives);
+
         let mut world = World::new(cluster);
         world.set_fenced(3, true);
         let started = Balancer::default().round(&world.observe(), 0).started;
@@ -226,6 +239,7 @@ fn a_repair_needs_no_figures() {
     let mut simulation = small_cluster("----");
     simulation.request(&Directive::Drain(3));
     simulation.world.set_fenced(3, true);
+
     let mut observed = simulation.world.observe();
     observed
         .brokers
@@ -238,6 +252,7 @@ fn a_repair_needs_no_figures() {
             .iter_mut()
             .for_each(|replica| replica.log = None);
     }
+
     let round = simulation.balancer.round(&observed, 0);
     assert_eq!(
         (round.started.len(), round.started[0].cause),
@@ -250,9 +265,12 @@ fn an_outage_of_a_zone_moves_no_bytes() {
     for brokers in [3, 4, 9] {
         let mut simulation = Simulation::new(balanced(&mut Rng::with_seed(1), brokers, 100, 1.5));
         simulation.enable(ALL);
+
         let zone: Vec<i32> = (2..=brokers as i32).step_by(3).collect();
-        zone.iter()
-            .for_each(|id| simulation.world.set_fenced(*id, true));
+        for &id in &zone {
+            simulation.world.set_fenced(id, true);
+        }
+
         let rounds: Vec<Round> = (0..24).map(|_| simulation.step(300, false)).collect();
         let expected = [
             (3, Reason::TooFewBrokers),
@@ -274,12 +292,14 @@ fn a_drained_broker_is_unregistered_after_it_has_stopped() {
     for id in [1, 2] {
         simulation.request(&Directive::Drain(id));
     }
+
     let last = simulation.run_until_quiet(60, false);
     assert_eq!(
         (last.status.drained_brokers, simulation.world.copied_bytes),
         (vec![1, 2], 240 * GIB)
     );
     assert!(!simulation.world.takes_replicas(1), "cordoned");
+
     let configs = simulation.world.cluster.brokers[&1].configs.clone();
     simulation.world.set_fenced(1, true);
     simulation.run_until_quiet(60, false);
@@ -298,8 +318,11 @@ fn a_drained_broker_is_unregistered_after_it_has_stopped() {
             ..broker(None, &[TIB])
         },
     );
+
     simulation.enable("new-brokers");
-    (0..10).for_each(|_| drop(simulation.step(60, false)));
+    for _ in 0..10 {
+        simulation.step(60, false);
+    }
     simulation.run_until_quiet(60, false);
     assert_eq!(simulation.world.cluster.bytes_on(1), 90 * GIB);
     assert_eq!(
@@ -312,11 +335,15 @@ fn a_drained_broker_is_unregistered_after_it_has_stopped() {
 fn a_move_to_a_dead_destination_gets_another_one() {
     let mut simulation = small_cluster("-----");
     simulation.request(&Directive::Drain(3));
+
     let first = simulation.step(1, false).started.remove(0);
     let dead = first.added().next().unwrap();
     simulation.world.set_fenced(dead, true);
     let name = TopicPartition::new(first.topic, first.partition);
-    (0..12).for_each(|_| drop(simulation.step(10, false)));
+
+    for _ in 0..12 {
+        simulation.step(10, false);
+    }
     assert!(
         !simulation
             .world
@@ -336,6 +363,7 @@ fn a_move_to_a_hanging_disk_gets_another_destination_after_a_minute() {
     let mut simulation = small_cluster("-----");
     simulation.request(&Directive::Drain(3));
     let first = simulation.step(1, false).started.remove(0);
+
     let mut cluster = simulation.world.cluster.clone();
     let mut balancer = crate::Balancer::default();
     let destination = first.added().next().unwrap();
@@ -344,6 +372,7 @@ fn a_move_to_a_hanging_disk_gets_another_destination_after_a_minute() {
         .get_mut(&destination)
         .unwrap()
         .has_hanging_disk = true;
+
     let mut cancels = |now_ms| {
         let actions = balancer.round(&cluster, now_ms).actions;
         actions.iter().any(|action| {
@@ -365,6 +394,7 @@ fn a_full_directory_sheds_to_its_neighbour_first_and_only_once() {
     cluster.add_assignment(&[&[1, 2, 3][..]; 12], 10 * GIB);
     let mut simulation = Simulation::new(cluster);
     simulation.enable("disks");
+
     let started: Vec<_> = (0..100)
         .flat_map(|_| simulation.step(10, false).started)
         .collect();
@@ -383,7 +413,9 @@ fn two_full_directories_do_not_exchange_replicas() {
     cluster.add_assignment(&[&[2][..]; 43], 2 * GIB);
     let mut simulation = Simulation::new(cluster);
     simulation.enable("disks");
+
     assert_eq!(reasons(&simulation.step(10, false)), [Reason::NoSpace; 2]);
+
     // Retention frees some space while both are still shedding.
     simulation
         .world
@@ -403,9 +435,11 @@ fn growing_partitions_do_not_fill_a_small_destination() {
     let partitions =
         (0..12).map(|index| crate::test_clusters::partition(index, &[1, 2, 3], 10 * GIB, 4 * MIB));
     cluster.add_topic(partitions.collect());
+
     let mut simulation = Simulation::new(cluster);
     simulation.world.grows = true;
     simulation.request(&Directive::Drain(3));
+
     assert_eq!(
         simulation.run_until_quiet(10, false).status.drained_brokers,
         [3]
@@ -416,8 +450,10 @@ fn growing_partitions_do_not_fill_a_small_destination() {
 #[test]
 fn a_drained_directory_stays_cordoned_until_it_is_removed() {
     let mut simulation = draining_directory();
+
     let last = simulation.run_until_quiet(60, false);
     assert_eq!(last.status.drained_dirs, [(1, "/data/0".to_owned())]);
+
     let node = simulation.world.cluster.brokers.get_mut(&1).unwrap();
     assert_eq!(node.configs.as_ref().unwrap()[CORDONED], "/data/0");
     node.dirs[0].path = "/data/new".to_owned();
@@ -442,10 +478,12 @@ fn the_rate_includes_the_writes_unless_an_operator_has_set_it() {
         simulation.request(&Directive::Limit(10 * MIB));
         simulation
     };
+
     assert_eq!(
         busy().run_until_quiet(10, false).status.drained_brokers,
         [1]
     );
+
     let mut simulation = busy();
     let rate = ConfigChange::set(FOLLOWER_RATE, 10 * MIB);
     simulation
@@ -460,9 +498,12 @@ fn a_move_without_effect_is_reported_and_retried() {
     let mut simulation = small_cluster("----");
     simulation.request(&Directive::Drain(3));
     let observed = simulation.world.observe();
+
+    // The actions are never executed, so each round observes the same cluster.
     let mut round = |seconds: u64| simulation.balancer.round(&observed, seconds * 1000);
     let started = [0, 10, 20].map(|seconds| round(seconds).started);
     assert!(started.iter().all(|moves| *moves == started[0]));
+
     assert_eq!(reasons(&round(30)), [Reason::Rejected]);
     assert_eq!(round(100).started, started[0]);
 }
@@ -492,6 +533,7 @@ fn only_automatic_requests_wait_for_the_cooldown() {
         let mut simulation = Simulation::new(cluster);
         simulation.request(&Directive::Balance);
         assert!(simulation.run_until_quiet(60, false).status.is_idle);
+
         simulation.world.cluster.add_brokers("-", TIB);
         simulation.enable("new-brokers");
         simulation.run_until_quiet(60, false);
@@ -500,6 +542,7 @@ fn only_automatic_requests_wait_for_the_cooldown() {
             reasons(&simulation.run_until_quiet(60, false)),
             [Reason::Waiting]
         );
+
         if has_command {
             simulation.request(&Directive::Balance);
         } else {
@@ -514,21 +557,26 @@ fn only_automatic_requests_wait_for_the_cooldown() {
 fn a_fill_stays_open_while_it_is_held_up() {
     let mut simulation = small_cluster("----");
     simulation.request(&Directive::Fill(4));
+
     let mut observed = simulation.world.observe();
     observed
         .partitions_mut()
         .for_each(|partition| partition.replicas[1].is_in_sync = false);
+
     let mut outcome = |observed: &Cluster| {
         let round = simulation.balancer.round(observed, 0);
         (reasons(&round), round.actions.len())
     };
     assert_eq!(outcome(&observed), (vec![Reason::Waiting], 0));
+
     observed = simulation.world.observe();
     observed.brokers.get_mut(&4).unwrap().dirs[0].usable_bytes = GIB;
     assert_eq!(outcome(&observed), (vec![Reason::NoSpace], 0));
+
     observed = simulation.world.observe();
     observed.brokers.get_mut(&1).unwrap().dirs[0].is_cordoned = true;
     assert_eq!(outcome(&observed), (vec![Reason::Cordoned], 0));
+
     observed = simulation.world.observe();
     observed.brokers.get_mut(&4).unwrap().rack = Some("a".to_owned());
     assert_eq!(outcome(&observed), (vec![Reason::Racks], 0));
@@ -542,6 +590,7 @@ fn the_cordon_of_a_stuck_drain_does_not_block_a_repair() {
         reasons(&simulation.run_until_quiet(10, false)),
         [Reason::Racks]
     );
+
     simulation.request(&Directive::Drain(2));
     simulation.world.set_fenced(2, true);
     simulation.run_until_quiet(60, false);
@@ -553,10 +602,12 @@ fn the_cordon_of_a_stuck_drain_does_not_block_a_repair() {
 fn a_move_out_of_a_cordoned_directory_is_cancelled_when_its_destination_is_full() {
     let mut simulation = draining_directory();
     simulation.step(1, false);
+
     // The move remains the balancer's across a restart of its broker.
     simulation.world.set_fenced(1, true);
     assert_eq!(reasons(&simulation.step(1, false)), [Reason::Waiting]);
     simulation.world.set_fenced(1, false);
+
     simulation.world.cluster.brokers.get_mut(&1).unwrap().dirs[1].total_bytes = GIB;
     simulation.world.settle();
     let rounds = [0; 3].map(|seconds| simulation.step(seconds, false));
@@ -568,6 +619,7 @@ fn cleared_throttle_lists_are_restored() {
     let mut simulation = small_cluster("----");
     simulation.request(&Directive::Drain(3));
     simulation.step(1, false);
+
     let list = std::mem::take(&mut simulation.world.cluster.topics[0].throttled_followers);
     simulation.step(1, false);
     assert!(!list.is_empty() && list == simulation.world.cluster.topics[0].throttled_followers);

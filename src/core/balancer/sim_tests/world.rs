@@ -56,20 +56,23 @@ impl World {
     /// Returns the cluster as the Admin API shows it.
     pub fn observe(&self) -> Cluster {
         let mut cluster = self.cluster.clone();
-        let brokers = cluster.brokers.iter_mut();
-        for (_, broker) in
-            brokers.filter(|(id, broker)| broker.is_fenced || Some(**id) == self.unresponsive)
-        {
-            (broker.dirs, broker.configs) = (Vec::new(), None);
+
+        for (&id, broker) in &mut cluster.brokers {
+            if broker.is_fenced || Some(id) == self.unresponsive {
+                broker.dirs = Vec::new();
+                broker.configs = None;
+            }
         }
-        let replicas = cluster
-            .partitions_mut()
-            .flat_map(|partition| &mut partition.replicas);
-        for replica in replicas
-            .filter(|replica| replica.is_offline || Some(replica.broker) == self.unresponsive)
-        {
-            (replica.log, replica.future_log) = (None, None);
+
+        for partition in cluster.partitions_mut() {
+            for replica in &mut partition.replicas {
+                if replica.is_offline || Some(replica.broker) == self.unresponsive {
+                    replica.log = None;
+                    replica.future_log = None;
+                }
+            }
         }
+
         cluster
     }
 
@@ -124,6 +127,7 @@ impl World {
                     .keys()
                     .filter_map(|name| Directive::parse(name))
                     .collect();
+
                 let defaults = cluster
                     .defaults
                     .iter()
@@ -132,16 +136,8 @@ impl World {
                     BalancerSettings::from_configs([RATE].into_iter().chain(defaults));
             }
             Action::AlterBroker(id, changes) => {
-                alter(
-                    self.cluster
-                        .brokers
-                        .get_mut(id)
-                        .unwrap()
-                        .configs
-                        .as_mut()
-                        .unwrap(),
-                    changes,
-                );
+                let broker = self.cluster.brokers.get_mut(id).unwrap();
+                alter(broker.configs.as_mut().unwrap(), changes);
             }
             Action::AlterTopics(topics) => topics
                 .iter()
@@ -158,20 +154,20 @@ impl World {
             }
             Action::Elect(partitions) => {
                 for name in partitions {
-                    let partition = self
-                        .partition_mut(name)
-                        .filter(|partition| partition.replicas[0].is_in_sync);
-                    partition.into_iter().for_each(|partition| {
-                        partition.leader = Some(partition.replicas[0].broker)
-                    });
+                    if let Some(partition) = self.partition_mut(name)
+                        && partition.replicas[0].is_in_sync
+                    {
+                        partition.leader = Some(partition.replicas[0].broker);
+                    }
                 }
             }
             Action::Unregister(id) => {
                 self.cluster.brokers.remove(id);
-                self.preferred_dirs.retain(|key, _| key.1 != *id);
-                self.deleted.retain(|deleted| deleted.0 != *id);
+                self.preferred_dirs.retain(|(_, broker), _| broker != id);
+                self.deleted.retain(|(broker, ..)| broker != id);
             }
         }
+
         self.settle();
     }
 
@@ -206,22 +202,21 @@ impl World {
         if dirs[dir].is_cordoned {
             return;
         }
-        let replicas = self
+
+        let replica = self
             .partition_mut(&change.partition)
             .into_iter()
-            .flat_map(|partition| &mut partition.replicas);
-        match replicas
-            .into_iter()
-            .find(|replica| replica.broker == change.broker)
-        {
+            .flat_map(|partition| &mut partition.replicas)
+            .find(|replica| replica.broker == change.broker);
+        match replica {
             Some(replica) => {
                 let is_elsewhere = replica.log.is_some_and(|log| log.dir != dir);
                 replica.future_log = is_elsewhere.then_some(Log { dir, size_bytes: 0 });
             }
-            None => drop(
-                self.preferred_dirs
-                    .insert((change.partition.clone(), change.broker), dir),
-            ),
+            None => {
+                let key = (change.partition.clone(), change.broker);
+                self.preferred_dirs.insert(key, dir);
+            }
         }
     }
 
@@ -233,6 +228,7 @@ impl World {
         else {
             return false;
         };
+
         let old = partition.replicas.clone();
         let replicas = match &change.target {
             Some(target)
@@ -255,6 +251,7 @@ impl World {
                 });
                 listed.chain(removed).collect()
             }
+            // A cancellation restores the original replicas.
             None => {
                 self.delete(old.iter().filter(|replica| replica.is_adding));
                 let original = old.into_iter().filter(|replica| !replica.is_adding);
@@ -266,10 +263,12 @@ impl World {
                     .collect()
             }
         };
+
         self.partition_mut(&change.partition).unwrap().replicas = replicas;
         true
     }
 
+    /// Returns whether the broker is registered and has a directory that is not cordoned.
     pub fn takes_replicas(&self, broker: i32) -> bool {
         let broker = self.cluster.brokers.get(&broker);
         broker.is_some_and(|broker| broker.dirs.iter().any(|dir| !dir.is_cordoned))
@@ -293,6 +292,7 @@ impl World {
         }
     }
 
+    /// Removes the logs of these replicas. Their space returns after [`DELETE_DELAY_MS`].
     fn delete<'a>(&mut self, replicas: impl Iterator<Item = &'a Replica>) {
         let until_ms = self.now_ms + DELETE_DELAY_MS;
         self.deleted
@@ -302,6 +302,7 @@ impl World {
     /// Lets time pass: the leaders append, and the other replicas copy.
     pub fn advance(&mut self, seconds: u64) {
         self.now_ms += seconds * 1000;
+
         let Cluster {
             brokers,
             topics,
@@ -315,14 +316,18 @@ impl World {
             own.or(defaults.get(key))
                 .map_or(UNTHROTTLED_BYTES_PER_S, |rate| rate.parse().unwrap())
         };
+
         for partition in topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             let Some(leader) = partition.leader else {
                 continue;
             };
+
             let written = partition
                 .traffic
                 .map_or(0, |traffic| traffic.produced_bytes_per_s);
-            let end = partition.size_bytes() + if self.grows { written * seconds } else { 0 };
+            let growth = if self.grows { written } else { 0 };
+            let end = partition.size_bytes() + growth * seconds;
+
             for replica in partition
                 .replicas
                 .iter_mut()
@@ -334,10 +339,10 @@ impl World {
                 } else {
                     UNTHROTTLED_BYTES_PER_S
                 };
+
+                // Returns whether the log has caught up.
                 let copy = |log: &mut Log| {
-                    log.size_bytes = end.min(
-                        log.size_bytes + (rate + if self.grows { written } else { 0 }) * seconds,
-                    );
+                    log.size_bytes = end.min(log.size_bytes + (rate + growth) * seconds);
                     log.size_bytes == end
                 };
                 replica.is_in_sync |= replica.log.as_mut().is_some_and(copy);
@@ -356,45 +361,25 @@ impl World {
 
     /// Derives the state that follows from configs, failures and sizes.
     pub fn settle(&mut self) {
-        for broker in self
-            .cluster
-            .brokers
-            .values_mut()
-            .filter(|broker| !broker.is_fenced)
-        {
-            let list = broker
-                .configs
-                .as_ref()
-                .unwrap()
-                .get(CORDONED)
-                .map_or("", String::as_str);
-            for dir in &mut broker.dirs {
-                dir.is_cordoned = list.split(',').any(|path| path == "*" || path == dir.path);
-            }
-        }
+        self.update_cordons();
+
         let mut topics = std::mem::take(&mut self.cluster.topics);
         for topic in &mut topics {
             for partition in &mut topic.partitions {
                 self.update_isr(partition);
                 self.complete(partition, &topic.name, topic.min_isr);
-                let is_eligible = |replica: &&Replica| replica.is_in_sync && !replica.is_offline;
-                let eligible = partition
-                    .replicas
-                    .iter()
-                    .filter(is_eligible)
-                    .map(|replica| replica.broker);
-                partition.leader = eligible
-                    .clone()
-                    .find(|id| Some(*id) == partition.leader)
-                    .or(eligible.clone().next());
+                elect_leader(partition);
             }
         }
         self.cluster.topics = topics;
+
         let own = std::mem::take(&mut self.own).into_iter();
         self.own = own
             .filter(|name| self.partition(name).is_some_and(Partition::is_reassigning))
             .collect();
+
         self.cluster.update_space();
+        // Removed logs occupy space until their delay has passed.
         self.deleted
             .retain(|(.., until_ms)| *until_ms > self.now_ms);
         for (broker, log, _) in &self.deleted {
@@ -405,16 +390,29 @@ impl World {
         }
     }
 
+    fn update_cordons(&mut self) {
+        let brokers = self.cluster.brokers.values_mut();
+        for broker in brokers.filter(|broker| !broker.is_fenced) {
+            let configs = broker.configs.as_ref().unwrap();
+            let list = configs.get(CORDONED).map_or("", String::as_str);
+            for dir in &mut broker.dirs {
+                dir.is_cordoned = list.split(',').any(|path| path == "*" || path == dir.path);
+            }
+        }
+    }
+
     /// Removes offline replicas from the ISR, except the last one.
     fn update_isr(&self, partition: &mut Partition) {
         for position in 0..partition.replicas.len() {
-            let others = in_sync(partition.replicas.iter()) > 1;
+            let is_last = in_sync(partition.replicas.iter()) <= 1;
             let replica = &mut partition.replicas[position];
             let broker = self.cluster.brokers.get(&replica.broker);
             replica.is_offline = broker.is_none_or(|broker| {
                 broker.is_fenced || broker.dirs[replica.log.unwrap().dir].is_offline
             });
-            replica.is_in_sync &= !(replica.is_offline && others);
+            if replica.is_offline && !is_last {
+                replica.is_in_sync = false;
+            }
         }
     }
 
@@ -423,21 +421,26 @@ impl World {
     fn complete(&mut self, partition: &mut Partition, topic: &str, min_isr: usize) {
         let replicas = &partition.replicas;
         let remaining = in_sync(replicas.iter().filter(|replica| !replica.is_removing));
-        if !partition.is_reassigning()
-            || remaining == 0
-            || replicas.iter().any(|it| it.is_adding && !it.is_in_sync)
-        {
+        let is_copying = replicas
+            .iter()
+            .any(|replica| replica.is_adding && !replica.is_in_sync);
+        if !partition.is_reassigning() || remaining == 0 || is_copying {
             return;
         }
+
+        // A lower replication factor also waits for all remaining replicas.
         let adding = replicas.iter().filter(|replica| replica.is_adding).count();
-        let is_shorter = adding
-            < replicas
-                .iter()
-                .filter(|replica| replica.is_removing)
-                .count();
-        if is_shorter && replicas.iter().any(|it| !it.is_removing && !it.is_in_sync) {
+        let removing = replicas
+            .iter()
+            .filter(|replica| replica.is_removing)
+            .count();
+        let is_lagging = replicas
+            .iter()
+            .any(|replica| !replica.is_removing && !replica.is_in_sync);
+        if adding < removing && is_lagging {
             return;
         }
+
         if self
             .own
             .contains(&TopicPartition::new(topic, partition.index))
@@ -448,13 +451,27 @@ impl World {
                 "invariant 2: {topic} {partition:?}"
             );
         }
+
         self.copied_bytes += partition.size_bytes() * adding as u64;
         self.delete(replicas.iter().filter(|replica| replica.is_removing));
         partition.replicas.retain(|replica| !replica.is_removing);
-        partition
-            .replicas
-            .iter_mut()
-            .for_each(|replica| replica.is_adding = false);
+        for replica in &mut partition.replicas {
+            replica.is_adding = false;
+        }
+    }
+}
+
+/// Keeps the leader if it is online and in sync, and otherwise elects the first such replica.
+fn elect_leader(partition: &mut Partition) {
+    let mut eligible = partition
+        .replicas
+        .iter()
+        .filter(|replica| replica.is_in_sync && !replica.is_offline)
+        .map(|replica| replica.broker);
+
+    let is_leader_eligible = eligible.clone().any(|id| Some(id) == partition.leader);
+    if !is_leader_eligible {
+        partition.leader = eligible.next();
     }
 }
 
@@ -462,6 +479,7 @@ pub fn in_sync<'a>(replicas: impl Iterator<Item = &'a Replica>) -> usize {
     replicas.filter(|replica| replica.is_in_sync).count()
 }
 
+/// Applies the changes like IncrementalAlterConfigs.
 fn alter(configs: &mut BTreeMap<String, String>, changes: &[ConfigChange]) {
     let names: BTreeSet<&str> = changes.iter().map(|change| change.name.as_str()).collect();
     assert_eq!(
@@ -469,6 +487,7 @@ fn alter(configs: &mut BTreeMap<String, String>, changes: &[ConfigChange]) {
         changes.len(),
         "Kafka rejects duplicate keys: {changes:?}"
     );
+
     for change in changes {
         let old = configs.remove(&change.name).unwrap_or_default();
         let mut list: Vec<&str> = old.split(',').filter(|entry| !entry.is_empty()).collect();
