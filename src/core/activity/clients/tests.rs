@@ -35,6 +35,7 @@ fn open_and_closed_connections_form_one_application() {
     let mut clients = Clients::default();
     let (first_id, first) = open(&mut clients, "User:a", "shop-1");
     let (_, second) = open(&mut clients, "User:a", "shop-2");
+
     first.record_request(0, 7);
     first.record_write(
         TOPIC,
@@ -48,6 +49,7 @@ fn open_and_closed_connections_form_one_application() {
     second.record_read(TOPIC, (0, 0), 30, 5, ClientFlags::READ_COMMITTED);
     second.record_group("g");
     clients.close(first_id, &name, START_MS);
+
     let [shop] = &applications(&mut clients, START_MS)[..] else {
         panic!()
     };
@@ -61,6 +63,7 @@ fn open_and_closed_connections_form_one_application() {
         (2, 1, 2)
     );
     assert_eq!(shop.oldest_versions["Produce"], 7);
+
     let writes = &shop.writes[0];
     assert_eq!((writes.batches, writes.records, writes.bytes), (2, 3, 150));
     assert_eq!(writes.acks, [-1, 1].into());
@@ -70,6 +73,7 @@ fn open_and_closed_connections_form_one_application() {
     );
     assert_eq!(writes.errors["MESSAGE_TOO_LARGE"], 1);
     assert_eq!(shop.reads[0].lag_max, Some(5));
+
     let traffic = clients.take_traffic();
     assert_eq!(
         (traffic.topics["t7"].bytes_in, traffic.total.bytes_out),
@@ -85,6 +89,7 @@ fn rates_and_settings_are_recent_and_rows_expire() {
     let (_, counters) = open(&mut clients, "User:a", "shop");
     counters.record_write(TOPIC, 1000, 1, ClientFlags::ACKS_NONE);
     clients.collect(&name, START_MS);
+
     for step in 1..30 {
         counters.record_write(TOPIC, 1000, 1, ClientFlags::ACKS_ALL);
         let writes = applications(&mut clients, START_MS + step * 10_000)
@@ -93,6 +98,7 @@ fn rates_and_settings_are_recent_and_rows_expire() {
         assert_eq!(writes[0].bytes_per_second, 100.0);
         assert_eq!(writes[0].acks.contains(&0), step < 6);
     }
+
     let idle = applications(&mut clients, START_MS + 3_600_000);
     assert_eq!(idle[0].writes[0].bytes_per_second, 0.0);
     assert_eq!(applications(&mut clients, START_MS + 2 * DAY_MS), []);
@@ -106,9 +112,11 @@ fn rows_above_the_limits_are_summed() {
         counters.record_write(TOPIC, 1, 1, ClientFlags::ACKS_ALL);
         clients.close(id, &name, START_MS);
     };
+
     (0..3000).for_each(|n| write("User:hostile", &format!("{n}{}", "x".repeat(1000))));
     write("User:modest", "shop");
     (0..8000).for_each(|n| write(&format!("User:{n}"), "a"));
+
     let all = applications(&mut clients, START_MS);
     let of = |principal| {
         all.iter()
@@ -117,6 +125,7 @@ fn rows_above_the_limits_are_summed() {
     assert_eq!(of(Some("User:hostile")).count(), PRINCIPAL_ROWS_MAX / 2 + 1);
     assert!(of(Some("User:modest")).any(|row| row.client_id.is_some()));
     assert_eq!(of(None).count(), 1);
+
     let writes = || all.iter().flat_map(|row| &row.writes);
     assert!(all.len() + writes().filter(|row| row.topic.is_some()).count() <= ROWS_MAX + 1);
     assert_eq!(writes().map(|row| row.bytes).sum::<u64>(), 11_001);
@@ -128,6 +137,7 @@ fn rows_above_the_limits_are_summed() {
 fn telemetry_is_kept_for_the_latest_instances() {
     let mut clients = Clients::default();
     let (_, counters) = open(&mut clients, "User:a", "shop-1");
+
     for instance_id in (1..=40).chain([40]) {
         counters.record_telemetry(
             Uuid::from_u128(instance_id),
@@ -135,6 +145,7 @@ fn telemetry_is_kept_for_the_latest_instances() {
         );
         clients.collect(&name, START_MS);
     }
+
     let telemetry = applications(&mut clients, START_MS).remove(0).telemetry;
     assert_eq!(
         (telemetry.len(), telemetry[0].client_id.as_str()),
@@ -148,9 +159,11 @@ fn telemetry_is_kept_for_the_latest_instances() {
 fn errors_of_a_leader_change_are_retries() {
     let mut clients = Clients::default();
     let (_, counters) = open(&mut clients, "User:a", "shop");
+
     counters.record_write_error(TOPIC, ErrorCode::MessageTooLarge);
     clients.collect(&name, START_MS);
     counters.record_write_error(TOPIC, ErrorCode::NotLeaderOrFollower);
+
     let writes = &applications(&mut clients, START_MS + 1)[0].writes[0];
     assert_eq!(
         (writes.errors.len(), writes.last_error_ms),
@@ -167,6 +180,7 @@ fn only_fetches_with_records_count_as_repeated() {
         for lag in 1..=3 {
             counters.record_read(TOPIC, (2, 7), bytes, lag, ClientFlags::READ_COMMITTED);
         }
+
         assert_eq!(
             applications(&mut clients, START_MS)[0].reads[0]
                 .refetches
@@ -186,6 +200,7 @@ fn retries_that_fail_for_a_minute_are_errors() {
     ] {
         let mut clients = Clients::default();
         let (_, counters) = open(&mut clients, "User:a", "shop");
+
         for round in 0..=6 {
             counters.record_write_error(TOPIC, error);
             if has_successes {
