@@ -23,6 +23,7 @@ fn record(key: Option<&[u8]>, value: &[u8]) -> Record {
         (b"empty", None),
     ];
     builder.append(1000, key, Some(value), &headers);
+
     records(&builder.build(), usize::MAX)
         .unwrap()
         .next()
@@ -114,6 +115,7 @@ fn data_is_read_as_text_or_json() {
         evaluate(r#"key == 'a"b' && value.endsWith('text')"#, &binary),
         Some(true)
     );
+
     let truncated = record(None, br#"{"id": 1, "#);
     assert_eq!(evaluate("key == null", &truncated), Some(true));
     assert_eq!(evaluate("value.id == 1", &truncated), None);
@@ -143,6 +145,7 @@ fn numbers_are_ordered_exactly() {
             assert_eq!(number::compare(left, right), i.cmp(&j), "{left} {right}");
         }
     }
+
     for (left, right) in [
         ("-0.0", "0e5"),
         ("100", "1E+2"),
@@ -183,6 +186,7 @@ fn errors_have_a_column() {
 fn hostile_expressions_are_refused() {
     let nested = |depth: usize| format!("{}true{}", "(".repeat(depth), ")".repeat(depth));
     assert!(nested(32).parse::<Expression>().is_ok());
+
     for (source, expected) in [
         (nested(10_000), "4096 bytes"),
         (nested(33), "32 levels"),
@@ -215,11 +219,13 @@ fn hostile_expressions_are_refused() {
 fn hostile_records_are_harmless() {
     let letters = record(None, ("a".repeat(1 << 20) + "b").as_bytes());
     assert_eq!(evaluate("value.matches('(a+)+$')", &letters), Some(false));
+
     let deep = "[".repeat(500_000) + &"]".repeat(500_000);
     assert_eq!(
         evaluate("size(value[0][0]) == 1", &record(None, deep.as_bytes())),
         Some(true)
     );
+
     let wide = format!(
         r#"{{"a": {}, "b": [{}1]}}"#,
         "1".repeat(500_000),
@@ -238,6 +244,7 @@ fn text_is_found_in_all_parts_and_in_escaped_json() {
         br#"{"a":"M\u00FCller \"x\" a\/b \ud83d\ude00"}"#,
     );
     let is_found = |text: &str| TextSearch::new(text).unwrap().matches(&record);
+
     for text in [
         "ärger",
         "MÜLLER",
@@ -248,6 +255,7 @@ fn text_is_found_in_all_parts_and_in_escaped_json() {
     ] {
         assert!(is_found(text), "{text}");
     }
+
     for text in [
         "muller",
         "a.b",
@@ -272,6 +280,7 @@ fn input_is_classified() {
             assert_eq!(kind, expected, "{input}");
         }
     };
+
     assert_kind("all", &["", "  "]);
     assert_kind(
         "expression",
@@ -282,6 +291,7 @@ fn input_is_classified() {
             "!value.paid",
         ],
     );
+
     let texts = [
         "17",
         "true",
@@ -301,6 +311,7 @@ fn input_is_classified() {
         r#""a && b""#,
     ];
     assert_kind("text", &texts);
+
     let mistakes = [
         "value.id = 17",
         "valeu.id == 17",

@@ -16,12 +16,14 @@ async fn connector_with_failed_task_is_failed_and_shows_root_cause_first() {
     );
     assert_eq!(connector.consumer_group.as_deref(), Some("connect-db"));
     assert_eq!(connector.dead_letter_topic.as_deref(), Some("dead"));
+
     let status = connector.status.unwrap();
     assert_eq!(
         (status.state, status.connector.state),
         (State::Failed, State::Running)
     );
     assert!(status.tasks[&0].causes.is_empty());
+
     let causes = &status.tasks[&1].causes;
     let root = json!({
         "exception": "java.sql.SQLException",
@@ -29,6 +31,7 @@ async fn connector_with_failed_task_is_failed_and_shows_root_cause_first() {
         "frames": "at a.Driver.login(Driver.java:92)\n... 10 more",
     });
     assert_eq!((causes.len(), json!(causes[0])), (2, root));
+
     assert_eq!(connect.topics("db").await.unwrap(), ["a", "b"]);
     assert_eq!(connect.plugins().await.unwrap()[0].class, "Jdbc");
 }
@@ -42,6 +45,7 @@ async fn only_sinks_have_a_group_and_new_connectors_have_no_status() {
             "GET /connectors/new" => (200, info.clone()),
             _ => cluster(request),
         });
+
         let connector = worker.await.connect.connector("new").await.unwrap();
         assert_eq!(connector.consumer_group.as_deref(), group);
         assert_eq!(
@@ -113,6 +117,7 @@ async fn names_reach_only_their_own_path() {
         }
     }
     assert_eq!(worker.requests(), []);
+
     for (name, encoded) in [
         ("a?b", "a%3Fb"),
         ("a#b", "a%23b"),
@@ -131,6 +136,7 @@ async fn only_rebalances_are_retried_and_redirects_are_not_followed() {
     let mut statuses = [409, 409, 200].into_iter();
     let worker = Worker::start(move |_| (statuses.next().unwrap(), json!([]))).await;
     worker.connect.plugins().await.unwrap();
+
     for (status, message, requests) in [
         (409, "rebalance is expected", 1 + BACKOFFS_MS.len()),
         (409, "Connector db already exists", 1),
@@ -155,6 +161,7 @@ async fn responses_are_limited_in_size_and_time() {
         error,
         ConnectError::Unavailable(HttpError::Invalid(_))
     ));
+
     let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let error = open(&silent, 10).connectors().await.unwrap_err();
     assert!(matches!(

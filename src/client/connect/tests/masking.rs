@@ -153,6 +153,7 @@ fn encoded_short_and_numerous_secrets_are_masked() {
         secrets_of("password", "on").mask("connect 'on'"),
         "connect '********'"
     );
+
     let many: Vec<String> = (0..1000).map(|i| format!("pwd=secret{i}")).collect();
     assert_eq!(
         secrets_of("url", &many.join(";")).mask("bad secret999"),
@@ -164,11 +165,13 @@ fn encoded_short_and_numerous_secrets_are_masked() {
 async fn results_contain_no_secrets() {
     let worker = Worker::start(cluster).await;
     let connect = &worker.connect;
+
     assert_masked(connect.connectors().await.unwrap());
     assert_masked(connect.offsets("db").await.unwrap());
     assert_masked(connect.create("db", &stored_settings()).await.unwrap());
     let request = json!({"name": "db", "config": stored_settings()});
     assert_eq!(worker.writes(), [("POST /connectors".to_owned(), request)]);
+
     assert_eq!(
         connect.definitions("Jdbc").await.unwrap()[0].default_value,
         None
@@ -202,12 +205,14 @@ async fn errors_contain_no_secrets() {
     });
     let connect = worker.await.connect;
     let new_login = patch(settings(&[("login", "new-MARKER")]));
+
     assert_masked(connect.apply("db", Action::Restart).await.unwrap_err());
     assert_masked(connect.offsets("db").await.unwrap_err());
     assert_masked(connect.alter_offsets("db", &[]).await.unwrap_err());
     assert_masked(connect.create("db", &stored_settings()).await.unwrap_err());
     assert_masked(connect.update("db", &new_login).await.unwrap_err());
     assert_masked(connect.validate_update("db", &new_login).await.unwrap_err());
+
     let error = connect.connectors().await.unwrap_err();
     assert!(matches!(error, ConnectError::InvalidResponse { .. }));
 }
@@ -232,13 +237,16 @@ async fn validation_uses_stored_secrets_and_masks_resolved_references() {
             "Invalid value env-MARKER for configuration batch.size: Not a number",
         ),
     ]});
+
     let worker = Worker::start(move |request| match request {
         "PUT /connector-plugins/Jdbc/config/validate" => (200, response.clone()),
         _ => cluster(request),
     })
     .await;
+
     let edited = patch(settings(&[("login", MASK), ("batch.size", "${env:X}")]));
     let validation = worker.connect.validate_update("db", &edited).await.unwrap();
+
     assert_eq!(worker.writes()[0].1["login"], "typed-MARKER");
     assert_eq!(validation.fields[0].errors, ["******** is wrong"]);
     assert_eq!((validation.fields.len(), validation.changes.len()), (3, 1));
@@ -250,6 +258,7 @@ async fn update_sends_only_changed_keys() {
     let worker = Worker::start(cluster).await;
     let mut form = patch(worker.connect.connector("db").await.unwrap().settings);
     assert_eq!(worker.connect.update("db", &form).await.unwrap(), []);
+
     form.insert("batch.size".to_owned(), None);
     form.insert("login".to_owned(), Some("new-MARKER".to_owned()));
     let changes = json!([
@@ -260,6 +269,7 @@ async fn update_sends_only_changed_keys() {
         json!(worker.connect.update("db", &form).await.unwrap()),
         changes
     );
+
     let request = json!({"batch.size": null, "login": "new-MARKER"});
     assert_eq!(
         worker.writes(),
@@ -274,6 +284,7 @@ async fn masks_are_never_saved() {
     let shown = connect.connector("db").await.unwrap().settings;
     let offsets = connect.offsets("db").await.unwrap();
     let other_host = patch(settings(&[("url", "postgres://app:********@other/db")]));
+
     for error in [
         connect.create("copy", &shown).await.err(),
         connect.update("db", &other_host).await.err(),

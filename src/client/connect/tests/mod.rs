@@ -35,12 +35,14 @@ impl Worker {
         let connect = open(&listener, 60_000);
         let requests = Arc::new(Mutex::new(Vec::new()));
         let received = requests.clone();
+
         tokio::spawn(async move {
             loop {
                 let mut stream = BufReader::new(listener.accept().await.unwrap().0);
                 let (request, json) = read_request(&mut stream).await;
                 let (status, body) = respond(&request);
                 received.lock().unwrap().push((request, json));
+
                 let body = body.to_string();
                 let length = body.len();
                 let response = format!(
@@ -51,6 +53,7 @@ impl Worker {
                 stream.write_all(response.as_bytes()).await.ok();
             }
         });
+
         Self { connect, requests }
     }
 
@@ -82,11 +85,13 @@ async fn read_request(stream: &mut BufReader<TcpStream>) -> (String, Value) {
         assert_ne!(stream.read_line(&mut head).await.unwrap(), 0);
     }
     assert!(head.contains("authorization: Basic dTpw\r\n"), "{head}");
+
     let length = head
         .lines()
         .find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.map_or(0, |length| length.parse().unwrap())];
     stream.read_exact(&mut body).await.unwrap();
+
     let (request, _) = head.split_once(" HTTP/1.1").unwrap();
     (
         request.to_owned(),
@@ -130,6 +135,7 @@ fn cluster(request: &str) -> (u16, Value) {
     });
     let password =
         |name: &str| json!([{"name": name, "type": "PASSWORD", "default_value": "default-MARKER"}]);
+
     let body = match request {
         "GET /connectors?expand=status&expand=info" => {
             json!({"db": {"info": info, "status": status}})

@@ -18,6 +18,7 @@ fn latest_records_give_states_and_topics() {
     write(&mut topic, "status-task-a-1-0", "FAILED", "w1", 1);
     write(&mut topic, "status-connector-a-1", "RUNNING", "w1", 1);
     write(&mut topic, "status-task-a-1-1", "RUNNING", "w2", 2);
+    // A late record of the previous worker does not replace the state of a newer generation.
     write(&mut topic, "status-task-a-1-1", "UNASSIGNED", "w1", 1);
     write(&mut topic, "status-task-a-1-2", "RUNNING", "w1", 1);
     write(&mut topic, "status-task-a-1-2", "UNASSIGNED", "w1", 1);
@@ -36,6 +37,7 @@ fn latest_records_give_states_and_topics() {
         ("a-1", State::Failed)
     );
     assert_eq!(connector.topics, ["t-1"]);
+
     let states: Vec<State> = connector
         .status
         .tasks
@@ -43,6 +45,7 @@ fn latest_records_give_states_and_topics() {
         .map(|task| task.state)
         .collect();
     assert_eq!(states, [State::Failed, State::Running, State::Unassigned]);
+
     let root = &connector.status.tasks[&0].causes[0];
     assert_eq!(root.exception.as_deref(), Some("java.sql.SQLException"));
     assert!(!format!("{connector:?}").contains(MARKER));
@@ -60,6 +63,7 @@ fn invalid_and_excessive_records_are_skipped() {
     ] {
         assert_eq!(topic.apply(key, None), Err(StatusRecordError::InvalidKey));
     }
+
     let nested = "[".repeat(100_000);
     let result = topic.apply(b"status-connector-a", Some(nested.as_bytes()));
     assert_eq!(result, Err(StatusRecordError::InvalidValue));
@@ -67,12 +71,15 @@ fn invalid_and_excessive_records_are_skipped() {
     let large = vec![b' '; 20 << 20];
     let first = b"status-topic-1:connector-a";
     let second = b"status-topic-2:connector-a";
+
+    // A record that replaces another one does not count twice towards the size limit.
     topic.apply(first, Some(&large)).unwrap();
     topic.apply(first, Some(&large)).unwrap();
     assert_eq!(
         topic.apply(second, Some(&large)),
         Err(StatusRecordError::TooLarge)
     );
+
     topic.apply(first, None).unwrap();
     topic.apply(second, Some(&large)).unwrap();
 }

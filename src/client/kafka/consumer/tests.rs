@@ -26,6 +26,7 @@ async fn a_recreated_topic_is_read_from_its_start() {
             .try_for_each(|id| assigned.set_topic_id("orders", Uuid::from_u128(id)));
         result.map(|()| assigned.seek)
     };
+
     assert_eq!(seek_after([7, 7], None), Ok(None));
     assert_eq!(seek_after([7, 8], None), Ok(Some(Position::Earliest)));
     assert!(seek_after([7, 8], Some(9)).is_err());
@@ -41,6 +42,7 @@ async fn partitions_are_not_fetched_before_their_offset_is_known() {
     let assigned = consumer.partitions.get_mut(&partition).expect("assigned");
     assigned.leader = Some((1, 0));
     assert!(assigned.needs_search());
+
     consumer.is_fetch_due = true;
     consumer.start_fetches();
     let assigned = consumer.partitions.get(&partition).expect("assigned");
@@ -57,11 +59,14 @@ async fn the_position_returns_to_the_offset_at_which_the_logs_diverge() {
         .get_mut(&partition)
         .expect("assigned")
         .in_flight = Some(1);
+
     let mut data = PartitionData::default();
-    (data.diverging_epoch.epoch, data.diverging_epoch.end_offset) = (2, 5);
+    data.diverging_epoch.epoch = 2;
+    data.diverging_epoch.end_offset = 5;
     consumer
         .accept_partition(1, partition.clone(), data, 1)
         .expect("accepted");
+
     assert_eq!(consumer.positions()[&partition], OffsetAndEpoch::new(5, 2));
     assert_eq!(consumer.partitions[&partition].fetch_offset, 5);
 }

@@ -42,6 +42,7 @@ fn futures_are_send() {
         send(client.describe_quorum());
         send(client.features(None));
     };
+
     let _ = |producer: &Producer<()>, mut group: GroupConsumer, mut share: ShareConsumer| {
         send(producer.topic(""));
         send(producer.commit());
@@ -60,6 +61,7 @@ async fn assert_ordered(cluster: &Cluster, replicas: i16, transactional: bool, d
     if transactional {
         config.set("transactional.id", "t");
     }
+
     let settings = ClientSettings::new(&cluster.bootstrap_servers(), &config).unwrap();
     let client = Arc::new(Client::connect(settings).await.unwrap());
     let topic = NewTopic {
@@ -69,6 +71,7 @@ async fn assert_ordered(cluster: &Cluster, replicas: i16, transactional: bool, d
         ..NewTopic::default()
     };
     client.create_topic(&topic, false).await.unwrap();
+
     let written = Arc::new(Mutex::new(Vec::new()));
     let results = written.clone();
     let on_completed = move |batch: Completed<'_, i64>| {
@@ -81,22 +84,20 @@ async fn assert_ordered(cluster: &Cluster, replicas: i16, transactional: bool, d
         .await
         .unwrap();
     let writer = producer.topic("t").await.unwrap();
+
     if transactional {
         producer.begin().unwrap();
     }
     for number in 0..RECORDS {
-        for partition in (0..PARTITIONS).map(Some) {
-            writer
-                .send(
-                    Record {
-                        partition,
-                        ..Record::default()
-                    },
-                    number,
-                )
-                .await;
+        for partition in 0..PARTITIONS {
+            let record = Record {
+                partition: Some(partition),
+                ..Record::default()
+            };
+            writer.send(record, number).await;
         }
     }
+
     let total = RECORDS as usize * PARTITIONS as usize;
     // The runtime has one thread, so the producer only runs while this task yields.
     while written.lock().len() < total / 2 {
@@ -107,6 +108,7 @@ async fn assert_ordered(cluster: &Cluster, replicas: i16, transactional: bool, d
     if transactional {
         producer.commit().await.unwrap();
     }
+
     assert_eq!(written.lock().len(), total);
     for (number, offset) in written.lock().iter() {
         assert_eq!(*offset, Ok(*number));
@@ -124,6 +126,7 @@ async fn retries_keep_the_order_and_write_no_duplicates() {
             cluster.inject(Fault::drop_response("Produce")).unwrap();
             cluster.inject(Fault::drop_request("Produce")).unwrap();
         };
+
         assert_ordered(&cluster, 1, transactional, inject).await;
         assert_eq!(cluster.pending_faults(), 0);
     }
@@ -141,6 +144,7 @@ async fn an_unreachable_broker_expires_the_known_nodes() {
     let bootstrap = cluster.address(1).unwrap().to_string();
     let settings = ClientSettings::new(&bootstrap, &ClientConfig::default()).unwrap();
     let client = Client::connect(settings).await.unwrap();
+
     cluster.kill(2).unwrap();
     assert!(client.current_cluster().await.nodes.contains_key(&2));
     assert!(client.api_versions(Some(2)).await.is_err());
@@ -156,11 +160,13 @@ async fn requests_to_a_known_coordinator_do_not_wait_for_metadata() {
     let mut settings = ClientSettings::new(&cluster.bootstrap_servers(), &config).unwrap();
     settings.metadata_age = std::time::Duration::ZERO;
     let client = Arc::new(Client::connect(settings).await.unwrap());
+
     let topic = NewTopic {
         name: "t".to_owned(),
         ..NewTopic::default()
     };
     client.create_topic(&topic, false).await.unwrap();
+
     let subscription = Subscription::Topics {
         names: vec![topic.name],
         create: false,
@@ -172,6 +178,8 @@ async fn requests_to_a_known_coordinator_do_not_wait_for_metadata() {
         consumer.next().await,
         Ok(ConsumerEvent::Assigned(_))
     ));
+
+    // The fault stays pending unless the commit sends a Metadata request.
     cluster.inject(Fault::drop_request("Metadata")).unwrap();
     let offsets = BTreeMap::from([(TopicPartition::new("t", 0), OffsetAndEpoch::new(0, -1))]);
     consumer.commit(offsets).await.unwrap();
@@ -185,11 +193,13 @@ async fn a_consumer_keeps_its_partitions_if_the_response_with_an_assignment_is_l
     config.set("group.protocol", "consumer");
     let settings = ClientSettings::new(&cluster.bootstrap_servers(), &config).unwrap();
     let client = Arc::new(Client::connect(settings).await.unwrap());
+
     let topic = NewTopic {
         name: "t".to_owned(),
         ..NewTopic::default()
     };
     client.create_topic(&topic, false).await.unwrap();
+
     let subscription = Subscription::Topics {
         names: vec!["t".to_owned()],
         create: false,
@@ -201,6 +211,7 @@ async fn a_consumer_keeps_its_partitions_if_the_response_with_an_assignment_is_l
         consumer.next().await,
         Ok(ConsumerEvent::Assigned(_))
     ));
+
     let more = NewPartitions {
         topic: "t".to_owned(),
         total: 2,

@@ -30,6 +30,8 @@ fn group(partitions: &[(i64, i64, Option<i64>)]) -> GroupView {
     group
 }
 
+/// Returns a sample from `ago_s` seconds ago. Each partition has a committed offset and an end
+/// offset.
 fn sample(ago_s: i64, partitions: &[(i64, i64)]) -> Sample {
     let mut offsets = std::collections::BTreeMap::new();
     for (index, &(committed, end)) in (0..).zip(partitions) {
@@ -41,6 +43,7 @@ fn sample(ago_s: i64, partitions: &[(i64, i64)]) -> Sample {
     Sample::new(NOW_MS - ago_s * 1000, offsets)
 }
 
+/// Like [`sample`], but keeps only the sums over the partitions.
 fn sums(ago_s: i64, partitions: &[(i64, i64)]) -> Sample {
     let mut sample = sample(ago_s, partitions);
     sample.partitions.clear();
@@ -52,6 +55,7 @@ fn text(group: &GroupView, samples: &[Sample], facts: &BrokerFacts) -> String {
     format!("{}: {}", diagnosis.verdict.name(), diagnosis.explanation)
 }
 
+/// Checks rows of a group, its samples, and the expected start of the verdict with its explanation.
 #[track_caller]
 fn check(rows: &[(&GroupView, &[Sample], &str)]) {
     for (row, (group, samples, expected)) in rows.iter().enumerate() {
@@ -104,6 +108,7 @@ fn stuck_needs_unread_records_and_no_commit_for_a_minute() {
     let unread = group(&[(5, 50, None)]);
     let one_of_two = group(&[(5, 50, Some(HOUR_S)), (9000, 9000, Some(0))]);
     let stuck = "stuck: The group has been at offset 5 of t-0 for at least 60 s.";
+
     check(&[
         (&old, &[sample(60, &[(5, 50)])], stuck),
         (&old, &[sums(60, &[(5, 50)])], stuck),
@@ -144,6 +149,7 @@ fn the_rates_need_comparable_samples() {
     let falling_behind = "falling behind: The group reads 10 records/s while 50 are written.";
     let catching_up = "catching up: The group reads 50 records/s while 0 are written, and catches \
                        up in about 60 s.";
+
     check(&[
         (&behind, &[sums(20, &[(800, 3000)])], falling_behind),
         (&behind, &[sums(20, &[(0, 4000)])], catching_up),
@@ -168,6 +174,7 @@ fn the_rates_need_comparable_samples() {
             "current",
         ),
     ]);
+
     let diagnosis = diagnose(&behind, &[sums(20, &[(0, 4000)])], &BrokerFacts::default());
     assert_eq!(diagnosis.catch_up_ms, Some(60_000));
     assert_eq!(
@@ -190,8 +197,10 @@ fn the_first_verdict_that_applies_wins() {
     let mut group = group(&[(5, 900, Some(HOUR_S)), (0, 0, Some(0))]);
     let samples = [sample(90, &[(5, 100), (0, 0)])];
     let mut facts = BrokerFacts::default();
+
     assert!(text(&group, &samples[..0], &facts).starts_with("skewed"));
     assert!(text(&group, &samples, &facts).starts_with("stuck"));
+
     facts.throttle = Some(Throttle {
         entity: "user alice".to_owned(),
     });
@@ -199,11 +208,14 @@ fn the_first_verdict_that_applies_wins() {
         text(&group, &samples, &facts)
             .starts_with("throttled: The quota for fetches of user alice")
     );
+
     group.partitions[0].open_transaction = transaction();
     let blocked = "blocked: The group waits at offset 5 of t-0 for the open transaction of \
                    billing-1, which is not ongoing for any transactional id that you may describe.";
     assert_eq!(text(&group, &samples, &facts), blocked);
-    (group.partitions[0].open_transaction, facts.throttle) = (None, None);
+
+    group.partitions[0].open_transaction = None;
+    facts.throttle = None;
     for (count, expected) in [
         (2, "stuck"),
         (3, "rebalancing: The group has had 3 rebalances in 5 min."),
@@ -215,10 +227,13 @@ fn the_first_verdict_that_applies_wins() {
         });
         assert!(text(&group, &samples, &facts).starts_with(expected));
     }
-    (facts.rebalances, group.state) = (None, "Reconciling");
+
+    facts.rebalances = None;
+    group.state = "Reconciling";
     assert!(text(&group, &samples, &facts).starts_with("stuck"));
     group.partitions.remove(0);
     assert!(text(&group, &samples, &facts).starts_with("rebalancing"));
+
     group.members.clear();
     assert!(text(&group, &samples, &facts).starts_with("no members"));
 }
@@ -230,6 +245,7 @@ fn a_short_transaction_does_not_block() {
         group.partitions[0].open_transaction = transaction();
         group
     };
+
     check(&[
         (&waiting(Some(1)), &[], "current"),
         (&waiting(Some(16)), &[], "waiting"),
@@ -244,10 +260,12 @@ fn a_group_with_an_unknown_end_is_not_current() {
     let with_offline = |end| {
         let mut group = group(&[(5, end, None), (5, 5, None)]);
         let offline = &mut group.partitions[1];
-        (offline.end, offline.lag) = (None, None);
+        offline.end = None;
+        offline.lag = None;
         offline.lag_error = Some("the partition has no leader".to_owned());
         group
     };
+
     check(&[
         (
             &with_offline(5),
@@ -302,8 +320,8 @@ fn a_member_that_works_through_another_partition_is_slow_but_not_stuck() {
 #[test]
 fn a_former_topic_and_harmless_rebalances_are_no_problem() {
     let mut group = group(&[(5, 900, Some(HOUR_S)), (7, 7, Some(0))]);
-    (group.partitions[1].topic, group.partitions[1].member) =
-        ("new".to_owned(), Some(String::new()));
+    group.partitions[1].topic = "new".to_owned();
+    group.partitions[1].member = Some(String::new());
     let facts = BrokerFacts {
         rebalances: Some(Rebalances {
             count: 9,
@@ -311,6 +329,7 @@ fn a_former_topic_and_harmless_rebalances_are_no_problem() {
         }),
         ..BrokerFacts::default()
     };
+
     assert!(text(&group, &[sample(90, &[(5, 100)])], &facts).starts_with("behind"));
 }
 

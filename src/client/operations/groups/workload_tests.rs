@@ -18,6 +18,7 @@ struct State {
     shares_client_id: bool,
 }
 
+/// Returns the description of the group when the log end offset is `end`.
 fn view(state: State, end: i64) -> GroupView {
     let transaction = state
         .open
@@ -37,6 +38,7 @@ fn view(state: State, end: i64) -> GroupView {
         open_transaction: transaction,
         ..PartitionView::default()
     };
+
     GroupView {
         group: "g".to_owned(),
         state: "Stable",
@@ -47,6 +49,7 @@ fn view(state: State, end: i64) -> GroupView {
     }
 }
 
+/// Returns the activity that the brokers report when the log end offset is `end`.
 fn observations(state: State, end: i64, progress: &Progress) -> Observations {
     let refetch = Refetch {
         offset: state.fetched.unwrap_or(0),
@@ -61,6 +64,7 @@ fn observations(state: State, end: i64, progress: &Progress) -> Observations {
         refetches: Vec::from_iter(state.refetching_since.map(|_| refetch)),
         ..Reads::default()
     };
+
     let application = Application {
         client_id: Some(String::new()),
         groups: ["g", if state.shares_client_id { "other" } else { "g" }]
@@ -69,6 +73,7 @@ fn observations(state: State, end: i64, progress: &Progress) -> Observations {
         reads: vec![reads],
         ..Application::default()
     };
+
     let coordinator = BrokerActivity {
         broker: 0,
         version: String::new(),
@@ -97,25 +102,26 @@ fn first_problem(workload: impl Fn(i64) -> State) -> Option<(&'static str, i64)>
         if end == 2400 {
             progress = Progress::default();
         }
+
+        // The coordinator samples the offsets every ten seconds.
         if end % 10 == 3 {
-            progress.record(
-                "g",
-                &[Position {
-                    topic: "t",
-                    partition: 0,
-                    offset: state.committed,
-                    end,
-                    stable: state.open,
-                }],
-                end * 1000,
-            );
+            let position = Position {
+                topic: "t",
+                partition: 0,
+                offset: state.committed,
+                end,
+                stable: state.open,
+            };
+            progress.record("g", &[position], end * 1000);
         }
+
         let name = observations(state, end, &progress)
             .diagnose(&mut view(state, end), &[])
             .verdict
             .name();
-        (!["current", "reading", "waiting", "behind", "catching up"].contains(&name))
-            .then_some((name, end / 60))
+        let is_harmless =
+            ["current", "reading", "waiting", "behind", "catching up"].contains(&name);
+        (!is_harmless).then_some((name, end / 60))
     })
 }
 
@@ -232,6 +238,7 @@ fn a_topic_without_a_reader_is_named() {
         lag: Some(0),
         ..PartitionView::default()
     });
+
     let diagnosis = diagnose(&group, &[], &BrokerFacts::default());
     assert_eq!(diagnosis.verdict, Verdict::Behind);
     assert!(diagnosis.explanation.contains("No member reads t,"));
@@ -245,9 +252,11 @@ fn an_unlisted_transaction_hangs_only_for_a_user_with_observations() {
         ..OpenTransaction::default()
     });
     let mut facts = BrokerFacts::default();
+
     assert_eq!(diagnose(&group, &[], &facts).verdict.name(), "waiting");
     group.members.clear();
     assert_eq!(diagnose(&group, &[], &facts).verdict.name(), "no members");
+
     facts.commits = Some(Vec::new());
     assert_eq!(diagnose(&group, &[], &facts).verdict.name(), "blocked");
 }
@@ -260,7 +269,9 @@ fn a_retried_record_is_found_after_the_committed_offset_and_without_one() {
     };
     for committed in [Some(10), None] {
         let mut group = view(state, 90);
-        (group.partitions[0].offset, group.partitions[0].first_unread) = (committed, committed);
+        group.partitions[0].offset = committed;
+        group.partitions[0].first_unread = committed;
+
         let diagnosis = observations(state, 90, &Progress::default()).diagnose(&mut group, &[]);
         assert!(matches!(
             diagnosis.verdict,

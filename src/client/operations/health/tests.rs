@@ -24,6 +24,7 @@ fn topic(name: &str, leader: Option<i32>, replicas: &[i32], isr: &[i32]) -> Topi
     }
 }
 
+/// Returns a quorum with the leader 1, whose voters last caught up at these times.
 fn quorum(caught_up_ms: &[i64]) -> Quorum {
     let voter = |(index, caught_up_ms): (usize, &i64)| QuorumReplica {
         id: index as i32 + 1,
@@ -50,6 +51,7 @@ fn single_copies_are_no_problem_but_their_broker_is_required() {
         quorum: Some(quorum(&[90_000, 90_000, 90_000])),
         ..State::default()
     });
+
     assert!(health.healthy, "{:?}", health.problems);
     let reason = "1 partition would become unavailable: a-0".to_owned();
     assert_eq!(health.required_nodes, [RequiredNode { id: 1, reason }]);
@@ -99,6 +101,7 @@ fn replicas_that_a_reassignment_adds_are_not_missing() {
         };
         Health::of(&state).healthy
     };
+
     assert_eq!(
         [&[1, 2][..], &[1], &[1, 3]].map(is_healthy),
         [true, false, false]
@@ -123,6 +126,7 @@ fn a_voter_with_a_new_disk_is_not_reported_as_down() {
         quorum.voters[2].last_fetch_ms = Some(10_000);
         quorum.observers.push(quorum.voters[2].clone());
         quorum.observers[0].last_fetch_ms = Some(observer_ms);
+
         let mut problems = Vec::new();
         check_quorum(
             &quorum,
@@ -170,6 +174,7 @@ fn everything_that_is_wrong_is_reported() {
         quorum: Some(quorum(&[90_000, 90_000, 10_000])),
         ..State::default()
     });
+
     assert!(!health.healthy);
     assert_eq!(
         kinds(&health.problems),
@@ -202,6 +207,7 @@ fn damage_is_a_problem_and_an_overdue_scrub_is_a_warning() {
         },
         state,
     };
+
     let mut state = State::default();
     let overdue = Status {
         pass_age_ms: Some(15 * 86_400_000),
@@ -209,6 +215,7 @@ fn damage_is_a_problem_and_an_overdue_scrub_is_a_warning() {
         ..Status::default()
     };
     state.repairs.insert(1, overdue);
+
     let health = Health::of(&state);
     assert!(health.healthy && health.warnings[0].message.contains("for 15 d"));
     assert_eq!(health.repairs.scrub_age_ms, None);
@@ -217,6 +224,7 @@ fn damage_is_a_problem_and_an_overdue_scrub_is_a_warning() {
         damage(3, DamageState::Waiting),
         damage(7, DamageState::Lost),
     ];
+
     let health = Health::of(&state);
     let [problem] = health.problems.as_slice() else {
         panic!("{health:?}")
@@ -263,6 +271,7 @@ fn a_broker_is_required_while_the_other_replica_has_a_fault() {
             (vec![kind], vec![1])
         );
     };
+
     assert_eq!(required(&Health::of(&pair())), [0; 0]);
     check(ProblemKind::Unresponsive, &|state| {
         state.unresponsive.push(2)
@@ -281,6 +290,7 @@ fn a_broker_is_required_while_the_other_replica_has_a_fault() {
             .unwritable_replicas
             .insert((2, TopicPartition::new("t", 0)));
     });
+
     for repair in [DamageState::Repairing, DamageState::Waiting] {
         check(ProblemKind::DamagedReplica, &|state| {
             state
@@ -300,6 +310,7 @@ fn a_node_in_maintenance_is_a_warning_and_replaces_no_other() {
         quorum: Some(quorum(&[90_000, 90_000, 90_000])),
         ..pair()
     });
+
     assert!(health.healthy);
     assert_eq!(
         (kinds(&health.warnings), required(&health)),
@@ -314,8 +325,10 @@ fn a_decommission_and_a_replica_limit_are_warnings() {
     state.directives.insert(Directive::Drain(1));
     for (id, replicas_max) in [(1, 2), (2, 1)] {
         let status = state.repairs.entry(id).or_default();
-        (status.replicas, status.replicas_max) = (1, Some(replicas_max));
+        status.replicas = 1;
+        status.replicas_max = Some(replicas_max);
     }
+
     let health = Health::of(&state);
     assert!(health.healthy && health.required_nodes.is_empty());
     assert_eq!(
@@ -345,6 +358,7 @@ fn a_wait_of_tiered_storage_is_a_warning_until_an_attempt_fails() {
                 waits: vec![wait],
                 ..RemoteTopic::default()
             });
+
         let health = Health::of(&state);
         assert_eq!((health.problems.len(), health.warnings.len()), expected);
         let mut all = health.problems.iter().chain(&health.warnings);
@@ -364,6 +378,7 @@ fn a_restart_in_maintenance_hides_no_other_problem() {
         });
         (kinds(&health.problems), health.restarting_node())
     };
+
     assert_eq!(with(topic("b", Some(1), &[1], &[1])), (vec![], Some(3)));
     assert_eq!(
         with(topic("b", Some(1), &[1, 2, 3], &[1])),

@@ -27,6 +27,7 @@ fn application(client_id: &str, reads: &[&str], writes: &[&str], groups: &[&str]
     }
 }
 
+/// Returns the edges as text, and checks that each leads to the next column.
 fn edges(graph: &Graph) -> Vec<String> {
     let name = |index: usize| {
         format!(
@@ -34,14 +35,16 @@ fn edges(graph: &Graph) -> Vec<String> {
             graph.nodes[index].node.kind, graph.nodes[index].node.name
         )
     };
+
     for edge in &graph.edges {
         assert_eq!(
             graph.nodes[edge.from].column + 1,
             graph.nodes[edge.to].column
         );
     }
-    let edges = graph.edges.iter();
-    edges
+    graph
+        .edges
+        .iter()
         .map(|edge| format!("{} > {}", name(edge.from), name(edge.to)))
         .collect()
 }
@@ -62,9 +65,11 @@ fn clients_are_joined_to_applications() {
         group: None,
         topics: vec![(Direction::Writes, "orders".to_owned())],
     };
+
     let mut lineage = Lineage::new(&applications, &[connector]);
     lineage.add_group("billing", "orders");
     lineage.add_group("abandoned", "orders");
+
     assert_eq!(
         edges(&lineage.around("orders", 2)),
         [

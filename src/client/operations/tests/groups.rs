@@ -49,6 +49,7 @@ async fn start(brokers: i32) -> (Cluster, Arc<Client>) {
     let settings =
         ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
     let client = Arc::new(Client::connect(settings).await.unwrap());
+
     let topic = NewTopic {
         name: "t".to_owned(),
         assignment: (1..=brokers).map(|id| vec![id]).collect(),
@@ -80,6 +81,7 @@ async fn write(
         .await
         .unwrap();
     let writer = producer.topic("t").await.unwrap();
+
     if transactional_id.is_some() {
         producer.begin().unwrap();
     }
@@ -158,17 +160,21 @@ fn lag_and_hours(view: &GroupView) -> (Option<i64>, Option<i64>) {
 async fn time_lag_is_the_age_of_the_first_unread_record() {
     let (_cluster, client) = start(1).await;
     write(&client, None, &[5, 4, 3]).await;
+
     let view = view_at(&client, 1).await;
     assert_eq!(lag_and_hours(&view), (Some(2), Some(4)));
     let expires_in_ms = 10 * HOUR_MS - view.time_lag_ms.unwrap();
     assert_eq!(view.partitions[0].expiry, Some(Expiry::InMs(expires_in_ms)));
     assert_eq!(view.expires_in_ms, Some(expires_in_ms));
+
     for offset in [3, i64::MAX] {
         assert_eq!(
             lag_and_hours(&view_at(&client, offset).await),
             (Some(0), Some(0))
         );
     }
+
+    // If the committed record is deleted, the time lag is the age of the first remaining one.
     let deleted = client
         .delete_records(&BTreeMap::from([(partition(0), 2)]))
         .await;
@@ -196,6 +202,7 @@ async fn markers_and_aborted_records_are_no_lag_but_an_open_transaction_blocks()
     let _open = write(&client, Some("c"), &[2, 1]).await;
     let mut view = view_at(&client, 2).await;
     assert_eq!(lag_and_hours(&view), (Some(6), Some(2)));
+
     view.members.push(MemberView::default());
     let verdict = groups::diagnose(&view, &[], &BrokerFacts::default()).verdict;
     let Verdict::Waiting { transaction, .. } = verdict else {
@@ -208,6 +215,7 @@ async fn markers_and_aborted_records_are_no_lag_but_an_open_transaction_blocks()
         ),
         (6, Some("c"))
     );
+
     // Groups with committed records left, and groups that read uncommitted records, do not wait for
     // the transaction.
     for (offset, hours) in [(1, 4), (7, 1)] {
@@ -223,6 +231,7 @@ async fn an_unknown_time_lag_has_a_reason() {
     write(&client, None, &[1]).await;
     commit(&client, "g", 0).await;
     let described = groups::describe(&client, "g").await.unwrap();
+
     let denied = Fault::error("Fetch", ErrorCode::TopicAuthorizationFailed);
     let short = Duration::from_millis(200);
     for (fault, may_read, limit, reason) in [
@@ -246,6 +255,7 @@ async fn the_overview_has_groups_of_several_types() {
     let (_cluster, client) = start(1).await;
     write(&client, None, &[0, 0, 0]).await;
     commit(&client, "classic", 1).await;
+
     let mut config = ClientConfig::default();
     config.set("group.protocol", "consumer");
     let subscription = Subscription::Topics {
@@ -262,6 +272,7 @@ async fn the_overview_has_groups_of_several_types() {
     )
     .unwrap();
     consumer.next().await.unwrap();
+
     let mut share = ShareConsumer::new(client.clone(), "share", "t");
     let deadline = Instant::now() + LIMIT;
     let views = loop {
@@ -272,6 +283,7 @@ async fn the_overview_has_groups_of_several_types() {
         }
         pause_before_retry(deadline).await;
     };
+
     for (view, members) in views.iter().zip([0, 1, 1]) {
         assert_eq!((&view.r#type, view.members.len()), (&view.group, members));
     }
@@ -295,9 +307,11 @@ async fn a_broker_that_does_not_respond_is_named() {
         // This waits until both leaders are ready.
         assert_eq!(groups::describe(&client, id).await.unwrap().lag, Some(0));
     }
+
     cluster
         .inject(Fault::drop_request("FindCoordinator").always())
         .unwrap();
+
     let all = groups::overview(&client, LIMIT).await.unwrap();
     assert_eq!(
         (all.groups.len(), all.failed_brokers.len()),
@@ -315,6 +329,7 @@ async fn a_broker_that_does_not_respond_is_named() {
         cluster
             .inject(Fault::drop_request(api).on_broker(2).always())
             .unwrap();
+
         let partial = groups::overview(&client, LIMIT).await.unwrap();
         let failed: Vec<i32> = partial
             .failed_brokers
@@ -345,6 +360,7 @@ async fn a_measurement_names_the_coordinator_whose_groups_it_lacks() {
             .missing_groups
             .is_empty()
     );
+
     cluster
         .inject(Fault::drop_request("ListGroups").on_broker(2).always())
         .unwrap();
@@ -371,13 +387,16 @@ async fn a_seek_plan_counts_records_and_skips_one() {
     write_committed_and_aborted(&client).await;
     let to = |offset: i64| Target::Offsets(BTreeMap::from([(partition(0), offset)]));
     let skip = Target::SkipRecord(partition(0));
+
     assert_eq!(preview(&client, &to(1)).await, (1, None, None));
     commit(&client, "g", 2).await;
     assert_eq!(preview(&client, &to(0)).await, (0, Some(0), Some(2)));
     let nothing_unread = SeekPlan::new(&client, "g", &skip).await;
     assert!(matches!(nothing_unread, Err(OperationError::Invalid(_))));
+
     write(&client, None, &[0, 0]).await;
     assert_eq!(preview(&client, &skip).await, (7, Some(1), Some(0)));
+
     // Deleted records are not counted as skipped.
     client
         .delete_records(&BTreeMap::from([(partition(0), 6)]))

@@ -52,6 +52,7 @@ async fn a_reversed_range_is_invalid() {
         ..NewTopic::default()
     };
     client.create_topic(&topic, false).await.unwrap();
+
     let partitions = [TopicPartition::new("t", 0)];
     let range = |from, until| {
         RecordRange::new(
@@ -62,6 +63,7 @@ async fn a_reversed_range_is_invalid() {
             Isolation::ReadCommitted,
         )
     };
+
     assert!(range(Position::Time(1), Position::Time(2)).await.is_ok());
     for (from, until) in [
         (Position::Time(2), Position::Time(1)),
@@ -84,6 +86,7 @@ async fn the_clients_of_all_brokers_are_merged() {
         tokio::task::yield_now().await;
     }
     log_dirs::usage(&client, &[], &[]).await.unwrap();
+
     let query = Query {
         applications: true,
         ..Query::default()
@@ -92,6 +95,7 @@ async fn the_clients_of_all_brokers_are_merged() {
         .await
         .unwrap();
     assert_eq!((activity.brokers.len(), activity.missing.len()), (2, 0));
+
     let mut applications = activity.applications.iter().map(|one| &one.application);
     let own = applications.find(|one| one.oldest_versions.contains_key("DescribeLogDirs"));
     assert!(own.unwrap().open_connections >= 2);

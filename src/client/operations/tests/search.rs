@@ -34,6 +34,7 @@ impl Fixture {
         let settings =
             ClientSettings::new(&cluster.bootstrap_servers(), &ClientConfig::default()).unwrap();
         let client = Arc::new(Client::connect(settings).await.unwrap());
+
         let topic = NewTopic {
             name: "t".to_owned(),
             assignment: vec![vec![1, 2], vec![2, 3], vec![3, 4], vec![4, 1]],
@@ -41,6 +42,7 @@ impl Fixture {
             ..NewTopic::default()
         };
         client.create_topic(&topic, false).await.unwrap();
+
         let fixture = Self { cluster, client };
         fixture.ends(Isolation::ReadUncommitted).await;
         fixture
@@ -91,6 +93,7 @@ async fn page_with(
         search.next(&mut matcher).await,
         Ok(SearchEvent::Progress(_))
     ));
+
     let mut records = Vec::new();
     loop {
         match search.next(&mut matcher).await.unwrap() {
@@ -179,15 +182,18 @@ async fn pages_have_each_match_once_in_both_orders() {
     let fixture = Fixture::start().await;
     let mut end = 2000;
     fixture.fill(0..end).await;
+
     for order in [Order::OldestFirst, Order::NewestFirst] {
         let mut expected: Vec<i64> = (0..end).filter(|n| n.to_string().contains("17")).collect();
         if order == Order::NewestFirst {
             expected.reverse();
         }
+
         let mut request = request(order, 7);
         let mut found = Vec::new();
         let mut undecodable = 0;
         let expected_undecodable = end as u64 / 10;
+
         loop {
             let (records, coverage) = fixture.page(&request, "17").await;
             found.extend(numbers(&records));
@@ -195,6 +201,7 @@ async fn pages_have_each_match_once_in_both_orders() {
             if coverage.is_complete() {
                 break;
             }
+
             assert!(records.len() == 7 && coverage.fraction() < 1.0);
             if request.cursor.is_none() {
                 // These records are after the end of the range.
@@ -203,6 +210,7 @@ async fn pages_have_each_match_once_in_both_orders() {
             }
             request.cursor = Some(coverage.cursor.to_string().parse().unwrap());
         }
+
         assert_eq!((found, undecodable), (expected, expected_undecodable));
     }
 }
@@ -211,8 +219,10 @@ async fn pages_have_each_match_once_in_both_orders() {
 async fn cursors_lead_back_and_survive_deleted_records() {
     let fixture = Fixture::start().await;
     fixture.fill(0..40).await;
+
     let (records, coverage) = fixture.page(&request(Order::NewestFirst, 3), "").await;
     assert_eq!(numbers(&records), [39, 38, 37]);
+
     let resumed = |order| SearchRequest {
         cursor: Some(coverage.cursor.clone()),
         ..request(order, 100)
@@ -253,12 +263,15 @@ async fn cursors_lead_back_and_survive_deleted_records() {
 async fn a_search_is_limited_to_a_time_range_or_a_key() {
     let fixture = Fixture::start().await;
     fixture.fill(0..40).await;
+
     let mut request = request(Order::OldestFirst, 100);
-    (request.from, request.until) = (Bound::At(Position::Time(10)), Bound::At(Position::Time(14)));
+    request.from = Bound::At(Position::Time(10));
+    request.until = Bound::At(Position::Time(14));
     assert_eq!(
         numbers(&fixture.page(&request, "value.n != 11").await.0),
         [10, 12, 13]
     );
+
     request.options.key = Some("12".into());
     assert_eq!(numbers(&fixture.page(&request, "").await.0), [12]);
 
@@ -283,6 +296,7 @@ async fn partitions_of_a_failing_leader_are_missing_until_it_recovers() {
                 .unwrap(),
         );
         fixture.cluster.inject(fault.on_broker(3).always()).unwrap();
+
         let mut request = request(Order::OldestFirst, 100);
         request.options.leader_timeout = ScanOptions::default().leader_timeout;
         let (records, coverage) = page_with(failing, &request, "").await;
@@ -309,6 +323,7 @@ async fn records_have_the_outcome_of_their_transaction() {
     let second = fixture
         .producer(&[("transactional.id", "b"), ("compression.type", "lz4")])
         .await;
+
     for (number, outcome) in (0..).zip([Committed, Aborted, Open, Aborted, Committed]) {
         let producer = if outcome == Open { &second } else { &first };
         producer.begin().unwrap();
@@ -319,10 +334,13 @@ async fn records_have_the_outcome_of_their_transaction() {
             _ => {}
         }
     }
+
     // Wait for the four markers.
     while fixture.ends(Isolation::ReadUncommitted).await[0] < 9 {}
+
     let mut request = request(Order::NewestFirst, 100);
     assert_eq!(numbers(&fixture.page(&request, "").await.0), [0]);
+
     request.options.isolation = Isolation::ReadUncommitted;
     let (records, _) = fixture.page(&request, "").await;
     let batches: Vec<_> = records.iter().rev().map(FoundRecord::batch).collect();
@@ -331,6 +349,7 @@ async fn records_have_the_outcome_of_their_transaction() {
         .filter_map(|batch| batch.transaction)
         .collect();
     assert_eq!(outcomes, [Committed, Aborted, Open, Aborted, Committed]);
+
     assert_eq!(
         (batches[0].compression, batches[2].compression),
         ("uncompressed", "lz4")
@@ -347,11 +366,13 @@ async fn large_records_span_windows_and_oversized_batches_are_counted() {
     let producer = fixture.producer(&[("compression.type", "zstd")]).await;
     write(&producer, 0..40, PARTITIONS, 900_000).await;
     fixture.fill(41..42).await;
+
     let all: Vec<i64> = (0..40).chain([41]).collect();
     assert_eq!(
         numbers(&fixture.page(&request(Order::OldestFirst, 100), "").await.0),
         all
     );
+
     let mut request = request(Order::NewestFirst, 100);
     assert!(
         numbers(&fixture.page(&request, "").await.0)
@@ -372,6 +393,7 @@ async fn a_tail_returns_or_counts_each_new_match() {
     fixture.fill(0..8).await;
     let fault = Fault::error("Fetch", ErrorCode::TopicAuthorizationFailed);
     fixture.cluster.inject(fault.on_broker(4).always()).unwrap();
+
     let mut matcher = Decoder(Filter::parse("partition != 0").unwrap());
     let options = request(Order::OldestFirst, 0).options;
     let mut tail = Tail::start(fixture.client.clone(), "t", &[], options)
@@ -394,6 +416,7 @@ async fn a_tail_returns_or_counts_each_new_match() {
             TailEvent::Status(_) => {}
         }
     };
+
     assert_eq!(status.skipped + found.len() as u64, 10_000);
     assert!(found.len() >= 100 && status.skipped > 0 && status.undecodable > 0);
     assert!(numbers(&found).iter().all(|n| *n >= 8 && n % 4 != 0));

@@ -48,6 +48,7 @@ fn encodings_are_detected() {
             Decoded::new(encoding, content)
         );
     };
+
     assert_detected(br#"{"a": 1.10}"#, Encoding::Json, json(r#"{"a": 1.10}"#));
     assert_detected(b"\xef\xbb\xbf[1]", Encoding::Json, json("[1]"));
     assert_detected(
@@ -58,6 +59,7 @@ fn encodings_are_detected() {
     for text in ["", "1234", "\x1b[31mfailed", "{größe\n"] {
         assert_detected(text.as_bytes(), Encoding::Text, Content::Text(text.into()));
     }
+
     let packed = b"\x82\xa1a\xcf\xff\xff\xff\xff\xff\xff\xff\xff\x07\x91\xc4\x01\xff";
     assert_detected(
         packed,
@@ -70,12 +72,14 @@ fn encodings_are_detected() {
             assert_detected(&data, Encoding::MessagePack, json(r#"[{"a":[]},{}]"#));
         }
     }
+
     assert_detected(&(-2_i32).to_be_bytes(), Encoding::Int32, json("-2"));
     assert_detected(
         &i64::MAX.to_be_bytes(),
         Encoding::Int64,
         json("9223372036854775807"),
     );
+
     let uuid = "67e55044-10b1-426f-9247-bb680e5fe0c8";
     let bytes = Uuid::parse_str(uuid).unwrap().into_bytes();
     assert_detected(&bytes, Encoding::Uuid, Content::Text(uuid.into()));
@@ -86,6 +90,7 @@ fn encodings_are_detected() {
 fn a_forced_encoding_is_used_or_gives_a_reason() {
     let number = without_registry(&key(b"1234"), &forced(Encoding::Int32));
     assert_eq!(number.content, json("825373492"));
+
     let deep = vec![0x91; 100_000];
     let cases: [(Encoding, &[u8]); 8] = [
         (Encoding::Registry, b"text"),
@@ -97,6 +102,7 @@ fn a_forced_encoding_is_used_or_gives_a_reason() {
         (Encoding::MessagePack, b"\xdd\x7f\xff\xff\xff\xc0"),
         (Encoding::MessagePack, &deep),
     ];
+
     for (encoding, data) in cases {
         let decoded = without_registry(&key(data), &forced(encoding));
         assert!(
@@ -121,10 +127,12 @@ fn protobuf_is_decoded_with_a_descriptor_set() {
         encoding: Some(Encoding::Protobuf),
         message: Some(set.message("p.M").unwrap()),
     };
+
     assert_eq!(
         without_registry(&key(&[8, 7]), &options).content,
         json(r#"{"bigId":"7"}"#)
     );
+
     assert!(set.message("p.Other").is_err());
     assert!(DescriptorSet::parse(&[0xff]).is_err());
 }
@@ -141,6 +149,7 @@ fn committed_offsets_are_detected_by_their_topic() {
         is_key: false,
         ..offset_key.clone()
     };
+
     for (payload, part) in [(offset_key, r#""group":"g""#), (offset, r#""offset":42"#)] {
         let decoded = without_registry(&payload, DETECT);
         assert!(
@@ -154,6 +163,7 @@ fn committed_offsets_are_detected_by_their_topic() {
 async fn binary_keys_are_not_silently_taken_for_avro() {
     let server = TestRegistry::start(&[("/schemas/ids/1", r#"{"schema":"\"string\""}"#)]);
     let decoder = Decoder::new(Some(Arc::new(server.client())));
+
     // Both an Avro string with schema 1 and a 64-bit integer.
     let ambiguous = key(b"\0\0\0\0\x01\x04hi");
     assert_eq!(decoder.decode_cached(&ambiguous, DETECT), None);
@@ -166,8 +176,10 @@ async fn binary_keys_are_not_silently_taken_for_avro() {
         decoded.schema.as_ref().map(|schema| &schema.id),
         Some(&SchemaId::Number(1))
     );
+
     assert_eq!(decoder.decode_cached(&ambiguous, DETECT), Some(decoded));
     assert_eq!(server.paths().len(), 1);
+
     let number = decoder.decode(&ambiguous, &forced(Encoding::Int64)).await;
     assert_eq!(number.encoding, Encoding::Int64);
     for number in [7_i64, 1 << 24, 2 << 24] {
@@ -177,6 +189,7 @@ async fn binary_keys_are_not_silently_taken_for_avro() {
             json(&number.to_string())
         );
     }
+
     let damaged = decoder.decode(&key(b"\0\0\0\0\x01\x04h"), DETECT).await;
     assert!(
         damaged
@@ -189,10 +202,12 @@ async fn binary_keys_are_not_silently_taken_for_avro() {
 async fn an_unavailable_registry_is_reported_and_not_cached() {
     let registry = Registry::open(Some("127.0.0.1:1"), &ClientConfig::default()).unwrap();
     let decoder = Arc::new(Decoder::new(Some(Arc::new(registry))));
+
     let shared = decoder.clone();
     let payload = key(b"\0\0\0\0\x01\x04hi");
     let copy = payload.clone();
     let decoded = tokio::spawn(async move { shared.decode(&copy, DETECT).await });
+
     let problem = decoded.await.unwrap().problem.expect("a reason");
     assert!(problem.starts_with("failed to read schema 1"), "{problem}");
     assert_eq!(decoder.decode_cached(&payload, DETECT), None);
