@@ -31,6 +31,7 @@ fn every_version_of_every_api_gets_a_response() {
         .unwrap();
     let address = address(&broker, "PLAINTEXT");
     let mut peer = connect(address);
+
     // Create the topic "abc", which the sample requests contain, so that some of the responses
     // contain data.
     let topic = b"\0\0\0\x01\0\x03abc\0\0\0\x01\0\x01\0\0\0\0\0\0\0\0\0\0\x27\x10\0";
@@ -40,16 +41,19 @@ fn every_version_of_every_api_gets_a_response() {
             .last_chunk(),
         Some(&[0, 0, 0xff, 0xff])
     );
+
     let controller = self::address(&broker, "CONTROLLER");
     let (for_brokers, for_controllers): (Vec<&Row>, Vec<&Row>) = rows()
         .iter()
         .filter(|row| row.scope != Scope::Gone)
         .partition(|row| row.scope != Scope::Controller);
     let (responded, mut without_response) = submit_all(address, &for_brokers);
+
     let fetch = table::row(FETCH).unwrap();
     let (by_controller, others) =
         submit_all(controller, &[&for_controllers[..], &[fetch]].concat());
     without_response.extend(others);
+
     runtime.block_on(broker.close());
     assert!(without_response.is_empty(), "{without_response:#?}");
     assert!(
@@ -67,23 +71,21 @@ fn submit_all(address: SocketAddr, rows: &[&Row]) -> (usize, Vec<String>) {
     for row in rows {
         for (version, nulls) in samples(row) {
             let body = sample(message(row.key).unwrap(), version, nulls).body;
-            match exchange(&mut peer, row.key, version, &body) {
-                Some(body) => {
-                    responded += 1;
-                    let left = check_response(row.key, version, &body);
-                    assert_eq!(left, Ok(0), "{} {version}: {body:x?}", row.name);
-                    let read = decode_response(row.key, version, &body);
-                    assert!(
-                        !matches!(read, Some(Err(_))),
-                        "{} {version}: {read:?} {body:x?}",
-                        row.name
-                    );
-                }
-                None => {
-                    without_response.push(format!("{} {version}, nulls: {nulls}", row.name));
-                    peer = connect(address);
-                }
-            }
+            let Some(body) = exchange(&mut peer, row.key, version, &body) else {
+                without_response.push(format!("{} {version}, nulls: {nulls}", row.name));
+                peer = connect(address);
+                continue;
+            };
+            responded += 1;
+
+            let left = check_response(row.key, version, &body);
+            assert_eq!(left, Ok(0), "{} {version}: {body:x?}", row.name);
+            let read = decode_response(row.key, version, &body);
+            assert!(
+                !matches!(read, Some(Err(_))),
+                "{} {version}: {read:?} {body:x?}",
+                row.name
+            );
         }
     }
     (responded, without_response)
@@ -119,10 +121,12 @@ fn without_acls_every_api_is_denied() {
     let broker = runtime
         .block_on(Broker::open(config(folder.path(), &authorizer)))
         .unwrap();
+
     // Error codes TOPIC_, GROUP_, CLUSTER_ and TRANSACTIONAL_ID_AUTHORIZATION_FAILED.
     let is_refusal = |bytes: &[u8]| matches!(bytes, [0, 29 | 30 | 31 | 53]);
     let mut client = connect(address(&broker, "PLAINTEXT"));
     let mut node = connect(address(&broker, "CONTROLLER"));
+
     let mut is_refused = |row: &Row, version| {
         let body = sample(message(row.key).unwrap(), version, false).body;
         let peer = match row.scope {
@@ -132,6 +136,7 @@ fn without_acls_every_api_is_denied() {
         let response = exchange(peer, row.key, version, &body);
         response.unwrap().windows(2).any(is_refusal)
     };
+
     let served = rows().iter().filter(|row| row.scope != Scope::Gone);
     let guarded = served.filter(|row| row.needs.is_some() && !SILENT.contains(&row.name));
     let open: Vec<&str> = guarded
@@ -141,6 +146,7 @@ fn without_acls_every_api_is_denied() {
         })
         .map(|row| row.name)
         .collect();
+
     runtime.block_on(broker.close());
     assert!(open.is_empty(), "{open:?} ask for no rights");
 }
@@ -174,15 +180,19 @@ fn exchange(peer: &mut TcpStream, key: i16, version: i16, body: &[u8]) -> Option
         &[0xff, 0xff],
     ]
     .concat();
+
     let tags: &[u8] = if is_flexible(key, version) { &[0] } else { &[] };
     let size = u32::try_from(header.len() + tags.len() + body.len()).unwrap();
     peer.write_all(&[&size.to_be_bytes()[..], &header, tags, body].concat())
         .unwrap();
+
     let mut size = [0; 4];
     peer.read_exact(&mut size).ok()?;
     let mut frame = vec![0; u32::from_be_bytes(size) as usize];
     peer.read_exact(&mut frame).ok()?;
     assert_eq!(frame[..4], CORRELATION_ID);
+
+    // The response header of ApiVersions has no tagged fields, even in flexible versions.
     let header_bytes = if key != API_VERSIONS && is_flexible(key, version) {
         5
     } else {

@@ -42,6 +42,7 @@ const CLUSTER: [(&str, &str); 5] = [
     ("/latest_producer_id_block", ""),
 ];
 
+/// Converts the znodes of [`CLUSTER`], with additions and replacements from `more`.
 fn convert(more: &[(&str, &str)]) -> (Image, Findings) {
     let (image, _, findings) = convert_from_epoch(0, more);
     (image, findings)
@@ -64,6 +65,7 @@ fn convert_from_epoch(
         all: CLUSTER.iter().chain(more).map(znode).collect(),
         ..Znodes::default()
     };
+
     let mut findings = Findings::default();
     let Conversion {
         image,
@@ -77,6 +79,7 @@ fn convert_from_epoch(
 fn partitions_continue_with_their_isr_in_the_next_epoch() {
     let (image, findings) = convert(&[]);
     assert!(findings.problems.is_empty(), "{findings:?}");
+
     let states = [0, 1]
         .map(|index| image.partition("t", index).unwrap())
         .map(|state| (state.leader, state.leader_epoch, state.isr.clone()));
@@ -116,6 +119,7 @@ fn all_obstacles_are_listed_at_once() {
         ("/kafka-acl/Topic/t", "{"),
         ("/latest_producer_id_block", r#"{"block_end":"x"}"#),
     ];
+
     let problems = convert(&obstacles).1.problems;
     let paths: Vec<_> = problems
         .iter()
@@ -199,6 +203,7 @@ fn new_config(old: &str) -> NewConfig {
         .unwrap()
         .iter()
         .for_each(|entry| resolved.set(&entry.key, &entry.value));
+
     let mut config = NewConfig::new(old.as_bytes(), &[], resolved).unwrap();
     config.replace_old_settings(&mut Findings::default());
     config
@@ -233,6 +238,7 @@ fn the_new_configuration_keeps_comments_and_replaces_old_settings() {
                b\nport=1234\nadvertised.host.name=h\ndelegation.token.master.key=\\u20ac\\\\\n";
     let config = new_config(old);
     let new = String::from_utf8(config.to_bytes()).unwrap();
+
     assert!(new.starts_with("# Mine\n\n# Added"), "{new}");
     for line in [
         "advertised.listeners=PLAINTEXT://h:1234",
@@ -263,6 +269,7 @@ impl Broker {
             &settings.map(|(key, value)| (key.to_owned(), value)),
         )
         .unwrap();
+
         let export = Export::new(
             "c".to_owned(),
             1,
@@ -271,11 +278,13 @@ impl Broker {
             OriginalEpochs::new(),
         )
         .unwrap();
+
         let this = Self {
             root,
             config: Arc::new(config),
             export,
         };
+
         for (dir, partition) in [("a", 0), ("b", 1)] {
             this.write(
                 &format!("{dir}/meta.properties"),
@@ -292,6 +301,7 @@ impl Broker {
         fs::write(path, text).unwrap();
     }
 
+    /// Runs an import that crashes after this number of disk operations.
     fn import(&self, operations: isize) -> anyhow::Result<()> {
         import(&self.config, &self.export, &crash_after(operations))
     }
@@ -308,6 +318,7 @@ impl Broker {
     }
 }
 
+/// Returns the contents of all files under `path`, except temporary files.
 fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     match fs::read_dir(path) {
         Ok(entries) => entries
@@ -320,15 +331,21 @@ fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 const NEVER: isize = isize::MAX;
 
+/// Returns a constructor of disks that all fail after a total of `operations` operations.
 fn crash_after(operations: isize) -> impl Fn(&Path) -> Disk {
     struct Crash(AtomicIsize);
+
     impl Faults for Crash {
         fn before(&self, _: DiskOp, _: &Path) -> std::io::Result<()> {
-            (self.0.fetch_sub(1, Ordering::Relaxed) > 0)
-                .then_some(())
-                .ok_or(std::io::Error::other("crash"))
+            let remaining = self.0.fetch_sub(1, Ordering::Relaxed);
+            if remaining > 0 {
+                Ok(())
+            } else {
+                Err(std::io::Error::other("crash"))
+            }
         }
     }
+
     let crash = Arc::new(Crash(operations.into()));
     move |dir| Disk::with_faults(dir, crash.clone())
 }
@@ -338,18 +355,24 @@ async fn an_import_and_an_undo_survive_a_crash_at_each_operation() {
     for operations in 0.. {
         let broker = Broker::new();
         let original = files(broker.root.path());
+
+        // An interrupted import can be undone.
         let has_completed = broker.import(operations).is_ok();
         broker.can_start().await;
         undo(&broker.config, &crash_after(NEVER)).unwrap();
         assert_eq!(files(broker.root.path()), original);
 
+        // An interrupted import can be repeated.
         let _ = broker.import(operations);
         broker.import(NEVER).unwrap();
         assert!(broker.can_start().await);
+
+        // An interrupted undo can be repeated.
         let _ = undo(&broker.config, &crash_after(operations));
         broker.can_start().await;
         undo(&broker.config, &crash_after(NEVER)).unwrap();
         assert_eq!(files(broker.root.path()), original);
+
         if has_completed {
             return assert!(operations > 20);
         }
@@ -381,9 +404,11 @@ fn a_refused_import_changes_nothing() {
         broker.export.time = std::time::UNIX_EPOCH;
         broker.write(name, text);
         let before = files(broker.root.path());
+
         assert!(broker.import(NEVER).is_err(), "{name}");
         assert_eq!(files(broker.root.path()), before);
     }
+
     let broker = Broker::new();
     fs::remove_dir_all(broker.root.path().join("a/t-0")).unwrap();
     assert!(broker.import(NEVER).is_err());
@@ -393,6 +418,7 @@ fn a_refused_import_changes_nothing() {
 fn the_first_metadata_record_ends_the_way_back() {
     let broker = Broker::new();
     broker.import(NEVER).unwrap();
+
     broker.write("a/__cluster_metadata-0/00000000000000000001.log", "record");
     assert!(broker.import(NEVER).is_err() && undo(&broker.config, &crash_after(NEVER)).is_err());
 }
@@ -460,6 +486,7 @@ fn the_directories_of_a_topic_with_a_problem_are_no_strays() {
         "/brokers/topics/t",
         r#"{"partitions":{"0":[1,1,2],"1":[1]}}"#,
     )]);
+
     let broker = Broker::new();
     Import::plan(
         &broker.config,
@@ -481,6 +508,7 @@ fn an_epoch_from_before_a_reset_is_noted_until_the_epochs_are_raised() {
         ..BatchOptions::default()
     });
     batch.append(0, None, None, &[]);
+
     let broker = Broker::new();
     fs::write(
         broker.root.path().join("a/t-0/00000000000000000000.log"),

@@ -16,6 +16,7 @@ fn the_file_matches_the_routes() {
     if std::env::var_os("OTTLA_WRITE_DOCS").is_some() {
         fs::write(path, format!("{:#}\n", document(routes()))).unwrap();
     }
+
     let found: Value = serde_json::from_slice(&fs::read(path).unwrap()).unwrap();
     assert!(
         found == document(routes()),

@@ -27,6 +27,7 @@ fn assert_is_kafkas(found: &str, expected: &str) {
             })
             .collect()
     };
+
     let expected = std::fs::read_to_string(golden(expected)).unwrap();
     for (n, (found, expected)) in lines(found).iter().zip(lines(&expected)).enumerate() {
         assert_eq!(*found, expected, "line {n}");
@@ -105,17 +106,20 @@ fn internal_topics_in_json() {
             options.share_group_state_decoder = true
         }),
     ];
+
     for (name, choose) in cases {
         let log = golden("decoders")
             .join(name)
             .join("00000000000000000000.log");
         let mut options = options(vec![log]);
         choose(&mut options);
+
         let found = dump(options);
         let found: Vec<&str> = found.lines().skip(2).map(str::trim_end).collect();
         let expected =
             std::fs::read_to_string(golden("decoders").join(format!("{name}.txt"))).unwrap();
         let expected: Vec<&str> = expected.lines().map(str::trim_end).collect();
+
         assert!(expected.len() > 10);
         for (found, expected) in found.iter().zip(&expected) {
             assert_eq!(found, expected);
@@ -130,6 +134,7 @@ fn inconsistent_indexes_are_reported() {
     for path in files(|name| name.starts_with("00000000000000000000.")) {
         std::fs::copy(&path, dir.path().join(file_name(&path))).unwrap();
     }
+
     let change = |name: &str, act: fn(&mut Vec<u8>)| {
         let path = dir.path().join(name);
         let mut bytes = std::fs::read(&path).unwrap();
@@ -137,6 +142,7 @@ fn inconsistent_indexes_are_reported() {
         std::fs::write(&path, bytes).unwrap();
         path
     };
+
     let index = change("00000000000000000000.index", |bytes| bytes[19] = 15);
     let times = change("00000000000000000000.timeindex", |bytes| {
         bytes[11] = 9;
@@ -146,6 +152,7 @@ fn inconsistent_indexes_are_reported() {
         bytes[100] ^= 1;
         bytes.extend([0; 33]);
     });
+
     let options = DumpLog {
         verify_index_only: true,
         ..options(vec![index, times, log])
@@ -155,6 +162,7 @@ fn inconsistent_indexes_are_reported() {
     for path in &options.files {
         dump.file(path).unwrap();
     }
+
     let problems = dump.problems.to_string();
     // Output of Kafka's tool for the same modifications.
     for line in [
@@ -164,6 +172,7 @@ fn inconsistent_indexes_are_reported() {
     ] {
         assert!(problems.contains(line), "{problems}");
     }
+
     let out = String::from_utf8(out).unwrap();
     assert!(
         out.lines().nth(1).unwrap().ends_with("isvalid: false"),

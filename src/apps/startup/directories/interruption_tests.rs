@@ -38,6 +38,7 @@ fn load(root: &Path, dirs: &[&str], settings: &[(&str, &str)]) -> BrokerConfig {
     config::load(None, &all).expect("a configuration")
 }
 
+/// Returns a directory in the state that formatting leaves if it is interrupted after `steps`.
 fn after(steps: &[&str]) -> tempfile::TempDir {
     let root = tempfile::tempdir().expect("a directory");
     let mut previous = PathBuf::new();

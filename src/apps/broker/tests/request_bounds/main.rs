@@ -61,6 +61,7 @@ fn the_partitions_of_a_share_group_share_its_id() {
     create_topic(&node, COUNT);
     let alter = request("AlterShareGroupOffsets", 0).with_array(&["Topics", "Partitions"], COUNT);
     succeed(&node, &request("FindCoordinator", 3));
+
     succeed(&node, &alter);
 
     let alter = alter.with_text("GroupId", &"g".repeat(LONG_BYTES));
@@ -147,6 +148,7 @@ fn long_strings_count_towards_the_limits_of_changes() {
     let node = Node::start();
     create_topic(&node, 200);
     let long = "0".repeat(LONG_BYTES) + "1";
+
     let assert_fails = |request: &Request, error: ErrorCode| {
         let errors = error_codes(request.message.key, request.version, &node.call(request));
         assert_eq!(
@@ -175,6 +177,7 @@ fn long_strings_count_towards_the_limits_of_changes() {
     succeed(&node, &request("FindCoordinator", 3));
     let join = request("StreamsGroupHeartbeat", 0);
     succeed(&node, &join);
+
     let join = join
         .with_text("GroupId", "other")
         .with_text("SubtopologyId", &long);
@@ -193,6 +196,7 @@ fn denials_of_stored_resources_are_logged_with_short_names() {
         &node,
         &request("FindCoordinator", 3).with_number("KeyType", 1),
     );
+
     for number in 0..COUNT {
         let id = number.to_string() + &"t".repeat(LONG_BYTES);
         succeed(
@@ -227,6 +231,7 @@ fn check_all(node: &Node, topic_id: u128) -> Vec<String> {
                 ..request
             };
             for &listener in listeners(row) {
+                // Collecting into an `Option` stops at the first attempt without an error.
                 let attempts = (0..ATTEMPTS).map(|attempt| {
                     thread::sleep(Duration::from_millis(200) * attempt * attempt);
                     check(node, listener, &request).err()

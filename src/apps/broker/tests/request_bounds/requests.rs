@@ -138,6 +138,7 @@ impl Values for Request {
             "Subtopologies",
             "Topics",
         ];
+
         if place.path == self.array {
             Some(self.count)
         } else if self.array.starts_with(place.path) {
@@ -170,6 +171,7 @@ impl Values for Request {
             "GroupId" | "GroupIds" if self.is_of("Consumer") => "consumer",
             _ => NAME,
         };
+
         Some(match self.distinction(place) {
             _ if self.is_long(place) => text.to_owned() + &"a".repeat(LONG_BYTES),
             Some(position) => format!("{text}{position}"),
@@ -181,6 +183,7 @@ impl Values for Request {
         if name(place) != "Records" {
             return NAME.into();
         }
+
         let mut batch = BatchBuilder::new(BatchOptions::default());
         for _ in 0..self.records {
             batch.append(0, None, None, &[]);

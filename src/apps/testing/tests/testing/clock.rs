@@ -23,13 +23,17 @@ fn retention_deletes_records_and_the_cluster_stays_intact() {
     let leader = connect_to_node(&cluster, 1).create_topic();
     let mut client = connect_to_node(&cluster, leader);
     until("the record is written", || client.produce("a") == 0);
+
+    // The default retention time is seven days.
     cluster.advance_clock(6 * DAY).unwrap();
     assert_eq!(client.values(), ["a"]);
+
     cluster.advance_clock(2 * DAY).unwrap();
     assert_eq!(
         client.fetch().error_code,
         ErrorCode::OffsetOutOfRange.code()
     );
+
     assert_eq!(client.produce("b"), 0);
     let partition = client.metadata().topics[0].partitions[0].clone();
     assert_eq!((partition.leader_epoch, partition.isr_nodes.len()), (0, 3));
@@ -41,6 +45,7 @@ fn sessions_of_group_members_expire() {
     let mut client = connect(&broker);
     let group = GroupId("readers".into());
     client.find_coordinator(0, &group);
+
     let join = JoinGroupRequest::default()
         .with_group_id(group.clone())
         .with_session_timeout_ms(TIMEOUT_MS)
@@ -54,11 +59,14 @@ fn sessions_of_group_members_expire() {
         joined = client.call(3, &join);
         joined.error_code == 0
     });
+
     let sync = SyncGroupRequest::default()
         .with_group_id(group.clone())
         .with_member_id(joined.member_id.clone())
         .with_generation_id(joined.generation_id);
     assert_eq!(client.call(3, &sync).error_code, 0);
+
+    // Each heartbeat renews the session, so it outlasts its timeout.
     let heartbeat = HeartbeatRequest::default()
         .with_group_id(group)
         .with_member_id(joined.member_id)
@@ -67,6 +75,7 @@ fn sessions_of_group_members_expire() {
         broker.advance_clock(HALF_TIMEOUT).unwrap();
         assert_eq!(client.call(3, &heartbeat).error_code, 0);
     }
+
     broker.advance_clock(3 * HALF_TIMEOUT).unwrap();
     assert_eq!(
         client.call(3, &heartbeat).error_code,
@@ -81,6 +90,7 @@ fn transactions_time_out() {
     let id = TransactionalId("writer".into());
     client.create_topic();
     client.find_coordinator(1, &id);
+
     let init = InitProducerIdRequest::default()
         .with_transactional_id(Some(id.clone()))
         .with_transaction_timeout_ms(TIMEOUT_MS);
@@ -89,6 +99,7 @@ fn transactions_time_out() {
         producer = client.call(4, &init);
         producer.error_code == 0
     });
+
     let topic = AddPartitionsToTxnTopic::default().with_name(TOPIC);
     let add = AddPartitionsToTxnRequest::default()
         .with_v3_and_below_transactional_id(id.clone())
@@ -96,14 +107,17 @@ fn transactions_time_out() {
         .with_v3_and_below_producer_epoch(producer.producer_epoch)
         .with_v3_and_below_topics(vec![topic.with_partitions(vec![0])]);
     client.call(3, &add);
+
     let describe = DescribeTransactionsRequest::default().with_transactional_ids(vec![id]);
     let mut state = || {
         client.call(0, &describe).transaction_states[0]
             .transaction_state
             .to_string()
     };
+
     broker.advance_clock(HALF_TIMEOUT).unwrap();
     assert_eq!(state(), "Ongoing");
+
     broker.advance_clock(2 * HALF_TIMEOUT).unwrap();
     until("the transaction is aborted", || state() == "CompleteAbort");
 }

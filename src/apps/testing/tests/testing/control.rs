@@ -32,6 +32,7 @@ impl Endpoint {
         let mut stream = TcpStream::connect(&self.address).await.unwrap();
         let request = format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len());
         stream.write_all(request.as_bytes()).await.unwrap();
+
         let mut response = String::new();
         stream.read_to_string(&mut response).await.unwrap();
         response
@@ -47,6 +48,7 @@ impl Endpoint {
 async fn web_pages_cannot_send_commands() {
     let endpoint = Endpoint::start().await;
     assert!(endpoint.address.starts_with("127.0.0.1:"));
+
     let path = &endpoint.path;
     let command = r#"{"command": "inject", "api": "Fetch", "drop": "request"}"#;
     for (head, status) in [
@@ -61,6 +63,8 @@ async fn web_pages_cannot_send_commands() {
         );
     }
     assert_eq!(endpoint.cluster.pending_faults(), 0);
+
+    // The same command is accepted in a valid request.
     assert!(
         endpoint
             .post(command)

@@ -75,6 +75,7 @@ fn errors_are_returned_once_in_every_version() {
         |_| fetch_request(),
         |r| r.responses[0].partitions[0].error_code,
     );
+
     let commit = OffsetCommitRequest {
         topics: vec![OffsetCommitRequestTopic {
             partitions: vec![OffsetCommitRequestPartition::default()],
@@ -87,6 +88,7 @@ fn errors_are_returned_once_in_every_version() {
         |_| commit.clone(),
         |r| r.topics[0].partitions[0].error_code,
     );
+
     let find = |version| match version {
         4.. => FindCoordinatorRequest::default().with_coordinator_keys(vec!["group".into()]),
         _ => FindCoordinatorRequest::default().with_key("group".into()),
@@ -96,6 +98,7 @@ fn errors_are_returned_once_in_every_version() {
             .first()
             .map_or(r.error_code, |one| one.error_code)
     });
+
     check_error(&broker, |_| JoinGroupRequest::default(), |r| r.error_code);
     check_error(&broker, |_| SyncGroupRequest::default(), |r| r.error_code);
     check_error(&broker, |_| HeartbeatRequest::default(), |r| r.error_code);
@@ -124,9 +127,11 @@ fn faults_apply_in_order_and_failed_requests_are_not_executed() {
         .inject(Fault::error("Produce", second).always())
         .unwrap();
     assert_eq!(broker.pending_faults(), 2);
+
     let codes = ["a", "b", "c", "d"].map(|value| client.produce(value));
     assert_eq!(codes, [first, first, second, second].map(ErrorCode::code));
     assert_eq!(broker.pending_faults(), 1);
+
     broker.clear_faults();
     assert_eq!(client.produce("e"), 0);
     assert_eq!(client.values(), ["e"]);
@@ -139,6 +144,7 @@ fn a_fetch_session_ends_before_its_partitions_get_the_error() {
         .call(12, &fetch_request().with_session_epoch(0))
         .session_id;
     broker.inject(Fault::error("Fetch", INJECTED)).unwrap();
+
     let incremental = fetch_request()
         .with_session_id(session_id)
         .with_session_epoch(1);
@@ -166,6 +172,7 @@ fn only_requests_whose_response_is_dropped_are_executed() {
         client.send(12, &request);
         assert!(client.is_closed());
     }
+
     assert_eq!(reader.values(), ["written"]);
 }
 
@@ -175,6 +182,7 @@ fn a_delayed_request_is_not_overtaken() {
     let delay = Duration::from_millis(100);
     let started = Instant::now();
     broker.inject(Fault::delay("Produce", delay)).unwrap();
+
     let sent = ["first", "second"].map(|value| client.send(12, &produce_request(value)));
     for correlation_id in sent {
         client.receive::<ProduceRequest>(12, correlation_id);
@@ -190,6 +198,7 @@ fn faults_affect_neither_replication_nor_other_brokers() {
     cluster
         .inject(Fault::error("Fetch", INJECTED).always().on_broker(leader))
         .unwrap();
+
     let mut client = connect_to_node(&cluster, leader);
     until("the record is replicated", || client.produce("a") == 0);
     assert_eq!(client.produce("b"), 0);

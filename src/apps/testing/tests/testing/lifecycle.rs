@@ -18,9 +18,11 @@ fn brokers_are_independent_and_use_their_settings() {
     let second = Broker::start_with(&[("message.max.bytes", "100")]).unwrap();
     let mut first = connect(&first);
     let mut second = connect(&second);
+
     first.create_topic();
     assert_eq!(second.leader(), None);
     second.create_topic();
+
     let value = "x".repeat(200);
     assert_eq!(first.produce(&value), 0);
     assert_eq!(
@@ -54,8 +56,10 @@ fn dropping_releases_data_and_files() {
         });
         connect_to_node(&cluster, 1).find_coordinator(0, &"group".into());
         connect_to_node(&cluster, 1).find_coordinator(1, &"transaction".into());
+
         let dir = cluster.data_dir().to_owned();
         assert!(!open_files_in(&dir).is_empty());
+
         cluster.pause(1).unwrap();
         drop(cluster);
         assert!(!dir.exists());
@@ -69,11 +73,13 @@ fn a_killed_broker_restarts_with_its_port_and_data() {
     let mut client = connect(&broker);
     client.create_topic();
     assert_eq!(client.produce("before"), 0);
+
     broker.kill().unwrap();
     assert!(client.is_closed());
     assert!(TcpStream::connect(broker.bootstrap_servers()).is_err());
     let log_dir = broker.data_dir().join("node-1");
     assert!(log_dir.join("orders-0").exists() && !log_dir.join(".kafka_cleanshutdown").exists());
+
     broker.restart().unwrap();
     let mut client = connect(&broker);
     until("the record is written", || client.produce("after") == 0);
@@ -85,14 +91,18 @@ fn a_paused_broker_handles_requests_only_after_it_is_resumed() {
     let broker = Broker::start().unwrap();
     let mut client = connect(&broker);
     client.create_topic();
+
     broker.pause().unwrap();
     let resumed = client.send(12, &produce_request("resumed"));
     // Use the startup of another broker as a delay, during which the first broker would respond if
     // the pause had no effect.
     connect(&Broker::start().unwrap()).create_topic();
     assert!(!client.has_response());
+
     broker.resume().unwrap();
     client.receive::<ProduceRequest>(12, resumed);
+
+    // A request that is waiting at a restart is never executed.
     broker.pause().unwrap();
     client.send(12, &produce_request("killed"));
     broker.restart().unwrap();
@@ -107,8 +117,10 @@ fn a_paused_broker_handles_requests_only_after_it_is_resumed() {
 fn a_paused_broker_is_fenced_and_returns() {
     let cluster = Cluster::start_with(2, &[("broker.session.timeout.ms", "1000")]).unwrap();
     let mut client = connect_to_node(&cluster, 1);
+
     cluster.pause(2).unwrap();
     until("broker 2 is fenced", || client.brokers() == [1]);
+
     cluster.resume(2).unwrap();
     until("broker 2 is unfenced", || client.brokers() == [1, 2]);
 }
@@ -119,16 +131,20 @@ fn killing_the_leader_moves_the_partition() {
     for id in 1..=3 {
         assert_eq!(connect_to_node(&cluster, id).brokers(), [1, 2, 3]);
     }
+
     let old = connect_to_node(&cluster, 1).create_topic();
     until("the record is written", || {
         connect_to_node(&cluster, old).produce("a") == 0
     });
+
     cluster.kill(old).unwrap();
     let new = connect_to_node(&cluster, old % 3 + 1).leader().unwrap();
     assert_ne!(new, old);
+
     let mut client = connect_to_node(&cluster, new);
     assert_eq!(client.produce("b"), 0);
     assert_eq!(client.values(), ["a", "b"]);
+
     cluster.restart(old).unwrap();
     assert_eq!(client.brokers(), [1, 2, 3]);
     until("the replica is in sync", || {
@@ -143,8 +159,10 @@ fn all_brokers_can_be_killed_and_restarted() {
     until("the record is written", || {
         connect_to_node(&cluster, leader).produce("a") == 0
     });
+
     (1..=3).for_each(|id| cluster.kill(id).unwrap());
     (1..=3).rev().for_each(|id| cluster.restart(id).unwrap());
+
     until("the record is readable", || {
         let leader = connect_to_node(&cluster, 1).leader();
         leader.is_some_and(|id| connect_to_node(&cluster, id).values() == ["a"])
@@ -157,6 +175,7 @@ fn invalid_use_is_an_error() {
         |brokers, key, value| Cluster::start_with(brokers, &[(key, value)]).err().unwrap();
     let cluster = Cluster::start(1).unwrap();
     cluster.kill(1).unwrap();
+
     for (error, expected) in [
         (
             start_error(0, "num.partitions", "1"),

@@ -62,6 +62,7 @@ impl Requests for Client {
         let request =
             CreateTopicsRequest::default().with_topics(vec![topic.with_replication_factor(-1)]);
         assert_eq!(self.call(7, &request).topics[0].error_code, 0);
+
         until("the topic has a leader", || self.leader().is_some());
         self.leader().unwrap()
     }
@@ -129,12 +130,14 @@ pub fn produce_request(value: &str) -> ProduceRequest {
         value: Some(Bytes::copy_from_slice(value.as_bytes())),
         headers: Default::default(),
     };
+
     let options = RecordEncodeOptions {
         version: 2,
         compression: Compression::None,
     };
     let mut batch = BytesMut::new();
     RecordBatchEncoder::encode(&mut batch, &[record], &options).unwrap();
+
     let partition = PartitionProduceData::default().with_records(Some(batch.freeze()));
     let topic = TopicProduceData::default().with_name(TOPIC);
     ProduceRequest::default()
