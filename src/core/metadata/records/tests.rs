@@ -13,6 +13,7 @@ fn unhex(text: &str) -> Vec<u8> {
     digits.chunks(2).map(byte).collect()
 }
 
+/// Checks that `hex` decodes to the record, and that the record encodes to `hex`.
 #[track_caller]
 fn check(hex: &str, record: impl Into<Record>) {
     let bytes = unhex(hex);
@@ -59,6 +60,7 @@ fn unknown_records_are_rejected() {
     assert_eq!(refused(&[1, 6, 0, 0]), RecordError::UnknownType(6));
     assert_eq!(refused(&[1, 99, 0, 0]), RecordError::UnknownType(99));
     assert_eq!(refused(&[]), RecordError::Frame(SchemaError::Truncated));
+
     let body = |source| RecordError::Body {
         kind: "NoOpRecord",
         source,
@@ -80,6 +82,7 @@ fn the_metadata_version_chooses_the_record_version() {
         eligible_leader_replicas: Some(vec![1]),
         ..PartitionChangeRecord::default()
     });
+
     for (level, version, size_bytes) in [
         (7, 0, 30),
         (16, 0, 30),
@@ -95,6 +98,7 @@ fn the_metadata_version_chooses_the_record_version() {
             "metadata.version {level}"
         );
     }
+
     let broker = Record::from(RegisterBrokerRecord::default());
     for (level, version) in [(7, 1), (8, 2), (17, 3), (29, 3), (30, 4)] {
         assert_eq!(broker.encode(MetadataVersion(level)).unwrap()[2], version);
@@ -196,6 +200,8 @@ fn the_json_has_no_secrets() {
         };
         json(record.into()).contains("hush")
     };
+
+    // Resource type 4 is a broker, and 2 is a topic.
     assert!(!shows(4, "listener.name.safe.ssl.key.password"));
     assert!(!shows(4, "listener.name.safe.plain.sasl.jaas.config"));
     assert!(!shows(4, "plugin.passphrase"));

@@ -10,6 +10,7 @@ fn followed_host(mut node: Node) -> String {
         ..claim(EPOCH, 2)
     };
     assert_eq!(node.begins(claim), ErrorCode::None);
+
     match node.quorum.fetch_from() {
         FetchFrom::Leader { address, .. } => address.host,
         other => panic!("{other:?}"),

@@ -41,6 +41,7 @@ fn the_high_watermark_needs_a_majority_and_a_record_of_the_epoch() {
         None,
         "not on the leader's own disk yet"
     );
+
     assert_eq!(node.syncs(), Some(END + 1));
     assert!(node.actions.contains(&Action::HighWatermark(END + 1)));
 
@@ -57,6 +58,7 @@ fn the_high_watermark_needs_a_majority_and_a_record_of_the_epoch() {
         Some(END + 4),
         "never back"
     );
+
     let new_disk = ReplicaKey { id: 2, ..key(8) };
     assert_eq!(
         node.fetched_by(new_disk, END + 6),
@@ -71,6 +73,8 @@ fn followers_can_commit_records_that_the_leader_has_not_synced() {
     node.appends(3);
     node.fetched_by(key(2), END + 3);
     assert_eq!(node.fetched_by(key(3), END + 3), Some(END + 3));
+
+    // The followers claim more records than the leader has.
     node.fetched_by(key(2), i64::MAX);
     assert_eq!(
         node.fetched_by(key(3), i64::MAX),
@@ -88,6 +92,7 @@ fn leaders_start_with_control_records() {
         }
         other => panic!("{other:?}"),
     };
+
     let epoch_start = start(&Node::leader());
     assert_eq!(
         (epoch_start.epoch, epoch_start.quorum),
@@ -102,6 +107,7 @@ fn leaders_start_with_control_records() {
     let formatted = QuorumHistory::new(0, 1, voters(&[1]));
     let epoch_start = start(&Node::start_with(settings(), saved(None, None), formatted));
     assert_eq!(epoch_start.quorum, Some((1, voters(&[1]))));
+
     let mut moved = settings();
     moved.me.endpoints[0].1 = "elsewhere".to_owned();
     let history = QuorumHistory::new(1, 1, voters(&[1]));
@@ -113,18 +119,19 @@ fn leaders_start_with_control_records() {
 fn leaders_resign_without_a_majority() {
     let mut node = Node::leader();
     let begin = |node: &Node| {
-        let is_begin =
-            |(_, request): &(i32, &Request)| matches!(request, Request::BeginQuorumEpoch { .. });
-        let sent = node.sent();
-        sent.iter()
-            .filter(|call| is_begin(call))
+        node.sent()
+            .iter()
+            .filter(|(_, request)| matches!(request, Request::BeginQuorumEpoch { .. }))
             .map(|(to, _)| *to)
             .collect::<Vec<i32>>()
     };
     assert_eq!(begin(&node), [2, 3]);
+
     node.fetched_by(key(2), END);
     node.pass(FETCH_MS / 2 - 1);
     assert_eq!(begin(&node), []);
+
+    // The leader repeats BeginQuorumEpoch only for the voter that has not fetched.
     node.fetched_by(key(2), END);
     node.pass(1);
     assert_eq!(begin(&node), [3]);
@@ -139,6 +146,7 @@ fn leaders_resign_without_a_majority() {
         node.quorum.check_leader(EPOCH),
         Err(ErrorCode::NotLeaderOrFollower)
     );
+
     let preferred = vec![key(2), key(3)];
     let end = Request::EndQuorumEpoch {
         epoch: EPOCH,
@@ -150,6 +158,7 @@ fn leaders_resign_without_a_majority() {
 #[test]
 fn snapshots_and_news_of_itself_keep_a_leader_too() {
     let mut node = Node::established();
+
     for _ in 0..5 {
         node.pass(FETCH_MS);
         node.quorum.follower_fetched_snapshot(node.now, key(3));
@@ -158,6 +167,7 @@ fn snapshots_and_news_of_itself_keep_a_leader_too() {
         node.quorum.follower_fetched_snapshot(node.now, key(7));
     }
     assert!(node.quorum.is_leader());
+
     node.pass(FETCH_MS * 3 / 2);
     assert!(!node.quorum.is_leader());
 }
@@ -174,6 +184,7 @@ fn only_the_leader_of_the_epoch_serves() {
         node.quorum.check_leader(EPOCH + 1),
         Err(ErrorCode::UnknownLeaderEpoch)
     );
+
     let follower = Node::follower();
     assert_eq!(
         follower.quorum.check_leader(EPOCH),
@@ -204,12 +215,14 @@ fn voters_are_added_with_apache_kafkas_errors() {
         ErrorCode::RequestTimedOut,
         "it has never fetched"
     );
+
     node.fetched_by(key(4), 3);
     assert_eq!(
         add(&mut node, voter(4)),
         ErrorCode::RequestTimedOut,
         "far behind"
     );
+
     node.fetched_by(key(4), END + 1);
     assert_eq!(add(&mut node, voter(4)), ErrorCode::None);
     assert_eq!(add(&mut node, voter(3)), ErrorCode::DuplicateVoter);
@@ -238,6 +251,7 @@ fn one_change_of_the_voters_at_a_time() {
     let added = node.quorum.add_voter(node.now, voter(4)).unwrap();
     node.appends(1);
     node.quorum.voters_appended(node.now, END + 1, added);
+
     assert_eq!(
         code(node.quorum.remove_voter(key(3))),
         ErrorCode::RequestTimedOut
@@ -246,10 +260,12 @@ fn one_change_of_the_voters_at_a_time() {
         code(node.quorum.update_voter(node.now, voter(2))),
         ErrorCode::RequestTimedOut
     );
+
     // From now on a majority is three of four voters.
     node.syncs();
     assert_eq!(node.fetched_by(key(2), END + 2), Some(END + 1));
     assert_eq!(node.fetched_by(key(4), END + 2), Some(END + 2));
+
     assert_eq!(
         code(node.quorum.remove_voter(key(9))),
         ErrorCode::VoterNotFound
@@ -263,6 +279,7 @@ fn one_change_of_the_voters_at_a_time() {
     let mut lone = Node::start(saved(None, None), voters(&[1]));
     lone.appends(1);
     lone.syncs();
+
     assert_eq!(
         code(lone.quorum.remove_voter(key(1))),
         ErrorCode::VoterNotFound,
@@ -276,10 +293,12 @@ fn a_single_leader_remains_leader_when_a_voter_is_added() {
     lone.appends(1);
     lone.syncs();
     lone.pass(10 * FETCH_MS);
+
     lone.appends(1);
     lone.quorum
         .voters_appended(lone.now, END + 1, voters(&[1, 2]));
     assert!(lone.quorum.is_leader());
+
     lone.pass(10 * FETCH_MS);
     assert!(!lone.quorum.is_leader(), "the other one never came");
 }
@@ -291,10 +310,12 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
     node.appends(1);
     node.quorum.voters_appended(node.now, END + 1, others);
     node.syncs();
+
     // The leader no longer counts itself towards the majority, so both remaining voters must fetch
     // the record.
     assert_eq!(node.fetched_by(key(2), END + 2), Some(END + 1));
     assert!(node.quorum.is_leader());
+
     node.fetched_by(key(3), END + 2);
     assert!(node.actions.contains(&Action::HighWatermark(END + 2)));
     assert_eq!(
@@ -302,6 +323,7 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
         Ok(()),
         "whoever has fetched gets its answer"
     );
+
     node.pass(0);
     assert!(!node.quorum.is_leader());
     assert!(matches!(
@@ -318,6 +340,7 @@ fn a_removed_leader_resigns_after_the_commit() {
     history.add_voters(END - 1, voters(&[2]));
     let mut node = Node::start_with(settings(), saved(None, None), history);
     node.pass(2 * ELECTION_MS);
+
     let [Action::Send(call)] = &node.actions[..] else {
         panic!("{:?}", node.actions)
     };
@@ -329,6 +352,7 @@ fn a_removed_leader_resigns_after_the_commit() {
         EPOCH,
         "no new epoch without a trial"
     );
+
     node.hears_vote(2, true);
     node.hears_vote(2, true);
     assert!(node.quorum.is_leader() && !node.quorum.is_voter());
@@ -341,6 +365,7 @@ fn a_removed_leader_resigns_after_the_commit() {
     assert_eq!(node.fetched_by(key(2), END + 1), Some(END + 1));
     node.pass(0);
     assert!(!node.quorum.is_leader());
+
     node.pass(3 * ELECTION_MS);
     assert!(
         node.sent()
@@ -358,9 +383,11 @@ fn a_removed_leader_resigns_after_the_commit() {
 fn leaders_respond_until_they_resign() {
     let mut node = Node::leader();
     node.now.ms += 2 * FETCH_MS;
+
     assert_eq!(node.fetched_by(key(4), END), None);
     assert_eq!(node.quorum.check_leader(EPOCH), Ok(()));
     assert!(node.quorum.next_due_ms() <= Some(node.now.ms));
+
     node.pass(0);
     assert!(!node.quorum.is_leader());
 }
@@ -381,22 +408,21 @@ fn static_voters_are_written_after_all_have_sent_their_endpoints() {
     };
     let mut node = Node::start_with(settings(), before, static_voters());
     node.pass(2 * ELECTION_MS);
+
+    // Win the pre-vote, and then the election.
     for _ in 0..2 {
-        let Some(Action::Send(call)) = node
-            .actions
-            .iter()
-            .find(|action| matches!(action, Action::Send(_)))
-        else {
+        let Some(call) = node.first_call() else {
             panic!("{:?}", node.actions)
         };
         let response = PartitionResponse {
             vote_granted: true,
             ..node.response(ErrorCode::None)
         };
-        node.actions =
-            node.quorum
-                .call_completed(node.now, &call.clone(), Response::Partition(response));
+        node.actions = node
+            .quorum
+            .call_completed(node.now, &call, Response::Partition(response));
     }
+
     node.appends(1);
     node.syncs();
     assert_eq!(node.fetched_by(key(2), END + 1), Some(END + 1));
@@ -404,12 +430,14 @@ fn static_voters_are_written_after_all_have_sent_their_endpoints() {
         code(node.quorum.remove_voter(key(2))),
         ErrorCode::UnsupportedVersion
     );
+
     for (id, after) in [(2, ErrorCode::InvalidUpdateVersion), (3, ErrorCode::None)] {
         let (appended, _) = node.quorum.update_voter(node.now, voter(id)).unwrap();
         assert_eq!(appended, None, "only the leader knows");
         assert_eq!(code(node.quorum.upgrade()), after);
     }
     assert_eq!(node.quorum.upgrade(), Ok(voters(&[1, 2, 3])));
+
     assert_eq!(
         code(node.quorum.update_voter(node.now, voter(4))),
         ErrorCode::VoterNotFound
@@ -421,23 +449,25 @@ fn followers_send_their_endpoints_to_the_leader() {
     let requests_of = |settings: Settings, history: QuorumHistory| {
         let mut node = Node::start_with(settings, saved(Some(2), None), history);
         assert_eq!(node.sent(), []);
+
         node.pass(FETCH_MS - 1);
         node.quorum.fetched(node.now, None);
         node.pass(1);
+
         let sent = node.sent();
         assert!(sent.iter().all(|(to, _)| *to == 2));
-        (
-            sent.into_iter()
-                .map(|(_, request)| request.clone())
-                .collect::<Vec<_>>(),
-            node,
-        )
+        let requests: Vec<Request> = sent
+            .into_iter()
+            .map(|(_, request)| request.clone())
+            .collect();
+        (requests, node)
     };
     let in_log = |ids: &[i32]| QuorumHistory::new(1, 1, voters(ids));
     let update = |voter| Request::UpdateRaftVoter {
         epoch: EPOCH,
         voter,
     };
+
     assert_eq!(
         requests_of(settings(), in_log(&[1, 2, 3])).0,
         [],
@@ -455,6 +485,7 @@ fn followers_send_their_endpoints_to_the_leader() {
     // once per leader epoch.
     let (requests, mut node) = requests_of(settings(), static_voters());
     assert_eq!(requests, [update(voter(1))]);
+
     let Some(Action::Send(call)) = node.actions.pop() else {
         panic!("{requests:?}")
     };
@@ -468,8 +499,11 @@ fn followers_send_their_endpoints_to_the_leader() {
         ..settings()
     };
     assert_eq!(requests_of(settings(), in_log(&[2, 3])).0, []);
+
     let add = Request::AddRaftVoter { voter: voter(1) };
     assert_eq!(requests_of(joins.clone(), in_log(&[2, 3])).0, [add]);
+
+    // The voters contain this node with the ID of another directory, which must be removed first.
     let mut before = voters(&[1, 2, 3]);
     before[0].directory_id = key(9).directory_id;
     let remove = Request::RemoveRaftVoter {
@@ -492,10 +526,12 @@ fn a_removed_voter_joins_again_only_if_the_removal_preceded_its_start() {
         let mut node = Node::start_with(settings, saved(Some(2), None), history);
         node.pass(FETCH_MS - 1);
         node.quorum.fetched(node.now, Some(high_watermark));
+
         node.now.end_offset += 1;
         node.quorum.voters_appended(node.now, END, voters(&[2, 3]));
         node.quorum.fetched(node.now, Some(END + 1));
         node.pass(1);
+
         let add = Request::AddRaftVoter { voter: voter(1) };
         assert_eq!(node.sent().contains(&(2, &add)), joins);
     }

@@ -88,6 +88,7 @@ impl Node {
             end_offset: END,
             last_epoch: EPOCH - 1,
         };
+
         let (quorum, actions) = Quorum::start(settings, Some(saved), history, now);
         Self {
             quorum,
@@ -111,6 +112,7 @@ impl Node {
         node
     }
 
+    /// A candidate in `EPOCH`, which has won the pre-vote of the previous epoch.
     fn candidate() -> Self {
         let mut node = Self::start(
             PersistedState {
@@ -121,6 +123,7 @@ impl Node {
         );
         node.pass(2 * ELECTION_MS);
         node.hears_vote(2, true);
+
         assert_eq!(node.quorum.leader(), (EPOCH, None));
         node
     }
@@ -132,10 +135,12 @@ impl Node {
         node
     }
 
+    /// The leader of `EPOCH` after a restart.
     fn resigned() -> Self {
         Self::start(saved(Some(1), None), voters(&[1, 2, 3]))
     }
 
+    /// Advances the clock and runs the timers.
     fn pass(&mut self, ms: i64) {
         self.now.ms += ms;
         self.actions = self.quorum.tick(self.now);
@@ -143,13 +148,21 @@ impl Node {
 
     /// Returns the requests of the last step.
     fn sent(&self) -> Vec<(i32, &Request)> {
-        let call = |action: &'_ Action| matches!(action, Action::Send(_));
-        let calls = self.actions.iter().filter(|action| call(action));
-        let request = |action| match action {
-            &Action::Send(Call { to, ref request }) => Some((to.id, request)),
+        self.actions
+            .iter()
+            .filter_map(|action| match action {
+                Action::Send(Call { to, request }) => Some((to.id, request)),
+                _ => None,
+            })
+            .collect()
+    }
+
+    /// Returns the first call of the last step.
+    fn first_call(&self) -> Option<Call> {
+        self.actions.iter().find_map(|action| match action {
+            Action::Send(call) => Some(call.clone()),
             _ => None,
-        };
-        calls.filter_map(request).collect()
+        })
     }
 
     fn response(&self, error: ErrorCode) -> PartitionResponse {
@@ -178,18 +191,20 @@ impl Node {
             vote_granted,
             ..self.response(ErrorCode::None)
         };
+
         self.actions = self
             .quorum
             .call_completed(self.now, &call, Response::Partition(response));
     }
 
-    /// Returns the response to a vote request of node 3, which has the same log.
+    /// Handles a vote request. Returns the error code, and whether the vote is granted.
     fn votes(&mut self, request: VoteRequest) -> (ErrorCode, bool) {
         let (response, actions) = self.quorum.vote(self.now, &request);
         self.actions = actions;
         (response.error, response.vote_granted)
     }
 
+    /// Handles a BeginQuorumEpoch request.
     fn begins(&mut self, claim: LeaderAnnouncement) -> ErrorCode {
         let (response, actions) = self.quorum.begin_quorum_epoch(self.now, &claim);
         self.actions = actions;
@@ -197,6 +212,7 @@ impl Node {
     }
 }
 
+/// Returns a vote request of node 3, which has the same log as node 1.
 fn vote(epoch: i32) -> VoteRequest {
     VoteRequest {
         epoch,

@@ -17,8 +17,8 @@ const EPOCHS: [i32; 9] = [
 const OFFSETS: [i64; 7] = [i64::MIN, -1, 0, END, END + 1, i64::MAX - 1, i64::MAX];
 const IDS: [i32; 7] = [i32::MIN, -1, 1, 2, 3, 9, i32::MAX];
 
-fn any<T: Copy>(random: &mut Random, of: &[T]) -> T {
-    of[random.next_u64() as usize % of.len()]
+fn any<T: Copy>(random: &mut Random, choices: &[T]) -> T {
+    choices[random.next_u64() as usize % choices.len()]
 }
 
 fn any_response(random: &mut Random) -> PartitionResponse {
@@ -47,6 +47,7 @@ fn disturb(node: &mut Node, random: &mut Random) {
     let now = node.now;
     let id = any(random, &IDS);
     let quorum = &mut node.quorum;
+
     let actions = match random.next_u64() % 11 {
         0 | 1 => {
             let request = VoteRequest {
@@ -73,16 +74,15 @@ fn disturb(node: &mut Node, random: &mut Random) {
             Ok((_, actions)) => actions,
             Err(_) => Vec::new(),
         },
-        _ => {
-            let call = node.actions.iter().find_map(|action| match action {
-                Action::Send(call) => Some(call.clone()),
-                _ => None,
-            });
-            call.map_or_else(Vec::new, |call| {
-                quorum.call_completed(now, &call, Response::Partition(any_response(random)))
-            })
-        }
+        _ => match node.first_call() {
+            Some(call) => {
+                let response = Response::Partition(any_response(random));
+                node.quorum.call_completed(now, &call, response)
+            }
+            None => Vec::new(),
+        },
     };
+
     node.actions = actions;
 }
 
@@ -94,12 +94,14 @@ fn no_number_stops_the_machine() {
         Node::leader,
         Node::resigned,
     ];
+
     for seed in 0..2000 {
         let mut random = Random::new(seed);
         let mut node = any(&mut random, &states)();
         for _ in 0..30 {
             let epoch = node.quorum.leader().0;
             disturb(&mut node, &mut random);
+
             if random.next_u64().is_multiple_of(3) {
                 let ms = any(&mut random, &[1, ELECTION_MS, FETCH_MS, 1 << 40]);
                 node.pass(ms);
@@ -110,6 +112,7 @@ fn no_number_stops_the_machine() {
                     node.quorum.state
                 );
             }
+
             assert!(
                 epoch <= node.quorum.leader().0,
                 "seed {seed}: back to an old epoch"

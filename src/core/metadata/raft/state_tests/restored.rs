@@ -22,6 +22,7 @@ fn short_voter_with(may_give_up_lost: bool, ids: &[i32], state: PersistedState) 
     Node::start_with(settings, state, QuorumHistory::new(1, 1, voters(ids)))
 }
 
+/// Returns whether the node grants a pre-vote to node `id`, whose log ends at `end_offset`.
 fn grants(node: &mut Node, id: i32, end_offset: i64) -> bool {
     let request = VoteRequest {
         candidate: key(id),

@@ -11,6 +11,7 @@ fn settled() -> Node {
     node
 }
 
+/// A prospective node that still knows its leader, because its fetch timeout has expired.
 fn doubtful() -> Node {
     let mut node = settled();
     node.pass(FETCH_MS);
@@ -37,15 +38,16 @@ fn each_state_votes_as_it_does_in_apache_kafka() {
         ("leader", Node::leader, false, false),
         ("resigned", Node::resigned, true, false),
     ];
-    for (name, state, on_trial, in_earnest) in states {
+
+    for (name, state, grants_pre_vote, grants_vote) in states {
         assert_eq!(
             state().votes(pre_vote(EPOCH)),
-            (ErrorCode::None, on_trial),
+            (ErrorCode::None, grants_pre_vote),
             "{name}, on trial"
         );
         assert_eq!(
             state().votes(vote(EPOCH)),
-            (ErrorCode::None, in_earnest),
+            (ErrorCode::None, grants_vote),
             "{name}"
         );
         assert_eq!(
@@ -85,11 +87,13 @@ fn a_vote_is_saved_before_it_is_given() {
         node.actions.first(),
         Some(&Action::Save(saved(None, Some(3))))
     );
+
     let other = VoteRequest {
         candidate: key(2),
         ..vote(EPOCH)
     };
     assert_eq!(node.votes(other), (ErrorCode::None, false));
+
     let new_disk = VoteRequest {
         candidate: ReplicaKey {
             id: 3,
@@ -106,7 +110,7 @@ fn a_vote_is_saved_before_it_is_given() {
 
 #[test]
 fn votes_are_refused_with_apache_kafkas_errors() {
-    let is = |epoch, change: fn(&mut VoteRequest), error| {
+    let refused = |epoch, change: fn(&mut VoteRequest), error| {
         let mut request = vote(epoch);
         change(&mut request);
         let mut node = Node::follower();
@@ -118,7 +122,8 @@ fn votes_are_refused_with_apache_kafkas_errors() {
         );
         response
     };
-    let response = is(
+
+    let response = refused(
         EPOCH - 1,
         |r| r.last_epoch = 0,
         ErrorCode::FencedLeaderEpoch,
@@ -129,28 +134,29 @@ fn votes_are_refused_with_apache_kafkas_errors() {
         Some("node-2")
     );
 
-    is(EPOCH, |r| r.last_epoch = EPOCH, ErrorCode::InvalidRequest);
-    is(EPOCH, |r| r.last_epoch = -1, ErrorCode::InvalidRequest);
-    is(EPOCH, |r| r.end_offset = -1, ErrorCode::InvalidRequest);
-    is(EPOCH, |r| r.candidate.id = -1, ErrorCode::InvalidRequest);
+    refused(EPOCH, |r| r.last_epoch = EPOCH, ErrorCode::InvalidRequest);
+    refused(EPOCH, |r| r.last_epoch = -1, ErrorCode::InvalidRequest);
+    refused(EPOCH, |r| r.end_offset = -1, ErrorCode::InvalidRequest);
+    refused(EPOCH, |r| r.candidate.id = -1, ErrorCode::InvalidRequest);
     // Invalid requests are rejected in any epoch.
-    is(EPOCH - 1, |r| r.end_offset = -1, ErrorCode::InvalidRequest);
+    refused(EPOCH - 1, |r| r.end_offset = -1, ErrorCode::InvalidRequest);
 
     // The node adopts the epoch of the candidate, although the request is addressed to another
     // voter.
-    let response = is(
+    let response = refused(
         EPOCH + 1,
         |r| r.voter = Some(key(2)),
         ErrorCode::InvalidVoterKey,
     );
     assert_eq!((response.epoch, response.leader_id), (EPOCH + 1, None));
+
     let old_disk = |r: &mut VoteRequest| {
         r.voter = Some(ReplicaKey {
             id: 1,
             directory_id: key(7).directory_id,
         });
     };
-    is(EPOCH + 1, old_disk, ErrorCode::InvalidVoterKey);
+    refused(EPOCH + 1, old_disk, ErrorCode::InvalidVoterKey);
 
     // In a pre-vote the candidate still has the epoch of its last records.
     let mut node = Node::unattached();
@@ -172,6 +178,7 @@ fn version_0_names_neither_voter_nor_directories() {
         ..vote(EPOCH)
     };
     let mut node = Node::unattached();
+
     assert_eq!(node.votes(request), (ErrorCode::None, true));
     assert_eq!(
         node.votes(request),
@@ -189,6 +196,7 @@ fn nodes_follow_an_announced_leader() {
         node.actions[..],
         [Action::Save(_), Action::Follow { leader_id: 2, .. }]
     ));
+
     assert_eq!(node.begins(claim(EPOCH, 2)), ErrorCode::None);
     assert_eq!(node.actions, [], "nothing new");
 
@@ -197,6 +205,7 @@ fn nodes_follow_an_announced_leader() {
         ErrorCode::FencedLeaderEpoch
     );
     assert_eq!(node.begins(claim(EPOCH, -1)), ErrorCode::InvalidRequest);
+
     // A second leader in the same epoch: Apache Kafka's nodes terminate in this case.
     assert_eq!(
         node.begins(claim(EPOCH, 3)),
@@ -221,6 +230,7 @@ fn unknown_leaders_need_an_endpoint() {
     let mut node = Node::unattached();
     assert_eq!(node.begins(claim(EPOCH, 7)), ErrorCode::None);
     assert_eq!(node.quorum.fetch_from(), super::super::FetchFrom::AnyVoter);
+
     let address = ottla_config::Address {
         host: "node-7".to_owned(),
         port: 9093,
@@ -229,6 +239,7 @@ fn unknown_leaders_need_an_endpoint() {
         address: Some(address.clone()),
         ..claim(EPOCH, 7)
     };
+
     assert_eq!(node.begins(claim), ErrorCode::None);
     let leader = super::super::FetchFrom::Leader { id: 7, address };
     assert_eq!(node.quorum.fetch_from(), leader);
@@ -248,6 +259,7 @@ fn the_preferred_successor_starts_its_election_first() {
     for (order, wait_ms) in cases {
         let mut node = settled();
         let preferred: Vec<ReplicaKey> = order.iter().copied().map(key).collect();
+
         let (response, actions) =
             node.quorum
                 .end_quorum_epoch(node.now, &claim(EPOCH, 2), &preferred);
@@ -255,12 +267,14 @@ fn the_preferred_successor_starts_its_election_first() {
             (response.error, response.leader_id),
             (ErrorCode::None, Some(2))
         );
+
         node.actions = actions;
         if wait_ms > 0 {
             assert_eq!(node.sent(), [], "{order:?}");
             assert_eq!(node.quorum.next_due_ms(), Some(wait_ms), "{order:?}");
             node.pass(wait_ms);
         }
+
         assert!(matches!(
             node.sent()[..],
             [
@@ -280,28 +294,33 @@ fn the_preferred_successor_starts_its_election_first() {
 
 #[test]
 fn the_quorum_state_determines_the_state_after_a_restart() {
-    let is = |saved: PersistedState, leader: (i32, Option<i32>), follows: bool| {
+    let restart = |saved: PersistedState, leader: (i32, Option<i32>), follows: bool| {
         let node = Node::start(saved, voters(&[1, 2, 3]));
-        let is_leader = matches!(
+        let fetches_from_leader = matches!(
             node.quorum.fetch_from(),
             super::super::FetchFrom::Leader { .. }
         );
-        assert_eq!((node.quorum.leader(), is_leader), (leader, follows));
+        assert_eq!(
+            (node.quorum.leader(), fetches_from_leader),
+            (leader, follows)
+        );
         node
     };
-    is(saved(None, None), (EPOCH, None), false);
-    is(saved(Some(2), None), (EPOCH, Some(2)), true);
-    is(saved(Some(7), None), (EPOCH, Some(7)), false);
+
+    restart(saved(None, None), (EPOCH, None), false);
+    restart(saved(Some(2), None), (EPOCH, Some(2)), true);
+    restart(saved(Some(7), None), (EPOCH, Some(7)), false);
+
     // If the log is ahead of the saved state, the epoch of the log is used, and its leader is
     // unknown.
     let old = PersistedState {
         epoch: EPOCH - 2,
         ..saved(Some(2), None)
     };
-    is(old, (EPOCH - 1, None), false);
+    restart(old, (EPOCH - 1, None), false);
 
     // A restarted leader sends EndQuorumEpoch, and starts a new epoch for the next election.
-    let mut node = is(saved(Some(1), None), (EPOCH, Some(1)), false);
+    let mut node = restart(saved(Some(1), None), (EPOCH, Some(1)), false);
     assert!(matches!(
         node.sent()[..],
         [
@@ -309,6 +328,7 @@ fn the_quorum_state_determines_the_state_after_a_restart() {
             (3, Request::EndQuorumEpoch { .. })
         ]
     ));
+
     node.pass(2 * ELECTION_MS);
     assert_eq!(node.quorum.leader(), (EPOCH + 1, None));
 }
@@ -334,6 +354,7 @@ fn elections_start_with_a_pre_vote() {
     let mut node = settled();
     node.pass(FETCH_MS - 1);
     assert_eq!(node.sent(), []);
+
     node.pass(1);
     assert!(matches!(
         node.sent()[..],
@@ -349,6 +370,7 @@ fn elections_start_with_a_pre_vote() {
             (3, _)
         ]
     ));
+
     // The other voters still have a leader, so they reject the pre-vote.
     node.hears_vote(2, false);
     node.hears_vote(3, false);
@@ -358,6 +380,7 @@ fn elections_start_with_a_pre_vote() {
         super::super::FetchFrom::Leader { id: 2, .. }
     ));
 
+    // The next pre-vote succeeds, so the node becomes a candidate in a new epoch.
     node.pass(FETCH_MS);
     node.hears_vote(3, true);
     assert_eq!(node.quorum.leader(), (EPOCH + 1, None));
@@ -367,6 +390,7 @@ fn elections_start_with_a_pre_vote() {
         voted: Some(key(1)),
     };
     assert_eq!(node.actions.first(), Some(&Action::Save(candidate)));
+
     assert!(matches!(
         node.sent()[..],
         [
@@ -380,6 +404,7 @@ fn elections_start_with_a_pre_vote() {
             (3, _)
         ]
     ));
+
     // The election is lost. The node waits for its election timeout, and starts a pre-vote in the
     // same epoch.
     node.hears_vote(2, false);
@@ -396,14 +421,8 @@ fn elections_start_with_a_pre_vote() {
 #[test]
 fn voters_without_pre_vote_get_vote_requests() {
     let mut node = Node::prospective();
-    let Some(Action::Send(call)) = node
-        .actions
-        .iter()
-        .find(|action| matches!(action, Action::Send(_)))
-    else {
-        panic!("no vote request")
-    };
-    let call = call.clone();
+    let call = node.first_call().expect("no vote request");
+
     node.actions = node
         .quorum
         .call_completed(node.now, &call, Response::Unsupported);
@@ -420,6 +439,7 @@ fn voters_without_pre_vote_get_vote_requests() {
             (3, _)
         ]
     ));
+
     // A duplicate response has no effect, because the node is already a candidate.
     let epoch = node.quorum.leader().0;
     node.quorum
@@ -434,6 +454,7 @@ fn responses_contain_the_leader() {
         leader_id,
         ..node.response(error)
     };
+
     // A node that finds the leader by a fetch also uses the records of the response.
     let mut node = Node::unattached();
     let response = from(&node, ErrorCode::None, EPOCH, Some(2));
@@ -448,6 +469,7 @@ fn responses_contain_the_leader() {
         );
         assert_eq!(node.quorum.leader(), (EPOCH + 2, Some(3)));
     }
+
     let mut node = Node::follower();
     for (error, epoch, leader_id) in [
         (ErrorCode::UnknownLeaderEpoch, EPOCH + 1, Some(3)),
@@ -472,6 +494,7 @@ fn a_response_that_was_late_keeps_the_leader() {
         if is_noticed {
             node.pass(0);
         }
+
         let response = PartitionResponse {
             leader_id: Some(2),
             ..node.response(ErrorCode::None)
@@ -490,8 +513,10 @@ fn observers_switch_from_an_unresponsive_leader() {
     let in_log = voters(&[2, 3]);
     let mut node = Node::start(saved(Some(2), None), in_log);
     node.quorum.fetched(node.now, Some(3));
+
     node.pass(FETCH_MS - 1);
     assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, false));
+
     node.pass(1);
     assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, true));
     assert_eq!(node.sent(), [], "it does not stand itself");
@@ -503,6 +528,7 @@ fn voters_vote_after_their_leader_has_resigned() {
     let preferred = [key(3), key(1)];
     node.quorum
         .end_quorum_epoch(node.now, &claim(EPOCH, 2), &preferred);
+
     assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, true));
 }
 
@@ -513,6 +539,7 @@ fn a_part_of_a_response_delays_an_election_unless_the_leader_has_resigned() {
     node.quorum.fetch_progressed(node.now);
     node.pass(FETCH_MS - 1);
     assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, false));
+
     node.quorum
         .end_quorum_epoch(node.now, &claim(EPOCH, 2), &[key(3), key(1)]);
     let due_ms = node.quorum.next_due_ms();
@@ -526,17 +553,20 @@ fn a_leader_that_refuses_connections_is_replaced_without_a_timeout() {
     let mut node = settled();
     node.actions = node.quorum.leader_refused(node.now);
     assert_eq!(node.votes(pre_vote(EPOCH)), (ErrorCode::None, true));
+
     node.pass(20);
     assert!(matches!(
         node.sent()[..],
         [(2, Request::Vote { pre_vote: true, .. }), (3, _)]
     ));
+
     // Node 3 still receives responses from the leader. The next attempts follow at growing
     // intervals.
     node.hears_vote(2, false);
     node.hears_vote(3, false);
     node.actions = node.quorum.leader_refused(node.now);
     assert_eq!(node.quorum.next_due_ms(), Some(node.now.ms + 40));
+
     // A successful fetch resets the interval.
     node.quorum.fetched(node.now, Some(3));
     node.quorum.leader_refused(node.now);
@@ -549,11 +579,13 @@ fn a_pre_vote_is_repeated_when_a_voter_with_a_shorter_log_loses_the_leader_later
     node.quorum.leader_refused(node.now);
     node.pass(20);
     node.hears_vote(3, false);
+
     let behind = VoteRequest {
         end_offset: END - 1,
         ..pre_vote(EPOCH)
     };
     assert_eq!(node.votes(behind), (ErrorCode::None, false));
+
     node.hears_vote(3, true);
     assert_eq!(
         node.quorum.leader(),
@@ -567,11 +599,13 @@ fn a_late_rejection_does_not_block_a_repeated_pre_vote() {
     let mut node = settled();
     node.quorum.leader_refused(node.now);
     node.pass(20);
+
     let behind = VoteRequest {
         end_offset: END - 1,
         ..pre_vote(EPOCH)
     };
     assert_eq!(node.votes(behind), (ErrorCode::None, false));
+
     // The responses to the first and to the repeated pre-vote.
     node.hears_vote(3, false);
     node.hears_vote(3, true);
@@ -588,12 +622,14 @@ fn voters_do_not_compete_after_their_leader_has_refused_connections() {
     let mut node = Node::start(saved(Some(2), None), voters(&[3, 4, 2, 1, 0]));
     node.quorum.leader_refused(node.now);
     assert_eq!(node.quorum.next_due_ms(), Some(node.now.ms + 40));
+
     node.pass(40);
     let from_earlier = VoteRequest {
         candidate: key(0),
         ..pre_vote(EPOCH)
     };
     assert_eq!(node.votes(from_earlier), (ErrorCode::None, true));
+
     node.hears_vote(0, true);
     node.hears_vote(3, true);
     assert_eq!(
@@ -607,6 +643,7 @@ fn voters_do_not_compete_after_their_leader_has_refused_connections() {
 fn pre_votes_without_response_are_followed_by_a_search_for_the_leader() {
     let mut node = Node::prospective();
     assert_eq!(node.quorum.fetch_from(), super::super::FetchFrom::Nowhere);
+
     node.pass(2 * ELECTION_MS);
     assert_eq!(node.quorum.fetch_from(), super::super::FetchFrom::AnyVoter);
     assert!(node.quorum.next_due_ms() >= Some(node.now.ms + ELECTION_MS));
@@ -619,12 +656,10 @@ fn responses_never_name_the_receiver_or_an_unknown_leader() {
     let mut node = Node::follower();
     let late = VoteRequest {
         candidate: key(2),
+        last_epoch: 0,
         ..vote(EPOCH - 1)
     };
-    let late = VoteRequest {
-        last_epoch: 0,
-        ..late
-    };
+
     let (response, _) = node.quorum.vote(node.now, &late);
     let expected = (ErrorCode::FencedLeaderEpoch, EPOCH, None, None);
     assert_eq!(
