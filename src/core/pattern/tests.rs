@@ -9,24 +9,15 @@ use super::*;
 fn results(expression: &str, text: &str) -> [String; 3] {
     let invalid = |_| "invalid".to_owned();
     let whole = JavaPattern::whole(expression, Limits::NAMES);
-    let found = JavaPattern::anywhere(expression, Limits::NAMES).map(|pattern| {
-        let matches = pattern.find_all(text, usize::MAX).unwrap().into_iter();
-        let ranges = matches.map(|found| {
-            let groups = found.groups.iter();
-            let groups = groups.map(|group| {
-                group
-                    .as_ref()
-                    .map_or("-".to_owned(), |range| format!("{range:?}"))
-            });
-            groups.collect::<Vec<_>>().join(",")
-        });
-        format!("[{}]", ranges.collect::<Vec<_>>().join(" "))
-    });
+    let found = JavaPattern::anywhere(expression, Limits::NAMES)
+        .map(|pattern| format_matches(&pattern, text));
+
     let re2 = Re2Pattern::for_text(expression).map(|pattern| pattern.matches(text));
     if text.is_ascii() {
         let for_topics = Re2Pattern::for_topics(expression).map(|pattern| pattern.matches(text));
         assert_eq!(for_topics, re2, "{expression}");
     }
+
     [
         whole.map_or_else(invalid, |pattern| {
             pattern.is_match(text).unwrap().to_string()
@@ -34,6 +25,25 @@ fn results(expression: &str, text: &str) -> [String; 3] {
         found.unwrap_or_else(invalid),
         re2.map_or_else(invalid, |is_match| is_match.to_string()),
     ]
+}
+
+/// Formats the group ranges of all matches, such as `[0..2,- 2..3,2..3]`. A group that did not
+/// participate is `-`.
+fn format_matches(pattern: &JavaPattern, text: &str) -> String {
+    let mut matches = Vec::new();
+    for found in pattern.find_all(text, usize::MAX).unwrap() {
+        let groups: Vec<String> = found
+            .groups
+            .iter()
+            .map(|group| match group {
+                Some(range) => format!("{range:?}"),
+                None => "-".to_owned(),
+            })
+            .collect();
+        matches.push(groups.join(","));
+    }
+
+    format!("[{}]", matches.join(" "))
 }
 
 #[test]
@@ -48,6 +58,7 @@ fn results_are_those_of_the_java_libraries() {
             differences.push(format!("{line}\n    but got {results:?}"));
         }
     }
+
     assert!(differences.is_empty(), "{}", differences.join("\n"));
 }
 
@@ -75,6 +86,7 @@ fn backtracking_is_limited() {
     let exponential = JavaPattern::whole("(?:a(?=a)|a)*b?(?<!a)", Limits::NAMES).unwrap();
     assert_eq!(exponential.is_match(&text), Err(MatchError));
     assert!(exponential.find_all(&text, 1).is_err());
+
     // This takes exponential time in Java, but needs no backtracking.
     let linear = JavaPattern::whole("^(?:a|aa)+b$", Limits::NAMES).unwrap();
     assert_eq!(linear.is_match(&text), Ok(false));
@@ -84,6 +96,7 @@ fn backtracking_is_limited() {
 fn a_program_has_a_bounded_size() {
     let names: Vec<String> = (0..300).map(|n| format!("department-{n}.orders")).collect();
     assert!(Re2Pattern::for_topics(&names.join("|")).is_ok());
+
     let small = Limits {
         program_bytes: 64 << 10,
         ..Limits::NAMES
@@ -102,6 +115,7 @@ fn a_program_has_a_bounded_size() {
             Some(PatternError::TooLarge)
         );
     }
+
     let look_aheads = "(?=a+)".repeat(100);
     assert_eq!(
         JavaPattern::whole(&look_aheads, small).err(),
