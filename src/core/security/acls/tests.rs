@@ -6,6 +6,7 @@ use campaign_size::campaign_size;
 
 use super::*;
 
+/// An [`Acl`] that owns its strings.
 #[derive(Clone, Debug, PartialEq)]
 struct Owned {
     resource_type: i8,
@@ -35,6 +36,21 @@ fn acls(settings: &AuthorizerSettings, acls: &[Owned]) -> Acls {
     let acls: Vec<Acl<'_>> = acls.iter().map(Owned::borrowed).collect();
     Acls::new(Arc::new(settings.clone()), &acls)
 }
+
+// Kafka's codes in the fields of an ACL.
+const TOPIC: i8 = 2;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+const ALL: i8 = 2;
+const READ: i8 = 3;
+const WRITE: i8 = 4;
+const DELETE: i8 = 6;
+const ALTER: i8 = 7;
+const DESCRIBE: i8 = 8;
+const DESCRIBE_CONFIGS: i8 = 10;
+const ALTER_CONFIGS: i8 = 11;
 
 const REQUESTED: &[Operation] = &[
     Operation::Read,
@@ -80,14 +96,15 @@ fn acl(text: &str) -> Owned {
     else {
         panic!("not seven words: {text}");
     };
+
     Owned {
-        resource_type: code(&["TOPIC", "GROUP", "CLUSTER"], resource, 2),
+        resource_type: code(&["TOPIC", "GROUP", "CLUSTER"], resource, TOPIC),
         name: name.to_owned(),
-        pattern_type: code(&["LITERAL", "PREFIXED"], pattern, 3),
+        pattern_type: code(&["LITERAL", "PREFIXED"], pattern, LITERAL),
         principal: principal.to_owned(),
         host: host.to_owned(),
-        operation: code(OPERATIONS, operation, 2),
-        permission_type: code(&["DENY", "ALLOW"], permission, 2),
+        operation: code(OPERATIONS, operation, ALL),
+        permission_type: code(&["DENY", "ALLOW"], permission, DENY),
     }
 }
 
@@ -153,11 +170,13 @@ fn the_rules_one_by_one() {
             .flat_map(|acls| acls.split("; "))
             .map(acl)
             .collect();
+
         let acls = acls(&AuthorizerSettings::default(), &bindings);
         let operation = *REQUESTED
             .iter()
-            .find(|candidate| **candidate as i8 == code(OPERATIONS, operation, 2))
+            .find(|candidate| **candidate as i8 == code(OPERATIONS, operation, ALL))
             .expect("a known operation");
+
         let decision = acls.decide(
             client("User:a", "10.0.0.1"),
             operation,
@@ -181,6 +200,7 @@ fn super_users_and_resources_without_acls() {
     let acls = acls(&settings, &bindings);
     let decide =
         |who, resource, name| acls.decide(client(who, "::1"), Operation::Read, resource, name);
+
     assert_eq!(
         decide("User:root", Resource::Topic, "t"),
         Decision::SuperUser
@@ -216,6 +236,7 @@ fn incremental_updates_equal_a_full_load() {
         vec![of_others],
         vec![],
     ];
+
     let mut before = Vec::new();
     let mut changed = acls(&settings, &[]);
     for stage in stages {
@@ -225,6 +246,7 @@ fn incremental_updates_equal_a_full_load() {
         let principals = gone.chain(new).map(|acl| &*acl.principal).collect();
         let borrowed: Vec<Acl<'_>> = bindings.iter().map(Owned::borrowed).collect();
         changed = changed.with_changed(&borrowed, &principals);
+
         let anew = acls(&settings, &bindings);
         for who in ["User:a", "User:b", "User:c"] {
             for name in ["t", "tt", "b", "c"] {
@@ -240,6 +262,7 @@ fn incremental_updates_equal_a_full_load() {
                 }
             }
         }
+
         before = bindings;
     }
 }
@@ -286,25 +309,37 @@ const PRINCIPALS: &[&str] = &["User:a", "User:b", "User:*"];
 const HOSTS: &[&str] = &["*", "10.0.0.1", "10.0.0.2"];
 
 fn random_acl(dice: &mut DeterministicRandom) -> Owned {
+    let operations = [
+        ALL,
+        READ,
+        WRITE,
+        ALTER,
+        DESCRIBE,
+        DESCRIBE_CONFIGS,
+        ALTER_CONFIGS,
+    ];
     Owned {
-        resource_type: 2 + dice.below(2) as i8,
+        resource_type: TOPIC + dice.below(2) as i8,
         name: dice.one(NAMES).to_owned(),
-        pattern_type: 3 + dice.below(2) as i8,
+        pattern_type: [LITERAL, PREFIXED][dice.below(2)],
         principal: dice.one(PRINCIPALS).to_owned(),
         host: dice.one(HOSTS).to_owned(),
-        operation: [2, 3, 4, 7, 8, 10, 11][dice.below(7)],
-        permission_type: 2 + i8::from(dice.below(4) > 0),
+        operation: operations[dice.below(operations.len())],
+        permission_type: if dice.below(4) > 0 { ALLOW } else { DENY },
     }
 }
 
 /// A direct implementation of the rules without an index.
-struct Naive<'a>(&'a AuthorizerSettings, &'a [Owned]);
+struct Naive<'a> {
+    settings: &'a AuthorizerSettings,
+    acls: &'a [Owned],
+}
 
 impl Naive<'_> {
     fn fits(acl: &Owned, resource: Resource, name: &str) -> bool {
         acl.resource_type == resource as i8
             && match acl.pattern_type {
-                4 => name.starts_with(&acl.name),
+                PREFIXED => name.starts_with(&acl.name),
                 _ => acl.name == name || acl.name == "*",
             }
     }
@@ -316,53 +351,63 @@ impl Naive<'_> {
 
     fn allows(&self, client: Client<'_>, operation: i8, resource: Resource, name: &str) -> bool {
         let fitting: Vec<&Owned> = self
-            .1
+            .acls
             .iter()
             .filter(|acl| Self::fits(acl, resource, name))
             .collect();
-        let own = || fitting.iter().filter(|acl| Self::is_for(acl, client));
-        let implied = |by: i8| match operation {
-            8 => [3, 4, 6, 7].contains(&by),
-            10 => by == 11,
-            _ => false,
-        };
-        let is_meant = |acl: &Owned| acl.operation == 2 || acl.operation == operation;
-        if own().any(|acl| acl.permission_type == 2 && is_meant(acl)) {
+        let of_client = || fitting.iter().filter(|acl| Self::is_for(acl, client));
+        let names_operation = |acl: &Owned| acl.operation == ALL || acl.operation == operation;
+
+        if of_client().any(|acl| acl.permission_type == DENY && names_operation(acl)) {
             return false;
         }
-        let is_allowed =
-            own().any(|acl| acl.permission_type == 3 && (is_meant(acl) || implied(acl.operation)));
-        is_allowed || (self.0.allows_without_acls && fitting.is_empty())
+
+        let implies_operation = |acl: &Owned| match operation {
+            DESCRIBE => [READ, WRITE, DELETE, ALTER].contains(&acl.operation),
+            DESCRIBE_CONFIGS => acl.operation == ALTER_CONFIGS,
+            _ => false,
+        };
+        let is_allowed = of_client().any(|acl| {
+            acl.permission_type == ALLOW && (names_operation(acl) || implies_operation(acl))
+        });
+        is_allowed || (self.settings.allows_without_acls && fitting.is_empty())
     }
 
     /// Tries every resource name for which the ACLs could give a different result.
     fn allows_writing_somewhere(&self, client: Client<'_>) -> bool {
-        let write = Operation::Write as i8;
-        let own: Vec<&Owned> = self
-            .1
+        let write_acls: Vec<&Owned> = self
+            .acls
             .iter()
-            .filter(|acl| acl.resource_type == 2 && Self::is_for(acl, client))
-            .filter(|acl| acl.operation == 2 || acl.operation == write)
+            .filter(|acl| acl.resource_type == TOPIC && Self::is_for(acl, client))
+            .filter(|acl| acl.operation == ALL || acl.operation == WRITE)
             .collect();
-        let of = |permission, pattern| {
-            let acls = own.iter().filter(move |acl| {
-                (acl.permission_type, acl.pattern_type) == (permission, pattern)
-            });
-            acls.map(|acl| acl.name.as_str())
+        let names = |permission, pattern| {
+            write_acls
+                .iter()
+                .filter(|acl| acl.permission_type == permission && acl.pattern_type == pattern)
+                .map(|acl| acl.name.as_str())
                 .collect::<BTreeSet<&str>>()
         };
-        let literal = (of(3, 3), of(2, 3));
-        let prefixed = (of(3, 4), of(2, 4));
-        if self.allows(client, write, Resource::Topic, "hardcode") {
+        let allowed_literals = names(ALLOW, LITERAL);
+        let denied_literals = names(DENY, LITERAL);
+        let allowed_prefixes = names(ALLOW, PREFIXED);
+        let denied_prefixes = names(DENY, PREFIXED);
+
+        if self.allows(client, WRITE, Resource::Topic, "hardcode") {
             return true;
         }
-        if literal.1.contains("*") {
+        if denied_literals.contains("*") {
             return false;
         }
-        let is_open = |name: &&&str| !prefixed.1.iter().any(|denied| name.starts_with(denied));
-        literal.0.contains("*")
-            || literal.0.difference(&literal.1).any(|name| is_open(&name))
-            || prefixed.0.iter().any(|name| is_open(&name))
+
+        let is_open = |name: &&str| {
+            !denied_prefixes
+                .iter()
+                .any(|denied| name.starts_with(denied))
+        };
+        allowed_literals.contains("*")
+            || allowed_literals.difference(&denied_literals).any(is_open)
+            || allowed_prefixes.iter().any(is_open)
     }
 }
 
@@ -376,12 +421,17 @@ fn random_acls_against_a_naive_authorizer() {
             0 if !bindings.is_empty() => drop(bindings.swap_remove(dice.below(bindings.len()))),
             _ => bindings.push(random_acl(&mut dice)),
         }
+
         let settings = AuthorizerSettings {
             super_users: BTreeSet::new(),
             allows_without_acls: round % 3 == 0,
         };
         let acls = acls(&settings, &bindings);
-        let naive = Naive(&settings, &bindings);
+        let naive = Naive {
+            settings: &settings,
+            acls: &bindings,
+        };
+
         for _ in 0..20 {
             let who = client(
                 ["User:a", "User:b", "User:c"][dice.below(3)],
@@ -390,12 +440,14 @@ fn random_acls_against_a_naive_authorizer() {
             let resource = [Resource::Topic, Resource::Group][dice.below(2)];
             let operation = REQUESTED[dice.below(REQUESTED.len())];
             let name = dice.one(NAMES);
+
             let found = acls.decide(who, operation, resource, name).is_allowed();
             let expected = naive.allows(who, operation as i8, resource, name);
             assert_eq!(
                 found, expected,
                 "{who:?} {operation:?} {resource:?} {name} {bindings:?}"
             );
+
             let found = acls.allows_for_some_name(who, Operation::Write, Resource::Topic);
             assert_eq!(
                 found,

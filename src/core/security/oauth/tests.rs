@@ -42,12 +42,14 @@ fn strings(value: &Value) -> Vec<&str> {
 fn only_supported_algorithms_are_accepted() {
     let (keys, data) = data();
     assert_eq!(keys.len(), 5, "those that verify signatures");
+
     for token in strings(&data["good"]) {
         let bearer = signed::check(token, &keys, &rules(), NOW_MS).unwrap();
         assert_eq!(
             (bearer.principal.as_str(), bearer.ends_ms),
             ("alice", 2_000_000)
         );
+
         // Modify one byte each in the header, the claims and the signature.
         for at in [5, token.len() / 2, token.len() - 20] {
             let other = if token.as_bytes()[at] == b'A' {
@@ -62,11 +64,13 @@ fn only_supported_algorithms_are_accepted() {
                 "{broken}"
             );
         }
+
         assert!(matches!(
             signed::check(token, &KeySet::default(), &rules(), NOW_MS),
             Err(BearerError::UnknownKey(Some(_)))
         ));
     }
+
     // Tokens that are signed with a shared secret, unsigned, or signed with a key that is too
     // short, has another use, or has another type.
     for token in strings(&data["bad"]) {
@@ -91,8 +95,10 @@ fn tokens_are_checked_for_lifetime_and_audience() {
         })
     };
     let claim = |claim: &str| Some(claim.to_owned());
+
     assert_eq!(check(&rules(), 2029), None);
     assert_eq!(check(&rules(), 2030), claim("exp"));
+
     let with = |change: fn(&mut SignedRules)| {
         let mut rules = rules();
         change(&mut rules);
@@ -210,12 +216,14 @@ fn unsigned_tokens_are_validated_as_in_kafka() {
         clock_skew_ms: 1000,
     };
     let check = |claims: Value| unsigned::check(&unsigned(&claims), &rules, NOW_MS);
+
     let good = json!({ "sub": " x", "iat": 1500.9, "exp": 1600.5, "scope": ["b", "a", "c"] });
     let bearer = check(good.clone()).unwrap();
     assert_eq!(
         (bearer.principal.as_str(), bearer.ends_ms),
         (" x", 1_600_500)
     );
+
     for (claim, value) in [
         ("sub", json!(" ")),
         ("sub", json!(7)),
@@ -233,6 +241,7 @@ fn unsigned_tokens_are_validated_as_in_kafka() {
             "{claims}"
         );
     }
+
     let mut claims = good.clone();
     claims["scope"] = json!("a b");
     let refusal = check(claims).unwrap_err();
@@ -240,6 +249,7 @@ fn unsigned_tokens_are_validated_as_in_kafka() {
         refusal.error_response(),
         "{\"status\":\"insufficient_scope\", \"scope\":\"[a, b]\"}"
     );
+
     let token = unsigned(&good);
     for broken in [
         format!("{token}AA"),
@@ -252,6 +262,7 @@ fn unsigned_tokens_are_validated_as_in_kafka() {
             "{broken}"
         );
     }
+
     let (_, data) = data();
     assert!(unsigned::check(strings(&data["good"])[0], &rules, NOW_MS).is_err());
 
@@ -275,6 +286,7 @@ fn deep_json_is_refused_and_not_followed() {
     let header = BASE64.encode(format!("{{\"alg\":\"RS256\",\"x\":{deep}}}"));
     let (keys, _) = data();
     assert!(signed::check(&format!("{header}.e30.AA"), &keys, &rules(), NOW_MS).is_err());
+
     let claims = BASE64.encode(format!("{{\"sub\":{deep}}}"));
     let token = format!("{}.{claims}.", BASE64.encode("{\"alg\":\"none\"}"));
     let rules = UnsignedRules {
@@ -284,6 +296,7 @@ fn deep_json_is_refused_and_not_followed() {
         clock_skew_ms: 0,
     };
     assert!(unsigned::check(&token, &rules, NOW_MS).is_err());
+
     assert!(KeySet::parse(format!("{{\"keys\":[{deep}]}}").as_bytes()).is_err());
 }
 

@@ -42,6 +42,7 @@ fn replaced(bytes: &[u8], from: &[u8], to: &[u8]) -> Vec<u8> {
         .filter(|at| bytes[*at..].starts_with(from))
         .collect();
     assert!(!positions.is_empty());
+
     for at in positions {
         bytes[at..at + to.len()].copy_from_slice(to);
     }
@@ -60,30 +61,21 @@ fn key(store: Result<Store, StoreError>) -> (Vec<u8>, usize) {
 
 #[test]
 fn every_format_holds_the_same_key() {
-    let kafka = key(Store::from_java(&golden("kafka.p12"), Some("secret"), None));
+    let java = |name, key_password| {
+        key(Store::from_java(
+            &golden(name),
+            Some("secret"),
+            key_password,
+        ))
+    };
+    let kafka = java("kafka.p12", None);
     assert_eq!(kafka.1, 2);
-    assert!(
-        key(Store::from_java(
-            &golden("legacy.p12"),
-            Some("secret"),
-            Some("secret")
-        )) == kafka
-    );
-    assert!(
-        key(Store::from_java(
-            &golden("kafka.jks"),
-            Some("secret"),
-            Some("hidden")
-        )) == kafka
-    );
+
+    assert!(java("legacy.p12", Some("secret")) == kafka);
+    assert!(java("kafka.jks", Some("hidden")) == kafka);
     // The issuer of this certificate is in the store only as a trusted certificate.
-    assert!(
-        key(Store::from_java(
-            &golden("key-password.p12"),
-            Some("secret"),
-            Some("hidden")
-        )) == kafka
-    );
+    assert!(java("key-password.p12", Some("hidden")) == kafka);
+
     let pem = text("encrypted.pem");
     assert!(key(Store::from_pem(&pem, &pem, Some("secret"))) == kafka);
     for name in [
@@ -112,6 +104,7 @@ fn trusted_certificates_are_found() {
         assert!(store.keys.is_empty() && store.trusted.len() == 1, "{name}");
         assert_eq!(store.trusted[0].1, ca.trusted[0].1);
     }
+
     let encrypted = Store::from_java(&golden("trust.p12"), None, None);
     assert_eq!(
         encrypted.expect_err("a refusal"),
@@ -128,6 +121,7 @@ fn trust_stores_may_contain_keys_with_another_password() {
             (0, certificates),
             "{name}"
         );
+
         let refused = Store::trusted_from_java(&golden(name), Some("wrong"));
         assert_eq!(refused.expect_err(name), StoreError::Password);
     }
@@ -141,10 +135,12 @@ fn keys_with_the_same_name_have_their_own_certificates() {
         let keys = store.keys.into_iter().map(|key| (key.alias, key.chain));
         keys.collect::<Vec<_>>()
     };
+
     let expected = chains(&store);
     assert_eq!(expected.len(), 2);
     assert!(expected.iter().all(|(_, chain)| chain.len() == 1));
     assert_ne!(expected[0].1, expected[1].1);
+
     // Java's key IDs are times.
     let mut ids: Vec<&[u8]> = store
         .windows(18)
@@ -160,8 +156,10 @@ fn a_single_key_needs_no_id() {
     const FRIENDLY_NAME: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 20];
     const LOCAL_KEY_ID: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 21];
     const OTHER: &[u8] = &[0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 9, 127];
+
     // Without a password, the store is not authenticated.
     let read = |store: &[u8]| key(Store::from_java(store, None, Some("hidden")));
+
     let store = golden("key-password.p12");
     let without_id = replaced(&store, LOCAL_KEY_ID, OTHER);
     assert!(read(&without_id) == read(&store));
@@ -173,6 +171,7 @@ fn wrong_passwords_and_damaged_stores_are_distinguished() {
     let java = |name: &str, password, key_password| {
         Store::from_java(&golden(name), Some(password), key_password).expect_err("a refusal")
     };
+
     assert_eq!(java("kafka.p12", "wrong", None), StoreError::Password);
     assert_eq!(java("kafka.jks", "wrong", None), StoreError::Password);
     assert_eq!(java("kafka.jks", "secret", None), StoreError::KeyPassword);
@@ -189,12 +188,14 @@ fn wrong_passwords_and_damaged_stores_are_distinguished() {
         StoreError::Password
     );
     assert_eq!(java("encrypted.pem", "secret", None), StoreError::Damaged);
+
     let pem = text("encrypted.pem");
     let refused =
         |key: &str, password| Store::from_pem(&pem, key, password).expect_err("a refusal");
     assert_eq!(refused(&pem, Some("wrong")), StoreError::KeyPassword);
     assert!(matches!(refused(&pem, None), StoreError::Pem(_)));
     assert!(matches!(refused(&text("ca.pem"), None), StoreError::Pem(_)));
+
     let damaged =
         "-----BEGIN ENCRYPTED PRIVATE KEY-----\nMAUw\n-----END ENCRYPTED PRIVATE KEY-----";
     assert!(matches!(
@@ -271,6 +272,7 @@ fn names_are_written_as_java_writes_them() {
             u8::from_str_radix(&pair.iter().collect::<String>(), 16).expect("hexadecimal")
         };
         let der: Vec<u8> = digits.chunks(2).map(byte).collect();
+
         let written = fields(&der).and_then(|[name]| distinguished_name(name));
         assert_eq!(written.as_deref(), Ok(*expected));
     }
@@ -282,6 +284,7 @@ fn damaged_certificates_do_not_panic() {
         .expect("PEM")
         .trusted;
     let host = ServerName::try_from("localhost").expect("a name");
+
     for at in 0..certificates[0].1.len() {
         for byte in [0, 0x30, 0x7f, 0x80, 0x84, 0xff] {
             let mut damaged = certificates[0].1.to_vec();
@@ -325,6 +328,7 @@ fn self_signed(owner: &str, names: &[&str]) -> StoreLocation {
     parameters
         .distinguished_name
         .push(DnType::CommonName, owner);
+
     let key = KeyPair::generate().expect("a key");
     let certificate = parameters.self_signed(&key).expect("a certificate");
     StoreLocation::Text {
@@ -339,6 +343,7 @@ fn certificates_are_verified_for_clients_and_brokers() {
         path: path("kafka.p12"),
         password: Some(password.to_owned()),
     };
+
     let kafka = load(&settings(java("secret"))).expect("an identity");
     let store = Store::from_java(&golden("kafka.p12"), Some("secret"), None).expect("a store");
     assert_eq!(kafka.user(&store.keys[0].chain[0]), Ok("kafka".to_owned()));
@@ -346,9 +351,11 @@ fn certificates_are_verified_for_clients_and_brokers() {
         kafka.user(&store.trusted[0].1),
         Err(UnmappedName("CN=Test CA".to_owned()))
     );
+
     assert_eq!(kafka.check_mutual_trust(&kafka, NOW), Ok(()));
     let stranger = load(&settings(self_signed("kafka", &[]))).expect("an identity");
     assert!(stranger.check_mutual_trust(&kafka, NOW).is_err());
+
     let refusal = load(&settings(java("wrong"))).err().unwrap_or_default();
     assert!(
         refusal.starts_with("ssl.keystore.location: wrong password"),
@@ -361,14 +368,17 @@ fn the_user_name_depends_only_on_the_subject() {
     let mut settings = settings(self_signed("a", &[]));
     settings.principal_rules = "DEFAULT".to_owned();
     let identity = load(&settings).expect("an identity");
+
     let store = Store::from_java(&golden("kafka.p12"), Some("secret"), None).expect("a store");
     let certificate = &store.keys[0].chain[0];
     let user = |from: &[u8], to: &[u8]| {
         let changed = CertificateDer::from(replaced(certificate, from, to));
         identity.user(&changed).ok()
     };
+
     let expected = Some("CN=kafka,O=Acme\\, Inc.,C=FR".to_owned());
     assert_eq!(identity.user(certificate).ok(), expected);
+
     // The length of an alternative name, and the year of the expiry.
     assert_eq!(user(b"\x09localhost", b"\x7flocalhost"), expected);
     assert_eq!(user(b"2126", b"212x"), expected);
@@ -398,11 +408,13 @@ fn another_store_must_have_the_same_owner_and_no_name_less() {
         let refused = next.check_replaces(&before, rules).err();
         refused.map_or(String::new(), |error| error.to_string())
     };
+
     assert_eq!(check(&of("A", &["one", "two", "three"]), &rules), "");
     assert!(
         check(&of("b", &["one", "two"]), &rules).contains("distinguished name of kafka was CN=a")
     );
     assert!(check(&of("a", &["one"]), &rules).contains("alternative names"));
+
     rules.allows_dn_changes = true;
     assert_eq!(check(&of("b", &["one", "two"]), &rules), "");
     rules.allows_san_changes = true;
@@ -424,9 +436,11 @@ fn the_common_name_is_used_without_alternative_names() {
     let fits = |certificate: &CertificateDer<'_>, host: &str| {
         common_name_matches(certificate, &ServerName::try_from(host).expect("a name"))
     };
+
     let plain = of("Kafka-1", &[]);
     let wildcard = of("*.example.org", &[]);
     assert!(fits(&plain, "kafka-1") && !fits(&plain, "kafka-2"));
+
     assert!(fits(&wildcard, "a.example.org"));
     for other in [
         "example.org",
@@ -436,6 +450,7 @@ fn the_common_name_is_used_without_alternative_names() {
     ] {
         assert!(!fits(&wildcard, other), "{other}");
     }
+
     assert!(!fits(&of("*.org", &[]), "example.org"));
     assert!(!fits(&of("kafka-1", &["kafka-2"]), "kafka-1"));
 }

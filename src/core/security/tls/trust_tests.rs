@@ -81,14 +81,18 @@ fn handshake(
     };
     let loaded = client::ClientIdentity::load(&settings, &|path| fs::read(path));
     let mut client = Arc::unwrap_or_clone(loaded.map_err(|error| error.to_string())?.config());
+
     let server = identity(keystore(server), version).map_err(|error| error.to_string())?;
     let mut server = rustls::ServerConfig::clone(server.server());
     client.time_provider = Arc::new(FixedTime);
     server.time_provider = Arc::new(FixedTime);
+
     let host = ServerName::try_from(host).expect("a name");
     let mut from =
         Connection::from(ClientConnection::new(Arc::new(client), host).expect("a client"));
     let mut to = Connection::from(ServerConnection::new(Arc::new(server)).expect("a server"));
+
+    // The two sides take turns until one of them has nothing to send.
     while from.wants_write() {
         let mut bytes = Vec::new();
         while from.write_tls(&mut bytes).expect("written") > 0 {}
@@ -100,6 +104,7 @@ fn handshake(
         }
         std::mem::swap(&mut from, &mut to);
     }
+
     assert!(!from.is_handshaking() && !to.is_handshaking());
     Ok(())
 }
@@ -108,6 +113,7 @@ fn handshake(
 fn chains_are_accepted_exactly_if_java_accepts_them() {
     let verdicts = text("verdicts.txt");
     assert!(verdicts.lines().count() > 30);
+
     for line in verdicts.lines() {
         let words: Vec<&str> = line.split(' ').collect();
         for version in [TlsVersion::Tls12, TlsVersion::Tls13] {
@@ -147,6 +153,7 @@ fn errors_name_the_certificate_and_the_reason() {
         let refusal = handshake(client, "v3", "localhost", TlsVersion::Tls13).expect_err(client);
         assert!(refusal.contains(expected), "{refusal}");
     }
+
     let warnings = identity(keystore("v3"), TlsVersion::Tls13)
         .expect("an identity")
         .warnings();
@@ -174,17 +181,14 @@ fn no_byte_of_a_certificate_can_be_changed() {
     let store = |name| Store::trusted_from_pem(&text(name)).expect(name);
     let trust = Trust::new(&store("roots.pem"), true).expect("certificates");
     let original = store("v3.pem").trusted.remove(0).1;
+
     // The signature does not cover the tag and the length of the outer sequence, which have four
     // bytes.
     for at in 4..original.len() {
         let mut changed = original.to_vec();
         changed[at] ^= 1;
-        assert!(
-            trust
-                .check_chain(&[changed.into()], Side::Client, NOW)
-                .is_err(),
-            "{at}"
-        );
+        let checked = trust.check_chain(&[changed.into()], Side::Client, NOW);
+        assert!(checked.is_err(), "{at}");
     }
 }
 
@@ -199,12 +203,14 @@ fn signatures_of_short_keys_are_verified() {
     let certificate =
         super::certificate::EncodedCertificate::read(&entry.chain[0]).expect("a certificate");
     let public_key = super::profile::rsa_key(&certificate).expect("an RSA key");
+
     for scheme in [RSA_PSS_SHA256, RSA_PKCS1_SHA256] {
         let signer = ShortKey::read(&entry.key).and_then(|key| key.choose_scheme(&[scheme]));
         let signature = signer
             .expect("a signer")
             .sign(b"message")
             .expect("a signature");
+
         assert!(legacy_rsa::is_valid(
             scheme, public_key, b"message", &signature
         ));
