@@ -40,12 +40,8 @@ impl Bench {
     pub fn with_faults(config: LogConfig, faults: Arc<dyn Faults>) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let config = Arc::new(config);
-        let log = try_open(
-            Disk::with_faults(dir.path(), faults),
-            &config,
-            Checkpointed::NOTHING,
-        )
-        .unwrap();
+        let disk = Disk::with_faults(dir.path(), faults);
+        let log = try_open(disk, &config, Checkpointed::NOTHING).unwrap();
         Self { dir, config, log }
     }
 
@@ -67,6 +63,7 @@ impl Bench {
         self.log = open(self.dir.path(), &self.config, known);
     }
 
+    /// Returns the state that a checkpoint would record now.
     pub fn known(&self) -> Checkpointed {
         Checkpointed {
             clean_shutdown: false,
@@ -80,11 +77,8 @@ impl Bench {
 
     /// Appends a batch and commits it.
     pub fn append(&self, timestamp: i64, values: &[&str]) -> AppendInfo {
-        committed(
-            &self.log,
-            produce(&self.log, batch_of(timestamp, values), 0),
-        )
-        .unwrap()
+        let appended = produce(&self.log, batch_of(timestamp, values), 0);
+        committed(&self.log, appended).unwrap()
     }
 
     pub fn file(&self, name: &str) -> PathBuf {
@@ -103,11 +97,8 @@ pub fn try_open(disk: Disk, config: &Arc<LogConfig>, known: Checkpointed) -> Res
         topic_id: Uuid::from_u128(7),
         dir_id: Uuid::from_u128(8),
     };
-    UnrecoveredLog::open(partition_dir(disk), identity, Arc::clone(config), 0)?.recover(
-        known,
-        Arc::default(),
-        0,
-    )
+    let unrecovered = UnrecoveredLog::open(partition_dir(disk), identity, Arc::clone(config), 0)?;
+    unrecovered.recover(known, Arc::default(), 0)
 }
 
 pub fn partition_dir(disk: Disk) -> Arc<PartitionDir> {
@@ -125,10 +116,9 @@ pub fn synced_to(recovery_point: i64) -> Checkpointed {
 
 /// Returns the paths of the directory entries that end with `suffix`, in order.
 pub fn files(dir: &Path, suffix: &str) -> Vec<PathBuf> {
-    let paths = std::fs::read_dir(dir)
+    let mut paths: Vec<_> = std::fs::read_dir(dir)
         .unwrap()
-        .map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> = paths
+        .map(|entry| entry.unwrap().path())
         .filter(|path| path.to_string_lossy().ends_with(suffix))
         .collect();
     paths.sort();
@@ -194,8 +184,10 @@ pub fn message(
         covered.extend(field.map_or(-1, |bytes| bytes.len() as i32).to_be_bytes());
         covered.extend(field.unwrap_or_default());
     }
+
     let mut crc = flate2::Crc::new();
     crc.update(&covered);
+
     let size = (covered.len() as i32 + 4).to_be_bytes();
     [
         &offset.to_be_bytes()[..],
@@ -277,6 +269,7 @@ impl Faults for Exhausted {
 
 /// Lets a number of disk operations succeed, then fails only the next one or all later ones.
 pub struct FailFrom {
+    /// Number of operations that still succeed. It is negative after the first failure.
     left: AtomicI64,
     kind: io::ErrorKind,
     only_once: bool,
@@ -319,9 +312,8 @@ impl FailFrom {
 
 impl Faults for FailFrom {
     fn before(&self, _: DiskOp, _: &Path) -> io::Result<()> {
-        match self.left.fetch_sub(1, Ordering::SeqCst) {
-            left if left > 0 || (self.only_once && left < 0) => Ok(()),
-            _ => Err(self.kind.into()),
-        }
+        let left = self.left.fetch_sub(1, Ordering::SeqCst);
+        let fails = if self.only_once { left == 0 } else { left <= 0 };
+        if fails { Err(self.kind.into()) } else { Ok(()) }
     }
 }

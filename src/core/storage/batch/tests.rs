@@ -14,6 +14,7 @@ pub(super) const CODECS: [Codec; 5] = [
 ];
 
 type Headers = Vec<(Vec<u8>, Option<Vec<u8>>)>;
+/// Timestamp, key, value and headers of a record.
 pub(super) type SourceRecord = (i64, Option<Vec<u8>>, Option<Vec<u8>>, Headers);
 
 /// Random records as sent by producers: recent timestamps, null and empty keys and values, some
@@ -61,6 +62,7 @@ pub(super) fn golden(text: &str) -> Vec<u8> {
 fn kafkas_abort_marker_is_read_and_written() {
     let bytes = golden(include_str!("../../../../tests/golden/abort_marker.hex"));
     assert!(crc_is_valid(&bytes));
+
     let header = BatchHeader::parse(&bytes).unwrap();
     assert_eq!(
         (
@@ -88,8 +90,10 @@ fn kafkas_cleaned_marker_has_its_horizon() {
         "../../../../tests/golden/cleaned_abort_marker.hex"
     ));
     assert!(crc_is_valid(&bytes));
+
     let header = BatchHeader::parse(&bytes).unwrap();
     assert_eq!(header.delete_horizon_ms(), Some(0x01a1_fda8_7593));
+
     let kept: Vec<Record> = records(&bytes, 1 << 10)
         .unwrap()
         .map(Result::unwrap)
@@ -105,6 +109,7 @@ fn kafkas_cleaned_marker_has_its_horizon() {
             coordinator_epoch: 4
         })
     );
+
     // Compacting the original batch with this implementation produces the same bytes as Apache
     // Kafka.
     let uncleaned = BatchHeader {
@@ -131,6 +136,7 @@ proptest! {
         bytes[16] = 2;
         bytes[22] = codec;
         bytes[57..61].copy_from_slice(&[0, 0, 0, count]);
+
         let _ = visit_records(&bytes, 1 << 20, |_| {});
         if let Ok(records) = records(&bytes, 1 << 20) {
             records.for_each(drop);

@@ -28,6 +28,7 @@ struct SimulatedDisk {
 impl Faults for SimulatedDisk {
     fn before(&self, op: DiskOp, path: &Path) -> io::Result<()> {
         self.operations.lock().push((op, path.to_owned()));
+
         if op == DiskOp::SyncDir {
             let entry = |name| {
                 read_offsets(&path.join(name))
@@ -38,10 +39,12 @@ impl Faults for SimulatedDisk {
                 .lock()
                 .insert(path.to_owned(), FILES.map(entry));
         }
+
         let is_promotion = op == DiskOp::Rename && file_name(path).ends_with("-future");
         if is_promotion && self.interrupts_moves.load(Ordering::SeqCst) {
             return Err(io::ErrorKind::NotFound.into());
         }
+
         if op == DiskOp::Write && file_name(path).ends_with("offset-checkpoint.tmp") {
             if self.is_full.load(Ordering::SeqCst) {
                 return Err(io::ErrorKind::StorageFull.into());
@@ -77,21 +80,29 @@ fn each_change_of_a_high_watermark_is_checkpointed() {
     let (node, disk) = SimulatedDisk::node();
     let dirs = node.start();
     let checkpoint = || {
-        dirs.checkpoint_high_watermarks(&dirs.dirs()[0], || false)
-            .map(|()| disk.durable(&node)[1])
+        let written = dirs.checkpoint_high_watermarks(&dirs.dirs()[0], || false);
+        written.map(|()| {
+            let [_, high_watermark, ..] = disk.durable(&node);
+            high_watermark
+        })
     };
+
     assert_eq!(checkpoint().unwrap(), None);
     let log = create(&dirs, 0);
     assert_eq!(checkpoint().unwrap(), Some(0));
+
     append(&log, 1);
     disk.is_full.store(true, Ordering::SeqCst);
     assert!(checkpoint().is_err());
     disk.is_full.store(false, Ordering::SeqCst);
     assert_eq!(checkpoint().unwrap(), Some(1));
+
     append(&log, 1);
     assert_eq!(checkpoint().unwrap(), Some(2));
+
     log.truncate_fully_and_start_at(9).unwrap();
     assert_eq!(checkpoint().unwrap(), Some(9));
+
     dirs.delete_logs(std::slice::from_ref(&log), 0).unwrap();
     assert_eq!(checkpoint().unwrap(), None);
 }
@@ -105,6 +116,7 @@ fn later_checkpoints_write_the_remaining_epochs_of_idle_logs() {
         log.assign_epoch(77, 10);
         append(log, 1);
     }
+
     let has_epoch = |log: &Arc<Log>| {
         let file = std::fs::read_to_string(log.path().join(crate::epoch_cache::FILE_NAME));
         file.unwrap().ends_with("77 10\n")
@@ -134,6 +146,7 @@ fn checkpoints_are_lowered_before_the_append_after_a_truncation() {
         let dirs = node.start();
         let log = checkpointed(&dirs, 0);
         assert_eq!(disk.durable(&node), [9, 10, 8, 4].map(Some));
+
         let expected = if is_full_truncation {
             log.truncate_fully_and_start_at(3).unwrap();
             [Some(3), Some(3), Some(3), None]
@@ -141,6 +154,7 @@ fn checkpoints_are_lowered_before_the_append_after_a_truncation() {
             log.truncate_to(3).unwrap();
             [2, 3, 3, 3].map(Some)
         };
+
         append(&log, 20);
         assert_eq!(disk.durable(&node), expected);
     }
@@ -150,13 +164,12 @@ fn checkpoints_are_lowered_before_the_append_after_a_truncation() {
 fn checkpoints_are_lowered_after_a_crash_that_follows_a_truncation() {
     let (node, disk) = SimulatedDisk::node();
     checkpointed(&node.start(), 0).truncate_to(6).unwrap();
+
     // Only an unclean leader election truncates committed records.
     let path = node.paths[0].join(HIGH_WATERMARK);
-    std::fs::write(
-        &path,
-        std::fs::read_to_string(&path).unwrap().replace(" 10", " 6"),
-    )
-    .unwrap();
+    let lowered = std::fs::read_to_string(&path).unwrap().replace(" 10", " 6");
+    std::fs::write(&path, lowered).unwrap();
+
     let dirs = node.start();
     append(&dirs.get(&partition(0)).unwrap(), 20);
     assert_eq!(disk.durable(&node), [5, 6, 4, 4].map(Some));
@@ -166,12 +179,14 @@ fn checkpoints_are_lowered_after_a_crash_that_follows_a_truncation() {
 fn committed_records_that_were_truncated_before_a_crash_are_damaged_until_the_next_truncation() {
     let (node, disk) = SimulatedDisk::node();
     checkpointed(&node.start(), 0).truncate_to(6).unwrap();
+
     let dirs = node.start();
     let log = dirs.get(&partition(0)).unwrap();
     assert_eq!(
         (log.first_damaged_offset(), log.log_end_offset()),
         (Some(6), 10)
     );
+
     log.truncate_to(6).unwrap();
     append(&log, 20);
     assert_eq!(
@@ -186,8 +201,10 @@ fn appends_fail_until_the_checkpoints_are_lowered() {
     let dirs = node.start();
     let log = checkpointed(&dirs, 0);
     log.truncate_to(6).unwrap();
+
     disk.is_full.store(true, Ordering::SeqCst);
     assert!(log.append_as_follower(&[], 0, 0).is_err());
+
     disk.is_full.store(false, Ordering::SeqCst);
     append(&log, 20);
     assert_eq!(disk.durable(&node), [5, 6, 6, 4].map(Some));
@@ -200,8 +217,10 @@ fn a_failed_checkpoint_does_not_reorder_the_batches_of_a_new_producer() {
     let log = checkpointed(&dirs, 0);
     log.truncate_to(6).unwrap();
     let produce = |sequence| produce(&log, built(idempotent(7, 0, sequence), 0, &["x"]), 0);
+
     disk.is_full.store(true, Ordering::SeqCst);
     assert!(matches!(produce(0), Err(AppendError::Storage(_))));
+
     disk.is_full.store(false, Ordering::SeqCst);
     assert!(matches!(produce(1), Err(AppendError::AfterFailedWrite)));
     assert_eq!(produce(0).unwrap().first_offset, 6);
@@ -214,8 +233,10 @@ fn truncated_logs_share_one_write_of_each_outdated_file() {
     let dirs = node.start();
     let logs: Vec<_> = (0..5).map(|n| checkpointed(&dirs, n)).collect();
     disk.checkpoint_writes.store(0, Ordering::SeqCst);
+
     logs.iter().for_each(|log| log.truncate_to(6).unwrap());
     logs.iter().for_each(|log| append(log, 20));
+    // The log start offsets are still valid, so their file is not written.
     assert_eq!(disk.checkpoint_writes.load(Ordering::SeqCst), 3);
 }
 
@@ -224,9 +245,11 @@ fn a_log_that_moves_back_does_not_use_its_old_entries() {
     let (node, disk) = SimulatedDisk::node();
     let dirs = node.start();
     let log = checkpointed(&dirs, 0);
+
     let moved = dirs.create_future(&log, dirs.dirs()[1].id(), 0).unwrap();
     dirs.promote_future(&moved, &log, 0).unwrap();
     dirs.create_future(&moved, dirs.dirs()[0].id(), 0).unwrap();
+
     assert_eq!(disk.durable(&node), [None; 4]);
 }
 
@@ -236,10 +259,12 @@ fn a_moved_log_keeps_its_log_start_offset_after_a_crash() {
         let (node, disk) = SimulatedDisk::node();
         let dirs = node.start();
         let log = checkpointed(&dirs, 0);
+
         let target = dirs.dirs()[1].id();
         let future = dirs.create_future(&log, target, 0).unwrap();
         append(&future, 10);
         future.delete_records_before(4).unwrap();
+
         disk.interrupts_moves
             .store(is_interrupted, Ordering::SeqCst);
         assert_eq!(
@@ -251,6 +276,7 @@ fn a_moved_log_keeps_its_log_start_offset_after_a_crash() {
             assert!(!dirs.dirs()[1].is_offline());
             dirs.checkpoint(&dirs.dirs()[1]).unwrap();
         }
+
         drop((log, future, dirs));
         disk.interrupts_moves.store(false, Ordering::SeqCst);
         let moved = node.start().get(&partition(0)).unwrap();
@@ -264,15 +290,18 @@ fn a_full_truncation_syncs_the_directory_before_it_creates_a_segment() {
     let dirs = node.start();
     let log = create(&dirs, 0);
     append(&log, 10);
+
     disk.operations.lock().clear();
     log.truncate_fully_and_start_at(50).unwrap();
     assert!(log.partition_dir().is_synced());
+
     let operations = disk.operations.lock();
     let position = |op, path: PathBuf| {
         let wanted = (op, path);
         operations.iter().position(|done| *done == wanted).unwrap()
     };
     let segment = |base: i64| log.path().join(format!("{base:020}.log"));
+
     let removed = position(DiskOp::Remove, segment(0));
     let created = position(DiskOp::Create, segment(50));
     assert!(operations[removed..created].contains(&(DiskOp::SyncDir, log.path())));

@@ -23,6 +23,7 @@ impl Fixture {
         let faults = Arc::new(Exhausted::default());
         let node = Node::with_faults(1, faults.clone());
         let dirs = node.start();
+
         let config = Arc::new(LogConfig {
             segment_bytes: 1000,
             index_interval_bytes: 0,
@@ -30,14 +31,11 @@ impl Fixture {
             file_delete_delay_ms: 0,
             ..LogConfig::default()
         });
-        let log = dirs.create_log(
-            &TopicPartition::new("t", 0),
-            Uuid::from_u128(7),
-            None,
-            config,
-            0,
-        );
-        let log = log.unwrap();
+        let partition = TopicPartition::new("t", 0);
+        let log = dirs
+            .create_log(&partition, Uuid::from_u128(7), None, config, 0)
+            .unwrap();
+
         (0..30).for_each(|n| assert!(append(&log, n / 10)));
         log.raise_high_watermark(30);
         log.flush().unwrap();
@@ -49,6 +47,7 @@ impl Fixture {
         }
     }
 
+    /// Runs `work` while `op` fails with `errno`, and checks that the log stays online.
     fn while_failing<T>(&self, op: DiskOp, errno: Errno, work: impl FnOnce() -> T) -> T {
         self.faults.set(op, errno);
         let result = work();
@@ -57,6 +56,7 @@ impl Fixture {
         result
     }
 
+    /// Returns whether a compaction was due and has succeeded.
     fn compact(&self) -> bool {
         let memory = CleanerMemory {
             dedupe_buffer_bytes: 1 << 20,
@@ -112,6 +112,7 @@ fn truncations_fail_before_they_change_the_log() {
     ] {
         let fixture = Fixture::new();
         let log = &fixture.log;
+
         fixture.while_failing(op, errno, || {
             assert!(log.truncate_to(5).unwrap_err().is_transient());
             assert!(
@@ -121,6 +122,7 @@ fn truncations_fail_before_they_change_the_log() {
             );
         });
         assert_eq!(log.log_end_offset(), 30);
+
         log.truncate_to(5).unwrap();
         assert_eq!(log.log_end_offset(), 5);
         assert!(!fixture.has_file(".deleted"));
@@ -138,11 +140,13 @@ fn a_failed_append_is_reverted_without_opening_files() {
         if is_log_open {
             active.open_log().unwrap();
         }
+
         // Faults are not injected into `Disk::open`, so hide the files to make it fail as well.
         let hidden = fixture.node.paths[0].join("hidden");
         std::fs::rename(log.path(), &hidden).unwrap();
         assert!(!fixture.while_failing(DiskOp::Create, Errno::EMFILE, || append(log, 2)));
         std::fs::rename(&hidden, log.path()).unwrap();
+
         assert_eq!(active.log().size_on_disk(), active.size_bytes());
         assert!(append(log, 2));
         assert_eq!(log.log_end_offset(), 31);
@@ -154,16 +158,19 @@ fn deletions_are_repeated() {
     let fixture = Fixture::new();
     let dirs = &fixture.dirs;
     let log = &fixture.log;
+
     let deleted = fixture.while_failing(DiskOp::SyncDir, Errno::EMFILE, || {
         dirs.delete_logs(std::slice::from_ref(log), 0)
     });
     assert!(deleted.is_err());
+
     for (errno, now_ms) in [(Errno::EMFILE, 0), (Errno::ENOTEMPTY, 5_000)] {
         fixture.while_failing(DiskOp::Remove, errno, || {
             dirs.deferred_io().run_unlinks(log.disk(), now_ms)
         });
         assert!(log.path().exists());
     }
+
     dirs.deferred_io().run_unlinks(log.disk(), 10_000);
     assert!(!log.path().exists());
 }
@@ -177,12 +184,11 @@ fn a_failed_creation_leaves_no_directory() {
             .dirs
             .create_log(&partition, Uuid::from_u128(8), None, Arc::default(), 0)
     };
-    assert!(
-        fixture
-            .while_failing(DiskOp::Write, Errno::ENOSPC, create)
-            .is_err()
-    );
+
+    let created = fixture.while_failing(DiskOp::Write, Errno::ENOSPC, create);
+    assert!(created.is_err());
     assert!(!fixture.node.paths[0].join("u-0").exists());
+
     create().unwrap();
 }
 
@@ -193,9 +199,11 @@ fn new_directories_share_one_round_and_a_failed_sync_is_repeated() {
     let rounds = Arc::new(Mutex::new(0));
     let counted = rounds.clone();
     deferred_io.set_wake(Arc::new(move || *counted.lock() += 1));
+
     let logs = [1, 2].map(|n| super::tests::create(&fixture.dirs, n));
     deferred_io.start_dir_syncs();
     assert_eq!(*rounds.lock(), 1);
+
     let run_round = || {
         deferred_io.run_syncs(fixture.log.disk());
         logs.each_ref().map(|log| log.partition_dir().is_synced())

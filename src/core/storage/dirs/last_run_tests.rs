@@ -29,6 +29,7 @@ fn previous_epoch(node: &Node) -> Option<i64> {
     node.start().dirs()[0].previous_broker_epoch()
 }
 
+/// Returns whether the platform can identify the page cache of the log directory.
 fn is_provable(node: &Node) -> bool {
     ottla_base::platform::page_cache_id(&fs::File::open(&node.paths[0]).unwrap()).is_some()
 }
@@ -43,6 +44,7 @@ fn the_next_process_knows_the_broker_epoch_and_the_ends_of_the_logs() {
                 .map(|log| dirs.has_changed_since_crash(log)),
         )
     };
+
     drop(run(&node));
     if !is_provable(&node) {
         return assert_eq!(previous_epoch(&node), None);
@@ -77,6 +79,7 @@ fn another_boot_and_a_restored_directory_prove_nothing() {
             fs::rename(dir.join("copy"), dir.join("meta.properties")).unwrap();
         },
     ];
+
     for change in changes {
         let node = Node::new(1);
         drop(run(&node));
@@ -93,6 +96,7 @@ fn a_restore_in_place_within_one_broker_epoch_appears_intact_but_proves_nothing(
         let dirs = node.start();
         dirs.appears_intact_since_crash(&dirs.logs()[0], epoch)
     };
+
     drop(run(&node));
     if !is_provable(&node) || lock.metadata().unwrap().created().is_err() {
         return;

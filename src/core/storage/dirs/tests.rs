@@ -27,6 +27,7 @@ impl Node {
             std::fs::create_dir(path).unwrap();
             format(path, 1);
         }
+
         Self {
             paths,
             faults,
@@ -87,8 +88,10 @@ fn the_files_of_a_deleted_log_are_closed_although_it_is_still_referenced() {
     let log = create(&dirs, 0);
     append(&log, 1);
     let file = Arc::downgrade(&log.segments()[0].open_log().unwrap());
+
     dirs.delete_logs(std::slice::from_ref(&log), 0).unwrap();
     dirs.deferred_io().run_unlinks(log.disk(), 60_000);
+
     assert_eq!((log.path().exists(), file.strong_count()), (false, 0));
 }
 
@@ -96,9 +99,11 @@ fn the_files_of_a_deleted_log_are_closed_although_it_is_still_referenced() {
 fn a_new_directory_is_synced_after_a_crash() {
     let node = Node::new(1);
     create(&node.start(), 0);
+
     let dirs = node.start();
     let log = &dirs.logs()[0];
     assert!(!log.partition_dir().is_synced());
+
     dirs.deferred_io().run_syncs(log.disk());
     assert!(log.partition_dir().is_synced());
 }
@@ -110,11 +115,13 @@ fn the_quarantine_is_listed_after_a_restart() {
     append(&create(&dirs, 0), 1);
     dirs.logs()[0].truncate_to(0).unwrap();
     dirs.close_cleanly(0).unwrap();
+
     // Apache Kafka creates a segment in each stray partition.
     let of_kafka = node.paths[0]
         .join(crate::quarantine::DIR_NAME)
         .join("00000000000000000000.log");
     std::fs::write(of_kafka, []).unwrap();
+
     let files = node.start().dirs()[0].disk().quarantined_files();
     let listed: Vec<_> = files
         .iter()
@@ -129,12 +136,14 @@ fn a_start_after_a_clean_shutdown_does_not_search_unchanged_segments_for_gaps() 
     let dirs = node.start();
     let log = create(&dirs, 0);
     append(&log, 1);
+
     // The offset does not fit into the index of the first segment.
     let mut batch = batch_of(0, &["x"]);
     batch.assign_offsets(1 << 32, 0);
     let bytes = [batch.header_bytes().as_slice(), &batch.body].concat();
     log.append_as_follower(&bytes, 0, 0).unwrap();
     dirs.close_cleanly(0).unwrap();
+
     for has_hashes in [true, false] {
         let dirs = node.start();
         assert_eq!(dirs.logs()[0].suspected_gaps().is_none(), has_hashes);
@@ -155,22 +164,22 @@ fn logs_survive_a_clean_stop_and_a_kill() {
         let log = create(&dirs, n);
         append(&log, n as usize + 1);
     }
+
     let in_a = dirs
         .logs()
         .iter()
         .filter(|log| log.dir_id() == dirs.dirs()[0].id())
         .count();
     assert_eq!(in_a, 3, "logs are spread evenly");
+
     dirs.close_cleanly(362).unwrap();
     let file = std::fs::read_to_string(node.paths[0].join(".kafka_cleanshutdown")).unwrap();
     assert_eq!(file, "{\"version\":0,\"brokerEpoch\":362}");
     assert!(!node.paths[0].join(".lock").exists());
-    assert!(
-        !node.paths[0].join("log-start-offset-checkpoint").exists()
-            || std::fs::read_to_string(node.paths[0].join("log-start-offset-checkpoint")).unwrap()
-                == "0\n0\n"
-    );
+    let log_starts = node.paths[0].join("log-start-offset-checkpoint");
+    assert!(!log_starts.exists() || std::fs::read_to_string(&log_starts).unwrap() == "0\n0\n");
 
+    // The first iteration drops the directories without closing them, as a kill does.
     for was_clean in [true, false] {
         let dirs = node.start();
         assert!(
@@ -178,8 +187,10 @@ fn logs_survive_a_clean_stop_and_a_kill() {
                 .iter()
                 .all(|dir| dir.was_clean_shutdown() == was_clean)
         );
+
         assert_eq!(dirs.logs().len(), 6);
         assert!(!node.paths[0].join(".kafka_cleanshutdown").exists());
+
         for n in 0..6 {
             let log = dirs.load(&partition(n), TOPIC_ID, &Arc::default()).unwrap();
             assert_eq!(
@@ -187,6 +198,7 @@ fn logs_survive_a_clean_stop_and_a_kill() {
                 (i64::from(n) + 1, i64::from(n) + 1)
             );
         }
+
         assert!(
             dirs.load(&partition(0), Uuid::from_u128(5), &Arc::default())
                 .is_none()
@@ -202,6 +214,7 @@ fn a_log_start_that_was_written_survives_a_kill() {
     append(&log, 10);
     log.delete_records_before(5).unwrap();
     dirs.checkpoint_log_starts(&dirs.dirs()[0]).unwrap();
+
     drop((log, dirs));
     let dirs = node.start();
     assert_eq!(dirs.get(&partition(0)).unwrap().log_start_offset(), 5);
@@ -212,6 +225,7 @@ fn a_metadata_log_in_another_directory_is_refused() {
     let node = Node::new(2);
     let dirs = node.start();
     dirs.open_metadata_log(Arc::default(), 0).unwrap();
+
     dirs.check_metadata_location(&node.paths[0]).unwrap();
     let error = dirs
         .check_metadata_location(&node.paths[1])
@@ -232,21 +246,27 @@ fn a_deleted_partition_leaves_nothing_to_its_successor() {
     log.flush().unwrap();
     log.delete_records_before(5).unwrap();
     dirs.checkpoint(&dirs.dirs()[0]).unwrap();
+
     dirs.delete_logs(std::slice::from_ref(&log), 0).unwrap();
     assert!(produce(&log, batch_of(0, &["x"]), 0).is_err());
+
     let successor = dirs
         .create_log(&partition(0), Uuid::from_u128(78), None, Arc::default(), 0)
         .unwrap();
     append(&successor, 2);
+
     let content_of = |name: &str| std::fs::read_to_string(node.paths[0].join(name)).unwrap();
     assert_eq!(content_of("recovery-point-offset-checkpoint"), "0\n0\n");
     assert_eq!(content_of("log-start-offset-checkpoint"), "0\n0\n");
+
+    // The old directory is removed after `file_delete_delay_ms`.
     let count = || files(&node.paths[0], "-delete").len();
     assert_eq!(count(), 1);
     let disk = dirs.dirs()[0].disk();
     dirs.deferred_io().run_unlinks(disk, 59_999);
     assert_eq!(count(), 1);
     assert_eq!(dirs.deferred_io().next_unlink_ms(disk), Some(60_000));
+
     // If the clock is set back by an hour, files must still be deleted after the normal delay, not
     // an hour later.
     const HOUR_MS: i64 = 3_600_000;
@@ -264,10 +284,13 @@ fn invalid_values_are_rejected_as_in_kafka() {
     let node = Node::new(2);
     std::fs::remove_file(node.paths[1].join("meta.properties")).unwrap();
     assert!(node.try_start().is_err(), "not formatted");
+
     format(&node.paths[1], 2);
     assert!(node.try_start().is_err(), "of two nodes");
+
     format(&node.paths[1], 1);
     node.start();
+
     std::fs::create_dir(node.paths[0].join("foreign")).unwrap();
     assert!(node.try_start().is_err(), "a foreign directory");
 }
@@ -285,6 +308,7 @@ fn one_partition_in_two_directories_is_fatal() {
         )
         .unwrap();
     }
+
     assert!(node.try_start().is_err());
 }
 
@@ -297,6 +321,7 @@ fn strays_are_set_aside_and_not_deleted() {
         "a record",
     )
     .unwrap();
+
     let dirs = node.start();
     assert!(dirs.logs().is_empty());
     assert_eq!(files(&node.paths[0], "-stray").len(), 1);
@@ -312,6 +337,7 @@ fn the_metadata_log_is_apart_from_the_others() {
         append(&log, 1);
         assert!(dirs.logs().is_empty());
     }
+
     let text =
         std::fs::read_to_string(node.paths[0].join("__cluster_metadata-0/partition.metadata"))
             .unwrap();
@@ -346,6 +372,7 @@ fn invalid_checkpoints_are_ignored() {
     dirs.checkpoint(&dirs.dirs()[0]).unwrap();
     let path = log.path();
     drop((log, dirs));
+
     for name in [
         "recovery-point-offset-checkpoint",
         "log-start-offset-checkpoint",
@@ -355,6 +382,7 @@ fn invalid_checkpoints_are_ignored() {
         std::fs::write(node.paths[0].join(name), [0xff; 50]).unwrap();
     }
     std::fs::write(path.join("leader-epoch-checkpoint"), [0xff; 50]).unwrap();
+
     let dirs = node.start();
     assert_eq!(dirs.logs().len(), 1);
     assert_eq!(dirs.get(&partition(0)).unwrap().log_end_offset(), 10);

@@ -40,6 +40,7 @@ fn compacted() -> LogConfig {
 }
 
 impl Bench {
+    /// Restarts, and commits all records.
     fn reopen(&mut self, clean_shutdown: bool) {
         if clean_shutdown {
             self.restart_cleanly()
@@ -62,13 +63,15 @@ impl Bench {
         committed(&self.log, end_txn(&self.log, producer_id, epoch, kind, 100)).unwrap();
     }
 
+    /// Compacts the log. Returns `None` if no compaction is due.
     fn clean(&self, now_ms: i64) -> Option<Cleaned> {
         let cleanable = Cleanable::of(&self.log, now_ms).unwrap();
-        cleanable.is_due(&self.config).then(|| {
-            self.log
-                .clean(&cleanable, &MEMORY, &|_| true, now_ms)
-                .unwrap()
-        })
+        if !cleanable.is_due(&self.config) {
+            return None;
+        }
+
+        let cleaned = self.log.clean(&cleanable, &MEMORY, &|_| true, now_ms);
+        Some(cleaned.unwrap())
     }
 
     /// Forces a new active segment, because the active segment is never compacted.
@@ -105,6 +108,7 @@ fn batches(log: &Log) -> Vec<(BatchHeader, Vec<Record>)> {
         let Some(slice) = read.slice else {
             return found;
         };
+
         let mut aborted = read.aborted.unwrap();
         let end = slice.position + slice.len as u64;
         let mut walk = BatchIter::batches(&slice.file, slice.position, end);
@@ -114,19 +118,23 @@ fn batches(log: &Log) -> Vec<(BatchHeader, Vec<Record>)> {
                 panic!("an old batch")
             };
             next = header.next_offset();
-            let is_of = |range: &crate::log::AbortedRange| {
+
+            let covers_batch = |range: &crate::log::AbortedRange| {
                 range.producer_id == header.producer_id && range.first_offset <= header.base_offset
             };
+
+            // An abort marker ends the aborted range of its producer.
             if header.is_control() {
                 let is_abort = control::end_txn_of(&header, bytes)
                     .unwrap()
                     .is_some_and(|(kind, _)| kind == EndTxn::Abort);
-                if is_abort && let Some(at) = aborted.iter().position(is_of) {
+                if is_abort && let Some(at) = aborted.iter().position(covers_batch) {
                     aborted.remove(at);
                 }
             }
-            let is_hidden =
-                header.is_control() || (header.is_transactional() && aborted.iter().any(is_of));
+
+            let is_hidden = header.is_control()
+                || (header.is_transactional() && aborted.iter().any(covers_batch));
             let records = if is_hidden {
                 Vec::new()
             } else {
@@ -137,6 +145,7 @@ fn batches(log: &Log) -> Vec<(BatchHeader, Vec<Record>)> {
             };
             found.push((header, records));
         }
+
         assert!(next > before);
     }
 }

@@ -46,15 +46,19 @@ fn step() -> impl Strategy<Value = Step> {
 struct Producer {
     epoch: i16,
     sequence: i32,
+    /// Key, offset and value of each record.
     pending: Vec<(String, i64, Option<String>)>,
     is_open: bool,
 }
 
+/// A log, and the values that it must contain.
 struct Model {
     bench: Bench,
+    /// The last committed value of each key.
     table: Latest,
     producers: [Producer; 3],
     now_ms: i64,
+    /// Number of values generated so far.
     count: usize,
 }
 
@@ -84,6 +88,7 @@ impl Model {
                     ("filler", Some(filler.as_str())),
                 ];
                 let info = self.bench.write(options, &records).unwrap();
+
                 self.table.insert(
                     "filler".to_owned(),
                     (info.last_offset, Some(filler.clone())),
@@ -109,29 +114,35 @@ impl Model {
         }
     }
 
-    fn send(&mut self, producer: usize, key: u8) {
+    /// Appends a record to the transaction of the producer at `index`.
+    fn send(&mut self, index: usize, key: u8) {
         let key = format!("k{key}");
         let value = self.value();
-        let p = &mut self.producers[producer];
-        let options = transactional(producer as i64 + 40, p.epoch, p.sequence);
+        let producer = &mut self.producers[index];
+        let options = transactional(index as i64 + 40, producer.epoch, producer.sequence);
         let info = self.bench.write(options, &[(&key, Some(&value))]).unwrap();
-        p.sequence += 1;
-        p.is_open = true;
-        p.pending.push((key, info.first_offset, Some(value)));
+
+        producer.sequence += 1;
+        producer.is_open = true;
+        producer.pending.push((key, info.first_offset, Some(value)));
     }
 
-    fn end(&mut self, producer: usize, commits: bool) {
-        let p = &mut self.producers[producer];
-        p.epoch += 1;
-        p.sequence = 0;
-        p.is_open = false;
+    /// Commits or aborts the transaction of the producer at `index`.
+    fn end(&mut self, index: usize, commits: bool) {
+        let producer = &mut self.producers[index];
+        producer.epoch += 1;
+        producer.sequence = 0;
+        producer.is_open = false;
+
         let kind = if commits {
             EndTxn::Commit
         } else {
             EndTxn::Abort
         };
-        self.bench.end(kind, producer as i64 + 40, p.epoch);
-        for (key, offset, value) in p.pending.drain(..) {
+        self.bench.end(kind, index as i64 + 40, producer.epoch);
+
+        // The record with the highest offset wins, regardless of the order of the commits.
+        for (key, offset, value) in producer.pending.drain(..) {
             let is_newer = self
                 .table
                 .get(&key)
@@ -142,16 +153,18 @@ impl Model {
         }
     }
 
-    /// Compares all records below the last stable offset with the model.
+    /// Compares the log with the model, unless a transaction is open.
     fn check(&self) {
         let stable = self.bench.log.last_stable_offset();
         if self.producers.iter().any(|p| p.is_open) {
             return;
         }
+
         assert_eq!(stable, self.bench.log.log_end_offset());
         let mut expected = self.table.clone();
         expected.retain(|_, (_, value)| value.is_some());
         assert_eq!(alive(&self.bench.log), expected);
+
         for batch in batches(&self.bench.log).windows(2) {
             assert!(batch[0].0.last_offset() < batch[1].0.base_offset);
         }
@@ -170,16 +183,19 @@ proptest! {
             now_ms: 1000,
             count: 0,
         };
+
         for step in steps {
             world.apply(step);
             world.check();
         }
+
         for producer in 0..3 {
             if world.producers[producer].is_open {
                 world.end(producer, true);
             }
         }
         world.check();
+
         for clean_shutdown in [false, true] {
             world.bench.roll();
             world.table.insert("filler".to_owned(), latest(&world.bench.log)["filler"].clone());

@@ -9,9 +9,11 @@ fn a_set_that_starts_before_its_segment_is_converted_to_a_valid_batch() {
     let mut bench = Bench::new(compacted());
     std::fs::write(bench.file(&format!("{:020}.log", 5)), set).unwrap();
     bench.restart(Checkpointed::NOTHING);
+
     bench.roll();
     bench.clean(1000).unwrap();
     bench.log.close().unwrap();
+
     let recovered = open(bench.dir.path(), &bench.config, Checkpointed::NOTHING);
     recovered.raise_high_watermark(recovered.log_end_offset());
     assert!(recovered.damaged_ranges().is_empty());

@@ -11,17 +11,21 @@ fn the_last_value_of_a_key_stays_where_it_was() {
     let before = latest(&bench.log);
     let segments = bench.log.segments().len();
     let bytes = bench.log.size_bytes();
+
     let cleaned = bench.clean(1000).unwrap();
     let active = bench.log.segments().last().unwrap().base_offset();
     assert_eq!((cleaned.first_dirty, cleaned.cleaned_to), (0, active));
     assert_eq!(bench.log.cleaned_to(), Some(active));
     assert!(bench.log.size_bytes() < bytes / 2);
+
     for clean_shutdown in [true, false] {
         assert_eq!(latest(&bench.log), before);
         assert_eq!(bench.log.log_end_offset(), 200);
         bench.reopen(clean_shutdown);
     }
+
     assert_eq!(bench.clean(1000), None, "nothing new, nothing to do");
+
     bench.roll();
     bench.clean(1000).unwrap();
     assert!(
@@ -37,10 +41,12 @@ fn small_segments_are_combined_up_to_segment_bytes() {
     for n in 0..200 {
         bench.put(&format!("key {n}"), Some("v"));
     }
+
     // Each key occurs only once, so compaction must not change the batches.
     let before = batches(&bench.log);
     bench.clean(1000).unwrap();
     assert_eq!(batches(&bench.log), before);
+
     let segments = bench.log.segments();
     assert!(segments.iter().all(|segment| segment.size_bytes() <= 700));
     assert!(
@@ -48,15 +54,10 @@ fn small_segments_are_combined_up_to_segment_bytes() {
             .windows(2)
             .all(|pair| pair[0].base_offset() < pair[1].base_offset())
     );
+
     for offset in 0..200 {
-        assert_eq!(
-            bench
-                .log
-                .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd))
-                .unwrap()
-                .first_offset,
-            offset
-        );
+        let options = ReadOptions::new(offset, 1, ReadBound::LogEnd);
+        assert_eq!(bench.log.read(&options).unwrap().first_offset, offset);
     }
 }
 
@@ -67,6 +68,7 @@ fn tombstones_are_removed_after_their_delete_horizon() {
     bench.put("b", Some("1"));
     bench.put("a", None);
     bench.roll();
+
     bench.clean(5000).unwrap();
     let horizons: Vec<_> = batches(&bench.log)
         .iter()
@@ -74,12 +76,14 @@ fn tombstones_are_removed_after_their_delete_horizon() {
         .collect();
     assert_eq!(horizons, [6000], "now + delete.retention.ms");
     assert_eq!(latest(&bench.log)["a"], (2, None));
+
     bench.roll();
     bench.clean(5999).unwrap();
     assert_eq!(
         (count_of(&bench.log, "a"), count_of(&bench.log, "b")),
         (1, 1)
     );
+
     bench.roll();
     bench.clean(6000).unwrap();
     assert_eq!(
@@ -112,6 +116,7 @@ fn aborted_records_and_later_their_markers_are_removed() {
         .unwrap();
     bench.end(EndTxn::Commit, 6, 2);
     bench.roll();
+
     let before = latest(&bench.log);
     assert_eq!(before["k"], (0, Some("old".to_owned())));
     let markers = |bench: &Bench| -> Vec<(i64, Option<i64>)> {
@@ -121,6 +126,7 @@ fn aborted_records_and_later_their_markers_are_removed() {
             .map(|(header, _)| (header.base_offset, header.delete_horizon_ms()))
             .collect()
     };
+
     bench.clean(10_000).unwrap();
     assert_eq!(latest(&bench.log), before);
     assert!(
@@ -133,6 +139,7 @@ fn aborted_records_and_later_their_markers_are_removed() {
         [(3, None), (5, None), (7, None), (9, None)],
         "data was met in this pass"
     );
+
     bench.roll();
     bench.clean(20_000).unwrap();
     // The last compaction removed record c at offset 4, so no data of either transaction is left.
@@ -140,6 +147,7 @@ fn aborted_records_and_later_their_markers_are_removed() {
         markers(&bench),
         [(3, Some(21_000)), (5, Some(21_000)), (7, None), (9, None)]
     );
+
     bench.reopen(false);
     bench.roll();
     bench.clean(21_000).unwrap();
@@ -160,6 +168,7 @@ fn producer_state_survives_compaction() {
         for sequence in 0..4 {
             resend(&bench, sequence).unwrap();
         }
+
         bench.put("k", Some("of another"));
         bench.roll();
         bench.clean(1000).unwrap();
@@ -175,12 +184,14 @@ fn producer_state_survives_compaction() {
             })
             .collect();
         assert_eq!(shells, [(3, 0, 3)]);
+
         // Remove the producer snapshots, so that the last sequence of the producer can only be
         // restored from the empty batch.
         for path in files(bench.dir.path(), ".snapshot") {
             std::fs::remove_file(path).unwrap();
         }
         bench.reopen(clean_shutdown);
+
         assert!(resend(&bench, 3).unwrap().duplicate);
         assert!(matches!(
             resend(&bench, 9),
@@ -199,12 +210,14 @@ fn open_transactions_and_min_compaction_lag_limit_the_range() {
     for _ in 0..30 {
         bench.put("k", Some("0123456789"));
     }
+
     assert_eq!(
         Cleanable::of(&bench.log, 599).unwrap().cleanable_bytes,
         0,
         "written at 100"
     );
     assert!(Cleanable::of(&bench.log, 600).unwrap().cleanable_bytes > 0);
+
     let open = bench
         .write(transactional(1, 0, 0), &[("t", Some("?"))])
         .unwrap()
@@ -212,6 +225,7 @@ fn open_transactions_and_min_compaction_lag_limit_the_range() {
     for _ in 0..30 {
         bench.put("k", Some("0123456789"));
     }
+
     let cleanable = Cleanable::of(&bench.log, 10_000).unwrap();
     assert!(cleanable.first_uncleanable <= open);
     bench.clean(10_000).unwrap();
@@ -231,6 +245,7 @@ fn max_compaction_lag_overrides_the_dirty_ratio() {
     for _ in 0..30 {
         bench.put("k", Some("0123456789"));
     }
+
     assert_eq!(bench.clean(1100), None);
     assert!(bench.clean(1101).is_some());
 }
@@ -242,6 +257,7 @@ fn memory_for_a_few_keys_cleans_piece_by_piece() {
         bench.put(&format!("k{}", n % 100), Some(&n.to_string()));
     }
     let before = latest(&bench.log);
+
     let few = CleanerMemory {
         dedupe_buffer_bytes: 40 * crate::offset_map::SLOT_BYTES,
         ..MEMORY
@@ -258,6 +274,8 @@ fn memory_for_a_few_keys_cleans_piece_by_piece() {
         rounds += 1;
     }
     assert!(rounds > 5);
+
+    // A batch with more keys than the buffer holds cannot be compacted.
     let one = CleanerMemory {
         dedupe_buffer_bytes: 0,
         ..MEMORY
@@ -266,6 +284,7 @@ fn memory_for_a_few_keys_cleans_piece_by_piece() {
     let many: Vec<_> = keys.iter().map(|key| (key.as_str(), Some("v"))).collect();
     bench.write(BatchOptions::default(), &many).unwrap();
     bench.roll();
+
     let mut outcome = Ok(());
     for _ in 0..9 {
         let cleanable = Cleanable::of(&bench.log, 1000).unwrap();
@@ -285,8 +304,10 @@ fn a_reader_of_the_old_segments_is_not_disturbed() {
         bench.put("k", Some("0123456789"));
     }
     let old = bench.log.segments();
+
     bench.clean(1000).unwrap();
     bench.log.release();
+
     for (index, segment) in old.iter().enumerate() {
         let found = segment
             .find(
@@ -315,12 +336,14 @@ fn unreadable_logs_are_marked_uncleanable() {
         bytes[70] ^= 1
     });
     bench.log.flush().unwrap();
+
     let mut expected = [
         files(bench.dir.path(), ""),
         vec![bench.file("damaged-segments")],
     ]
     .concat();
     expected.sort();
+
     let cleanable = Cleanable::of(&bench.log, 1000).unwrap();
     let failed = bench.log.clean(&cleanable, &MEMORY, &|_| true, 1000);
     assert!(
@@ -344,12 +367,14 @@ fn holes_of_a_former_compaction_are_no_damage() {
     }
     bench.clean(5000).unwrap();
     let before = latest(&bench.log);
+
     bench.config = Arc::new(LogConfig {
         cleanup_compact: false,
         cleanup_delete: true,
         ..compacted()
     });
     bench.reopen(false);
+
     assert_eq!(*bench.log.damaged_ranges(), []);
     assert_eq!(latest(&bench.log), before);
 }
@@ -363,10 +388,13 @@ fn a_segment_with_a_damaged_offset_is_not_compacted() {
     }
     bench.roll();
     bench.reopen(true);
+
+    // Byte 7 is the last one of the base offset.
     let path = bench.dir.path().join(format!("{:020}.log", 0));
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[7] ^= 2;
     std::fs::write(&path, &bytes).unwrap();
+
     let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
     assert!(
         bench
@@ -384,6 +412,7 @@ fn an_empty_batch_remains_only_at_the_high_watermark() {
     let big = "x".repeat(560);
     bench.put("a", Some(&big));
     bench.put("a", None);
+
     // This batch starts a new segment, but is not committed.
     produce(
         &bench.log,
@@ -391,12 +420,14 @@ fn an_empty_batch_remains_only_at_the_high_watermark() {
         0,
     )
     .unwrap();
+
     let counts = |log: &Log| -> Vec<(i64, i32)> {
         let headers = batches(log).into_iter().map(|(header, _)| header);
         headers
             .map(|header| (header.base_offset, header.record_count))
             .collect()
     };
+
     // The first compaction sets the delete horizon of the tombstone, and the second removes the
     // tombstone.
     for now_ms in [1000, 5000] {

@@ -10,6 +10,7 @@ use campaign_size::campaign_size;
 use super::*;
 use crate::disk::{DiskOp, Faults};
 
+/// Appends overwritten keys, aborted and committed transactions, and tombstones.
 fn fill(bench: &Bench) {
     for n in 0..12 {
         for key in 0..3 {
@@ -19,6 +20,7 @@ fn fill(bench: &Bench) {
                 .write(BatchOptions::default(), &[(&key, Some(&value))])
                 .unwrap();
         }
+
         bench
             .write(transactional(7, n, 0), &[("t", Some("?"))])
             .unwrap();
@@ -28,6 +30,7 @@ fn fill(bench: &Bench) {
             EndTxn::Commit
         };
         bench.end(kind, 7, n + 1);
+
         let gone = format!("gone{n}");
         bench
             .write(
@@ -48,18 +51,22 @@ fn a_crash_at_any_moment_of_a_cleaning_loses_nothing() {
         let faults = FailFrom::new(io::ErrorKind::Other, false);
         let mut bench = Bench::with_faults(config.clone(), faults.clone());
         fill(&bench);
+
         let log = Arc::clone(&bench.log);
         let before = alive(&log);
         let end = log.log_end_offset();
         let recovery_point = log.recovery_point();
         let cleanable = Cleanable::of(&log, 5000).unwrap();
+
         faults.allow(n);
         let outcome = log.clean(&cleanable, &MEMORY, &|_| true, 5000);
+
         // Whether the compaction succeeds or fails, the open log returns the same values as before.
         assert_eq!(alive(&log), before, "fault {n}");
         let is_done = !faults.has_failed();
         assert_eq!(outcome.is_ok(), is_done, "fault {n}: {outcome:?}");
         drop(log);
+
         // Compacted segments are synced before they replace others, so recovery may start at the
         // old recovery point.
         bench.restart(Checkpointed {
@@ -75,15 +82,18 @@ fn a_crash_at_any_moment_of_a_cleaning_loses_nothing() {
         assert_eq!(alive(&log), before, "fault {n}");
         assert!(log.damaged_ranges().is_empty(), "fault {n}");
         assert!(!bench.has_remnants(), "fault {n}");
+
         let again = Cleanable::of(&log, 9000).unwrap();
         log.clean(&again, &MEMORY, &|_| true, 9000).unwrap();
         assert_eq!(alive(&log), before, "fault {n}");
-        let cleaned = batches(&log).into_iter().flat_map(|(_, records)| records);
-        let cleaned = cleaned.filter(|r| r.offset < again.first_uncleanable);
-        assert!(
-            cleaned.filter(|r| r.key.as_deref() == Some(b"k0")).count() <= 1,
-            "fault {n}"
-        );
+        let values_of_k0 = batches(&log)
+            .into_iter()
+            .flat_map(|(_, records)| records)
+            .filter(|record| record.offset < again.first_uncleanable)
+            .filter(|record| record.key.as_deref() == Some(b"k0"))
+            .count();
+        assert!(values_of_k0 <= 1, "fault {n}");
+
         if is_done {
             assert!(
                 n > 40,
@@ -110,6 +120,7 @@ fn truncation_during_a_compaction_is_permanent() {
         let bench = Bench::new(compacted());
         fill(&bench);
         let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
+
         let left = AtomicI64::new(moment);
         let after_cut = parking_lot::Mutex::new(None);
         let cut = || {
@@ -122,11 +133,13 @@ fn truncation_during_a_compaction_is_permanent() {
                 *after_cut.lock() = Some(alive(&bench.log));
             }
         };
+
         let _ = bench.log.clean(&cleanable, &MEMORY, &interrupt(cut), 5000);
         let Some(expected) = after_cut.lock().take() else {
             assert!(moment > 50, "{moment}");
             return;
         };
+
         assert_eq!(alive(&bench.log), expected, "moment {moment}");
         assert!(
             bench
@@ -134,6 +147,7 @@ fn truncation_during_a_compaction_is_permanent() {
                 .cleaned_to()
                 .is_none_or(|to| to <= bench.log.log_end_offset())
         );
+
         let again = Cleanable::of(&bench.log, 9000).unwrap();
         bench.log.clean(&again, &MEMORY, &|_| true, 9000).unwrap();
         assert_eq!(alive(&bench.log), expected, "moment {moment}");
@@ -148,11 +162,13 @@ fn a_failed_compaction_leaves_no_files() {
         fill(&bench);
         let before = alive(&bench.log);
         let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
+
         full.allow(n);
         bench
             .log
             .clean(&cleanable, &MEMORY, &|_| true, 5000)
             .unwrap_err();
+
         assert!(!bench.has_remnants(), "after {n} writes");
         assert_eq!(alive(&bench.log), before);
     }
@@ -171,6 +187,7 @@ fn unused_replacements_are_deleted() {
         bench.log.release();
         let _ = std::fs::remove_file(&index);
     };
+
     let outcome = bench
         .log
         .clean(&cleanable, &MEMORY, &interrupt(hide_index), 5000);
@@ -201,15 +218,18 @@ fn a_crash_while_a_replacement_is_cancelled_keeps_the_old_indexes() {
         let bench = Bench::with_faults(compacted(), close_before_swap(log.clone(), n));
         fill(&bench);
         bench.log.flush().unwrap();
+
         let read = |suffix| std::fs::read(bench.file(&format!("{:020}.{suffix}", 0))).unwrap();
         let indexes = || ["index", "timeindex", "txnindex"].map(read);
         let before = indexes();
+
         log.set(Arc::downgrade(&bench.log)).unwrap();
         let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
         bench
             .log
             .clean(&cleanable, &MEMORY, &|_| true, 5000)
             .unwrap_err();
+
         open(
             bench.dir.path(),
             &bench.config,
@@ -229,6 +249,7 @@ fn a_second_crash_does_not_complete_a_cancelled_replacement() {
         let file = |suffix| bench.file(&format!("{:020}.{suffix}", 0));
         let before = std::fs::read(file("txnindex")).unwrap();
         let known = synced_to(bench.log.recovery_point());
+
         let leftovers = [
             "log.cleaned",
             "txnindex.swap",
@@ -236,12 +257,14 @@ fn a_second_crash_does_not_complete_a_cancelled_replacement() {
             "checkpoint.deleted",
         ]
         .map(file);
-        leftovers
-            .iter()
-            .for_each(|path| std::fs::write(path, []).unwrap());
+        for path in &leftovers {
+            std::fs::write(path, []).unwrap();
+        }
+
         let disk = crate::disk::Disk::with_faults(bench.dir.path(), FailFrom::crash_after(n));
         drop(crate::tests::try_open(disk, &bench.config, known));
         open(bench.dir.path(), &bench.config, known);
+
         assert_eq!(
             std::fs::read(file("txnindex")).unwrap(),
             before,
@@ -256,6 +279,7 @@ fn compaction_syncs_the_new_values_before_it_removes_the_old_ones() {
     let bench = Bench::new(compacted());
     fill(&bench);
     let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
+
     // The active segment may have the marker of a compacted transaction.
     assert!(cleanable.first_uncleanable < bench.log.log_end_offset());
     let is_synced = || assert_eq!(bench.log.recovery_point(), bench.log.log_end_offset());
@@ -276,6 +300,7 @@ fn truncated_or_closed_logs_are_not_replaced() {
         let mut bench = Bench::new(compacted());
         fill(&bench);
         let cleanable = Cleanable::of(&bench.log, 5000).unwrap();
+
         let outcome = bench
             .log
             .clean(&cleanable, &MEMORY, &interrupt(|| action(&bench.log)), 5000);
@@ -283,6 +308,7 @@ fn truncated_or_closed_logs_are_not_replaced() {
             matches!(outcome, Err(CleanError::Aborted)),
             "{what}: {outcome:?}"
         );
+
         let before = latest(&bench.log);
         bench.reopen(false);
         assert_eq!(latest(&bench.log), before, "{what}");
@@ -296,12 +322,14 @@ fn a_replaced_segment_is_dropped_before_the_compaction_ends() {
         bench.put(&(key % 50).to_string(), Some("value"));
     }
     bench.roll();
+
     let first = Arc::downgrade(&bench.log.segments()[0]);
     let was_dropped = std::cell::Cell::new(false);
     let observe = |_| {
         was_dropped.set(first.strong_count() == 0);
         true
     };
+
     let cleanable = Cleanable::of(&bench.log, 0).unwrap();
     bench.log.clean(&cleanable, &MEMORY, &observe, 0).unwrap();
     assert!(was_dropped.get());

@@ -87,17 +87,17 @@ fn lookups_without_blocking_fail_until_the_files_are_open() {
             );
             assert_eq!(look_up(log, Blocking::Allowed).unwrap(), expected);
         };
+
         for (name, close) in FILES {
-            bench
-                .log
-                .segments()
-                .iter()
-                .for_each(|segment| close(segment));
+            for segment in bench.log.segments().iter() {
+                close(segment);
+            }
             if needed.contains(&name) {
                 assert_would_block(&bench.log, name);
             }
             assert_eq!(look_up(&bench.log, Blocking::Forbidden).unwrap(), expected);
         }
+
         bench.restart_cleanly();
         assert_would_block(&bench.log, "all");
         assert_eq!(look_up(&bench.log, Blocking::Forbidden).unwrap(), expected);
@@ -113,6 +113,7 @@ fn lookups_without_blocking_fail_if_data_is_not_in_the_page_cache() {
             let file = segment.open_log().unwrap();
             evict(&file).unwrap();
         }
+
         match look_up(&bench.log, Blocking::Forbidden) {
             Err(StorageError::WouldBlock) => {}
             // The file system does not evict data on request.
@@ -131,6 +132,7 @@ fn batches_are_only_decompressed_if_blocking_is_allowed() {
     };
     let batch = built(options, 5, &["a", "b"]);
     produce(&bench.log, batch, 0).unwrap();
+
     let find = |blocking| bench.log.offset_for_timestamp(5, blocking);
     assert!(matches!(
         find(Blocking::Forbidden),

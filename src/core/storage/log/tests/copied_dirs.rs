@@ -24,11 +24,8 @@ fn segment(offsets: &[i64], leader_epoch: i32) -> Vec<u8> {
 fn directory(segments: &[(i64, &[i64])]) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     for (base, offsets) in segments {
-        fs::write(
-            dir.path().join(FileKind::Log.file_name(*base)),
-            segment(offsets, 0),
-        )
-        .unwrap();
+        let path = dir.path().join(FileKind::Log.file_name(*base));
+        fs::write(path, segment(offsets, 0)).unwrap();
     }
     dir
 }
@@ -55,13 +52,15 @@ fn quarantined(log: &Log) -> Vec<(String, Vec<u8>)> {
 }
 
 fn remove_segment(bench: &Bench, base: i64) {
-    FileKind::ALL
-        .into_iter()
-        .for_each(|kind| drop(fs::remove_file(bench.file(&kind.file_name(base)))));
+    for kind in FileKind::ALL {
+        let _ = fs::remove_file(bench.file(&kind.file_name(base)));
+    }
 }
 
 #[test]
 fn merged_segments_that_have_returned_hide_no_record() {
+    // The segments, the offsets that are served, and the number of segments after the first one
+    // that go to the quarantine.
     type Case<'a> = (&'a [(i64, &'a [i64])], &'a [i64], usize);
     let cases: [Case<'_>; 4] = [
         // The second old segment was active during the first copy, and is incomplete.
@@ -79,15 +78,14 @@ fn merged_segments_that_have_returned_hide_no_record() {
         (&[(0, &[0, 3]), (2, &[2, 3]), (4, &[4])], &[0, 3, 4], 1),
         (&[(0, &[0, 1, 2, 3]), (2, &[2])], &[0, 1, 2, 3], 1),
     ];
+
     for (segments, expected, covered) in cases {
         for crash_after in 0.. {
             let dir = directory(segments);
             let faults = FailFrom::crash_after(crash_after);
-            drop(try_open(
-                Disk::with_faults(dir.path(), faults.clone()),
-                &config(true),
-                Checkpointed::NOTHING,
-            ));
+            let disk = Disk::with_faults(dir.path(), faults.clone());
+            drop(try_open(disk, &config(true), Checkpointed::NOTHING));
+
             let log = open(dir.path(), &config(true), Checkpointed::NOTHING);
             assert_eq!(
                 (&offsets(&log)[..], damaged_offsets(&log)),
@@ -97,6 +95,7 @@ fn merged_segments_that_have_returned_hide_no_record() {
             for (_, records) in &segments[1..=covered] {
                 assert!(quarantined(&log).contains(&("overlap".to_owned(), segment(records, 0))));
             }
+
             if !faults.has_failed() {
                 break;
             }
@@ -107,28 +106,25 @@ fn merged_segments_that_have_returned_hide_no_record() {
 #[test]
 fn an_overlap_is_found_after_a_clean_shutdown() {
     for is_compacted in [false, true] {
-        let [merged, old] = [
-            directory(&[(0, &[0, 3]), (4, &[4])]),
-            directory(&[(2, &[2])]),
-        ];
+        let merged = directory(&[(0, &[0, 3]), (4, &[4])]);
+        let old = directory(&[(2, &[2])]);
         for dir in [&merged, &old] {
             open(dir.path(), &config(is_compacted), Checkpointed::NOTHING)
                 .close()
                 .unwrap();
         }
-        for name in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex]
-            .map(|kind| kind.file_name(2))
-        {
+
+        for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
+            let name = kind.file_name(2);
             fs::copy(old.path().join(&name), merged.path().join(&name)).unwrap();
         }
+
         let known = Checkpointed {
             clean_shutdown: true,
             ..synced_to(5)
         };
-        assert_eq!(
-            offsets(&open(merged.path(), &config(is_compacted), known)),
-            [0, 3, 4]
-        );
+        let log = open(merged.path(), &config(is_compacted), known);
+        assert_eq!(offsets(&log), [0, 3, 4]);
     }
 }
 
@@ -140,6 +136,7 @@ fn a_truncated_segment_that_has_returned_does_not_extend_the_log() {
         [segment(&[0], 0), segment(&[1, 2, 3], 1)].concat(),
     )
     .unwrap();
+
     let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
     assert_eq!((log.log_end_offset(), log.latest_epoch()), (4, Some(1)));
 }
@@ -151,6 +148,7 @@ fn one_batch_with_a_raised_offset_does_not_cover_the_next_segment() {
         let at = batch_bytes(bytes) + 7;
         bytes[at] = 3;
     });
+
     let log = open(dir.path(), &config(true), Checkpointed::NOTHING);
     assert_eq!(
         (damaged_offsets(&log), quarantined(&log)),
@@ -166,10 +164,9 @@ fn an_outdated_swap_file_does_not_replace_later_records() {
         segment(&[0, 1], 0),
     )
     .unwrap();
-    assert_eq!(
-        offsets(&open(dir.path(), &config(true), Checkpointed::NOTHING)),
-        [1, 3, 5, 6]
-    );
+
+    let log = open(dir.path(), &config(true), Checkpointed::NOTHING);
+    assert_eq!(offsets(&log), [1, 3, 5, 6]);
 }
 
 #[test]
@@ -216,6 +213,7 @@ fn only_the_truncation_of_committed_records_keeps_a_copy() {
     produce(&bench.log, batch_of(0, &["uncommitted"]), 0).unwrap();
     bench.log.truncate_to(60).unwrap();
     assert_eq!(quarantined(&bench.log), []);
+
     let size_bytes = bench.log.size_bytes();
     bench.log.truncate_to(bases[0] + 2).unwrap();
     let kept = quarantined(&bench.log)
@@ -228,8 +226,10 @@ fn only_the_truncation_of_committed_records_keeps_a_copy() {
 fn a_segment_from_before_a_reconciliation_can_be_restored() {
     let dir = directory(&[(0, &[0, 1, 2])]);
     let log = open(dir.path(), &config(true), Checkpointed::NOTHING);
+
     log.reconcile([2, i64::MAX].into_iter(), 0).unwrap();
     assert_eq!(offsets(&log), [2]);
+
     log.close().unwrap();
     fs::copy(
         &log.disk().quarantined_files()[0].path,
@@ -237,6 +237,7 @@ fn a_segment_from_before_a_reconciliation_can_be_restored() {
     )
     .unwrap();
     fs::remove_file(dir.path().join(FileKind::OffsetIndex.file_name(0))).unwrap();
+
     let known = Checkpointed {
         clean_shutdown: true,
         ..synced_to(3)
@@ -265,10 +266,12 @@ fn the_quarantine_is_limited_by_size_and_age_and_yields_on_a_full_disk() {
         retention_ms: 60_000,
         retention_bytes: 2 * size_bytes,
     };
+
     add(3);
     let all = disk.quarantined_files();
     disk.limit_quarantine(limits, all[0].added_ms).unwrap();
     assert_eq!(disk.quarantined_files()[..], all[1..]);
+
     disk.limit_quarantine(limits, all[2].added_ms + 60_001)
         .unwrap();
     assert!(!bench.file(DIR_NAME).exists());
@@ -287,8 +290,10 @@ fn a_segment_that_is_removed_from_a_running_log_is_damage() {
         let (mut bench, bases) = written();
         bench.log.release();
         remove_segment(&bench, bases[index]);
+
         assert_eq!(read_up_to_damage(&bench.log, 0), bases[index]);
         assert_eq!(bench.append(99, &["new"]).first_offset, 60);
+
         for restart in [Bench::restart_after_kill, Bench::restart_cleanly] {
             let end = bases.get(index + 1).copied().unwrap_or(60);
             assert_eq!(damaged_offsets(&bench.log), [(bases[index], end)]);
@@ -307,6 +312,7 @@ fn a_gap_between_the_segments_of_a_tiered_log_is_skipped_only_if_remote_storage_
             Checkpointed::NOTHING,
         )
         .unwrap();
+
         let read = |offset| {
             log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd))
                 .map(|read| read.first_offset)
@@ -340,6 +346,7 @@ fn a_log_start_offset_in_a_gap_does_not_count_as_a_remote_copy() {
         ..Checkpointed::NOTHING
     };
     let log = try_open(Disk::new(dir.path()), &super::tiering::tiered(), known).unwrap();
+
     log.delete_records_before(3).unwrap();
     log.set_tiered_end(3, log.truncations());
     log.compare_gaps_with_remote(0).unwrap();
@@ -359,16 +366,17 @@ fn an_append_does_not_hide_that_the_active_segment_is_missing() {
     bench.append(0, &["first"]);
     bench.log.release();
     remove_segment(&bench, 0);
+
     assert!(produce(&bench.log, batch_of(0, &["second"]), 0).is_err());
-    assert!(
-        bench.log.replace_missing_files().unwrap() && bench.log.missing_segment() == Some(0..1)
-    );
+    assert!(bench.log.replace_missing_files().unwrap());
+    assert_eq!(bench.log.missing_segment(), Some(0..1));
 }
 
 #[test]
 fn a_removed_file_that_is_still_open_is_written_again() {
     let (mut bench, bases) = written();
     bases.iter().for_each(|base| remove_segment(&bench, *base));
+
     assert!(bench.log.replace_missing_open_files().unwrap());
     bench.append(99, &["new"]);
     bench.restart_after_kill();
@@ -382,6 +390,7 @@ fn removed_indexes_hide_no_records() {
     for kind in [FileKind::OffsetIndex, FileKind::TimeIndex] {
         fs::remove_file(bench.file(&kind.file_name(bases[1]))).unwrap();
     }
+
     assert_eq!(offsets(&bench.log).len(), 60);
     assert_eq!(bench.log.segments_to_repair().len(), 1);
 }
@@ -428,9 +437,11 @@ fn all_segments_of_a_truncation_that_have_returned_are_removed() {
             (&[4], 5),
             (&[6, 7], 3),
         ]);
+
         let faults = FailFrom::crash_after(crash_after);
         let disk = Disk::with_faults(dir.path(), faults.clone());
         drop(try_open(disk, &config(false), Checkpointed::NOTHING));
+
         let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
         assert_eq!(offsets(&log), [0, 1, 2, 3, 4], "{crash_after}");
         assert!(quarantined(&log).contains(&("overlap".to_owned(), segment(&[6, 7], 3))));
@@ -457,6 +468,7 @@ fn a_damaged_header_in_a_covered_segment_hides_no_later_batch() {
         let at = 2 * batch_bytes(bytes);
         bytes[at..at + 20].fill(0);
     });
+
     let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
     assert_eq!(
         (offsets(&log), log.suspected_gaps()),
@@ -473,12 +485,9 @@ fn overlapping_segments_are_loaded_on_a_full_disk() {
         }
         _ => Ok(()),
     });
-    let log = try_open(
-        Disk::with_faults(dir.path(), faults),
-        &config(false),
-        Checkpointed::NOTHING,
-    )
-    .unwrap();
+
+    let disk = Disk::with_faults(dir.path(), faults);
+    let log = try_open(disk, &config(false), Checkpointed::NOTHING).unwrap();
     assert_eq!(
         (offsets(&log), log.suspected_gaps()),
         (vec![0, 1, 2, 3, 6], Some(4..=4))
@@ -492,6 +501,7 @@ fn startup_examines_only_a_changed_list_of_segments() {
     assert_eq!(log.segments_hash(), None);
     log.clear_suspected_gaps(&(2..=2));
     log.close().unwrap();
+
     let known = Checkpointed {
         clean_shutdown: true,
         segments_hash: log.segments_hash(),
@@ -501,6 +511,7 @@ fn startup_examines_only_a_changed_list_of_segments() {
         open(dir.path(), &config(false), known).suspected_gaps(),
         None
     );
+
     fs::write(
         dir.path().join(FileKind::Log.file_name(1)),
         segment(&[1], 0),
@@ -516,9 +527,11 @@ fn startup_examines_only_a_changed_list_of_segments() {
 fn the_truncation_of_records_from_before_startup_keeps_a_copy() {
     let dir = directory(&[(0, &[0, 1, 2, 3])]);
     let log = open(dir.path(), &config(false), Checkpointed::NOTHING);
+
     log.truncate_to(2).unwrap();
     produce(&log, batch_of(0, &["uncommitted"]), 0).unwrap();
     log.truncate_to(2).unwrap();
+
     assert_eq!(
         quarantined(&log),
         [("truncation".to_owned(), segment(&[2, 3], 0))]
@@ -548,6 +561,7 @@ fn the_partition_that_uses_the_most_space_is_evicted_first() {
         retention_ms: 1,
         retention_bytes: 20,
     };
+
     let all = disk.quarantined_files();
     disk.limit_quarantine(limits, 0).unwrap();
     assert_eq!(**disk.quarantined_files(), [all[0].clone(), all[3].clone()]);
@@ -561,6 +575,7 @@ fn a_failed_write_check_evicts_only_as_many_files_as_it_needs() {
         _ => Ok(()),
     });
     let bench = Bench::with_faults(small(), faults);
+
     fill_quarantine(&bench, &[0, 0, 0]);
     bench.log.check_writable(1).unwrap();
     assert_eq!(bench.log.disk().quarantined_files().len(), 2);
@@ -569,6 +584,7 @@ fn a_failed_write_check_evicts_only_as_many_files_as_it_needs() {
 #[test]
 fn a_failed_exchange_leaves_no_link_to_the_segment() {
     let dir = directory(&[(0, &[0, 1, 2])]);
+
     // The first sync after the link belongs to the quarantine, and the second one to the exchange.
     let syncs = AtomicU64::new(0);
     let faults = faults(move |op, path| {
@@ -578,12 +594,10 @@ fn a_failed_exchange_leaves_no_link_to_the_segment() {
         }
         Ok(())
     });
-    let log = try_open(
-        Disk::with_faults(dir.path(), faults),
-        &config(true),
-        Checkpointed::NOTHING,
-    )
-    .unwrap();
+
+    let disk = Disk::with_faults(dir.path(), faults);
+    let log = try_open(disk, &config(true), Checkpointed::NOTHING).unwrap();
+
     log.reconcile([2, i64::MAX].into_iter(), 0).unwrap_err();
     assert_eq!((offsets(&log), quarantined(&log)), (vec![0, 1, 2], vec![]));
 }
@@ -598,9 +612,11 @@ fn retention_searches_for_missing_files_only_if_the_directory_has_changed() {
             .set_modified(time)
             .unwrap();
     };
+
     bench.log.release();
     date(1);
     bench.log.apply_retention(0).unwrap();
+
     bench.log.release();
     remove_segment(&bench, bases[2]);
     for (seconds, expected) in [(1, None), (2, Some(bases[2]..bases[3]))] {

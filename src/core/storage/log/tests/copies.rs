@@ -39,14 +39,14 @@ fn copy(log: &Log, max_bytes: usize) -> (Vec<i64>, bool) {
             read => read.unwrap().slice,
         };
         let Some(slice) = slice else { break false };
+
         let bytes = bytes_of(&slice);
         copy.log.append_as_follower(&bytes, 0, 0).unwrap();
     };
+
     let records = read_from(&copy.log, 0, 1000, ReadBound::LogEnd);
-    (
-        records.into_iter().map(|(offset, _)| offset).collect(),
-        is_damaged,
-    )
+    let offsets = records.into_iter().map(|(offset, _)| offset).collect();
+    (offsets, is_damaged)
 }
 
 #[test]
@@ -57,6 +57,7 @@ fn a_misplaced_write_at_the_start_of_a_segment_is_not_an_offset_gap() {
         bytes.copy_within(3 * size..4 * size + 65, 0);
         bytes[2 * size..5 * size].fill(0);
     });
+
     bench.log.rescan(bases[1]).unwrap();
     assert_eq!(bench.log.first_damaged_offset(), Some(bases[1]));
 }
@@ -72,6 +73,7 @@ fn a_misplaced_copy_does_not_hide_the_last_batch() {
             .concat();
         bytes[10..10 + copy.len()].copy_from_slice(&copy);
     });
+
     bench.log = open(bench.dir.path(), &bench.config, Checkpointed::NOTHING);
     assert_eq!(bench.log.log_end_offset(), 16);
 }
@@ -94,6 +96,7 @@ fn a_copy_stops_at_damage_in_any_field_of_any_batch() {
                 } else {
                     mutate(&bench, bases[segment], flip);
                 }
+
                 let damaged = bases[segment] + 2 * index as i64;
                 let case = format!("byte {byte} at offset {damaged}, restart: {restarts}");
                 assert_eq!(
@@ -112,11 +115,13 @@ fn a_copy_stops_at_damage_in_any_field_of_any_batch() {
 fn a_read_from_a_compacted_offset_does_not_skip_the_damaged_start_of_the_next_segment() {
     let mut bench = with_offsets(compacted(), (0..14).map(|index| index * 2));
     let second = bench.log.segments()[1].base_offset();
+
     bench.log.close().unwrap();
     mutate(&bench, second, |bytes| bytes[70] ^= 1);
     // The result of a compaction that has removed all batches but the first.
     mutate(&bench, 0, |bytes| bytes.truncate(batch_bytes(bytes)));
     bench.restart(Checkpointed::NOTHING);
+
     assert_eq!(copy(&bench.log, 1000), (vec![0, 1], true));
 }
 
@@ -132,6 +137,7 @@ fn a_misplaced_copy_below_the_recovery_point_is_damage() {
             let size = batch_bytes(bytes);
             bytes.copy_within(20 * size..23 * size + 40, 2 * size);
         });
+
         for _ in 0..2 {
             assert_eq!(copy(&bench.log, max_bytes), (vec![0, 1, 2, 3], true));
             assert_eq!(damaged_offsets(&bench.log), [(4, 12)]);
@@ -162,6 +168,7 @@ fn a_follower_appends_nothing_of_a_response_whose_offsets_are_out_of_order() {
 #[test]
 fn a_consumer_finds_a_header_that_is_damaged_while_the_process_runs() {
     let (bench, bases) = written();
+    // Byte 16 is the magic byte.
     mutate(&bench, bases[1], |bytes| bytes[16] = 9);
     assert_eq!(read_up_to_damage(&bench.log, 0), bases[1]);
 }
@@ -173,6 +180,7 @@ fn a_damaged_last_batch_keeps_its_offsets_after_a_clean_shutdown() {
     restart_with_damage(&mut bench, last, "log", |bytes| {
         bytes.truncate(bytes.len() - 10)
     });
+
     assert_eq!(bench.append(99, &["new"]).first_offset, 60);
     for restart in [Bench::restart_cleanly, Bench::restart_after_kill] {
         restart(&mut bench);
@@ -190,10 +198,12 @@ fn the_lost_end_of_a_compacted_segment_is_known_until_it_is_truncated() {
     let second = bench.log.segments()[1].base_offset();
     mutate(&bench, 0, |bytes| bytes.truncate(bytes.len() - 10));
     bench.restart(Checkpointed::NOTHING);
+
     for restart in [Bench::restart_after_kill, Bench::restart_cleanly] {
         restart(&mut bench);
         assert_eq!(damaged_offsets(&bench.log), [(second - 2, second)]);
     }
+
     bench.log.truncate_to(second - 2).unwrap();
     assert!(!bench.file("damaged-segments").exists());
 }
@@ -203,6 +213,7 @@ fn a_mark_does_not_apply_to_a_segment_that_apache_kafka_has_replaced() {
     let mut bench = with_offsets(compacted(), (0..20).map(|index| index * 2));
     let path = bench.file("00000000000000000000.log");
     let intact = std::fs::read(&path).unwrap();
+
     mutate(&bench, 0, |bytes| bytes.truncate(bytes.len() - 10));
     bench.restart(Checkpointed::NOTHING);
     bench.log.close().unwrap();
@@ -222,6 +233,7 @@ fn a_search_by_timestamp_does_not_skip_a_damaged_batch() {
         bytes[at] ^= 1;
     });
     assert_eq!(read_up_to_damage(&bench.log, 0), 4);
+
     let offset_at = |timestamp| {
         bench
             .log
@@ -251,6 +263,7 @@ fn a_transaction_stays_aborted_if_its_marker_is_damaged() {
     let (mut bench, marker) = with_transactions();
     let aborted = bench.log.aborted_transactions(0, 5).unwrap();
     assert_eq!(aborted.len(), 1);
+
     mutate(&bench, 0, |bytes| bytes[marker + 30] ^= 1);
     bench.restart_after_kill();
     assert_eq!(bench.log.aborted_transactions(0, 5).unwrap(), aborted);
@@ -261,6 +274,7 @@ fn a_transaction_is_unreadable_if_its_marker_and_its_index_entry_are_lost() {
     let (mut bench, marker) = with_transactions();
     mutate(&bench, 0, |bytes| bytes[marker + 30] ^= 1);
     std::fs::remove_file(bench.file(&format!("{:020}.txnindex", 0))).unwrap();
+
     for restart in [Bench::restart_after_kill, Bench::restart_cleanly] {
         restart(&mut bench);
         let read = |offset, bound| bench.log.read(&ReadOptions::new(offset, 1000, bound));
@@ -284,16 +298,19 @@ fn a_damaged_marker_does_not_reopen_its_transaction_after_a_clean_shutdown() {
     for timestamp in 0..10 {
         bench.append(timestamp, &["0123456789"]);
     }
+
     data(&bench, 1, 0, 0, &["aborted"], true).unwrap();
     end(&bench, 1, 1, EndTxn::Abort);
     let segment = Arc::clone(&bench.log.segments()[1]);
     let marker = 11;
     let marker_end = usize::try_from(segment.size_bytes()).unwrap();
     bench.append(10, &["later"]);
+
     restart_with_damage(&mut bench, segment.base_offset(), "log", |bytes| {
         bytes[marker_end - 1] ^= 1
     });
     assert_eq!(read_up_to_damage(&bench.log, 0), marker);
+
     bench.restart_cleanly();
     assert_eq!(bench.log.last_stable_offset(), 13);
     assert_eq!(bench.log.aborted_transactions(0, 13).unwrap().len(), 1);

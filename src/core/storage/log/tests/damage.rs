@@ -21,6 +21,7 @@ pub(super) fn written() -> (Bench, Vec<i64>) {
     (bench, bases)
 }
 
+/// Changes the `.log` file of the segment with this base offset.
 pub(super) fn mutate(bench: &Bench, base: i64, change: impl FnOnce(&mut Vec<u8>)) {
     change_file(&bench.file(&format!("{base:020}.log")), change);
 }
@@ -33,6 +34,7 @@ fn a_torn_tail_is_cut_off() {
         mutate(&bench, *bases.last().unwrap(), |bytes| {
             bytes.extend(&torn[..keep_more])
         });
+
         bench.restart(Checkpointed::NOTHING);
         assert_eq!(bench.log.log_end_offset(), 60);
         assert_eq!(read_from(&bench.log, 0, 500, ReadBound::LogEnd).len(), 60);
@@ -44,9 +46,10 @@ fn a_torn_tail_is_cut_off() {
 fn a_flipped_bit_costs_its_batch_and_no_other() {
     let (mut bench, bases) = written();
     let middle = bases[bases.len() / 2];
-    let size = 61 + 30;
+    let size = batch::HEADER_BYTES + 30;
     mutate(&bench, middle, |bytes| bytes[size + 70] ^= 1);
     bench.restart(Checkpointed::NOTHING);
+
     let range = bench.log.damaged_ranges()[0];
     assert_eq!(
         (range.first_offset, range.next_offset),
@@ -54,6 +57,7 @@ fn a_flipped_bit_costs_its_batch_and_no_other() {
     );
     assert_eq!(bench.log.log_end_offset(), 60);
     assert_eq!(read_up_to_damage(&bench.log, 0), middle + 2);
+
     for lost in [middle + 2, middle + 3] {
         let read = bench
             .log
@@ -62,6 +66,7 @@ fn a_flipped_bit_costs_its_batch_and_no_other() {
             matches!(read, Err(ReadError::Corrupt { next_offset, .. }) if next_offset == middle + 4)
         );
     }
+
     let behind = read_from(&bench.log, middle + 4, 500, ReadBound::LogEnd);
     assert_eq!(behind.len() as i64, 60 - (middle + 4));
 }
@@ -70,6 +75,7 @@ fn a_flipped_bit_costs_its_batch_and_no_other() {
 fn later_segments_survive_a_lost_end_of_an_earlier_one() {
     let (mut bench, bases) = written();
     mutate(&bench, bases[1], |bytes| bytes.truncate(bytes.len() - 10));
+
     bench.restart(Checkpointed::NOTHING);
     let range = bench.log.damaged_ranges()[0];
     assert_eq!(
@@ -90,6 +96,7 @@ fn later_segments_without_a_batch_go_with_the_tail() {
     let before = bases[bases.len() - 2];
     mutate(&bench, before, |bytes| bytes.truncate(bytes.len() - 10));
     mutate(&bench, last, |bytes| bytes.fill(0));
+
     bench.restart(Checkpointed::NOTHING);
     assert_eq!(bench.log.log_end_offset(), last - 2);
     assert_eq!(bench.log.segments().last().unwrap().base_offset(), before);
@@ -108,6 +115,7 @@ fn empty_segments_after_a_lost_end_are_removed() {
         bytes.truncate(size);
     });
     mutate(&bench, last, Vec::clear);
+
     bench.restart(Checkpointed::NOTHING);
     assert_eq!(
         (bench.log.damaged_ranges().len(), bench.log.log_end_offset()),
@@ -121,6 +129,7 @@ fn empty_segments_after_a_lost_end_are_removed() {
 fn lost_indexes_are_built_again_as_they_were() {
     let (mut bench, bases) = written();
     bench.log.close().unwrap();
+
     let read_all = |bench: &Bench| -> Vec<Vec<u8>> {
         let names = bases
             .iter()
@@ -130,6 +139,7 @@ fn lost_indexes_are_built_again_as_they_were() {
             .collect()
     };
     let before = read_all(&bench);
+
     for base in &bases {
         std::fs::remove_file(bench.file(&format!("{base:020}.index"))).unwrap();
     }
@@ -138,6 +148,7 @@ fn lost_indexes_are_built_again_as_they_were() {
         ..bench.known()
     };
     bench.restart(known);
+
     assert_eq!(read_all(&bench), before);
 }
 
@@ -154,6 +165,7 @@ fn a_small_log_gets_its_indexes_from_the_clean_stop_and_not_from_the_recovery() 
     bench.append(7, &["a"]);
     bench.restart(Checkpointed::NOTHING);
     assert_eq!(indexes_at_zero(&bench), [None, None]);
+
     bench.log.close().unwrap();
     let [offsets, times] = indexes_at_zero(&bench);
     assert_eq!(
@@ -168,6 +180,7 @@ fn indexes_are_complete_when_a_killed_broker_had_written_nothing_and_writes_noth
     bench.append(7, &["a"]);
     bench.log.close().unwrap();
     let before = indexes_at_zero(&bench);
+
     bench.restart_after_kill();
     bench.log.close().unwrap();
     assert_eq!(indexes_at_zero(&bench), before);
@@ -188,19 +201,16 @@ fn invalid_indexes_are_rebuilt_after_a_clean_stop() {
     ];
     for lie in lies {
         let (mut bench, _) = written();
-        while bench
-            .log
-            .segments
-            .active()
-            .unwrap()
-            .offset_index()
-            .last()
-            .unwrap()
-            .position
-            == 0
-        {
+
+        // Append until the offset index of the active segment has an entry.
+        let last_indexed_position = || {
+            let active = bench.log.segments.active().unwrap();
+            active.offset_index().last().unwrap().position
+        };
+        while last_indexed_position() == 0 {
             bench.append(31, &["0123456789"]);
         }
+
         let end = bench.log.log_end_offset();
         let active = bench.log.segments.active().unwrap().base_offset();
         let mut good = Vec::new();
@@ -208,6 +218,7 @@ fn invalid_indexes_are_rebuilt_after_a_clean_stop() {
             good.clone_from(bytes);
             lie(bytes);
         });
+
         let path = bench.file(&format!("{active:020}.index"));
         assert_eq!(bench.log.log_end_offset(), end);
         assert_eq!(
@@ -222,6 +233,7 @@ fn invalid_indexes_are_rebuilt_after_a_clean_stop() {
 fn below_the_recovery_point_nothing_is_read() {
     let (mut bench, bases) = written();
     mutate(&bench, 0, |bytes| bytes[80] ^= 1);
+
     let known = Checkpointed {
         recovery_point: 60,
         ..bench.known()
@@ -237,10 +249,12 @@ fn failed_writes_take_the_directory_offline() {
     let faults = Arc::new(Exhausted::default());
     let Bench { log, dir: _dir, .. } = Bench::with_faults(small(), faults.clone());
     faults.set(crate::disk::DiskOp::Write, nix::errno::Errno::EIO);
+
     for _ in 0..2 {
         let append = produce(&log, batch_of(0, &["x"]), 0);
         assert!(matches!(append, Err(AppendError::Storage(_))));
     }
+
     assert!(log.is_offline());
     assert_eq!(log.log_end_offset(), 0);
     assert!(log.flush().is_ok(), "there is nothing to flush");
@@ -270,6 +284,7 @@ fn complete_files_are_not_rewritten_after_a_kill() {
     // The first recovery writes the index entries that were only in memory. Later recoveries must
     // not change any file.
     bench.restart(Checkpointed::NOTHING);
+
     let files = || {
         let entries = std::fs::read_dir(bench.dir.path())
             .unwrap()
@@ -285,6 +300,7 @@ fn complete_files_are_not_rewritten_after_a_kill() {
     };
     let before = files();
     assert!(before.len() > 2 * bases.len());
+
     let again = open(bench.dir.path(), &bench.config, Checkpointed::NOTHING);
     assert_eq!(again.log_end_offset(), 60);
     assert_eq!(files(), before);
@@ -298,6 +314,7 @@ fn recovery_does_not_read_a_synced_segment_before_a_producer_snapshot() {
     };
     bench.log.flush().unwrap();
     assert!(bench.file(&format!("{last:020}.snapshot")).exists());
+
     mutate(&bench, synced, |bytes| bytes.fill(0xa2));
     let known = synced_to(last);
     bench.restart(known);

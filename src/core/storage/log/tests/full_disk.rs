@@ -12,15 +12,12 @@ fn filled() -> (Bench, Arc<Exhausted>) {
     let disk = Arc::new(Exhausted::default());
     let bench = Bench::with_faults(small(), disk.clone());
     for n in 0..40 {
-        produce(
-            &bench.log,
-            batch_of(n, &["0123456789", "b"]),
-            (n / 7) as i32,
-        )
-        .unwrap();
+        let batch = batch_of(n, &["0123456789", "b"]);
+        produce(&bench.log, batch, (n / 7) as i32).unwrap();
     }
     bench.log.raise_high_watermark(80);
     bench.log.flush().unwrap();
+
     disk.set(DiskOp::Write, Errno::ENOSPC);
     (bench, disk)
 }
@@ -29,6 +26,7 @@ fn filled() -> (Bench, Arc<Exhausted>) {
 fn retention_frees_space_on_a_full_disk() {
     let (Bench { log, dir, .. }, disk) = filled();
     let retention_ms = small().retention_ms;
+
     // At the first time, only the older segments exceed the retention time; at the second, all of
     // them do.
     for (now_ms, kept_from) in [(20 + retention_ms, 20), (1000 + retention_ms, 80)] {
@@ -39,10 +37,12 @@ fn retention_frees_space_on_a_full_disk() {
         assert_eq!(segments[0].base_offset(), start);
     }
     assert_eq!((log.size_bytes(), log.is_offline()), (0, false));
+
     disk.clear();
     let batch = batch_of(0, &["there is room again"]);
     let appended = produce(&log, batch, 6).unwrap();
     assert_eq!(appended.first_offset, 80);
+
     drop(log);
     let log = open(dir.path(), &Arc::new(small()), Checkpointed::NOTHING);
     // Retention could not write the leader epochs, so the repair must confirm that the records were
@@ -64,16 +64,15 @@ fn batches_behind_a_failed_write_get_a_storage_error_instead_of_a_sequence_error
     let disk = Arc::new(Exhausted::default());
     let bench = Bench::with_faults(small(), disk.clone());
     let append = |sequence, now_ms| {
-        produce(
-            &bench.log,
-            built(idempotent(1, 0, sequence), now_ms, &["a"]),
-            0,
-        )
+        let batch = built(idempotent(1, 0, sequence), now_ms, &["a"]);
+        produce(&bench.log, batch, 0)
     };
+
     // The producer is unknown at first.
     for sequence in [0, 1] {
         disk.set(DiskOp::Write, Errno::ENOSPC);
         assert!(matches!(append(sequence, 0), Err(AppendError::Storage(_))));
+
         disk.clear();
         assert!(matches!(
             append(sequence + 1, 30_000),
@@ -84,6 +83,7 @@ fn batches_behind_a_failed_write_get_a_storage_error_instead_of_a_sequence_error
             i64::from(sequence)
         );
     }
+
     assert!(matches!(
         append(7, 60_000),
         Err(AppendError::OutOfOrderSequence(_))
@@ -110,8 +110,10 @@ fn a_follower_reports_the_batches_that_it_appended_before_the_disk_was_full() {
     };
     let Bench { log, dir: _dir, .. } = Bench::with_faults(config, disk.only_writes());
     let batches = [replicated(0, 0, &["a"]), replicated(1, 1, &["b"])];
+
     let appended = log.append_as_follower(&batches.concat(), 1, 0).unwrap();
     assert_eq!((appended.last_offset, appended.flush_due), (0, true));
+
     assert!(log.append_as_follower(&batches[1], 1, 0).is_err());
     assert_eq!(log.log_end_offset(), 1);
 }

@@ -28,6 +28,7 @@ pub(super) fn config() -> LogConfig {
     }
 }
 
+/// Copies the golden files whose names are `wanted` to a temporary directory.
 pub(super) fn copy(wanted: impl Fn(&str) -> bool) -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     for (name, bytes) in files(&golden()).iter().filter(|(name, _)| wanted(name)) {
@@ -43,8 +44,10 @@ fn assert_is_kafkas(dir: &Path) {
     expected.remove("partition.metadata");
     let mut found = files(dir);
     found.remove("partition.metadata");
+
     let names = |files: &BTreeMap<String, Vec<u8>>| files.keys().cloned().collect::<Vec<_>>();
     assert_eq!(names(&found), names(&expected));
+
     for (name, bytes) in expected {
         if name.ends_with(".snapshot") {
             assert_eq!(producers(&found[&name]), producers(&bytes), "{name}");
@@ -70,9 +73,11 @@ fn trusted_files_stay_as_they_are() {
         high_watermark: 202,
         ..Checkpointed::NOTHING
     };
+
     let log = open(dir.path(), &Arc::new(config()), known);
     assert_eq!((log.log_end_offset(), log.last_stable_offset()), (202, 201));
     assert_eq!(log.active_producers().len(), 17);
+
     log.close().unwrap();
     assert_is_kafkas(dir.path());
 }
@@ -82,10 +87,12 @@ fn everything_but_the_batches_is_built_again() {
     let dir = copy(|name| name.ends_with(".log"));
     let log = open(dir.path(), &Arc::new(config()), Checkpointed::NOTHING);
     log.raise_high_watermark(202);
+
     let read = log
         .read(&ReadOptions::new(0, 1 << 20, ReadBound::LastStable))
         .unwrap();
     assert_eq!(read.aborted.unwrap().len(), 1);
+
     log.close().unwrap();
     assert_is_kafkas(dir.path());
 }
@@ -94,6 +101,7 @@ fn everything_but_the_batches_is_built_again() {
 fn the_same_batches_make_the_same_files() {
     let dir = tempfile::tempdir().unwrap();
     let log = open(dir.path(), &Arc::new(config()), Checkpointed::NOTHING);
+
     for (name, bytes) in files(&golden()) {
         if name.ends_with(".log") {
             log.append_as_follower(&bytes, 0, 0).unwrap();
@@ -101,6 +109,7 @@ fn the_same_batches_make_the_same_files() {
     }
     log.raise_high_watermark(202);
     log.close().unwrap();
+
     assert_is_kafkas(dir.path());
 }
 
@@ -110,12 +119,14 @@ fn batches_that_share_a_write_roll_segments_like_separate_ones() {
         .into_iter()
         .filter(|(name, _)| name.ends_with(".log"));
     let all: Vec<u8> = segments.flat_map(|(_, bytes)| bytes).collect();
+
     let mut separate = Vec::new();
     let mut rest = all.as_slice();
     while !rest.is_empty() {
         let size_bytes = batch::BatchHeader::parse(rest).unwrap().size_bytes();
         separate.push(rest.split_off(..size_bytes).unwrap());
     }
+
     let limits: [fn(&mut LogConfig); 3] = [
         |config| config.segment_bytes = 1500,
         |config| (config.segment_index_bytes, config.index_interval_bytes) = (60, 1),
@@ -126,13 +137,16 @@ fn batches_that_share_a_write_roll_segments_like_separate_ones() {
             let mut config = config();
             limit(&mut config);
             let bench = Bench::new(config);
+
             for bytes in appends {
                 bench.log.append_as_follower(bytes, 0, 0).unwrap();
             }
+
             bench.log.close().unwrap();
             assert!(bench.log.segments().len() > 3);
             files(bench.dir.path())
         };
+
         assert_eq!(written(&[&all]), written(&separate));
     }
 }

@@ -37,6 +37,7 @@ fn mutate(path: &Path, mutation: &Mutation) {
     let Ok(mut bytes) = std::fs::read(path) else {
         return;
     };
+
     match mutation {
         Mutation::Remove => return std::fs::remove_file(path).unwrap(),
         Mutation::Empty => bytes.clear(),
@@ -54,6 +55,7 @@ fn mutate(path: &Path, mutation: &Mutation) {
         }
         Mutation::Cut { at } => bytes.truncate(at.index(bytes.len())),
     }
+
     std::fs::write(path, bytes).unwrap();
 }
 
@@ -73,6 +75,7 @@ fn exercise(log: &Log) {
             Err(_) => break,
         }
     }
+
     let _ = log.offset_for_timestamp(1_795_266_205_000, Blocking::Allowed);
     let _ = log.max_timestamp_offset(Blocking::Allowed);
     let _ = log.aborted_transactions(0, i64::MAX);
@@ -80,9 +83,12 @@ fn exercise(log: &Log) {
     let _ = log.end_offset_for_epoch(0);
 }
 
+/// Checks the checksums of the complete batches in `slice`. Returns their last offset, or -1 if
+/// there are none.
 fn last_offset_of(slice: &ottla_base::FileSlice) -> i64 {
     let mut bytes = vec![0; slice.len];
     let _ = slice.file.read_exact_at(&mut bytes, slice.position);
+
     let mut rest = &bytes[..];
     let mut last = -1;
     while let Ok(batch) = AnyBatch::parse(rest)
@@ -108,9 +114,11 @@ proptest! {
         for (which, mutation) in &mutations {
             mutate(&names[which.index(names.len())], mutation);
         }
+
         let known = Checkpointed { clean_shutdown, high_watermark: 202, ..Checkpointed::NOTHING };
         if let Ok(log) = try_open(Disk::new(dir.path()), &Arc::new(golden::config()), known) {
             exercise(&log);
+
             let batch = batch_of(0, &["goes on"]);
             if let Ok(info) = produce(&log, batch, 1) {
                 log.raise_high_watermark(info.last_offset + 1);
@@ -118,6 +126,7 @@ proptest! {
                 let read = log.read(&options).unwrap();
                 prop_assert_eq!(read.first_offset, info.first_offset);
             }
+
             let _ = log.apply_retention(i64::MAX / 2);
             log.close().unwrap();
         }

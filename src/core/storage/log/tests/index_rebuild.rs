@@ -38,7 +38,7 @@ fn remove(dir: &Path, suffix: &str) {
     }
 }
 
-/// What a log answers from its indexes and its leader epochs.
+/// The results that a log reads from its indexes and its leader epochs.
 #[derive(Debug, PartialEq)]
 struct Indexed {
     aborts: Vec<AbortedTxn>,
@@ -65,6 +65,7 @@ fn closed_log() -> (Arc<Twin>, tempfile::TempDir, Checkpointed, Indexed) {
     let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
     live(&log).unwrap();
     log.close().unwrap();
+
     let known = synced_to(log.log_end_offset());
     let expected = indexed(&log);
     assert!(expected.aborts.len() > 5 && expected.largest_timestamps.len() > 5);
@@ -82,8 +83,10 @@ fn a_crash_at_any_disk_operation_of_a_rebuild_loses_no_index_entry() {
         for operations in (0..).step_by(campaign_size(5, 1)) {
             let dir = disk.remains(original.path(), 0);
             apply(dir.path());
+
             let faults = FailFrom::crash_after(operations);
             let is_complete = open_with(dir.path(), faults, known).is_ok();
+
             assert_eq!(
                 reopened(dir.path(), known),
                 expected,
@@ -106,7 +109,9 @@ fn a_power_failure_after_a_rebuild_loses_no_index_entry() {
         for path in files(dir.path(), "") {
             disk.before(DiskOp::Sync, &path).unwrap();
         }
+
         let _log = open_with(dir.path(), disk.clone(), known).unwrap();
+
         // A journal commit makes names and truncations durable, but not the data that was written
         // since.
         disk.before(DiskOp::SyncDir, dir.path()).unwrap();
@@ -122,21 +127,22 @@ fn a_truncated_abort_does_not_return_after_a_power_failure() {
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(Twin::default());
     let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
+
     data(&log, 1, 0, 0).unwrap();
     end(&log, 1, 1, EndTxn::Abort).unwrap();
     log.segments.active().unwrap().sync(true).unwrap();
+
     log.truncate_to(2).unwrap();
     end(&log, 1, 1, EndTxn::Commit).unwrap();
     log.close().unwrap();
+
     let known = Checkpointed {
         clean_shutdown: true,
         recovery_point: log.log_end_offset(),
         ..Checkpointed::NOTHING
     };
-    assert_eq!(
-        reopened(disk.remains(dir.path(), 0).path(), known).aborts,
-        []
-    );
+    let remains = disk.remains(dir.path(), 0);
+    assert_eq!(reopened(remains.path(), known).aborts, []);
 }
 
 /// The last segment is recovered after a crash even if it was synced. A clean shutdown then finds
@@ -146,20 +152,21 @@ fn a_rebuild_of_a_synced_last_segment_survives_a_power_failure_after_a_clean_shu
     let dir = tempfile::tempdir().unwrap();
     let disk = Arc::new(Twin::default());
     let log = open_with(dir.path(), disk.clone(), Checkpointed::NOTHING).unwrap();
+
     data(&log, 1, 0, 0).unwrap();
     end(&log, 1, 1, EndTxn::Abort).unwrap();
     log.close().unwrap();
     let expected = indexed(&log);
+
     let mut known = synced_to(log.log_end_offset());
     std::fs::write(&files(dir.path(), ".txnindex")[0], [0; 5]).unwrap();
     open_with(dir.path(), disk.clone(), known)
         .unwrap()
         .close()
         .unwrap();
+
     disk.before(DiskOp::SyncDir, dir.path()).unwrap();
     known.clean_shutdown = true;
-    assert_eq!(
-        reopened(disk.remains(dir.path(), 0).path(), known),
-        expected
-    );
+    let remains = disk.remains(dir.path(), 0);
+    assert_eq!(reopened(remains.path(), known), expected);
 }

@@ -33,6 +33,7 @@ fn a_log_that_is_idle_has_its_entries_in_its_files() {
     let bench = gathering();
     append(&bench, 0..10);
     assert_eq!(files(&bench), [vec![], vec![]]);
+
     let entries = || {
         let active = bench.log.segments.active().unwrap();
         [
@@ -42,16 +43,19 @@ fn a_log_that_is_idle_has_its_entries_in_its_files() {
     };
     let expected = entries();
     assert!(expected.iter().all(|bytes| *bytes > 0));
+
     bench.log.release();
     assert_eq!(
         files(&bench),
         [vec![], vec![]],
         "a release waits for no disk"
     );
+
     // The segment was used since the last check for inactive segments, so the first call keeps its
     // files open.
     bench.log.close_unused_files().unwrap();
     assert_eq!(files(&bench), [vec![], vec![]]);
+
     bench.log.close_unused_files().unwrap();
     assert_eq!(files(&bench).map(|bytes| bytes.len() as u64), expected);
     assert_eq!(entries(), expected);
@@ -78,6 +82,7 @@ fn clean_stops_write_the_same_indexes() {
     bench.log.raise_high_watermark(90);
     append(&bench, 90..100);
     bench.restart_cleanly();
+
     assert_eq!(files(&bench), straight);
 }
 
@@ -85,11 +90,13 @@ fn clean_stops_write_the_same_indexes() {
 fn a_closed_log_writes_nothing_when_it_is_idle() {
     let bench = gathering();
     append(&bench, 0..10);
+
     bench.log.close_for_appends();
     bench.log.release();
     for name in [OFFSETS, TIMES] {
         std::fs::remove_file(bench.file(name)).unwrap();
     }
+
     bench.log.close_unused_files().unwrap();
     bench.log.close_unused_files().unwrap();
     assert!(!bench.file(OFFSETS).exists() && !bench.file(TIMES).exists());
@@ -116,11 +123,14 @@ fn times_in_any_order_are_found_as_a_walk_finds_them() {
                 .wrapping_add(1);
             (state >> 33) % bound
         };
+
         let mut bench = Bench::new(LogConfig {
             segment_bytes: 30_000 << (seed % 3),
             index_interval_bytes: 400,
             ..small()
         });
+
+        // The timestamp of each record and the base offset of its batch, by offset.
         let mut times = Vec::new();
         let mut bases = Vec::new();
         let mut now = 1_000;
@@ -129,6 +139,7 @@ fn times_in_any_order_are_found_as_a_walk_finds_them() {
             if below(9) == 0 {
                 now -= 5;
             }
+
             let mut builder = BatchBuilder::new(BatchOptions::default());
             let records_max = if below(10) < seed % 10 { 150 } else { 3 };
             let base = times.len();
@@ -138,9 +149,11 @@ fn times_in_any_order_are_found_as_a_walk_finds_them() {
                 times.push(time);
                 bases.push(base as i64);
             }
+
             let batch = ValidBatch::trusted(&builder.build()).unwrap();
             produce(&bench.log, batch, 0).unwrap();
         }
+
         for _ in 0..2 {
             for wanted in 990..=(now + 1).cast_signed() {
                 let expected = times.iter().position(|time| *time >= wanted);
@@ -153,6 +166,7 @@ fn times_in_any_order_are_found_as_a_walk_finds_them() {
                     "{seed} {wanted}"
                 );
             }
+
             for (offset, base) in bases.iter().enumerate() {
                 let found = look_up(|blocking| {
                     bench.log.read(&ReadOptions {
@@ -162,6 +176,7 @@ fn times_in_any_order_are_found_as_a_walk_finds_them() {
                 });
                 assert_eq!(found.first_offset, *base, "{seed} {offset}");
             }
+
             bench.restart_cleanly();
         }
     }
@@ -175,6 +190,7 @@ fn damage_to_an_open_segment_skips_no_records() {
     append(&bench, 0..10);
     bench.log.close_unused_files().unwrap();
     bench.log.close_unused_files().unwrap();
+
     let overwrite = |name, position, byte| {
         let file = std::fs::OpenOptions::new()
             .write(true)
@@ -186,10 +202,13 @@ fn damage_to_an_open_segment_skips_no_records() {
             .log
             .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd))
     };
+
     // The first two entries point to the offsets 2 and 3.
     overwrite(OFFSETS, 3, 1);
     overwrite(OFFSETS, 11, 1);
     assert_eq!(read(2).unwrap().first_offset, 2);
+
+    // Byte 7 of a batch is the last one of its base offset.
     let position = read(5).unwrap().slice.unwrap().position;
     overwrite("00000000000000000000.log", position + 7, 7);
     assert!(matches!(read(5), Err(ReadError::Corrupt { .. })));

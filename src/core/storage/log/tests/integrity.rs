@@ -13,6 +13,7 @@ pub(super) fn restart_with_damage(
 ) {
     bench.log.close().unwrap();
     change_file(&bench.file(&format!("{base:020}.{suffix}")), change);
+
     let known = Checkpointed {
         clean_shutdown: true,
         ..bench.known()
@@ -42,6 +43,7 @@ fn damaged_batches_below_the_recovery_point_are_not_served() {
             let at = 2 * batch_bytes(bytes) + byte;
             bytes[at] ^= 2;
         });
+
         let damaged = bases[1] + 4;
         assert_eq!(read_up_to_damage(&bench.log, 0), damaged, "byte {byte}");
         assert_eq!(damaged_offsets(&bench.log), [(damaged, damaged + 2)]);
@@ -57,8 +59,10 @@ fn the_lost_end_of_a_segment_is_an_error_until_it_is_truncated() {
         restart_with_damage(&mut bench, bases[1], "log", |bytes| {
             bytes.truncate(2 * batch_bytes(bytes) + partial_bytes)
         });
+
         assert_eq!(read_up_to_damage(&bench.log, 0), bases[1] + 4);
         assert_eq!(damaged_offsets(&bench.log), [(bases[1] + 4, bases[2])]);
+
         bench.log.truncate_to(bases[1] + 4).unwrap();
         bench.append(99, &["x"]);
         let all = read_from(&bench.log, 0, 1000, ReadBound::LogEnd);
@@ -72,10 +76,12 @@ fn the_lost_end_before_the_last_segment_is_known_after_a_clean_restart() {
     let [.., before, last] = bases[..] else {
         panic!()
     };
+
     restart_with_damage(&mut bench, before, "log", |bytes| {
         bytes.truncate(bytes.len() - 10)
     });
     assert_eq!(read_up_to_damage(&bench.log, 0), last - 2);
+
     bench.restart_cleanly();
     assert_eq!(damaged_offsets(&bench.log), [(last - 2, last)]);
 }
@@ -87,6 +93,7 @@ fn a_damaged_offset_in_the_last_batch_does_not_move_the_log_end() {
         let last = bytes.len() - batch_bytes(bytes);
         bytes[last + 5] ^= 1;
     });
+
     assert_eq!(bench.log.log_end_offset(), 60);
     assert_eq!(damaged_offsets(&bench.log), [(58, 60)]);
 }
@@ -98,15 +105,18 @@ fn damaged_offset_index_entries_hide_no_records() {
         |index| index[7] += 1,
         |index| index[5] = 1,
     ];
+
     for change in changes {
         let (mut bench, bases) = written();
         let path = bench.file(&format!("{:020}.index", bases[1]));
         let intact = std::fs::read(&path).unwrap();
         restart_with_damage(&mut bench, bases[1], "index", change);
+
         for offset in (bases[1]..bases[2]).rev() {
             let records = read_from(&bench.log, offset, 100, ReadBound::LastStable);
             assert_eq!(records.len() as i64, 60 - offset);
         }
+
         let [(offsets, Some(_))] = &bench.log.segments_to_repair()[..] else {
             panic!()
         };
@@ -131,6 +141,7 @@ fn indexes_that_are_truncated_while_they_are_mapped_are_rebuilt() {
             });
             (records, by_time.collect::<Vec<_>>())
         };
+
         let intact = look_up();
         std::fs::write(bench.file(&format!("{:020}.{suffix}", bases[1])), []).unwrap();
         assert_eq!(look_up(), intact);
@@ -149,10 +160,12 @@ fn a_damaged_time_index_does_not_expire_its_segment() {
         for second in 1..=20 {
             bench.append(second * 1000, &["0123456789", "b"]);
         }
+
         let newest_ms = bench.log.segments()[0]
             .newest_ms(Blocking::Allowed)
             .unwrap();
         restart_with_damage(&mut bench, 0, "timeindex", change);
+
         assert_eq!(bench.log.apply_retention(newest_ms + 100).unwrap(), 0);
         assert_eq!(bench.log.apply_retention(newest_ms + 101).unwrap(), 1);
     }
@@ -182,6 +195,7 @@ fn an_index_entry_may_be_below_the_offset_of_a_legacy_message() {
     restart_with_damage(&mut bench, 0, "log", |bytes| {
         *bytes = [4, 9].map(legacy_message).concat()
     });
+
     let entry = crate::offset_index::OffsetPosition {
         offset: 5,
         position: 26,
@@ -198,6 +212,7 @@ fn a_removed_segment_is_not_searched_for_damage() {
     let (mut bench, bases) = written();
     bench.restart_cleanly();
     let removed = Arc::clone(&bench.log.segments()[2]);
+
     bench.log.truncate_to(bases[1] + 2).unwrap();
     assert_eq!(bench.log.extent_of(&removed), None);
     bench.log.record_damaged_ranges(&removed, false).unwrap();
@@ -208,14 +223,17 @@ fn a_removed_segment_is_not_searched_for_damage() {
 fn legacy_messages_after_damage_are_not_truncated() {
     let (mut bench, bases) = written();
     let mut messages: Vec<u8> = (0..bases[1]).flat_map(legacy_message).collect();
+    // Damage the length of the second message. Each message has 26 bytes.
     messages[26 + 11] ^= 1;
     restart_with_damage(&mut bench, 0, "log", |bytes| bytes.clone_from(&messages));
+
     assert!(
         bench
             .log
             .read(&ReadOptions::new(1, 300, ReadBound::LogEnd))
             .is_err()
     );
+
     for _ in 0..2 {
         bench.restart_cleanly();
         assert_eq!(damaged_offsets(&bench.log), [(1, bases[1])]);
@@ -233,7 +251,9 @@ fn the_last_batch_survives_damage_in_the_previous_one() {
         let at = 28 * batch_bytes(bytes) + 70;
         bytes[at] ^= 1;
     });
+
     assert_eq!(read_up_to_damage(&bench.log, 0), 56);
+
     for restart in [Bench::restart_cleanly, Bench::restart_after_kill] {
         restart(&mut bench);
         assert_eq!(damaged_offsets(&bench.log), [(56, 58)]);
@@ -246,15 +266,18 @@ fn a_damaged_segment_keeps_its_index_and_is_marked_until_it_is_repaired() {
     let (mut bench, bases) = written();
     restart_with_damage(&mut bench, bases[1], "log", |bytes| bytes[70] ^= 1);
     assert_eq!(read_up_to_damage(&bench.log, 0), bases[1]);
+
     bench.log.close().unwrap();
     assert!(bench.file(&format!("{:020}.index", bases[1])).exists());
     let marker = bench.file("damaged-segments");
     let marks = std::fs::read_to_string(&marker).unwrap();
     assert_eq!(marks.lines().next(), Some(bases[1].to_string().as_str()));
+
     for _ in 0..2 {
         bench.restart_cleanly();
         assert_eq!(damaged_offsets(&bench.log), [(bases[1], bases[1] + 2)]);
     }
+
     bench.log.truncate_to(bases[1]).unwrap();
     bench.log.close().unwrap();
     assert!(!marker.exists());
@@ -266,10 +289,12 @@ fn only_unchecked_batches_need_a_blocking_thread() {
     bench.append(30, &["new"]);
     let check =
         |offset, max_bytes, blocking| bench.log.check_before_read(offset, max_bytes, blocking);
+
     check(30, 300, Blocking::Allowed).unwrap();
     for (offset, max_bytes) in [(30, 300), (32, 100), (60, 1000)] {
         check(offset, max_bytes, Blocking::Forbidden).unwrap();
     }
+
     for (offset, max_bytes) in [(0, 0), (30, 1000), (50, 1)] {
         let checked = check(offset, max_bytes, Blocking::Forbidden);
         assert!(
@@ -277,6 +302,7 @@ fn only_unchecked_batches_need_a_blocking_thread() {
             "{offset}"
         );
     }
+
     check(30, 1 << 20, Blocking::Allowed).unwrap();
     check(0, 15 * 91, Blocking::Allowed).unwrap();
     assert!(!bench.log.segments()[0].integrity().has_unchecked_batches());
@@ -288,21 +314,17 @@ fn the_number_of_checked_ranges_is_limited() {
     let segments = bench.log.segments();
     let integrity = segments[0].integrity();
     let ranges = (1..200).map(|index| index * 10..index * 10 + 5);
-    ranges
+    for range in ranges.clone() {
+        integrity.add_checked(range);
+    }
+
+    let remembered = ranges
         .clone()
-        .for_each(|range| integrity.add_checked(range));
-    assert_eq!(
-        ranges
-            .clone()
-            .filter(|range| integrity.is_checked(range.clone()))
-            .count(),
-        63
-    );
-    assert!(
-        ranges
-            .into_iter()
-            .all(|range| !integrity.is_checked(range.end..range.end + 1))
-    );
+        .filter(|range| integrity.is_checked(range.clone()));
+    assert_eq!(remembered.count(), 63);
+    for range in ranges {
+        assert!(!integrity.is_checked(range.end..range.end + 1));
+    }
 }
 
 #[test]
@@ -314,6 +336,7 @@ fn truncation_checks_the_segment_first() {
             let at = 3 * batch_bytes(bytes) + byte;
             bytes[at] ^= 1;
         });
+
         bench.log.truncate_to(10).unwrap();
         assert_eq!(damaged_offsets(&bench.log), [(6, 8)]);
         assert_eq!(read_from(&bench.log, 8, 300, ReadBound::LogEnd).len(), 2);

@@ -69,10 +69,12 @@ fn a_misplaced_copy_hides_no_intact_batch() {
             }
         }
     }
+
     assert_eq!(
         recover(&[0, 20, 22, 6, 8, 10].map(pair).concat()),
         (vec![(2, 6)], 12)
     );
+
     let at_start = [&pair(9), &pair(11)[..40], &intact].concat();
     assert_eq!(recover(&at_start), (vec![(0, 6)], 13));
 }
@@ -154,6 +156,7 @@ fn batches_in_a_damaged_batch_do_not_replace_the_start_of_the_segment() {
 fn a_lowered_offset_does_not_hide_the_batches_after_damage() {
     let mut damaged = pair(2);
     damaged[70] ^= 1;
+
     // The second batch with offset 4 should have offset 8.
     let bytes = [
         pair(0),
@@ -172,6 +175,7 @@ fn a_lowered_offset_does_not_hide_the_batches_after_damage() {
 fn batches_in_a_torn_tail_do_not_hide_the_batches_after_damage() {
     let mut torn = containing(8, &[pair(4), pair(6), pair(8)].concat());
     torn.truncate(torn.len() - 2);
+
     for preallocated in [&[][..], &[1; 4096]] {
         let bytes = [
             &pair(0)[..],
@@ -201,12 +205,15 @@ fn the_last_batch_survives_the_loss_of_several_batches() {
     for timestamp in 0..5 {
         bench.append(timestamp, &["0123456789", "b"]);
     }
+
     mutate(&bench, 0, |bytes| {
         let size = batch_bytes(bytes);
         bytes[size + 70..4 * size].fill(0);
     });
+
     bench.restart_after_kill();
     assert_eq!(bench.append(5, &["x"]).first_offset, 10);
+
     for restart in [Bench::restart_after_kill, Bench::restart_cleanly] {
         restart(&mut bench);
         assert_eq!(damaged_offsets(&bench.log), [(2, 8)]);
@@ -261,9 +268,11 @@ fn batches_in_the_records_of_a_damaged_batch_are_ignored() {
 fn a_checksum_that_matches_inside_a_record_does_not_end_a_torn_batch() {
     let mut outer = containing(2, &pair(3));
     outer.pop();
+
     let mut header = BatchHeader::parse(&outer).unwrap();
     header.crc = header.compute_crc(&outer[HEADER_BYTES..outer.len() - pair(3).len()]);
     outer[..HEADER_BYTES].copy_from_slice(&header.encode());
+
     assert_eq!(recover(&[pair(0), outer].concat()), (vec![], 2));
 }
 
@@ -288,6 +297,7 @@ pub(super) fn legacy_set(offsets: std::ops::Range<i64>) -> Vec<u8> {
 fn legacy_messages_survive_damage_in_an_earlier_one() {
     let mut damaged = legacy_message(1);
     damaged[20] ^= 1;
+
     for (later, end) in [
         (legacy_message(2), 3),
         ([2, 3].map(legacy_message).concat(), 4),
@@ -305,6 +315,7 @@ fn a_compressed_legacy_message_set_can_be_the_last_batch() {
         recover(&[legacy_set(0..3), last.clone()].concat()),
         (vec![], 6)
     );
+
     last[6] ^= 1;
     assert_eq!(recover(&[legacy_set(0..3), last].concat()), (vec![], 3));
 }

@@ -29,13 +29,20 @@ struct Transaction {
     kind: EndTxn,
 }
 
+/// Location of a batch on disk.
+struct BatchLocation {
+    /// Base offset of the segment.
+    segment: i64,
+    positions: Range<usize>,
+}
+
 /// A log whose batches have one offset each.
 struct History {
     bench: Bench,
     producers: [Producer; PRODUCERS],
     ended: Vec<Transaction>,
-    /// Base offset of the segment, and positions of each batch.
-    batches: Vec<(i64, Range<usize>)>,
+    /// Indexed by offset.
+    batches: Vec<BatchLocation>,
     /// Whether the repair has known the outcome of each transaction.
     were_synced: bool,
 }
@@ -63,7 +70,10 @@ impl History {
         let segments = log.segments();
         let active = segments.last().unwrap();
         let end = active.size_bytes() as usize;
-        self.batches.push((active.base_offset(), end - size..end));
+        self.batches.push(BatchLocation {
+            segment: active.base_offset(),
+            positions: end - size..end,
+        });
         info.first_offset
     }
 
@@ -110,16 +120,16 @@ impl History {
     /// Zeroes up to `len` batches of a segment, unless they are fewer than the open transactions.
     /// Returns their offsets.
     fn punch(&self, start: usize, len: usize) -> Option<Range<i64>> {
-        let base = self.batches[start].0;
+        let base = self.batches[start].segment;
         let following = self.batches[start..].iter().take(len);
-        let hit: Vec<_> = following.filter(|batch| batch.0 == base).collect();
+        let hit: Vec<_> = following.filter(|batch| batch.segment == base).collect();
         let hole = start as i64..(start + hit.len()) as i64;
         let open = self.ended.iter().filter(|txn| txn.is_open_at(hole.start));
         if open.count() > hit.len() {
             return None;
         }
 
-        let positions = hit[0].1.start..hit[hit.len() - 1].1.end;
+        let positions = hit[0].positions.start..hit[hit.len() - 1].positions.end;
         mutate(&self.bench, base, |bytes| bytes[positions].fill(0));
         Some(hole)
     }
@@ -146,6 +156,8 @@ impl History {
         }
     }
 
+    /// Checks the records that a consumer receives from the repaired log, and from a follower that
+    /// copies it.
     fn check(&self, holes: &[Range<i64>]) {
         let leader = &self.bench.log;
         let follower = Bench::new(LogConfig::default());
@@ -171,6 +183,7 @@ impl History {
                     .iter()
                     .filter(|at| visible.contains(*at))
                     .count();
+
                 match txn.kind {
                     EndTxn::Abort => assert_eq!(count, 0, "aborted: {:?}", txn.records),
                     EndTxn::Commit => assert!(
@@ -317,7 +330,7 @@ fn dropping_synced_damage_keeps_the_outcomes_for_the_next_segment() {
     history.end(1, EndTxn::Abort);
     (0..8).for_each(|_| history.write(2));
     history.finish();
-    assert_ne!(history.batches[2].0, history.batches[10].0);
+    assert_ne!(history.batches[2].segment, history.batches[10].segment);
 
     let holes = [history.punch(2, 2).unwrap(), history.punch(10, 1).unwrap()];
     history.repair(true);
@@ -354,7 +367,8 @@ fn a_hole_with_too_few_offsets_for_its_markers_is_reported() {
             history.write(id);
         }
         history.finish();
-        let positions = history.batches[2].1.start..history.batches[1 + len].1.end;
+
+        let positions = history.batches[2].positions.start..history.batches[1 + len].positions.end;
         let bench = &mut history.bench;
         mutate(bench, 0, |bytes| bytes[positions].fill(0));
 

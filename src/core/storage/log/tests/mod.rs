@@ -53,27 +53,29 @@ fn small() -> LogConfig {
 fn read_from(log: &Log, offset: i64, max_bytes: usize, bound: ReadBound) -> Vec<(i64, String)> {
     let mut next = offset;
     let mut found = Vec::new();
-    while let Some(slice) = log
-        .read(&ReadOptions::new(next, max_bytes, bound))
-        .unwrap()
-        .slice
-    {
-        let bytes = bytes_of(&slice);
+    loop {
+        let read = log.read(&ReadOptions::new(next, max_bytes, bound)).unwrap();
+        let Some(slice) = read.slice else {
+            return found;
+        };
+
         let before = next;
-        for record in records_in(&bytes) {
-            if record.0 >= next {
-                next = record.0 + 1;
-                found.push(record);
+        for (record_offset, value) in records_in(&bytes_of(&slice)) {
+            // The first batch may start before the requested offset.
+            if record_offset >= next {
+                next = record_offset + 1;
+                found.push((record_offset, value));
             }
         }
         assert!(next > before, "a read must bring at least one whole batch");
     }
-    found
 }
 
+/// Returns the offset and the value of each record in the complete batches of `bytes`.
 fn records_in(bytes: &[u8]) -> Vec<(i64, String)> {
     let file = tempfile::tempfile().unwrap();
     std::os::unix::fs::FileExt::write_all_at(&file, bytes, 0).unwrap();
+
     let mut walk = BatchIter::batches(&file, 0, bytes.len() as u64);
     let mut found = Vec::new();
     while let Some(Ok((_, batch))) = walk.next_complete() {
@@ -93,11 +95,13 @@ fn appended_records_are_read_across_segments() {
         bench.append(i, &[&format!("a{i}"), &format!("b{i}")]);
     }
     assert!(bench.log.segments().len() > 5);
+
     for offset in [0, 1, 37, 98, 99] {
         let found = read_from(&bench.log, offset, 300, ReadBound::HighWatermark);
         assert_eq!(found.first().unwrap().0, offset);
         assert_eq!(found.len() as i64, 100 - offset);
     }
+
     let read = |offset| {
         bench
             .log
@@ -117,6 +121,7 @@ fn readers_stop_at_their_bound() {
         let batch = batch_of(i, &["x"]);
         produce(&bench.log, batch, 0).unwrap();
     }
+
     for watermark in 0..20 {
         bench.log.raise_high_watermark(watermark);
         let seen = read_from(&bench.log, 0, 10_000, ReadBound::HighWatermark);
@@ -126,6 +131,7 @@ fn readers_stop_at_their_bound() {
             20
         );
     }
+
     assert_eq!(bench.log.raise_high_watermark(1000), 20);
     assert_eq!(bench.log.raise_high_watermark(3), 20);
 }
@@ -135,6 +141,7 @@ fn oversized_batches_are_returned_only_if_required() {
     let bench = Bench::new(small());
     bench.append(0, &["0123456789"]);
     let whole = ReadOptions::new(0, 10, ReadBound::LogEnd);
+
     let read = bench
         .log
         .read(&ReadOptions {
@@ -143,6 +150,7 @@ fn oversized_batches_are_returned_only_if_required() {
         })
         .unwrap();
     assert!(read.slice.is_none() && read.first_batch_too_large);
+
     let read = bench.log.read(&whole).unwrap();
     assert_eq!(read.slice.unwrap().len as u64, bench.log.size_bytes());
 }
@@ -157,6 +165,7 @@ fn times_are_found_to_the_record() {
         let batch = ValidBatch::trusted(&builder.build()).unwrap();
         produce(&bench.log, batch, 3).unwrap();
     }
+
     for _ in 0..2 {
         for wanted in 0..1200 {
             let found = bench
@@ -167,15 +176,9 @@ fn times_are_found_to_the_record() {
             assert_eq!(found.map(|f| f.offset), expected, "{wanted}");
             assert!(found.is_none_or(|f| f.leader_epoch == 3 && f.timestamp == f.offset * 10));
         }
-        assert_eq!(
-            bench
-                .log
-                .max_timestamp_offset(Blocking::Allowed)
-                .unwrap()
-                .unwrap()
-                .offset,
-            119
-        );
+
+        let newest = bench.log.max_timestamp_offset(Blocking::Allowed).unwrap();
+        assert_eq!(newest.unwrap().offset, 119);
         bench.restart_cleanly();
     }
 }
@@ -205,6 +208,7 @@ fn segments_roll_by_record_timestamps() {
     for timestamp in [1000, 1100, 1101, 1150] {
         bench.append(timestamp, &["x"]);
     }
+
     let bases: Vec<i64> = bench
         .log
         .segments()
@@ -213,12 +217,10 @@ fn segments_roll_by_record_timestamps() {
         .collect();
     assert_eq!(bases, [0, 2]);
     assert!(bench.file("00000000000000000002.snapshot").exists());
-    assert_eq!(
-        std::fs::metadata(bench.file("00000000000000000000.timeindex"))
-            .unwrap()
-            .len(),
-        12
-    );
+
+    // The time index of the completed segment has one entry.
+    let time_index = std::fs::metadata(bench.file("00000000000000000000.timeindex")).unwrap();
+    assert_eq!(time_index.len(), 12);
 }
 
 #[test]
@@ -234,11 +236,13 @@ fn preallocated_space_is_released() {
         let file = std::fs::metadata(bench.file(name)).unwrap();
         (file.len(), file.blocks() * 512)
     };
+
     bench.append(1000, &["x"]);
     let (len, reserved) = on_disk("00000000000000000000.log");
     // The portable system calls do not preallocate.
     let preallocates = !ottla_base::platform::IS_PORTABLE;
     assert_eq!((len < 100, reserved >= 4 << 20), (true, preallocates));
+
     bench.append(2000, &["y"]);
     let (len_after, taken) = on_disk("00000000000000000000.log");
     assert!(len_after == len && taken < 1 << 20, "{len_after} {taken}");
@@ -246,6 +250,7 @@ fn preallocated_space_is_released() {
         on_disk("00000000000000000001.log").1 >= 4 << 20,
         preallocates
     );
+
     // Disabling preallocation affects the next segment. The active segment releases its
     // preallocated space when the log rolls.
     bench.log.set_config(Arc::new(LogConfig {
@@ -267,7 +272,9 @@ fn old_segments_go_by_time_and_never_past_the_watermark() {
         bench.append(i * 100, &["0123456789"]);
     }
     let before = bench.log.segments().len();
+
     assert_eq!(bench.log.apply_retention(1000).unwrap(), 0);
+
     assert!(bench.log.apply_retention(2500).unwrap() > 0);
     let log_start = bench.log.log_start_offset();
     assert!(log_start > 0 && bench.log.segments().len() < before);
@@ -276,6 +283,7 @@ fn old_segments_go_by_time_and_never_past_the_watermark() {
         30 - log_start
     );
     assert!(bench.file("00000000000000000000.log.deleted").exists());
+
     // Finally, the last segment is removed as well and replaced by an empty one.
     assert!(bench.log.apply_retention(1_000_000).unwrap() > 0);
     assert_eq!(
@@ -295,6 +303,7 @@ fn surplus_bytes_go_oldest_first() {
     for i in 0..60 {
         bench.append(i, &["0123456789"]);
     }
+
     bench.log.apply_retention(60).unwrap();
     let size = bench.log.size_bytes();
     assert!((1500..1500 + 600).contains(&size), "{size}");
@@ -306,17 +315,16 @@ fn deleted_records_are_invisible_immediately() {
     for i in 0..30 {
         bench.append(i, &["0123456789"]);
     }
+
     assert!(bench.log.delete_records_before(31).is_err());
     assert_eq!(bench.log.delete_records_before(17).unwrap(), 17);
     assert_eq!(bench.log.delete_records_before(3).unwrap(), 17);
-    assert!(
-        bench
-            .log
-            .read(&ReadOptions::new(16, 10, ReadBound::LogEnd))
-            .is_err()
-    );
+    let deleted = ReadOptions::new(16, 10, ReadBound::LogEnd);
+    assert!(bench.log.read(&deleted).is_err());
+
     bench.restart_cleanly();
     assert_eq!(bench.log.log_start_offset(), 17);
+
     bench.log.set_config(Arc::new(LogConfig {
         cleanup_delete: false,
         ..small()
@@ -333,19 +341,18 @@ fn followers_append_the_leaders_batches() {
     for i in 0..40 {
         leader.append(i, &["0123456789", "x"]);
     }
+
     while follower.log.log_end_offset() < 80 {
         let from = follower.log.log_end_offset();
-        let slice = leader
-            .log
-            .read(&ReadOptions::new(from, 250, ReadBound::LogEnd))
-            .unwrap()
-            .slice
-            .unwrap();
+        let options = ReadOptions::new(from, 250, ReadBound::LogEnd);
+        let slice = leader.log.read(&options).unwrap().slice.unwrap();
         let bytes = bytes_of(&slice);
         follower.log.append_as_follower(&bytes, 0, 0).unwrap();
     }
+
     let read = |bench: &Bench| read_from(&bench.log, 0, 999, ReadBound::LogEnd);
     assert_eq!(read(&leader), read(&follower));
+
     follower.log.truncate_to(31).unwrap();
     assert_eq!(follower.log.log_end_offset(), 30);
     assert_eq!(
@@ -353,6 +360,7 @@ fn followers_append_the_leaders_batches() {
         30,
         "the batch that holds offset 31 is cut as a whole"
     );
+
     follower.log.truncate_fully_and_start_at(500).unwrap();
     assert_eq!(
         (
@@ -380,6 +388,7 @@ fn an_empty_follower_accepts_an_offset_that_its_first_segment_cannot_index() {
     let far = 1 << 32;
     let batches = [replicated(far, 0, &["a"]), replicated(far + 1, 0, &["b"])].concat();
     bench.log.append_as_follower(&batches, 0, 0).unwrap();
+
     for restart in [Bench::restart_after_kill, Bench::restart_cleanly] {
         restart(&mut bench);
         assert_eq!(read_from(&bench.log, 0, 300, ReadBound::LogEnd).len(), 2);
@@ -394,13 +403,16 @@ fn leader_epochs_follow_the_batches() {
         let batch = batch_of(0, &["x"]);
         produce(&bench.log, batch, epoch).unwrap();
     }
+
     assert_eq!(bench.log.end_offset_for_epoch(1), Some((1, 2)));
     let in_batches_only = !bench.file("leader-epoch-checkpoint").exists();
     assert!(in_batches_only, "the file is written with the first flush");
+
     bench.restart_after_kill();
     assert_eq!(bench.log.latest_epoch(), Some(4));
     assert_eq!(bench.log.end_offset_for_epoch(4), Some((4, 4)));
     assert_eq!(bench.log.epoch_of(1), Some(1));
+
     // A leader epoch without records is removed when the replica follows the next leader.
     bench.log.assign_epoch(6, 4);
     bench.log.truncate_to(4).unwrap();
@@ -417,11 +429,13 @@ fn an_epoch_that_startup_has_removed_does_not_return() {
     let dir = tempfile::tempdir().unwrap();
     let config = Arc::new(small());
     let reopen = || open(dir.path(), &config, Checkpointed::NOTHING);
+
     let log = reopen();
     log.append_as_follower(&replicated(0, 4, &["a"]), 4, 0)
         .unwrap();
     log.assign_epoch(5, 1);
     log.close().unwrap();
+
     reopen()
         .append_as_follower(&replicated(1, 4, &["b"]), 6, 0)
         .unwrap();
@@ -436,6 +450,7 @@ fn flush_messages_requests_a_flush() {
     });
     assert!(!bench.append(0, &["x", "x"]).flush_due);
     assert!(bench.append(0, &["x"]).flush_due);
+
     bench.log.flush().unwrap();
     assert_eq!(bench.log.recovery_point(), 3);
     assert!(!bench.append(0, &["x"]).flush_due);
@@ -447,6 +462,7 @@ fn the_last_batch_is_found_without_the_index_and_only_where_it_is() {
     for n in 0..3 {
         bench.append(n, &["a", "b"]);
     }
+
     let end = bench.log.offsets.end();
     let segment = bench.log.segments.active().unwrap();
     let found = |offset, end: &End| {
@@ -454,8 +470,10 @@ fn the_last_batch_is_found_without_the_index_and_only_where_it_is() {
         let positioned = read::last_batch(&segment, &options, end.position, end).unwrap();
         positioned.map(|positioned| positioned.first_offset())
     };
+
     assert_eq!((found(4, &end), found(5, &end)), (Some(4), Some(4)));
     assert_eq!((found(3, &end), found(6, &end)), (None, None));
+
     // Outdated positions of the last batch, which a reader may have if the log was truncated and
     // appended to in the meantime.
     for (offset, position) in [
@@ -466,6 +484,7 @@ fn the_last_batch_is_found_without_the_index_and_only_where_it_is() {
         let last = LastBatch { offset, position };
         assert_eq!(found(5, &End { last, ..end }), None);
     }
+
     bench.log.truncate_to(4).unwrap();
     assert_eq!(bench.log.offsets.end().last, LastBatch::UNKNOWN);
     assert_eq!(read_from(&bench.log, 3, 400, ReadBound::LogEnd).len(), 1);

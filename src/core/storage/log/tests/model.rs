@@ -49,6 +49,7 @@ impl Model {
             .find(|(_, last)| *last >= offset)
             .copied();
         self.next = cut.map_or(offset, |(first, _)| first.min(offset));
+
         self.batches.retain(|(_, last)| *last < offset);
         self.records.retain(|(o, _)| *o < self.next);
     }
@@ -77,6 +78,7 @@ fn apply(bench: &mut Bench, model: &mut Model, n: i64, step: Step) {
             let values: Vec<&str> = values.iter().map(String::as_str).collect();
             let info = bench.append(n, &values);
             assert_eq!(info.first_offset, model.next);
+
             model.batches.push((info.first_offset, info.last_offset));
             for value in values {
                 model.records.push((model.next, value.to_owned()));
@@ -112,6 +114,8 @@ fn apply(bench: &mut Bench, model: &mut Model, n: i64, step: Step) {
     }
 }
 
+/// Returns the offset that is `part`/255 of the way from the log start offset to the log end
+/// offset.
 fn part_of(log: &Log, part: u8) -> i64 {
     let start = log.log_start_offset();
     let end = log.log_end_offset();
@@ -124,6 +128,7 @@ fn check(log: &Log, model: &Model) {
     assert!(log.last_stable_offset() <= log.high_watermark());
     assert!(log.high_watermark() <= log.log_end_offset());
     assert!(log.recovery_point() <= log.log_end_offset());
+
     let expected: Vec<(i64, String)> = model
         .records
         .iter()

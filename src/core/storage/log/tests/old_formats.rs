@@ -40,10 +40,12 @@ fn assert_readable(bench: &Bench) {
         (bench.log.log_end_offset(), bench.log.latest_epoch()),
         (100, None)
     );
+
     for offset in 0..100 {
         let read = bench
             .log
             .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+        // The header of a compressed set has the offset of its last message.
         let last = if offset % 10 == 0 {
             offset
         } else {
@@ -58,8 +60,10 @@ fn a_follower_stores_the_messages_unchanged() {
     let mut bench = follower();
     assert!(bench.log.segments().len() > 3);
     assert_readable(&bench);
+
     bench.restart_after_kill();
     assert_readable(&bench);
+
     bench.restart_cleanly();
     assert_readable(&bench);
     assert!(bench.log.damaged_ranges().is_empty());
@@ -75,6 +79,7 @@ fn a_segment_starts_at_the_first_offset_of_its_first_set() {
         .log
         .append_as_follower(&messages()[..4].concat(), 0, 0)
         .unwrap();
+
     let bases: Vec<i64> = bench
         .log
         .segments()
@@ -102,6 +107,7 @@ fn damaged_and_repeated_messages_are_rejected() {
     let bench = follower();
     let mut damaged = legacy_message(100);
     damaged[20] ^= 1;
+
     let append = |bytes: &[u8]| bench.log.append_as_follower(bytes, 3, 0).unwrap_err();
     assert!(matches!(
         append(&damaged),
@@ -117,8 +123,10 @@ fn damaged_and_repeated_messages_are_rejected() {
 fn truncation_removes_a_whole_set() {
     for offset in [41, 45, 49] {
         let mut bench = follower();
+
         bench.log.truncate_to(offset).unwrap();
         assert_eq!(bench.log.log_end_offset(), 41);
+
         bench.restart_after_kill();
         bench
             .log
@@ -132,6 +140,7 @@ fn truncation_removes_a_whole_set() {
 fn an_empty_log_does_not_start_inside_a_set() {
     let bench = Bench::new(LogConfig::default());
     bench.log.truncate_fully_and_start_at(5).unwrap();
+
     let error = bench
         .log
         .append_as_follower(&legacy_set(1..10), 0, 0)
@@ -155,8 +164,10 @@ fn offsets_may_have_a_gap_that_no_index_can_span() {
         legacy_message(far + 5),
     ]
     .concat();
+
     bench.log.append_as_follower(&bytes, 0, 0).unwrap();
     bench.restart_cleanly();
+
     let read = bench.log.read(&ReadOptions::new(far, 1, ReadBound::LogEnd));
     assert_eq!(
         (read.unwrap().first_offset, bench.log.segments().len()),

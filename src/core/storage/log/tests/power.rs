@@ -55,12 +55,14 @@ impl Twin {
         let files = self.files.lock();
         for (name, inode) in self.names.lock().iter() {
             let mut bytes = files.get(inode).cloned().unwrap_or_default();
+
             let now = std::fs::read(live.join(name)).unwrap_or_default();
             let is_same_file = std::fs::metadata(live.join(name)).is_ok_and(|m| m.ino() == *inode);
             if is_same_file && now.len() > bytes.len() {
                 let more = (now.len() - bytes.len()) * kept / 256;
                 bytes.extend_from_slice(&now[bytes.len()..bytes.len() + more]);
             }
+
             std::fs::write(dir.path().join(name), bytes).unwrap();
         }
         dir
@@ -90,6 +92,7 @@ proptest! {
         let twin = Arc::new(Twin::default());
         let log = live_on(dir.path(), Arc::clone(&twin));
         log.assign_epoch(0, 0);
+
         let mut n = 0;
         let mut append = |count: i64| {
             for _ in 0..count {
@@ -113,9 +116,11 @@ proptest! {
             "{} of {promised}",
             after.log_end_offset()
         );
+
         // The end of a completed segment may be lost although the next segment exists, because only
         // a flush makes records durable. No flushed record may be lost.
         prop_assert!(after.damaged_ranges().iter().all(|range| range.first_offset >= promised));
+
         let until = after
             .damaged_ranges()
             .first()
@@ -125,8 +130,10 @@ proptest! {
         let found = read_from(&after, 0, 400, ReadBound::HighWatermark);
         prop_assert!(found.len() as i64 >= promised);
         prop_assert_eq!(&found[..], &expected[..found.len()]);
+
         let epoch = after.epoch_of(promised - 1);
         prop_assert_eq!(epoch, log.epoch_of(promised - 1));
+
         for segment in after.segments().iter() {
             let base = segment.base_offset();
             if base >= until {
@@ -145,10 +152,13 @@ fn recovery_does_not_trust_a_segment_that_rolls_right_after_a_truncation() {
         produce(&bench.log, batch_of(n, &["value"]), 0).unwrap();
     }
     bench.log.roll_now(0).unwrap();
+
     bench.log.flush().unwrap();
+
     bench.log.truncate_to(2).unwrap();
     bench.log.roll_now(0).unwrap();
     assert_eq!(bench.log.recovery_checkpoint(), 0);
+
     bench.log.flush_rolled().unwrap();
     assert_eq!(bench.log.recovery_checkpoint(), 2);
 }
@@ -164,12 +174,14 @@ fn indexes_survive_a_power_failure_or_are_rebuilt() {
         let twin = Arc::new(Twin::default());
         let log = live_on(dir.path(), Arc::clone(&twin));
         let mut checkpoints = Vec::new();
+
         for n in 0..RECORDS {
             produce(&log, batch_of(n, &["0123456789"]), 0).unwrap();
             // Simulate a power failure before the record is synced. If the record started a new
             // segment, the name of its file may already be on disk.
             twin.before(DiskOp::SyncDir, dir.path()).unwrap();
             check_times(&log, &|| twin.remains(dir.path(), kept), &checkpoints, 0..n);
+
             log.flush().unwrap();
             if runs_deferred_io {
                 log.flush_rolled().unwrap();
@@ -182,11 +194,14 @@ fn indexes_survive_a_power_failure_or_are_rebuilt() {
                 0..n + 1,
             );
         }
+
         assert!(log.segments().len() > 3);
+
         // `flush_rolled` also syncs the indexes of completed segments, so recovery does not read
         // these segments again.
         log.flush_rolled().unwrap();
         assert_eq!(log.recovery_checkpoint(), log.recovery_point() - 1);
+
         log.close().unwrap();
         assert_eq!(log.recovery_checkpoint(), log.recovery_point());
     }
@@ -227,6 +242,7 @@ fn concurrent_rolls_do_not_extend_a_flush() {
         let dir = tempfile::tempdir().unwrap();
         let twin = Arc::new(Twin::default());
         let log = live_on(dir.path(), Arc::clone(&twin));
+
         let promised = std::thread::scope(|scope| {
             scope.spawn(|| {
                 for n in 0..100 {
@@ -239,6 +255,7 @@ fn concurrent_rolls_do_not_extend_a_flush() {
             }
             log.recovery_point()
         });
+
         let remains = twin.remains(dir.path(), 0);
         let after = open(remains.path(), &Arc::new(small()), Checkpointed::NOTHING);
         let end = after.log_end_offset();

@@ -19,20 +19,22 @@ pub(super) fn drop_damage(log: &Log, offsets: std::ops::Range<i64>) -> Result<us
     let mut rewrite = log.rewrite(offsets, 0)?;
     let mut offset = rewrite.offsets().start;
     let end = rewrite.offsets().end;
-    let damaged_ranges = rewrite
+
+    // The empty range at the end makes the loop copy the batches after the last damaged range.
+    let lost_ranges: Vec<_> = rewrite
         .damaged_ranges()
         .iter()
-        .map(|range| range.first_offset..range.next_offset);
-    for lost in damaged_ranges
+        .map(|range| range.first_offset..range.next_offset)
         .chain(std::iter::once(end..end))
-        .collect::<Vec<_>>()
-    {
+        .collect();
+    for lost in lost_ranges {
         while offset < lost.start {
             offset = rewrite.copy(offset..lost.start, false)?;
         }
         rewrite.append_lost(lost.clone())?;
         offset = lost.end;
     }
+
     rewrite.finish(false)
 }
 
@@ -48,23 +50,27 @@ fn a_failure_or_a_crash_replaces_all_segments_or_none() {
             for base in [bases[0], bases[2]] {
                 mutate(&bench, base, |bytes| bytes[70] ^= 1);
             }
+
             let faults = FailFrom::new(kind, only_once);
             let disk = Disk::with_faults(bench.dir.path(), faults.clone());
             let log = try_open(disk, &bench.config, Checkpointed::NOTHING).unwrap();
             faults.allow(operations);
             let is_done = drop_damage(&log, 0..bases[3]).is_ok();
+
             let log = open(bench.dir.path(), &bench.config, Checkpointed::NOTHING);
             let damaged = damaged_offsets(&log);
             assert!(
                 damaged.is_empty() || (!is_done && damaged.len() == 2),
                 "{operations}: {damaged:?}"
             );
+
             drop_damage(&log, 0..bases[3]).unwrap();
             assert_eq!(
                 read_from(&log, 0, 1000, ReadBound::LogEnd).len(),
                 56,
                 "{operations}"
             );
+
             if !faults.has_failed() {
                 break;
             }
@@ -77,17 +83,21 @@ fn lost_markers_are_written_again_with_their_outcome() {
     let mut bench = Bench::new(LogConfig::default());
     data(&bench, 1, 0, 0, &["aborted"], true).unwrap();
     data(&bench, 2, 0, 0, &["committed"], true).unwrap();
+
     let first = bench.log.size_bytes() as usize;
     end(&bench, 2, 1, EndTxn::Commit);
     end(&bench, 1, 1, EndTxn::Abort);
     let lost = first..bench.log.size_bytes() as usize;
+
     for (producer_id, kind) in [(1, EndTxn::Commit), (2, EndTxn::Abort)] {
         data(&bench, producer_id, 1, 0, &["next"], true).unwrap();
         end(&bench, producer_id, 2, kind);
     }
+
     mutate(&bench, 0, |bytes| bytes[lost].fill(0));
     bench.log.rescan(0).unwrap();
     bench.restart_cleanly();
+
     drop_damage(&bench.log, 0..8).unwrap();
     let aborted = bench.log.aborted_transactions(0, 8).unwrap();
     let aborted: Vec<_> = aborted
@@ -104,6 +114,7 @@ fn batches_that_are_missing_after_a_clean_shutdown_are_damage() {
     restart_with_damage(&mut bench, last, "log", |bytes| {
         bytes.truncate(batch_bytes(bytes))
     });
+
     assert_eq!(
         (damaged_offsets(&bench.log), bench.log.log_end_offset()),
         (vec![(last + 2, 60)], 60)
@@ -119,6 +130,7 @@ fn a_log_is_loaded_if_its_producer_state_is_in_a_damaged_segment() {
             bench.file(&format!("{offset:020}.snapshot")),
         ));
     }
+
     restart_with_damage(&mut bench, bases[1], "log", |bytes| bytes[16] = 9);
     assert_eq!(damaged_offsets(&bench.log), [(bases[1], bases[1] + 2)]);
 }
@@ -131,6 +143,7 @@ fn batches_are_checked_again_although_their_segment_is_in_use() {
             read_from(&bench.log, 0, 1000, ReadBound::LogEnd);
             bench.log.close_unused_files().unwrap();
         }
+
         mutate(&bench, bases[segment], |bytes| bytes[70] ^= 1);
         assert_eq!(
             super::damage::read_up_to_damage(&bench.log, 0),
@@ -145,6 +158,7 @@ fn the_records_of_a_missing_log_file_are_damaged() {
         let (mut bench, bases) = written();
         bench.log.close().unwrap();
         std::fs::remove_file(bench.file(&FileKind::Log.file_name(bases[segment]))).unwrap();
+
         // An earlier replacement of the segment has left its old files.
         for kind in FileKind::ALL {
             std::fs::write(
@@ -153,6 +167,7 @@ fn the_records_of_a_missing_log_file_are_damaged() {
             )
             .unwrap();
         }
+
         for _ in 0..2 {
             bench.restart_cleanly();
             let end = bases.get(segment + 1).copied().unwrap_or(60);
@@ -170,14 +185,17 @@ fn indexes_of_deleted_or_merged_segments_are_not_damage() {
     let (mut bench, bases) = written();
     bench.log.delete_records_before(bases[1]).unwrap();
     bench.log.close().unwrap();
+
     let [first, second, third] =
         [0, 1, 2].map(|at| bench.file(&FileKind::Log.file_name(bases[at])));
     std::fs::rename(&first, first.with_extension("log.deleted")).unwrap();
+
     let merged = [&second, &third]
         .map(|path| std::fs::read(path).unwrap())
         .concat();
     std::fs::write(second, merged).unwrap();
     std::fs::remove_file(third).unwrap();
+
     bench.restart_cleanly();
     assert_eq!(
         (damaged_offsets(&bench.log), bench.log.log_start_offset()),
@@ -199,9 +217,11 @@ fn a_damaged_transaction_index_prevents_neither_a_truncation_nor_its_repair() {
         end(&bench, 1, 1, EndTxn::Abort);
         bench.append(1000, &["truncated"]);
         let aborted = bench.log.aborted_transactions(0, 2).unwrap();
+
         change_file(&bench.file("00000000000000000000.txnindex"), damage);
         bench.log.truncate_to(2).unwrap();
         assert_eq!(bench.log.segments_to_repair().len(), 1);
+
         drop_damage(&bench.log, 0..2).unwrap();
         assert_eq!(bench.log.aborted_transactions(0, 2).unwrap(), aborted);
     }
@@ -210,10 +230,13 @@ fn a_damaged_transaction_index_prevents_neither_a_truncation_nor_its_repair() {
 #[test]
 fn a_read_for_a_follower_requests_the_repair_of_a_wrong_leader_epoch() {
     let (bench, bases) = written();
+    // Byte 12 is the first one of the leader epoch.
     mutate(&bench, bases[1], |bytes| bytes[12] ^= 1);
+
     let mut options = ReadOptions::new(bases[1], 1, ReadBound::LogEnd);
     options.verify = true;
     bench.log.read(&options).unwrap();
+
     let (segment, requested) = bench.log.segments_to_repair().pop().unwrap();
     assert_eq!(
         (segment.start, requested.unwrap().start),
@@ -249,6 +272,7 @@ fn a_truncated_index_does_not_hide_a_damaged_batch() {
         bench.log.release();
         std::fs::write(bench.file(&kind.file_name(bases[0])), [0]).unwrap();
         mutate(&bench, bases[0], |bytes| bytes[70] ^= 1);
+
         bench.log.rescan(bases[0]).unwrap();
         assert_eq!(damaged_offsets(&bench.log).len(), 1);
         assert_eq!(drop_damage(&bench.log, 0..bases[1]).unwrap(), 1);
@@ -261,6 +285,7 @@ fn a_rewrite_records_the_damage_that_it_finds_in_earlier_segments() {
     restart_with_damage(&mut bench, bases[1], "log", |bytes| bytes[70] ^= 1);
     mutate(&bench, bases[2], |bytes| bytes[70] ^= 1);
     bench.log.rescan(bases[2]).unwrap();
+
     bench.log.remove_snapshots_before(bases[3]).unwrap();
     drop(bench.log.rewrite(bases[2]..bases[3], 0).unwrap());
     assert_eq!(damaged_offsets(&bench.log).len(), 2);
@@ -275,10 +300,12 @@ fn a_transaction_index_that_changes_while_the_process_runs_is_not_used() {
         if restarts {
             bench.restart_cleanly();
         }
+
         // The last byte of the producer id.
         change_file(&bench.file("00000000000000000000.txnindex"), |bytes| {
             bytes[9] ^= 2
         });
+
         assert!(matches!(
             bench.log.aborted_transactions(0, 2),
             Err(StorageError::WrongTxnIndex)
@@ -303,18 +330,12 @@ fn a_repair_keeps_the_producers_whose_batches_are_deleted() {
     bench.log.record_skipped_damage();
     drop_damage(&bench.log, start..start + 1).unwrap();
 
-    assert!(
-        data(&bench, 7, 0, 0, &["deleted"], false)
-            .unwrap()
-            .duplicate
-    );
+    let resent = data(&bench, 7, 0, 0, &["deleted"], false).unwrap();
+    assert!(resent.duplicate);
 
     // The repair has also replaced the snapshots.
     bench.log.flush().unwrap();
     bench.restart_after_kill();
-    assert!(
-        data(&bench, 7, 0, 0, &["deleted"], false)
-            .unwrap()
-            .duplicate
-    );
+    let resent = data(&bench, 7, 0, 0, &["deleted"], false).unwrap();
+    assert!(resent.duplicate);
 }

@@ -19,6 +19,7 @@ fn read_on(log: &Log, stop: &AtomicBool, bound: ReadBound) -> u32 {
             };
             assert!(read.last_stable_offset <= read.high_watermark);
             let Some(slice) = read.slice else { break };
+
             let bytes = bytes_of(&slice);
             for (offset, value) in records_in(&bytes) {
                 if offset >= next {
@@ -29,6 +30,7 @@ fn read_on(log: &Log, stop: &AtomicBool, bound: ReadBound) -> u32 {
             }
             assert!(bound == ReadBound::LogEnd || next <= log.high_watermark());
         }
+
         let _ = log
             .offset_for_timestamp(next / 2, Blocking::Allowed)
             .unwrap();
@@ -46,20 +48,22 @@ fn readers_and_a_writer_do_not_disturb_each_other() {
     });
     let log = &bench.log;
     let stop = &AtomicBool::new(false);
+
     let rounds = std::thread::scope(|scope| {
-        let readers: Vec<_> = [
+        let bounds = [
             ReadBound::HighWatermark,
             ReadBound::LogEnd,
             ReadBound::LastStable,
-        ]
-        .map(|bound| scope.spawn(move || read_on(log, stop, bound)))
-        .into_iter()
-        .collect();
+        ];
+        let readers = bounds.map(|bound| scope.spawn(move || read_on(log, stop, bound)));
+
+        // The value of each record is its offset.
         for i in 0..6000i64 {
             let end = log.log_end_offset();
             let values = [end.to_string(), (end + 1).to_string()];
             let batch = batch_of(i, &[&values[0], &values[1]]);
             produce(log, batch, 0).unwrap();
+
             if i % 3 == 0 {
                 log.raise_high_watermark(log.log_end_offset());
             }
@@ -71,12 +75,14 @@ fn readers_and_a_writer_do_not_disturb_each_other() {
                 _ => {}
             }
         }
+
         stop.store(true, Ordering::Relaxed);
         readers
             .into_iter()
             .map(|reader| reader.join().unwrap())
             .sum::<u32>()
     });
+
     assert!(rounds >= 3);
     assert!(log.log_start_offset() > 0);
 }
@@ -96,6 +102,7 @@ fn flushes_that_wait_share_one_sync() {
             });
         }
     });
+
     assert_eq!((log.log_end_offset(), log.recovery_point()), (200, 200));
 }
 
@@ -103,6 +110,7 @@ fn flushes_that_wait_share_one_sync() {
 fn the_last_stable_offset_is_never_inside_an_open_transaction() {
     let bench = Bench::new(LogConfig::default());
     let stop = AtomicBool::new(false);
+
     // Each transaction has a record at an even offset, and then its marker.
     let observe = || {
         while !stop.load(Ordering::Relaxed) {
@@ -119,6 +127,7 @@ fn the_last_stable_offset_is_never_inside_an_open_transaction() {
             transactions::end(&bench, 1, epoch + 1, crate::batch::control::EndTxn::Abort);
         }
     };
+
     std::thread::scope(|scope| {
         for _ in 0..4 {
             scope.spawn(observe);
