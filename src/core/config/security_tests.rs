@@ -80,6 +80,7 @@ fn password_in_file(value: &str, variables: Pairs<'_>) -> Result<String, String>
     let text =
         format!("// ${{comment}}\nKafkaServer {{ {PLAIN} required user_admin=\"{value}\"; }};");
     std::fs::write(&file, text).unwrap();
+
     let ((variable, options), others) = variables.split_last().unwrap();
     let path = file.path().display();
     let options = format!("{options} -Djava.security.auth.login.config={path}");
@@ -98,6 +99,7 @@ fn all_variables_of_the_jvm_define_properties_in_their_order() {
             .into_iter()
             .zip(options.iter().map(String::as_str)),
     );
+
     for (index, variable) in JVM_VARIABLES.into_iter().enumerate() {
         assert_eq!(
             password_in_file("${secret}", &variables[..=index]).as_deref(),
@@ -144,6 +146,7 @@ fn an_unresolved_reference_never_becomes_a_password() {
             (USERS, &format!("{PLAIN} required user_a=b;")),
             setting,
         ];
+
         assert_refused(&properties, &[], setting.0);
         load(&properties, &[("SECRET", "hush")]).unwrap();
     }
@@ -165,12 +168,13 @@ fn white_space_around_a_value_changes_nothing() {
         ("super.users", "User:admin"),
         ("allow.everyone.if.no.acl.found", "true"),
     ];
+
     let read = |space: &str| {
-        let padded = NODE.iter().chain(&settings);
-        let padded =
-            Vec::from_iter(padded.map(|(key, value)| (*key, format!("{space}{value}{space}"))));
+        let pad = |(key, value): &(&'static str, &str)| (*key, format!("{space}{value}{space}"));
+        let padded = Vec::from_iter(NODE.iter().chain(&settings).map(pad));
         let padded = Vec::from_iter(padded.iter().map(|(key, value)| (*key, value.as_str())));
         let config = with_dynamic(&padded, &[]);
+
         let sasl = config.node().sasl(&config.node().listeners.all[1]);
         let authorizer = AuthorizerSettings::of(config.node());
         let tls = ["SAFE", "MUTUAL"].map(|listener| tls(&config, listener));
@@ -206,6 +210,7 @@ fn unicode_spaces_are_part_of_a_value() {
         assert!(
             authorizer.super_users == [admin.clone()].into() && !authorizer.allows_without_acls
         );
+
         let Some(TokenRules::Signed(rules, _)) = config.sasl(&config.listeners.all[1]).tokens
         else {
             panic!("the tokens are signed")
@@ -236,6 +241,7 @@ fn unusable_values_do_not_fall_back_to_a_weaker_one() {
         .1
         .replace(';', " unsecuredValidatorRequiredScope=\"a\u{a0}\";");
     let map = format!("{},mutual:PLAINTEXT", NODE[1].1);
+
     let cases: [(Pairs<'_>, _); 10] = [
         (&dotted, ("listener.name.a.b.ssl.client.auth", "Required")),
         (
@@ -257,6 +263,7 @@ fn unusable_values_do_not_fall_back_to_a_weaker_one() {
         (&[], ("ssl.provider", "BCJSSE")),
         (&[], ("security.providers", "my.Creator")),
     ];
+
     for (others, setting) in cases {
         load(others, &[]).unwrap();
         assert_refused(&[others, &[setting]].concat(), &[], setting.0);
@@ -362,6 +369,7 @@ fn the_server_protocols_of_the_jvm_must_include_those_of_each_listener() {
 
     let own = ("listener.name.safe.ssl.enabled.protocols", "TLSv1.2");
     assert_refused(&[general, own], &option, "jdk.tls.server.protocols");
+
     let dynamic = EffectiveConfig::new(node, [], [(general.0, "TLSv1.2")]);
     assert!(dynamic.of_logins().is_err());
 }
@@ -394,6 +402,7 @@ fn dynamic_values_of_a_listener_change_only_its_stores() {
         ("listener.name.safe.ssl.allow.dn.changes", "true"),
         ("listener.name.safe.ssl.truststore.location", "/new"),
     ];
+
     let expected = with_dynamic(&[&file[..], &dynamic[4..]].concat(), &[]);
     assert!(tls(&with_dynamic(&file, &dynamic), "SAFE") == tls(&expected, "SAFE"));
 
@@ -522,6 +531,7 @@ fn the_console_takes_no_passwords_of_listeners_that_require_certificates() {
         let console = ConsoleSettings::of(&load(properties, &[]).unwrap());
         console.login_listeners.iter().any(|name| name == "SAFE")
     };
+
     assert!(accepts_passwords(&[(CLIENT_AUTH, "requested")]));
     assert!(!accepts_passwords(&[(CLIENT_AUTH, "required")]));
     assert!(accepts_passwords(&[

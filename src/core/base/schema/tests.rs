@@ -56,7 +56,9 @@ fn flexible_and_plain_bytes_are_kafkas() {
         ..Everything::default()
     };
     let zeros = [0u8; 16];
+    // The fields from `small` to `id` are the same in both encodings.
     let head = [&[0xff, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1][..], &zeros].concat();
+
     let plain = [
         &head[..],
         &[0, 2, b'a', b'b', 0xff, 0xff, 0, 0, 0, 0],
@@ -64,6 +66,7 @@ fn flexible_and_plain_bytes_are_kafkas() {
     ]
     .concat();
     assert_eq!(&encode(&value, 0)[..], &plain[..]);
+
     let flexible = [
         &head[..],
         &[3, b'a', b'b', 0, 1], // name, rack = null, secret = empty
@@ -157,8 +160,10 @@ proptest! {
 
 #[test]
 fn a_text_is_no_longer_where_its_length_could_be() {
+    // The varint 32,769. A compact length is the number of bytes plus one.
     let bytes = [0x81, 0x80, 0x02];
     let length = |wide| Reader::new(&bytes).length(Layout::new(2, true), wide);
+
     assert_eq!(length(true), Ok(Some(32_768)));
     assert_eq!(length(false), Err(SchemaError::BadLength(32_768)));
 }

@@ -25,6 +25,7 @@ fn load(protocol: &str, properties: &[(&str, &str)]) -> Result<EffectiveConfig, 
         .chain(properties)
         .map(|(key, value)| ((*key).to_owned(), (*value).to_owned()))
         .collect();
+
     let source = Source {
         file: None,
         overrides: &overrides,
@@ -43,6 +44,7 @@ fn settings(protocol: &str, properties: &[(&str, &str)]) -> TlsSettings {
         .listeners
         .by_name("SAFE")
         .expect("the listener");
+
     match effective.tls(listener) {
         Ok(settings) => settings,
         Err(error) => panic!("{error}"),
@@ -60,6 +62,7 @@ fn a_listener_has_its_own_settings_before_the_general_ones() {
         ),
     ];
     let settings = settings("SSL", &own);
+
     assert_eq!(settings.keystore.path(), Some(Path::new("/safe.jks")));
     assert_eq!(settings.versions, [TlsVersion::Tls13]);
     assert_eq!(settings.cipher_suites, ["TLS_AES_128_GCM_SHA256"]);
@@ -72,6 +75,7 @@ fn sasl_listeners_require_certificates_only_with_an_own_setting() {
     let trust = ("ssl.truststore.location", "/t.jks");
     let general = ("ssl.client.auth", "required");
     let own = ("listener.name.safe.ssl.client.auth", "requested");
+
     assert!(settings("SSL", &[trust, general]).client_auth == ClientAuth::Required);
     assert!(settings("SASL_SSL", &[trust, general]).client_auth == ClientAuth::None);
     assert!(settings("SASL_SSL", &[trust, general, own]).client_auth == ClientAuth::Requested);
@@ -84,6 +88,7 @@ fn pem_stores_can_be_inline() {
         ("ssl.keystore.key", "k"),
         ("ssl.keystore.certificate.chain", "c"),
     ];
+
     let effective = load("SSL", &properties).expect("a good file");
     let listener = effective
         .node()
@@ -91,6 +96,7 @@ fn pem_stores_can_be_inline() {
         .by_name("SAFE")
         .expect("the listener");
     let keystore = effective.tls(listener).map(|settings| settings.keystore);
+
     let text = StoreLocation::Text {
         certificates: "c".to_owned(),
         key: "k".to_owned(),
@@ -151,6 +157,7 @@ fn errors_name_the_invalid_key() {
             "ssl.protocol",
         ),
     ];
+
     for (properties, part) in cases {
         let refusal = load("SSL", properties).err().unwrap_or_default();
         assert!(
@@ -167,6 +174,7 @@ fn unsupported_tls_settings_are_reported() {
         ("ssl.client.auth", "required"),
     ];
     let effective = load("SASL_SSL", &[&STORE[..], &properties].concat()).expect("a good file");
+
     let notices = effective.node().notices().join("\n");
     assert!(
         notices.contains("does not offer TLSv1.1")
@@ -187,6 +195,7 @@ fn without_a_trust_store_that_of_the_jvm_or_of_the_system_applies() {
         ("ssl.client.auth", "required"),
     ];
     let load = |java| Arc::new(crate::test_config::load(&own, &STORE, java).expect("a good file"));
+
     let warnings = load(None).security_warnings().concat();
     assert!(
         warnings.contains("every certificate authority"),
@@ -195,6 +204,7 @@ fn without_a_trust_store_that_of_the_jvm_or_of_the_system_applies() {
 
     let config = load(Some("-Djavax.net.ssl.trustStore=/t.jks"));
     assert!(config.security_warnings().is_empty());
+
     let link = config.broker_link().expect("settings");
     let server = EffectiveConfig::of_file(config).tls(&link.listener);
     let stores = [
