@@ -16,6 +16,7 @@ fn golden(key: &str, value: &str) -> Record {
     let key = bytes(key);
     let value = bytes(value);
     let record = Record::decode(&key, Some(&value)).unwrap();
+
     let encoded = record.encode().unwrap();
     assert_eq!(encoded.key, key);
     assert_eq!(encoded.value.unwrap(), value);
@@ -29,6 +30,7 @@ fn an_offset_commit_with_a_topic_id() {
         "0004 0000000000000064 00000000 0d 6d6574612d636c6173736963 000001a1fd943d08 01 00 10 \
          b55520864c3441c59d89fc6311aab44c",
     );
+
     let Record::OffsetCommit(key, Some(value)) = record else {
         panic!("{record:?}")
     };
@@ -52,8 +54,10 @@ fn an_offset_commit_with_an_expiry_is_written_as_version_1() {
         ..Default::default()
     };
     let record = Record::OffsetCommit(OffsetCommitKey::default(), Some(value));
+
     let encoded = record.encode().unwrap();
     assert_eq!(encoded.value.as_ref().unwrap()[..2], [0, 1]);
+
     let Record::OffsetCommit(_, Some(read)) =
         Record::decode(&encoded.key, encoded.value.as_deref()).unwrap()
     else {
@@ -68,6 +72,7 @@ fn an_empty_classic_group() {
         "0002 0009 672d636c6173736963",
         "0003 0000 00000000 ffff ffff 000001a1fd943bec 00000000",
     );
+
     let Record::GroupMetadata(_, Some(value)) = record else {
         panic!("{record:?}")
     };
@@ -112,6 +117,7 @@ fn members_without_classic_protocols_omit_the_field() {
 #[test]
 fn a_tombstone_has_a_key_and_no_value() {
     let record = Record::GroupMetadata(GroupKey { group: "g".into() }, None);
+
     let encoded = record.encode().unwrap();
     assert_eq!(
         encoded,
@@ -120,6 +126,7 @@ fn a_tombstone_has_a_key_and_no_value() {
             value: None
         }
     );
+
     assert_eq!(Record::decode(&encoded.key, None).unwrap(), record);
 }
 
@@ -146,6 +153,7 @@ fn the_records_of_a_transaction() {
 fn records_of_newer_releases_are_decoded() {
     let unknown_type = Record::decode(&bytes("0018 0001 67"), Some(&bytes("0000 00")));
     assert_eq!(unknown_type, Err(RecordError::UnknownType(24)));
+
     let unknown_version = Record::decode(&bytes("0002 0001 67"), Some(&bytes("0005 00")));
     assert!(matches!(unknown_version, Err(RecordError::Malformed(_))));
 }
@@ -156,6 +164,7 @@ fn truncated_records_are_rejected() {
     let value =
         bytes("0004 0000000000000064 00000000 0d 6d6574612d636c6173736963 000001a1fd943d08 00");
     assert!(Record::decode(&key, Some(&value)).is_ok());
+
     for len in 0..key.len() {
         assert!(Record::decode(&key[..len], Some(&value)).is_err());
     }
@@ -179,6 +188,7 @@ proptest! {
         let key: Vec<u8> = key_type.to_be_bytes().into_iter().chain(key).collect();
         let value =
             value.map(|bytes| version.to_be_bytes().into_iter().chain(bytes).collect::<Vec<u8>>());
+
         if let Ok(record) = Record::decode(&key, value.as_deref()) {
             let encoded = record.encode().unwrap();
             let again = Record::decode(&encoded.key, encoded.value.as_deref()).unwrap();

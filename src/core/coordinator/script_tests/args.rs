@@ -10,11 +10,13 @@ impl<'a> Args<'a> {
     pub fn parse(line: &'a str) -> Self {
         let mut words = line.split_whitespace();
         let verb = words.next().unwrap_or_default();
+
         let (values, names): (Vec<&str>, Vec<&str>) = words.partition(|word| word.contains('='));
         let values = values
             .into_iter()
             .map(|word| word.split_once('=').expect("has a ="))
             .collect();
+
         Self {
             verb,
             names,
@@ -38,12 +40,10 @@ impl<'a> Args<'a> {
     }
 
     pub fn number<N: std::str::FromStr>(&self, key: &str, default: N) -> N {
-        self.get(key).map_or(default, |value| {
-            value
-                .parse()
-                .ok()
-                .unwrap_or_else(|| panic!("{key}={value}"))
-        })
+        let Some(value) = self.get(key) else {
+            return default;
+        };
+        value.parse().unwrap_or_else(|_| panic!("{key}={value}"))
     }
 
     pub fn list(&self, key: &str) -> Vec<&'a str> {

@@ -19,6 +19,7 @@ impl ScriptedCoordinator {
     pub(super) fn join(&mut self, args: &Args<'_>) -> JoinGroup {
         let version = args.number("v", 9);
         self.fresh_ids += 1;
+
         let metadata = subscription(args);
         let protocols = if args.get("protocols").is_some() {
             args.list("protocols")
@@ -29,6 +30,7 @@ impl ScriptedCoordinator {
             name: (*name).to_owned(),
             metadata: metadata.clone(),
         };
+
         JoinGroup {
             group_id: args.text("group", "g"),
             member_id: self.member_id(args),
@@ -76,6 +78,7 @@ fn subscription(args: &Args<'_>) -> Bytes {
     if let Some(text) = args.get("metadata") {
         return Bytes::copy_from_slice(text.as_bytes());
     }
+
     let topics = args.get("topics").unwrap_or("t").split(',');
     let subscription = Subscription {
         topics: topics
@@ -94,9 +97,11 @@ fn assigned(text: &str) -> Bytes {
         Some(text) => (text, true),
         None => (text, false),
     };
+
     if !text.contains('.') {
         return Bytes::copy_from_slice(text.as_bytes());
     }
+
     let assignment = Assignment {
         assigned_partitions: partitions(text),
         user_data: is_custom.then(|| Bytes::from_static(b"custom")),
@@ -121,6 +126,7 @@ fn partitions(text: &str) -> Vec<TopicPartitions> {
 fn versioned(message: &impl Schema, version: i16) -> Bytes {
     let mut writer = Writer::new();
     message.encode(&mut writer, version).expect("encodes");
+
     let mut out = BytesMut::new();
     out.put_i16(version);
     out.put_slice(&writer.into_bytes());

@@ -43,32 +43,18 @@ pub fn config(config: &ManagedConfig, args: &Args<'_>) -> ManagedConfig {
 impl ScriptedCoordinator {
     pub(super) fn consumer_command(&mut self, args: &Args<'_>) -> Command {
         match args.verb {
-            "topics" => {
-                let version = self.topics.version() + 1;
-                let topics = args
-                    .names
-                    .iter()
-                    .enumerate()
-                    .map(|(index, text)| topic(index, text));
-                let before = self
-                    .topics
-                    .names()
-                    .filter_map(|name| self.topics.by_name(name));
-                let before: Vec<Uuid> = before.map(|topic| topic.id).collect();
-                self.topics = Arc::new(self.topics.changed(version, before, topics));
-                Command::SetTopics(self.topics.clone())
+            "topics" => self.set_topics(args),
+            "enter" => {
+                let default_topics = if args.get("regex").is_some() { "" } else { "t" };
+                Command::ConsumerHeartbeat(ConsumerHeartbeat {
+                    member_epoch: 0,
+                    rebalance_timeout_ms: args.number("rebalance", 60_000),
+                    topic_names: Some(names(args, default_topics)),
+                    topic_regex: Some(args.text("regex", "")),
+                    owned: Some(Partitions::new()),
+                    ..self.beat(args)
+                })
             }
-            "enter" => Command::ConsumerHeartbeat(ConsumerHeartbeat {
-                member_epoch: 0,
-                rebalance_timeout_ms: args.number("rebalance", 60_000),
-                topic_names: Some(self::names(
-                    args,
-                    if args.get("regex").is_some() { "" } else { "t" },
-                )),
-                topic_regex: Some(args.text("regex", "")),
-                owned: Some(Partitions::new()),
-                ..self.beat(args)
-            }),
             "full" => Command::ConsumerHeartbeat(ConsumerHeartbeat {
                 rebalance_timeout_ms: args.number("rebalance", 60_000),
                 topic_names: Some(self::names(args, "t")),
@@ -84,6 +70,25 @@ impl ScriptedCoordinator {
             ),
             _ => self.streams_command(args),
         }
+    }
+
+    /// Replaces all topics by those of the script line.
+    fn set_topics(&mut self, args: &Args<'_>) -> Command {
+        let version = self.topics.version() + 1;
+        let topics = args
+            .names
+            .iter()
+            .enumerate()
+            .map(|(index, text)| topic(index, text));
+        let previous_ids: Vec<Uuid> = self
+            .topics
+            .names()
+            .filter_map(|name| self.topics.by_name(name))
+            .map(|topic| topic.id)
+            .collect();
+
+        self.topics = Arc::new(self.topics.changed(version, previous_ids, topics));
+        Command::SetTopics(self.topics.clone())
     }
 
     fn beat(&self, args: &Args<'_>) -> ConsumerHeartbeat {
@@ -145,6 +150,7 @@ pub fn known_regex(group: &str, regex: &str) -> Record {
     Record::ConsumerGroupRegularExpression(key, Some(value))
 }
 
+/// Parses partitions such as `1:0/1:1`, or `-` for none.
 pub fn owned(text: &str) -> Partitions {
     let mut owned = Partitions::new();
     for pair in text.split('/').filter(|pair| *pair != "-") {
@@ -156,6 +162,7 @@ pub fn owned(text: &str) -> Partitions {
     owned
 }
 
+/// Parses a topic of the form `name#id:partitions/rack+rack`. The id and the racks are optional.
 fn topic(index: usize, text: &str) -> Topic {
     let (text, racks) = text.split_once('/').unwrap_or((text, ""));
     let (name, partitions) = text.split_once(':').expect("name:partitions");
@@ -163,6 +170,7 @@ fn topic(index: usize, text: &str) -> Topic {
         Some((name, id)) => (name, id.parse().expect("a number")),
         None => (name, index as u128 + 1),
     };
+
     let racks: Vec<String> = racks
         .split('+')
         .filter(|rack| !rack.is_empty())

@@ -31,8 +31,8 @@ pub(crate) trait Stage {
     fn run(&mut self, line: &str) -> Vec<String>;
 }
 
-/// Advances the time to the machine's next timer if it expires by `until`. Returns whether there
-/// was one.
+/// Advances the time to the machine's next timer if it expires by `until`. Returns whether such a
+/// timer exists.
 pub(crate) fn goes_off(machine: &impl Machine, now: &mut Now, until: Now) -> bool {
     let Some(deadline_ms) = machine
         .next_deadline_ms()
@@ -40,6 +40,7 @@ pub(crate) fn goes_off(machine: &impl Machine, now: &mut Now, until: Now) -> boo
     else {
         return false;
     };
+
     *now = later(*now, (deadline_ms - now.uptime_ms).max(0));
     true
 }
@@ -68,6 +69,7 @@ fn only_large_assignments_use_the_executor() {
         IS_USED.store(true, Ordering::Relaxed);
         assign();
     });
+
     for (partitions, is_large) in [(10, false), (1000, true)] {
         let states: Vec<String> = (0..partitions).map(|index| format!("1:{index}")).collect();
         let share = format!("share a topics=t\nmade {}\nshare-beat a", states.join("/"));
@@ -79,11 +81,13 @@ fn only_large_assignments_use_the_executor() {
         ] {
             let mut coordinator = ScriptedCoordinator::new();
             coordinator.config.executor = recording;
+
             let script =
                 format!("config share_interval=0\ntopics t:{partitions} c:{partitions}\n{steps}");
             for line in script.lines() {
                 coordinator.run(line);
             }
+
             assert_eq!(IS_USED.swap(false, Ordering::Relaxed), is_large, "{script}");
         }
     }
@@ -164,12 +168,14 @@ fn downgrades() {
     run::<ScriptedCoordinator>("downgrade.txt");
 }
 
+/// Runs a script from `testdata`, and panics at the first line that differs from its results.
 pub(crate) fn run<S: Stage>(file: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("testdata")
         .join(file);
     let expected = fs::read_to_string(&path).expect("the script is there");
     let actual = replay_script::<S>(&expected);
+
     if std::env::var_os("UPDATE_TESTDATA").is_some() {
         fs::write(&path, &actual).expect("the script can be written");
     } else if let Some(line) = first_difference(&expected, &actual) {
@@ -184,26 +190,31 @@ pub(crate) fn run<S: Stage>(file: &str) {
 fn replay_script<S: Stage>(script: &str) -> String {
     let mut out = String::new();
     let mut stage = S::new();
+
     for line in script.lines() {
         let command = line.trim();
         if line.starts_with("> ") || line == ">" {
             continue;
         }
+
         out.push_str(line);
         out.push('\n');
+
         if command.starts_with("== ") {
             stage = S::new();
         } else if !command.is_empty() && !command.starts_with('#') {
-            for happened in stage.run(command) {
+            for result in stage.run(command) {
                 out.push_str("> ");
-                out.push_str(&happened);
+                out.push_str(&result);
                 out.push('\n');
             }
         }
     }
+
     out
 }
 
+/// Returns the number of the first line that differs, counted from 1.
 fn first_difference(expected: &str, actual: &str) -> Option<usize> {
     let longest = expected.lines().count().max(actual.lines().count());
     (0..longest)

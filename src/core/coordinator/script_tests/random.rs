@@ -26,6 +26,7 @@ fn line() -> impl Strategy<Value = String> {
             let member = if returns { " member=-" } else { "" };
             format!("join {instance}{member} instance={instance}")
         });
+
     prop_oneof![
         6 => (member.clone(), protocols, versions).prop_map(|(member, protocols, v)| {
             format!("join {member} protocols={protocols} v={v}")
@@ -57,19 +58,23 @@ proptest! {
     fn a_group_stays_sound(lines in prop::collection::vec(line(), 1..60)) {
         let mut world = ScriptedCoordinator::new();
         world.run("config delay=100 max_size=5");
+
         for line in &lines {
             world.run(line);
             for group in world.shard().groups.values() {
                 group.check();
             }
         }
+
         world.run("release");
         world.run(&format!("wait {FOR_EVER_MS}"));
         prop_assert_eq!(world.waiting(), Vec::<&str>::new());
+
         let fetched = world.run("fetch");
         let state = print::state(world.shard(), "g");
         world.run("restart");
         prop_assert_eq!(world.run("fetch"), fetched);
+
         // After a restart, members from the log have a new session. When it has expired, the state
         // must be the same as before.
         world.run(&format!("wait {FOR_EVER_MS}"));
@@ -95,6 +100,7 @@ fn streams_line() -> impl Strategy<Value = String> {
     let id = member.prop_map(|member| member[..1].to_owned());
     // The static members s and t are two runs of one instance, in the process of a and b.
     let static_id = prop::sample::select(vec!["s", "t"]);
+
     prop_oneof![
         4 => joins,
         3 => static_id.clone().prop_map(|id| format!("stream {id} process=p instance=i")),
@@ -118,15 +124,18 @@ fn streams_line() -> impl Strategy<Value = String> {
     ]
 }
 
+/// Executes a line. `honest a` becomes a heartbeat that reports the current assignment of `a`.
 fn run_streams_line(world: &mut ScriptedCoordinator, line: &str) {
     let Some(id) = line.strip_prefix("honest ") else {
         world.run(line);
         return;
     };
+
     let group = world.shard().streams.groups.get("g");
     let Some(member) = group.and_then(|group| group.member(id)) else {
         return;
     };
+
     let tasks = |tasks: &Tasks| {
         let tasks: Vec<String> = tasks
             .iter()
@@ -138,14 +147,17 @@ fn run_streams_line(world: &mut ScriptedCoordinator, line: &str) {
             tasks.join("/")
         }
     };
-    let has = member.assigned.sets();
-    let instance = member.instance_id.as_ref();
-    let instance = instance.map_or_else(String::new, |id| format!(" instance={id}"));
+    let assigned = member.assigned.sets();
+    let instance = match &member.instance_id {
+        Some(id) => format!(" instance={id}"),
+        None => String::new(),
+    };
     let line = format!(
         "stream-beat {id} owns={} copies={}{instance}",
-        tasks(&has.active),
-        tasks(&has.standby)
+        tasks(&assigned.active),
+        tasks(&assigned.standby)
     );
+
     world.run(&line);
 }
 
@@ -155,23 +167,24 @@ fn check_tasks(group: &StreamsGroup) {
     let mut active = BTreeSet::new();
     let mut in_process = BTreeSet::new();
     let mut instances = BTreeSet::new();
+
     for member in group.members() {
         assert!(
             member.instance_id.iter().all(|id| instances.insert(id)),
             "two members of one instance"
         );
+
         let assigned = member.assigned.sets();
         let revoked = member.pending_revocation.sets();
         for task in assigned.active.iter().chain(&revoked.active) {
             assert!(active.insert(task.clone()), "{task:?} is active twice");
         }
+
         // An active task that becomes a standby of the same member is both revoked and assigned.
         let is_demoted =
             |task: &&TaskId| revoked.active.contains(*task) && assigned.standby.contains(*task);
-        for task in assigned
-            .all()
-            .chain(revoked.all().filter(|task| !is_demoted(task)))
-        {
+        let only_revoked = revoked.all().filter(|task| !is_demoted(task));
+        for task in assigned.all().chain(only_revoked) {
             let process = &member.details.process_id;
             assert!(
                 in_process.insert((process, task.clone())),
@@ -191,10 +204,12 @@ proptest! {
         let mut world = ScriptedCoordinator::new();
         world.run("config streams_delay=0 streams_interval=0");
         world.run("topics t:3 c:3");
+
         for line in &lines {
             run_streams_line(&mut world, line);
             world.shard().streams.groups.values().for_each(check_tasks);
         }
+
         world.run("release");
         world.run("topics t:5 c:5");
         world.run("stream a process=p");
@@ -205,6 +220,7 @@ proptest! {
                 run_streams_line(&mut world, &format!("honest {id}"));
             }
         }
+
         let group = &world.shard().streams.groups["g"];
         check_tasks(group);
         let active: usize = group.members().map(|member| member.assigned.active.len()).sum();

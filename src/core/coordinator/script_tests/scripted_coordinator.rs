@@ -21,27 +21,38 @@ pub struct ScriptedCoordinator {
     shard: GroupShard,
     pub(super) config: GroupConfig,
     now: Now,
-    /// Offset, producer id and record. Transaction markers are separate entries.
+    /// Committed records and transaction markers. The index is the offset.
     log: Vec<Logged>,
+
     pub(super) clients: BTreeMap<String, Client>,
     pub(super) topics: Arc<Topics>,
+    /// Names of the clients that wait for a response.
     waiting: BTreeMap<Token, String>,
     tokens: u64,
     pub(super) fresh_ids: u128,
+
     append: Append,
     held: Vec<UncommittedWrite>,
     resolutions: Vec<RegexResolution>,
+    /// Results of the current script line.
     happened: Vec<String>,
 }
 
 /// Token of the simulated regex worker. Its responses are not part of the script results.
 const RESOLVER: Token = Token(u64::MAX);
 
-/// Appended but uncommitted: records, delayed responses, and the action after the commit.
-type UncommittedWrite = (Vec<Record>, Vec<(Token, Response)>, AfterCommit<GroupShard>);
+/// Records that are appended but not committed, with the responses and the action that wait for the
+/// commit.
+struct UncommittedWrite {
+    records: Vec<Record>,
+    delayed_responses: Vec<(Token, Response)>,
+    then: AfterCommit<GroupShard>,
+}
 
 enum Logged {
+    /// Producer id, or -1 outside a transaction, and the record.
     Record(i64, Encoded),
+    /// Producer id, and whether the transaction was committed.
     Marker(i64, bool),
 }
 
@@ -83,6 +94,8 @@ impl Stage for ScriptedCoordinator {
 
     fn run(&mut self, line: &str) -> Vec<String> {
         let args = Args::parse(line);
+        let group_id = args.get("group").unwrap_or("g");
+
         match args.verb {
             "config" => self.configure(&args),
             "wait" => self.wait(args.name().parse().expect("milliseconds")),
@@ -94,20 +107,16 @@ impl Stage for ScriptedCoordinator {
             "append" => self.append = append_mode(args.name()),
             "release" => self.release(),
             "resolve" => self.resolve(args.name() != "late"),
-            "group" => self.happened.push(print::consumer::state(
-                &self.shard,
-                args.get("group").unwrap_or("g"),
-            )),
-            "streams-group" => self.happened.push(print::streams::state(
-                &self.shard,
-                args.get("group").unwrap_or("g"),
-            )),
-            "state" => self
+            "group" => self
                 .happened
-                .push(print::state(&self.shard, args.get("group").unwrap_or("g"))),
+                .push(print::consumer::state(&self.shard, group_id)),
+            "streams-group" => self
+                .happened
+                .push(print::streams::state(&self.shard, group_id)),
+            "state" => self.happened.push(print::state(&self.shard, group_id)),
             "txn" => self.commit_in_transaction(&args),
             "known-regex" => {
-                let record = consumer::known_regex(args.get("group").unwrap_or("g"), args.name());
+                let record = consumer::known_regex(group_id, args.name());
                 self.append_record(-1, record);
             }
             "marker" => {
@@ -123,6 +132,7 @@ impl Stage for ScriptedCoordinator {
                 self.settle(outcome);
             }
         }
+
         self.run_ready();
         std::mem::take(&mut self.happened)
     }
@@ -160,6 +170,7 @@ impl ScriptedCoordinator {
         if let Some(policy) = args.get("policy") {
             self.config.consumer_migration = MigrationPolicy::by_name(policy).expect("a policy");
         }
+
         self.config.managed = Arc::new(consumer::config(&self.config.managed, args));
         self.shard.config = Arc::new(self.config.clone());
     }
@@ -233,6 +244,7 @@ impl ScriptedCoordinator {
             name: args.text("topic", "t"),
             partitions: vec![partition],
         };
+
         let is_member = !args.name().is_empty();
         CommitOffsets {
             group_id: args.text("group", "g"),
@@ -267,11 +279,7 @@ impl ScriptedCoordinator {
         let named = |name: &&str| LeavingMember {
             member_id: match args.get("member") {
                 Some(_) => self.member_id(args),
-                None => self
-                    .clients
-                    .get(*name)
-                    .map(|client| client.member_id.clone())
-                    .unwrap_or_default(),
+                None => self.last_member_id(name),
             },
             group_instance_id: instance.clone(),
             reason: None,
@@ -285,21 +293,21 @@ impl ScriptedCoordinator {
         match args.get("member") {
             Some("-") => String::new(),
             Some(short) => print::long_id(short),
-            None => self
-                .clients
-                .get(args.name())
-                .map(|client| client.member_id.clone())
-                .unwrap_or_default(),
+            None => self.last_member_id(args.name()),
+        }
+    }
+
+    /// Returns the member id from the client's last response, or an empty id before the first one.
+    fn last_member_id(&self, name: &str) -> String {
+        match self.clients.get(name) {
+            Some(client) => client.member_id.clone(),
+            None => String::new(),
         }
     }
 
     pub(super) fn generation(&self, args: &Args<'_>) -> i32 {
-        args.number(
-            "gen",
-            self.clients
-                .get(args.name())
-                .map_or(-1, |client| client.generation),
-        )
+        let client = self.clients.get(args.name());
+        args.number("gen", client.map_or(-1, |client| client.generation))
     }
 
     fn token(&mut self, name: &str) -> Token {
@@ -308,48 +316,47 @@ impl ScriptedCoordinator {
         Token(self.tokens)
     }
 
+    /// Sends the immediate responses of an outcome, and appends its records in the current
+    /// [`Append`] mode.
     fn settle(&mut self, outcome: Outcome<GroupShard>) {
         self.respond(outcome.responses);
         if outcome.records.is_empty() {
             return;
         }
+
+        let write = UncommittedWrite {
+            records: outcome.records,
+            delayed_responses: outcome.delayed_responses,
+            then: outcome.then,
+        };
         match self.append {
-            Append::Commits => {
-                self.committed(outcome.records, outcome.delayed_responses, outcome.then)
-            }
-            Append::Holds => {
-                self.held
-                    .push((outcome.records, outcome.delayed_responses, outcome.then))
-            }
+            Append::Commits => self.commit_write(write),
+            Append::Holds => self.held.push(write),
             Append::Fails(error) => {
-                let failed = outcome
+                let failed = write
                     .delayed_responses
                     .into_iter()
                     .map(|(token, _)| (token, Response::Failed(error)))
                     .collect();
                 self.respond(failed);
-                self.resume(outcome.then, Err(error));
+                self.resume(write.then, Err(error));
             }
         }
     }
 
-    fn committed(
-        &mut self,
-        records: Vec<Record>,
-        delayed_responses: Vec<(Token, Response)>,
-        then: AfterCommit<GroupShard>,
-    ) {
-        for record in records {
+    fn commit_write(&mut self, write: UncommittedWrite) {
+        for record in write.records {
             self.happened.push(print::record(&record));
-            match then {
+            match write.then {
                 AfterCommit::Replay => self.append_record(-1, record),
                 _ => self
                     .log
                     .push(Logged::Record(-1, record.encode().expect("encodes"))),
             }
         }
-        self.resume(then, Ok(0));
-        self.respond(delayed_responses);
+
+        self.resume(write.then, Ok(0));
+        self.respond(write.delayed_responses);
     }
 
     fn resume(&mut self, then: AfterCommit<GroupShard>, appended: Result<i64, ErrorCode>) {
@@ -360,18 +367,16 @@ impl ScriptedCoordinator {
     }
 
     fn append_record(&mut self, producer_id: i64, record: Record) {
-        self.log.push(Logged::Record(
-            producer_id,
-            record.encode().expect("encodes"),
-        ));
-        self.shard
-            .replay(self.log.len() as i64 - 1, producer_id, record, self.now);
+        let offset = self.log.len() as i64;
+        let encoded = record.encode().expect("encodes");
+        self.log.push(Logged::Record(producer_id, encoded));
+        self.shard.replay(offset, producer_id, record, self.now);
     }
 
     fn release(&mut self) {
         self.append = Append::Commits;
-        for (records, delayed_responses, then) in std::mem::take(&mut self.held) {
-            self.committed(records, delayed_responses, then);
+        for write in std::mem::take(&mut self.held) {
+            self.commit_write(write);
         }
     }
 
@@ -389,10 +394,12 @@ impl ScriptedCoordinator {
     fn restart(&mut self) {
         let responses = self.shard.unloaded();
         self.respond(responses);
+
         // Uncommitted records are lost, and the coordinator loop answers the requests that wait for
         // them.
         self.held.clear();
         self.waiting.clear();
+
         self.shard = GroupShard::new(Arc::new(self.config.clone()));
         self.shard.topics = self.topics.clone();
         for (offset, logged) in self.log.iter().enumerate() {
@@ -408,6 +415,7 @@ impl ScriptedCoordinator {
                 }
             }
         }
+
         let outcome = self.shard.loaded(self.now);
         self.settle(outcome);
     }
@@ -418,6 +426,7 @@ impl ScriptedCoordinator {
             .shard
             .handle(Command::NextResolutions, RESOLVER, self.now);
         self.settle(outcome);
+
         for resolution in std::mem::take(&mut self.resolutions) {
             let resolved = Command::RegexesResolved(resolution.run(|| has_time));
             let outcome = self.shard.handle(resolved, RESOLVER, self.now);
@@ -433,11 +442,13 @@ impl ScriptedCoordinator {
                 }
                 continue;
             }
+
             let name = self
                 .waiting
                 .remove(&token)
                 .expect("nobody is answered twice");
             self.learn(&name, &response);
+
             let name = if name.is_empty() {
                 "-".to_owned()
             } else {
@@ -448,29 +459,32 @@ impl ScriptedCoordinator {
         }
     }
 
+    /// Remembers the member id and the generation or epoch of a response for the client's next
+    /// request.
     fn learn(&mut self, name: &str, response: &Response) {
-        if let Response::ConsumerHeartbeat(Ok(response)) = response {
-            self.learn_epoch(name, response);
-        }
-        if let Response::StreamsHeartbeat(Ok(response)) = response {
-            let client = self.clients.entry(name.to_owned()).or_default();
-            client.member_id = name.to_owned();
-            client.generation = response.member_epoch;
-        }
-        if let Response::ShareHeartbeat(Ok(response)) = response {
-            let client = self.clients.entry(name.to_owned()).or_default();
-            client.generation = response.member_epoch;
-        }
-        if let Response::Joined(joined) = response {
-            let client = self.clients.entry(name.to_owned()).or_default();
-            if joined.error == ErrorCode::None {
-                *client = Client {
-                    member_id: joined.member_id.clone(),
-                    generation: joined.generation_id,
-                };
-            } else if joined.error == ErrorCode::MemberIdRequired {
-                client.member_id.clone_from(&joined.member_id);
+        match response {
+            Response::ConsumerHeartbeat(Ok(response)) => self.learn_epoch(name, response),
+            Response::StreamsHeartbeat(Ok(response)) => {
+                let client = self.clients.entry(name.to_owned()).or_default();
+                client.member_id = name.to_owned();
+                client.generation = response.member_epoch;
             }
+            Response::ShareHeartbeat(Ok(response)) => {
+                let client = self.clients.entry(name.to_owned()).or_default();
+                client.generation = response.member_epoch;
+            }
+            Response::Joined(joined) => {
+                let client = self.clients.entry(name.to_owned()).or_default();
+                if joined.error == ErrorCode::None {
+                    *client = Client {
+                        member_id: joined.member_id.clone(),
+                        generation: joined.generation_id,
+                    };
+                } else if joined.error == ErrorCode::MemberIdRequired {
+                    client.member_id.clone_from(&joined.member_id);
+                }
+            }
+            _ => {}
         }
     }
 }

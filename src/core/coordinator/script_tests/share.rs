@@ -28,26 +28,7 @@ impl ScriptedCoordinator {
     pub(super) fn share_command(&self, args: &Args<'_>) -> Command {
         let names = || args.names.iter().map(|name| (*name).to_owned());
         let step = match args.verb {
-            "share" | "share-beat" => {
-                let generation = self
-                    .clients
-                    .get(args.name())
-                    .map_or(0, |client| client.generation);
-                let beat = ShareHeartbeat {
-                    group_id: args.text("group", "g"),
-                    member_id: args.name().to_owned(),
-                    member_epoch: args
-                        .number("epoch", if args.verb == "share" { 0 } else { generation }),
-                    rack_id: args.get("rack").map(str::to_owned),
-                    client_id: args.name().to_owned(),
-                    client_host: "/127.0.0.1".to_owned(),
-                    topic_names: args
-                        .get("topics")
-                        .map(|topics| topics.split(',').map(str::to_owned).collect()),
-                };
-                assert_eq!(beat.validate(), Ok(()));
-                return Command::ShareHeartbeat(beat);
-            }
+            "share" | "share-beat" => return Command::ShareHeartbeat(self.share_beat(args)),
             "describe-share" => return Command::DescribeShareGroups(names().collect()),
             "states" => ShareStatesStep::List,
             "made" => ShareStatesStep::Initialized(owned(args.name())),
@@ -64,9 +45,31 @@ impl ScriptedCoordinator {
             }
             verb => panic!("no such command: {verb}"),
         };
+
         Command::ShareStates(ShareStates {
             group_id: args.text("group", "g"),
             step,
         })
+    }
+
+    fn share_beat(&self, args: &Args<'_>) -> ShareHeartbeat {
+        let default_epoch = match self.clients.get(args.name()) {
+            Some(client) if args.verb == "share-beat" => client.generation,
+            _ => 0,
+        };
+
+        let beat = ShareHeartbeat {
+            group_id: args.text("group", "g"),
+            member_id: args.name().to_owned(),
+            member_epoch: args.number("epoch", default_epoch),
+            rack_id: args.get("rack").map(str::to_owned),
+            client_id: args.name().to_owned(),
+            client_host: "/127.0.0.1".to_owned(),
+            topic_names: args
+                .get("topics")
+                .map(|topics| topics.split(',').map(str::to_owned).collect()),
+        };
+        assert_eq!(beat.validate(), Ok(()));
+        beat
     }
 }

@@ -55,6 +55,7 @@ impl ScriptedCoordinator {
             }
             _ => return self.share_command(args),
         };
+
         assert_eq!(beat.validate(), Ok(()));
         Command::StreamsHeartbeat(beat)
     }
@@ -62,6 +63,7 @@ impl ScriptedCoordinator {
     fn streams_beat(&self, args: &Args<'_>) -> StreamsHeartbeat {
         let client = self.clients.get(args.name());
         let has_tasks = args.get("owns").is_some() || args.get("copies").is_some();
+
         StreamsHeartbeat {
             group_id: args.text("group", "g"),
             member_id: args.name().to_owned(),
@@ -156,6 +158,7 @@ fn topology(args: &Args<'_>) -> StreamsGroupTopologyValue {
         repartition_sink_topics: names(&["r"]),
         ..reads(id, &[source])
     };
+
     let subtopologies = match args.get("app").unwrap_or("count") {
         "map" => vec![reads("0", &["t"])],
         "count" => vec![Subtopology {
@@ -189,6 +192,7 @@ fn topology(args: &Args<'_>) -> StreamsGroupTopologyValue {
         }],
         other => panic!("no such topology: {other}"),
     };
+
     StreamsGroupTopologyValue {
         epoch: args.number("topology", 0),
         subtopologies,

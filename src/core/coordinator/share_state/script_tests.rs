@@ -29,7 +29,9 @@ struct ScriptedCoordinator {
     tokens: u64,
     /// Uncommitted outcomes while commits are suspended.
     held: Option<Vec<Outcome<ShareStateShard>>>,
+    /// Whether appends fail. The script command `release` ends the failures.
     fails: bool,
+    /// Results of the current script line.
     happened: Vec<String>,
 }
 
@@ -79,6 +81,7 @@ impl Stage for ScriptedCoordinator {
                 self.settle(outcome);
             }
         }
+
         while let Some(outcome) = self.shard.expire(self.now) {
             self.settle(outcome);
         }
@@ -92,6 +95,7 @@ fn command(args: &Args<'_>) -> Command {
             .iter()
             .map(|id| Uuid::from_u128(id.parse().expect("a number")))
     };
+
     let operation = match args.verb {
         "topics-gone" => return Command::TopicsDeleted(ids().collect()),
         "refresh" => return Command::RefreshOld,
@@ -119,6 +123,7 @@ fn command(args: &Args<'_>) -> Command {
         "summary" => StateOperation::Summarize,
         verb => panic!("no such command: {verb}"),
     };
+
     let parts: Vec<&str> = args.name().split('/').collect();
     Command::OfPartition(PartitionCommand {
         key: ShareStateKey {
@@ -145,25 +150,29 @@ fn batch(text: &str) -> StateBatch {
 }
 
 impl ScriptedCoordinator {
+    /// Sends the immediate responses of an outcome. Its records then fail, are held, or are
+    /// committed.
     fn settle(&mut self, mut outcome: Outcome<ShareStateShard>) {
         self.respond(std::mem::take(&mut outcome.responses));
         if outcome.records.is_empty() {
             return;
         }
+
         if self.fails {
             let error = ErrorCode::CoordinatorNotAvailable;
-            let failed = outcome.delayed_responses.into_iter();
-            self.respond(
-                failed
-                    .map(|(token, _)| (token, Response::Failed(error)))
-                    .collect(),
-            );
+            let failed = outcome
+                .delayed_responses
+                .into_iter()
+                .map(|(token, _)| (token, Response::Failed(error)))
+                .collect();
+            self.respond(failed);
             if let AfterCommit::Resume(record) = outcome.then {
                 let outcome = self.shard.resume(record, Err(error), self.now);
                 self.settle(outcome);
             }
             return;
         }
+
         match &mut self.held {
             Some(held) => held.push(outcome),
             None => self.commit(outcome),
@@ -179,6 +188,7 @@ impl ScriptedCoordinator {
                 self.shard.replay(offset, -1, record, self.now);
             }
         }
+
         if let AfterCommit::Resume(record) = outcome.then {
             let outcome = self.shard.resume(record, Ok(first_offset), self.now);
             self.settle(outcome);
@@ -205,6 +215,7 @@ impl ScriptedCoordinator {
                 .waiting
                 .remove(&token)
                 .expect("nobody is answered twice");
+
             let result = match response {
                 Response::Done => "done".to_owned(),
                 Response::State(state) => format!(
@@ -236,6 +247,7 @@ fn shown(record: &ShareStateRecord) -> String {
         key.topic_id.as_u128(),
         key.partition
     );
+
     match record {
         ShareStateRecord::Snapshot(_, Some(value)) => format!(
             "snapshot {key} #{} epoch {} leader {} start {} done {} created {} written {} {}",

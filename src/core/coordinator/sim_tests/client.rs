@@ -42,19 +42,22 @@ pub struct Client {
     name: String,
     kind: Kind,
     instance_id: Option<String>,
+
     member_id: String,
     /// Member epoch, or generation in a classic group.
     epoch: i32,
     phase: Phase,
     owned: Partitions,
+
     pending_request: Option<Token>,
     request_ms: i64,
     response_ms: i64,
     fresh_id: u128,
+
     /// Metadata of all members if this client is the leader of a classic group.
-    led: Vec<JoinedMember>,
+    group_members: Vec<JoinedMember>,
     /// Version of the topic metadata that the client used for its last assignment as leader.
-    led_version: i64,
+    assigned_topics_version: i64,
     skips_assignment: bool,
 }
 
@@ -78,8 +81,8 @@ impl Client {
             request_ms: 0,
             response_ms: i64::MAX,
             fresh_id: (number as u128) << 32,
-            led: Vec::new(),
-            led_version: 0,
+            group_members: Vec::new(),
+            assigned_topics_version: 0,
             skips_assignment: false,
         }
     }
@@ -99,21 +102,25 @@ impl Client {
         self.phase == Phase::GivenUp
     }
 
+    /// Returns whether the session has expired at `now_ms` by the client's own clock.
     pub fn is_late_at(&self, now_ms: i64, coordinator: &Coordinator) -> bool {
         let session_ms = if self.is_classic() {
             i64::from(CLASSIC_SESSION_MS)
         } else {
             CONSUMER_SESSION_MS
         };
+
         // Clients that wait for other members to join send no heartbeats.
         let waits = self
             .pending_request
             .is_some_and(|token| !coordinator.has_response(token));
+
         // An unprocessed response is considered as old as its request.
         let response_ms = match self.pending_request {
             Some(_) => self.request_ms,
             None => self.response_ms,
         };
+
         !waits && now_ms.saturating_sub(response_ms) >= session_ms
     }
 
@@ -125,13 +132,17 @@ impl Client {
             };
             self.pending_request = None;
             self.response_ms = self.request_ms;
-            self.hear(response, coordinator);
+            self.handle_response(response, coordinator);
             return;
         }
-        let leads_stale = !self.led.is_empty() && self.led_version < coordinator.topics().version();
-        if self.phase == Phase::Member && leads_stale {
+
+        // The leader of a classic group rejoins to assign new partitions.
+        let is_assignment_stale = !self.group_members.is_empty()
+            && self.assigned_topics_version < coordinator.topics().version();
+        if self.phase == Phase::Member && is_assignment_stale {
             self.phase = Phase::Join;
         }
+
         let command = match (self.is_classic(), &self.phase) {
             (_, Phase::GivenUp) => return,
             (false, _) => self.heartbeat(),
@@ -144,6 +155,7 @@ impl Client {
                 generation_id: self.epoch,
             }),
         };
+
         self.request_ms = coordinator.now_ms();
         self.pending_request = Some(coordinator.ask(command));
     }
@@ -151,9 +163,11 @@ impl Client {
     pub fn leave(&mut self, coordinator: &mut Coordinator) {
         self.owned.clear();
         let command = if !self.is_classic() {
+            // Epoch -2 announces that a static member will return (KIP-848).
             self.epoch = if self.instance_id.is_some() { -2 } else { -1 };
             self.heartbeat()
         } else if self.instance_id.is_some() {
+            // A static member of a classic group sends no LeaveGroup request (KIP-345).
             return;
         } else {
             Command::Leave(LeaveGroup {
@@ -165,6 +179,7 @@ impl Client {
                 }],
             })
         };
+
         coordinator.ask(command);
     }
 
@@ -177,6 +192,7 @@ impl Client {
         if joins {
             self.owned.clear();
         }
+
         let by_regex = self.kind == Kind::ConsumerByRegex;
         Command::ConsumerHeartbeat(ConsumerHeartbeat {
             group_id: GROUP.to_owned(),
@@ -208,13 +224,15 @@ impl Client {
             self.owned.clear();
         }
         self.fresh_id += 1;
-        self.led.clear();
+        self.group_members.clear();
+
         let owned = Assignment::of(&self.owned, coordinator.topics()).assigned_partitions;
         let metadata = Subscription {
             topics: vec![TOPIC.to_owned()],
             owned_partitions: owned,
             ..Subscription::default()
         };
+
         Command::Join(JoinGroup {
             group_id: GROUP.to_owned(),
             member_id: self.member_id.clone(),
@@ -240,14 +258,15 @@ impl Client {
     fn sync(&mut self, coordinator: &Coordinator) -> Command {
         // A leader that skips the assignment does not know for which version of the topics the
         // current assignment was computed.
-        self.led_version = if self.skips_assignment {
+        self.assigned_topics_version = if self.skips_assignment {
             0
         } else {
             coordinator.topics().version()
         };
+
         let mut targets: Vec<(String, Partitions)> = Vec::new();
         let mut free = coordinator.all_partitions();
-        for member in &self.led {
+        for member in &self.group_members {
             let (_, subscription) =
                 consumer_protocol::decode::<Subscription>(&member.metadata).expect("is ours");
             let mut owned = subscription.owned(coordinator.topics());
@@ -256,12 +275,14 @@ impl Client {
             }
             targets.push((member.member_id.clone(), owned));
         }
+
         for (index, (topic, number)) in free.into_iter().enumerate() {
             let count = targets.len().max(1);
             if let Some((_, target)) = targets.get_mut(index % count) {
                 target.entry(topic).or_default().insert(number);
             }
         }
+
         let assign = |(id, target): (String, Partitions)| {
             let assignment = Assignment::of(&target, coordinator.topics());
             (id, assignment.to_bytes(1).expect("encodes"))
@@ -277,21 +298,21 @@ impl Client {
         })
     }
 
-    fn hear(&mut self, response: Response, coordinator: &Coordinator) {
+    fn handle_response(&mut self, response: Response, coordinator: &Coordinator) {
         match response {
             Response::ConsumerHeartbeat(result) => {
-                self.hear_consumer(result.map_err(|rejected| rejected.error))
+                self.handle_consumer(result.map_err(|rejected| rejected.error))
             }
-            Response::Joined(joined) => self.hear_joined(joined),
-            Response::Synced(synced) => self.hear_synced(synced, coordinator),
-            Response::Heartbeat(error) => self.hear_error(error),
+            Response::Joined(joined) => self.handle_joined(joined),
+            Response::Synced(synced) => self.handle_synced(synced, coordinator),
+            Response::Heartbeat(error) => self.handle_error(error),
             // The client repeats the request.
             Response::Failed(_) => {}
             other => panic!("{other:?}"),
         }
     }
 
-    fn hear_consumer(&mut self, result: Result<ConsumerHeartbeatResponse, ErrorCode>) {
+    fn handle_consumer(&mut self, result: Result<ConsumerHeartbeatResponse, ErrorCode>) {
         match result {
             Ok(response) => {
                 self.epoch = response.member_epoch;
@@ -310,41 +331,49 @@ impl Client {
         }
     }
 
-    fn hear_joined(&mut self, joined: Joined) {
+    fn handle_joined(&mut self, joined: Joined) {
         match joined.error {
             ErrorCode::None => {
                 self.epoch = joined.generation_id;
                 self.member_id = joined.member_id;
-                self.led = joined.members;
+                self.group_members = joined.members;
                 self.skips_assignment = joined.skip_assignment;
                 self.phase = Phase::Sync;
             }
             ErrorCode::MemberIdRequired => self.member_id = joined.member_id,
-            error => self.hear_error(error),
+            error => self.handle_error(error),
         }
     }
 
-    fn hear_synced(&mut self, synced: Synced, coordinator: &Coordinator) {
+    fn handle_synced(&mut self, synced: Synced, coordinator: &Coordinator) {
         if synced.error != ErrorCode::None {
-            return self.hear_error(synced.error);
+            return self.handle_error(synced.error);
         }
+
         let assigned = if synced.assignment.is_empty() {
             Partitions::new()
         } else {
             let decoded = consumer_protocol::decode::<Assignment>(&synced.assignment);
             decoded.expect("is ours").1.partitions(coordinator.topics())
         };
-        let has = |(topic, number): (Uuid, i32)| {
+
+        // A client that loses a partition rejoins, so that the next generation can assign it.
+        let is_assigned = |(topic, number): (Uuid, i32)| {
             assigned
                 .get(&topic)
                 .is_some_and(|numbers| numbers.contains(&number))
         };
-        let gives_up = self.owned().any(|partition| !has(partition));
-        self.phase = if gives_up { Phase::Join } else { Phase::Member };
+        let loses_partition = self.owned().any(|partition| !is_assigned(partition));
+
+        self.phase = if loses_partition {
+            Phase::Join
+        } else {
+            Phase::Member
+        };
         self.owned = assigned;
     }
 
-    fn hear_error(&mut self, error: ErrorCode) {
+    fn handle_error(&mut self, error: ErrorCode) {
         match error {
             ErrorCode::None | ErrorCode::CoordinatorNotAvailable | ErrorCode::NotCoordinator => {}
             ErrorCode::RebalanceInProgress => self.phase = Phase::Join,

@@ -16,6 +16,7 @@ use crate::{AfterCommit, GroupShard, Machine, Now, Outcome, Token};
 pub const GROUP: &str = "g";
 pub const TOPIC: &str = "t";
 
+/// Token of the simulated regex worker.
 const RESOLVER: Token = Token(u64::MAX);
 
 pub struct Coordinator {
@@ -26,12 +27,18 @@ pub struct Coordinator {
     now: Now,
     tokens: u64,
     responses: BTreeMap<Token, Response>,
+
     held: VecDeque<Held>,
+    /// Whether appends remain uncommitted until the next release.
     holds: bool,
+    /// Whether the next append fails.
     fails: bool,
+    /// Generation or epoch at the last check, if the group had members.
     epoch: Option<i32>,
 }
 
+/// Records that are appended but not committed, with the responses and the action that wait for the
+/// commit.
 struct Held {
     records: Vec<Record>,
     delayed_responses: Vec<(Token, Response)>,
@@ -67,6 +74,7 @@ impl Coordinator {
     pub fn ask(&mut self, command: Command) -> Token {
         self.tokens += 1;
         let token = Token(self.tokens);
+
         let outcome = self.shard.handle(command, token, self.now);
         self.settle(outcome);
         self.run_due();
@@ -74,12 +82,13 @@ impl Coordinator {
         token
     }
 
-    /// As the runtime does.
+    /// Resolves the regular expressions that are due, as the runtime does.
     fn resolve_regexes(&mut self) {
         let outcome = self
             .shard
             .handle(Command::NextResolutions, RESOLVER, self.now);
         self.settle(outcome);
+
         while let Some(Response::ResolveRegexes(resolutions)) = self.responses.remove(&RESOLVER) {
             for resolution in resolutions {
                 let resolved = Command::RegexesResolved(resolution.run(|| true));
@@ -109,6 +118,7 @@ impl Coordinator {
             .collect()
     }
 
+    /// Adds a partition to the topic.
     pub fn grow(&mut self) {
         self.partitions += 1;
         let topic = Topic {
@@ -116,6 +126,7 @@ impl Coordinator {
             name: TOPIC.into(),
             partition_racks: vec![Vec::new(); self.partitions],
         };
+
         self.topics = Arc::new(Topics::new(self.topics.version() + 1, [topic]));
         self.ask(Command::SetTopics(self.topics.clone()));
     }
@@ -159,9 +170,13 @@ impl Coordinator {
                 .extend(failed.map(|token| (token, Response::Failed(ErrorCode::NotCoordinator))));
         }
         self.holds = false;
+
         self.shard = self.replayed(&self.log);
         // A classic generation without an assignment is not persisted and is lost.
-        self.epoch = self.epoch.filter(|_| self.shard.consumer.contains(GROUP));
+        if !self.shard.consumer.contains(GROUP) {
+            self.epoch = None;
+        }
+
         let outcome = self.shard.loaded(self.now);
         self.settle(outcome);
         self.ask(Command::SetTopics(self.topics.clone()));
@@ -190,12 +205,17 @@ impl Coordinator {
     }
 
     fn epoch_with_members(&self) -> Option<i32> {
-        let classic = self.shard.groups.get(GROUP);
-        let classic = classic
+        let classic = self
+            .shard
+            .groups
+            .get(GROUP)
             .filter(|group| group.members().len() > 0)
             .map(|group| group.generation);
-        let consumer = self.shard.consumer.groups.get(GROUP);
-        let consumer = consumer
+        let consumer = self
+            .shard
+            .consumer
+            .groups
+            .get(GROUP)
             .filter(|group| group.members().len() > 0)
             .map(|group| group.epoch);
         classic.or(consumer)
@@ -210,22 +230,13 @@ impl Coordinator {
         let with_classic =
             self.held.is_empty() && self.shard.groups.get(GROUP).is_none_or(is_settled);
         let snapshot = |shard: &GroupShard| snapshot(shard, with_classic);
+
         let expected = snapshot(&self.shard);
         assert_eq!(snapshot(&self.replayed(&self.log)), expected, "a replay");
-        let mut last: BTreeMap<&[u8], usize> = BTreeMap::new();
-        for (index, record) in self.log.iter().enumerate() {
-            last.insert(&record.key, index);
-        }
-        let is_last =
-            |(index, record): &(usize, &Encoded)| last.get(&record.key[..]) == Some(index);
-        let compacted: Vec<Encoded> = self
-            .log
-            .iter()
-            .enumerate()
-            .filter(is_last)
-            .map(|(_, r)| r.clone())
-            .collect();
+
+        let compacted = compact(&self.log);
         assert_eq!(snapshot(&self.replayed(&compacted)), expected, "compacted");
+
         let without_tombstones: Vec<Encoded> = compacted
             .into_iter()
             .filter(|r| r.value.is_some())
@@ -246,17 +257,21 @@ impl Coordinator {
         shard
     }
 
+    /// Delivers the immediate responses of an outcome. Its records then fail, are held, or are
+    /// committed.
     fn settle(&mut self, outcome: Outcome<GroupShard>) {
         self.check_epoch();
         self.responses.extend(outcome.responses);
         if outcome.records.is_empty() {
             return;
         }
+
         let held = Held {
             records: outcome.records,
             delayed_responses: outcome.delayed_responses,
             then: outcome.then,
         };
+
         if std::mem::take(&mut self.fails) {
             return self.fail(held, ErrorCode::CoordinatorNotAvailable);
         }
@@ -271,6 +286,7 @@ impl Coordinator {
         for record in &held.records {
             self.log.push(record.encode().expect("encodes"));
         }
+
         match held.then {
             AfterCommit::Nothing => {}
             AfterCommit::Replay => {
@@ -283,6 +299,7 @@ impl Coordinator {
                 self.settle(outcome);
             }
         }
+
         self.responses.extend(held.delayed_responses);
         self.check_epoch();
     }
@@ -336,6 +353,20 @@ fn shard() -> GroupShard {
     }))
 }
 
+/// Returns the last record of each key, in the order of the log.
+fn compact(log: &[Encoded]) -> Vec<Encoded> {
+    let mut last_indexes: BTreeMap<&[u8], usize> = BTreeMap::new();
+    for (index, record) in log.iter().enumerate() {
+        last_indexes.insert(&record.key, index);
+    }
+
+    log.iter()
+        .enumerate()
+        .filter(|(index, record)| last_indexes.get(&record.key[..]) == Some(index))
+        .map(|(_, record)| record.clone())
+        .collect()
+}
+
 /// Returns the records that describe the complete state of the group.
 fn snapshot(shard: &GroupShard, with_classic: bool) -> Vec<Record> {
     let mut records = Vec::new();
@@ -348,11 +379,12 @@ fn snapshot(shard: &GroupShard, with_classic: bool) -> Vec<Record> {
             .map(|(regex, resolved)| resolved.record(GROUP, regex));
         records.extend(regexes);
     }
+
     let classic = shard
         .groups
         .get(GROUP)
         .filter(|group| group.members().len() > 0);
-    if let Some(group) = classic.filter(|_| with_classic) {
+    if with_classic && let Some(group) = classic {
         let record = group.metadata_record(|member| member.assignment.clone());
         if let Record::GroupMetadata(key, Some(value)) = record {
             // The log contains the time when the group started to wait for the assignment, not the

@@ -85,6 +85,7 @@ impl Sim {
             Event::Hold => self.coordinator.hold(),
             Event::Release => self.coordinator.release(),
         }
+
         self.check();
     }
 
@@ -104,9 +105,11 @@ impl Sim {
         let coordinator = &self.coordinator;
         self.clients
             .retain(|_, client| !client.is_late_at(until_ms, coordinator));
+
         self.coordinator.wait(ms);
     }
 
+    /// Checks that no partition has two owners.
     fn check(&self) {
         let mut owners: BTreeMap<(Uuid, i32), usize> = BTreeMap::new();
         for (number, client) in &self.clients {
@@ -130,10 +133,12 @@ impl Sim {
         }
     }
 
+    /// Checks that the group is stable and that its members own all partitions.
     fn check_settled(&self) {
         if self.clients.is_empty() {
             return;
         }
+
         assert_eq!(self.coordinator.state(), "Stable");
         let owned: BTreeSet<(Uuid, i32)> = self.clients.values().flat_map(Client::owned).collect();
         assert_eq!(owned, self.coordinator.all_partitions());
@@ -177,6 +182,7 @@ proptest! {
                 sim.coordinator.check_log();
             }
         }
+
         sim.settle();
         sim.coordinator.check_log();
         sim.check_settled();
@@ -202,6 +208,7 @@ fn a_failed_upgrade_keeps_no_departed_members() {
     ] {
         sim.run(&event);
     }
+
     sim.settle();
     sim.check_settled();
 }

@@ -36,7 +36,9 @@ fn range_assigns_the_same_partitions_of_every_topic() {
     let members: Members = ["a", "b"]
         .map(|id| (id.into(), member([1, 2], Partitions::new())))
         .into();
+
     let assignment = Assignor::Range.assign(&members, &topics(&[3, 3]));
+
     let first =
         BTreeMap::from([1, 2].map(|topic| (Uuid::from_u128(topic), BTreeSet::from([0, 1]))));
     assert_eq!(assignment.get("a"), Some(&first));
@@ -54,7 +56,8 @@ fn uniform_balances_over_all_topics() {
     );
 }
 
-/// Members with the topics that they subscribe to, one bit per topic.
+/// Generates the subscriptions of the members, one bit per topic, and the partition counts of the
+/// three topics.
 fn group() -> impl Strategy<Value = (Vec<u8>, Vec<usize>)> {
     (
         prop::collection::vec(1u8..8, 1..7),
@@ -84,6 +87,7 @@ proptest! {
             let before = assignor.assign(&members_of(&subscriptions, &Assignment::new()), &topics);
             let members = members_of(&again, &before);
             let assignment = assignor.assign(&members, &topics);
+
             let mut seen = BTreeSet::new();
             for (id, target) in &assignment {
                 for (topic, numbers) in target {
@@ -93,6 +97,7 @@ proptest! {
                     }
                 }
             }
+
             let subscribed: BTreeSet<Uuid> =
                 members.values().flat_map(|m| m.subscribed.iter().copied()).collect();
             let count: i32 = subscribed.iter().map(|topic| topics.partition_count(*topic)).sum();
@@ -105,10 +110,13 @@ proptest! {
         (count, partitions) in (1usize..7, prop::collection::vec(0usize..9, 3)),
     ) {
         let topics = topics(&partitions);
+        // Every member subscribes to all three topics.
         let alike = vec![7u8; count];
+
         let assignment = Assignor::Uniform.assign(&members_of(&alike, &Assignment::new()), &topics);
         let sizes = sizes(&assignment);
         prop_assert!(sizes.iter().max().unwrap() - sizes.iter().min().unwrap() <= 1);
+
         let again = Assignor::Uniform.assign(&members_of(&alike, &assignment), &topics);
         prop_assert_eq!(assignment, again);
     }

@@ -3,7 +3,7 @@
 
 use ottla_base::Uuid;
 
-use super::{instance, join, or_none, short_id, streams};
+use super::{hash, instance, join, or_none, short_id, streams};
 use crate::GroupShard;
 use crate::command::*;
 use crate::consumer::member::Member;
@@ -11,12 +11,10 @@ use crate::modern_group::assignment::{self, Owned, Partitions};
 use crate::records::*;
 
 pub fn response(response: &ConsumerHeartbeatResponse) -> String {
-    let assignment = response
-        .assignment
-        .as_ref()
-        .map_or_else(String::new, |assignment| {
-            format!(" [{}]", partitions(assignment))
-        });
+    let assignment = match &response.assignment {
+        Some(assignment) => format!(" [{}]", partitions(assignment)),
+        None => String::new(),
+    };
     format!("epoch {}{assignment}", response.member_epoch)
 }
 
@@ -25,6 +23,7 @@ pub fn described((id, group): &(String, Result<DescribedConsumerGroup, String>))
         Ok(group) => group,
         Err(message) => return format!("{id}: {message}"),
     };
+
     let topics = |topics: &[DescribedTopic]| {
         join(topics, |topic| {
             format!("{}:{}", topic.name, numbers(&topic.partitions))
@@ -42,6 +41,7 @@ pub fn described((id, group): &(String, Result<DescribedConsumerGroup, String>))
             topics(&member.target_assignment),
         )
     };
+
     format!(
         "{} {} epoch {}/{} {} [{}]",
         group.group_id,
@@ -57,25 +57,27 @@ pub fn state(shard: &GroupShard, id: &str) -> String {
     let Some(group) = shard.consumer.groups.get(id) else {
         return format!("{id}: no consumer group");
     };
+
     let member = |member: &Member| {
+        let classic = if member.details.classic.is_some() {
+            " (classic)"
+        } else {
+            ""
+        };
+        let revoking = if member.pending_revocation.is_empty() {
+            String::new()
+        } else {
+            format!(" revoking [{}]", owned(&member.pending_revocation))
+        };
         format!(
-            "{}{} {} {:?} [{}]{}",
+            "{}{classic} {} {:?} [{}]{revoking}",
             short_id(&member.id),
-            if member.details.classic.is_some() {
-                " (classic)"
-            } else {
-                ""
-            },
             member.epoch,
             member.state,
-            owned(&member.assigned),
-            if member.pending_revocation.is_empty() {
-                String::new()
-            } else {
-                format!(" revoking [{}]", owned(&member.pending_revocation))
-            }
+            owned(&member.assigned)
         )
     };
+
     let members: Vec<String> = group.members().map(member).collect();
     format!(
         "{id}: {} epoch {}/{} {}",
@@ -92,11 +94,7 @@ pub fn record(record: &Record) -> String {
             "+ epoch {} = {} hash {}",
             key.group,
             value.epoch,
-            if value.metadata_hash == 0 {
-                "none"
-            } else {
-                "some"
-            }
+            hash(value.metadata_hash)
         ),
         Record::ConsumerGroupMemberMetadata(key, Some(value)) => format!(
             "+ member {} {}{} = {} timeout {} assignor {}{}",

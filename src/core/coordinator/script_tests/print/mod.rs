@@ -5,6 +5,8 @@ pub mod consumer;
 pub mod share;
 pub mod streams;
 
+use std::ops::Deref;
+
 use ottla_base::ErrorCode;
 
 use crate::GroupShard;
@@ -93,6 +95,7 @@ fn joined(joined: &Joined) -> String {
     if joined.error != ErrorCode::None {
         return format!("{} id={:?}", joined.error, short_id(&joined.member_id));
     }
+
     let members = join(&joined.members, |m| {
         format!(
             "{}{}",
@@ -100,23 +103,24 @@ fn joined(joined: &Joined) -> String {
             instance(&m.group_instance_id)
         )
     });
+    let members = if joined.members.is_empty() {
+        String::new()
+    } else {
+        format!(" members [{members}]")
+    };
+    let skips = if joined.skip_assignment {
+        " skips assignment"
+    } else {
+        ""
+    };
+
     format!(
-        "joined {} gen {} leader {} {}/{}{}{}",
+        "joined {} gen {} leader {} {}/{}{members}{skips}",
         short_id(&joined.member_id),
         joined.generation_id,
         short_id(&joined.leader),
         or_none(&joined.protocol_type),
         or_none(&joined.protocol_name),
-        if joined.members.is_empty() {
-            String::new()
-        } else {
-            format!(" members [{members}]")
-        },
-        if joined.skip_assignment {
-            " skips assignment"
-        } else {
-            ""
-        },
     )
 }
 
@@ -132,6 +136,7 @@ fn described(group: &DescribedGroup) -> String {
             m.metadata.len()
         )
     };
+
     format!(
         "{} {}{} {} {:?}/{:?} [{}]",
         group.group_id,
@@ -156,10 +161,7 @@ pub fn record(record: &Record) -> String {
             value.generation,
             value.protocol_type,
             or_none(&value.protocol),
-            value
-                .leader
-                .as_deref()
-                .map_or_else(|| "none".to_owned(), short_id),
+            leader(&value.leader),
             value.current_state_timestamp,
             join(&value.members, |member| format!(
                 "{}{} {}",
@@ -176,8 +178,14 @@ pub fn record(record: &Record) -> String {
                 -1 => String::new(),
                 at => format!(" expires {at}"),
             };
+            let topic_id = if value.topic_id.is_nil() {
+                String::new()
+            } else {
+                format!(" topic #{}", value.topic_id.as_u128())
+            };
+
             format!(
-                "+ offset {} {}-{} = {} epoch {} {:?} at {}{expiry}{}",
+                "+ offset {} {}-{} = {} epoch {} {:?} at {}{expiry}{topic_id}",
                 key.group,
                 key.topic,
                 key.partition,
@@ -185,11 +193,6 @@ pub fn record(record: &Record) -> String {
                 value.leader_epoch,
                 value.metadata,
                 value.commit_timestamp,
-                if value.topic_id.is_nil() {
-                    String::new()
-                } else {
-                    format!(" topic #{}", value.topic_id.as_u128())
-                },
             )
         }
         other => consumer::record(other),
@@ -200,15 +203,13 @@ pub fn state(shard: &GroupShard, id: &str) -> String {
     let Some(group) = shard.groups.get(id) else {
         return format!("{id}: no group");
     };
+
     let members: Vec<String> = group.members().map(|member| short_id(&member.id)).collect();
     format!(
         "{id}: {} gen {} leader {} [{}]",
         group.state().name(),
         group.generation,
-        group
-            .leader
-            .as_deref()
-            .map_or_else(|| "none".to_owned(), short_id),
+        leader(&group.leader),
         members.join(" ")
     )
 }
@@ -226,6 +227,7 @@ pub fn short_id(id: &str) -> String {
     }
 }
 
+/// Expands an id such as `a#1` to the complete member id.
 pub fn long_id(short: &str) -> String {
     match short.split_once('#') {
         Some((prefix, number)) => {
@@ -241,6 +243,7 @@ fn assignment(bytes: &[u8]) -> String {
     let Ok((version, assignment)) = consumer_protocol::decode::<Assignment>(bytes) else {
         return format!("{:?}", String::from_utf8_lossy(bytes));
     };
+
     let topics = assignment.assigned_partitions.iter().map(|topic| {
         let numbers: Vec<String> = topic.partitions.iter().map(i32::to_string).collect();
         format!("{}:{}", topic.topic, numbers.join(","))
@@ -252,6 +255,17 @@ fn instance(instance_id: &Option<String>) -> String {
     instance_id
         .as_ref()
         .map_or_else(String::new, |id| format!("({id})"))
+}
+
+fn leader(member_id: &Option<impl Deref<Target = str>>) -> String {
+    member_id
+        .as_deref()
+        .map_or_else(|| "none".to_owned(), short_id)
+}
+
+/// Shows only whether a group has a metadata hash.
+fn hash(metadata_hash: i64) -> &'static str {
+    if metadata_hash == 0 { "none" } else { "some" }
 }
 
 fn or_none(text: &Option<String>) -> &str {

@@ -1,16 +1,16 @@
 //! Formats the state of share groups as single lines. Topics are shown by their numeric id.
 
 use super::consumer::{numbers, partitions};
-use super::join;
+use super::{hash, join};
 use crate::command::*;
 use crate::modern_group::assignment;
 use crate::records::*;
 
 pub fn response(response: &ShareHeartbeatResponse) -> String {
-    let assignment = response.assignment.as_ref();
-    let assignment = assignment.map_or_else(String::new, |assignment| {
-        format!(" [{}]", partitions(assignment))
-    });
+    let assignment = match &response.assignment {
+        Some(assignment) => format!(" [{}]", partitions(assignment)),
+        None => String::new(),
+    };
     let states = response
         .new_states
         .as_ref()
@@ -19,14 +19,12 @@ pub fn response(response: &ShareHeartbeatResponse) -> String {
 }
 
 fn new_states(states: &NewStates) -> String {
-    let of_topics = states.start_offsets.iter();
-    let starts =
-        of_topics.map(|(topic, partitions)| format!(" {}:{partitions:?}", topic.as_u128()));
-    format!(
-        " make{} in epoch {}",
-        starts.collect::<String>(),
-        states.state_epoch
-    )
+    let starts: String = states
+        .start_offsets
+        .iter()
+        .map(|(topic, partitions)| format!(" {}:{partitions:?}", topic.as_u128()))
+        .collect();
+    format!(" make{starts} in epoch {}", states.state_epoch)
 }
 
 pub fn states(response: &ShareStatesResponse) -> String {
@@ -50,6 +48,7 @@ pub fn described((id, group): &(String, Result<DescribedShareGroup, String>)) ->
         Ok(group) => group,
         Err(message) => return format!("{id}: {message}"),
     };
+
     let topic = |topic: &DescribedTopic| format!("{}:{}", topic.name, numbers(&topic.partitions));
     let member = |member: &DescribedShareMember| {
         format!(
@@ -60,6 +59,7 @@ pub fn described((id, group): &(String, Result<DescribedShareGroup, String>)) ->
             join(&member.assignment, topic)
         )
     };
+
     format!(
         "{id} {} epoch {}/{} {} [{}]",
         group.state,
@@ -76,16 +76,13 @@ pub fn record(record: &Record) -> String {
             format!("{}:{}", topic.topic_name, numbers(&topic.partitions))
         })
     };
+
     match record {
         Record::ShareGroupMetadata(key, Some(value)) => format!(
             "+ share {} = {} hash {}",
             key.group,
             value.epoch,
-            if value.metadata_hash == 0 {
-                "none"
-            } else {
-                "some"
-            }
+            hash(value.metadata_hash)
         ),
         Record::ShareGroupMemberMetadata(key, Some(value)) => format!(
             "+ share-member {} {} = {}",

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{join, share, short_id};
+use super::{hash, join, share, short_id};
 use crate::GroupShard;
 use crate::command::*;
 use crate::records::*;
@@ -15,8 +15,11 @@ pub fn response(response: &Result<Box<StreamsHeartbeatResponse>, HeartbeatError>
         Ok(response) => response,
         Err(refusal) => return format!("{} {:?}", refusal.error, refusal.message),
     };
-    let tasks = response.tasks.as_ref();
-    let tasks = tasks.map_or_else(String::new, |tasks| format!(" [{}]", sets(tasks)));
+
+    let tasks = match &response.tasks {
+        Some(tasks) => format!(" [{}]", sets(tasks)),
+        None => String::new(),
+    };
     let status: String = response
         .status
         .iter()
@@ -27,29 +30,25 @@ pub fn response(response: &Result<Box<StreamsHeartbeatResponse>, HeartbeatError>
         .iter()
         .map(|topic| format!(" create {}:{}", topic.name, topic.partitions))
         .collect();
-    let endpoints = response
-        .endpoints
-        .as_ref()
-        .map_or_else(String::new, |endpoints| {
-            let endpoint = |one: &EndpointPartitions| {
-                let active = by_topic(&one.active);
-                let standby = by_topic(&one.standby);
-                format!("{} {active}/{standby}", one.endpoint.port)
-            };
-            if endpoints.is_empty() {
-                String::new()
-            } else {
-                format!(
-                    " endpoints {}: {}",
-                    response.endpoint_epoch,
-                    join(endpoints, endpoint)
-                )
-            }
-        });
+    let endpoints = match &response.endpoints {
+        Some(endpoints) if !endpoints.is_empty() => format!(
+            " endpoints {}: {}",
+            response.endpoint_epoch,
+            join(endpoints, endpoint)
+        ),
+        _ => String::new(),
+    };
+
     format!(
         "epoch {}{tasks}{status}{missing}{endpoints}",
         response.member_epoch
     )
+}
+
+fn endpoint(partitions: &EndpointPartitions) -> String {
+    let active = by_topic(&partitions.active);
+    let standby = by_topic(&partitions.standby);
+    format!("{} {active}/{standby}", partitions.endpoint.port)
 }
 
 fn by_topic(topics: &BTreeMap<String, Vec<i32>>) -> String {
@@ -64,6 +63,7 @@ pub fn described((id, group): &(String, Result<DescribedStreamsGroup, String>)) 
         Ok(group) => group,
         Err(message) => return format!("{id}: {message}"),
     };
+
     let topic = |topic: &InternalTopic| format!("{}:{}", topic.name, topic.partitions);
     let subtopology = |one: &Subtopology| {
         format!(
@@ -87,19 +87,20 @@ pub fn described((id, group): &(String, Result<DescribedStreamsGroup, String>)) 
             offsets("ends", &member.offsets.end_offsets),
         )
     };
+    let topology = match &group.topology {
+        Some(topology) => format!(
+            "{}: {}",
+            topology.epoch,
+            join(&topology.subtopologies, subtopology)
+        ),
+        None => String::new(),
+    };
+
     format!(
-        "{id} {} epoch {}/{} topology {}; {}",
+        "{id} {} epoch {}/{} topology {topology}; {}",
         group.state,
         group.epoch,
         group.assignment_epoch,
-        group
-            .topology
-            .as_ref()
-            .map_or_else(String::new, |topology| format!(
-                "{}: {}",
-                topology.epoch,
-                join(&topology.subtopologies, subtopology)
-            )),
         join(&group.members, member)
     )
 }
@@ -119,21 +120,22 @@ pub fn state(shard: &GroupShard, id: &str) -> String {
     let Some(group) = shard.streams.groups.get(id) else {
         return format!("{id}: no streams group");
     };
+
     let member = |member: &Member| {
-        let loses = &member.pending_revocation;
         let state = format!("{:?}", member.state).replace("Partitions", "Tasks");
+        let revoking = if member.pending_revocation.is_empty() {
+            String::new()
+        } else {
+            format!(" revoking [{}]", owned(&member.pending_revocation))
+        };
         format!(
-            "{} {} {state} [{}]{}",
+            "{} {} {state} [{}]{revoking}",
             member.id,
             member.epoch,
-            owned(&member.assigned),
-            if loses.is_empty() {
-                String::new()
-            } else {
-                format!(" revoking [{}]", owned(loses))
-            }
+            owned(&member.assigned)
         )
     };
+
     let members: Vec<String> = group.members().map(member).collect();
     let state = group.state().name();
     format!(
@@ -150,11 +152,7 @@ pub fn record(record: &Record) -> String {
             "+ streams {} = {} hash {} validated {} with {}",
             key.group,
             value.epoch,
-            if value.metadata_hash == 0 {
-                "none"
-            } else {
-                "some"
-            },
+            hash(value.metadata_hash),
             value.validated_topology_epoch,
             join(
                 value.last_assignment_configs.as_deref().unwrap_or_default(),

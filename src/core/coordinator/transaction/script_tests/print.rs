@@ -24,6 +24,7 @@ fn transaction(value: &Transaction) -> String {
         value.producer_epoch,
         partitions(&value.partitions),
     );
+
     if value.previous_producer_id != value.producer_id {
         let _ = write!(out, " was={}", value.previous_producer_id);
     }
@@ -36,6 +37,7 @@ fn transaction(value: &Transaction) -> String {
     if value.state != State::Empty {
         let _ = write!(out, " since={} tv={}", value.start_ms, value.client_version);
     }
+
     out
 }
 

@@ -49,6 +49,7 @@ proptest! {
 
     #[test]
     fn transactions_have_one_outcome_and_epochs_never_decrease(
+        // The high epoch is close to the overflow, which requires a new producer id.
         first_epoch in prop::sample::select(vec![0i16, 32_763]),
         replicas in prop::sample::select(vec!["alone", "replicated"]),
         steps in prop::collection::vec(step(), 1..60),
@@ -56,6 +57,7 @@ proptest! {
         let mut world = ScriptedCoordinator::new();
         world.run(&format!("config {replicas}"));
         world.run(&format!("put p pid=50 epoch={first_epoch}"));
+
         let mut ends: BTreeMap<(i64, i16), bool> = BTreeMap::new();
         let mut epochs: BTreeMap<i64, i16> = BTreeMap::new();
         for line in steps {
@@ -65,11 +67,13 @@ proptest! {
                 check_epoch(&happened, &mut epochs)?;
             }
         }
+
         come_to_rest(&mut world);
         for line in print::state(&world.shard) {
             prop_assert!(!line.contains("Prepare") && !line.contains("writing"), "{line}");
         }
         prop_assert_eq!(world.waiting(), Vec::<&str>::new());
+
         let before: Vec<String> =
             print::state(&world.shard).iter().map(|line| written_down(line)).collect();
         world.run("restart");

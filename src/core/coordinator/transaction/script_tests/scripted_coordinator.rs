@@ -22,23 +22,29 @@ pub struct ScriptedCoordinator {
     coordinator_epoch: i32,
     now: Now,
     log: Vec<Encoded>,
+
     producers: BTreeMap<String, Producer>,
     waiting: BTreeMap<Token, (String, Command)>,
     tokens: u64,
     fresh_ids: i64,
+
     append: Append,
     held: Vec<UncommittedWrite>,
     /// Markers that the state machine has requested, by transactional id.
     markers: BTreeMap<Arc<str>, Markers>,
+    /// Transactional ids for which the state machine has requested a producer id.
     wants_ids: Vec<Arc<str>>,
+    /// Results of the current script line.
     happened: Vec<String>,
 }
 
-type UncommittedWrite = (
-    Vec<StateRecord>,
-    Vec<(Token, Response)>,
-    AfterCommit<TransactionShard>,
-);
+/// Records that are appended but not committed, with the responses and the action that wait for the
+/// commit.
+struct UncommittedWrite {
+    records: Vec<StateRecord>,
+    delayed_responses: Vec<(Token, Response)>,
+    then: AfterCommit<TransactionShard>,
+}
 
 #[derive(Clone)]
 struct Producer {
@@ -106,6 +112,7 @@ impl Stage for ScriptedCoordinator {
                 self.submit(args.name(), command);
             }
         }
+
         std::mem::take(&mut self.happened)
     }
 }
@@ -114,19 +121,21 @@ impl ScriptedCoordinator {
     /// Executes a line of a random script. Results of external work are only sent if the state
     /// machine has requested the work.
     pub fn run_if_possible(&mut self, line: &str) -> Vec<String> {
-        match line.strip_prefix("markers-of ") {
-            Some(rest)
-                if self
-                    .markers
-                    .contains_key(rest.split(' ').next().unwrap_or_default()) =>
-            {
-                self.run(&format!("markers {rest}"))
+        if let Some(arguments) = line.strip_prefix("markers-of ") {
+            let transactional_id = arguments.split(' ').next().unwrap_or_default();
+            if !self.markers.contains_key(transactional_id) {
+                return Vec::new();
             }
-            Some(_) => Vec::new(),
-            None if line == "ids-if-requested" => self.run("ids come"),
-            None if line.contains("again") && !self.producers.contains_key("p") => Vec::new(),
-            None => self.run(line),
+            return self.run(&format!("markers {arguments}"));
         }
+        if line == "ids-if-requested" {
+            return self.run("ids come");
+        }
+        if line.contains("again") && !self.producers.contains_key("p") {
+            return Vec::new();
+        }
+
+        self.run(line)
     }
 
     /// Returns the names of the clients with pending requests.
@@ -163,6 +172,7 @@ impl ScriptedCoordinator {
             producer_ids: ids.collect(),
             duration_ms: args.number("longer", -1),
         };
+
         let unknown = filters
             .unknown_states()
             .map(|state| format!("no state: {state}"));
@@ -196,6 +206,7 @@ impl ScriptedCoordinator {
             let index = index.parse().expect("partition");
             partitions.entry(topic.into()).or_default().insert(index);
         }
+
         let producer = self.known(args);
         AddPartitions {
             transactional_id: args.text("id", &producer.transactional_id),
@@ -218,6 +229,7 @@ impl ScriptedCoordinator {
         }
     }
 
+    /// Returns the producer of a script line, or one with an arbitrary id if it is not initialized.
     fn known(&self, args: &Args<'_>) -> Producer {
         let unknown = Producer {
             transactional_id: args.name().to_owned(),
@@ -242,6 +254,7 @@ impl ScriptedCoordinator {
     fn put(&mut self, args: &Args<'_>) {
         self.producer(args);
         let producer = self.known(args);
+
         let mut transaction = Transaction::new(
             producer.id,
             args.number("timeout", 60_000),
@@ -253,11 +266,13 @@ impl ScriptedCoordinator {
             transaction.state = State::Ongoing;
             transaction.start_ms = self.now.wall_ms;
         }
+
         let record = StateRecord {
             transactional_id: args.name().into(),
             transaction: Some(transaction),
             value_version: 1,
         };
+
         self.log
             .push(TransactionShard::encode(&record).expect("encodes"));
         self.shard.replay(0, -1, record, self.now);
@@ -286,13 +301,16 @@ impl ScriptedCoordinator {
             .expect("the machine wants markers");
         let error = args.get("error").map_or(ErrorCode::None, named_error);
         let named = &args.names[1..];
-        let all = markers.partitions.iter();
-        let each = all
+
+        let partitions = markers
+            .partitions
+            .iter()
             .flat_map(|(topic, indexes)| indexes.iter().map(move |index| (topic.clone(), *index)));
-        let results = each.map(|(topic, index)| {
+        let results = partitions.map(|(topic, index)| {
             let is_named = named.is_empty() || named.contains(&format!("{topic}-{index}").as_str());
             (topic, index, if is_named { error } else { ErrorCode::None })
         });
+
         let written = MarkersWritten {
             transactional_id: markers.transactional_id.clone(),
             producer_id: markers.producer_id,
@@ -302,11 +320,11 @@ impl ScriptedCoordinator {
         self.submit("", Command::MarkersWritten(written));
     }
 
-    /// Responses to requests for producer ids of timed-out transactions, with an id or an error.
-    fn ids(&mut self, come: bool) {
+    /// Responds to the requests for producer ids of timed-out transactions, with an id or an error.
+    fn ids(&mut self, succeeds: bool) {
         for id in std::mem::take(&mut self.wants_ids) {
             self.fresh_ids += 1;
-            let fetched = if come {
+            let fetched = if succeeds {
                 Ok(self.fresh_ids)
             } else {
                 Err(ErrorCode::CoordinatorNotAvailable)
@@ -328,47 +346,46 @@ impl ScriptedCoordinator {
         Token(self.tokens)
     }
 
+    /// Sends the immediate responses of an outcome, and appends its records in the current
+    /// [`Append`] mode.
     fn settle(&mut self, outcome: Outcome<TransactionShard>) {
         self.respond(outcome.responses);
         if outcome.records.is_empty() {
             return;
         }
+
+        let write = UncommittedWrite {
+            records: outcome.records,
+            delayed_responses: outcome.delayed_responses,
+            then: outcome.then,
+        };
         match self.append {
-            Append::Commits => {
-                self.committed(outcome.records, outcome.delayed_responses, outcome.then)
-            }
-            Append::Holds => {
-                self.held
-                    .push((outcome.records, outcome.delayed_responses, outcome.then))
-            }
+            Append::Commits => self.commit_write(write),
+            Append::Holds => self.held.push(write),
             Append::Fails(error) => {
-                let failed = outcome.delayed_responses.into_iter();
-                self.respond(
-                    failed
-                        .map(|(token, _)| (token, Response::Failed(error)))
-                        .collect(),
-                );
-                self.resume(outcome.then, Err(error));
+                let failed = write
+                    .delayed_responses
+                    .into_iter()
+                    .map(|(token, _)| (token, Response::Failed(error)))
+                    .collect();
+                self.respond(failed);
+                self.resume(write.then, Err(error));
             }
         }
     }
 
-    fn committed(
-        &mut self,
-        records: Vec<StateRecord>,
-        delayed_responses: Vec<(Token, Response)>,
-        then: AfterCommit<TransactionShard>,
-    ) {
-        for record in records {
+    fn commit_write(&mut self, write: UncommittedWrite) {
+        for record in write.records {
             self.happened.push(print::record(&record));
             self.log
                 .push(TransactionShard::encode(&record).expect("encodes"));
-            if matches!(then, AfterCommit::Replay) {
+            if matches!(write.then, AfterCommit::Replay) {
                 self.shard.replay(0, -1, record, self.now);
             }
         }
-        self.resume(then, Ok(0));
-        self.respond(delayed_responses);
+
+        self.resume(write.then, Ok(0));
+        self.respond(write.delayed_responses);
     }
 
     fn resume(&mut self, then: AfterCommit<TransactionShard>, appended: Result<i64, ErrorCode>) {
@@ -381,8 +398,8 @@ impl ScriptedCoordinator {
 
     fn release(&mut self) {
         self.append = Append::Commits;
-        for (records, delayed_responses, then) in std::mem::take(&mut self.held) {
-            self.committed(records, delayed_responses, then);
+        for write in std::mem::take(&mut self.held) {
+            self.commit_write(write);
         }
     }
 
@@ -402,6 +419,7 @@ impl ScriptedCoordinator {
         self.held.clear();
         self.waiting.clear();
         self.markers.clear();
+
         self.coordinator_epoch += 1;
         let config = Arc::new(self.config.clone());
         self.shard = TransactionShard::new(config, self.coordinator_epoch, self.version)
@@ -411,6 +429,7 @@ impl ScriptedCoordinator {
                 TransactionShard::decode(&encoded.key, encoded.value.as_deref()).expect("decodes");
             self.shard.replay(0, -1, record, self.now);
         }
+
         let outcome = self.shard.loaded(self.now);
         self.settle(outcome);
         self.wait_for_work();
@@ -431,7 +450,7 @@ impl ScriptedCoordinator {
                 .expect("nobody is answered twice");
             match response {
                 Response::NeedsProducerId => self.again_with_fresh_id(&name, command),
-                Response::Work(work) => self.take(work),
+                Response::Work(work) => self.accept_work(work),
                 Response::Done if name.is_empty() => {}
                 response => {
                     self.learn(&name, &command, &response);
@@ -452,7 +471,8 @@ impl ScriptedCoordinator {
         self.submit(name, command);
     }
 
-    fn take(&mut self, work: Vec<Work>) {
+    /// Stores requested work until the script reports its result, and requests more.
+    fn accept_work(&mut self, work: Vec<Work>) {
         for work in work {
             self.happened.push(format!("work: {}", print::work(&work)));
             match work {
@@ -466,6 +486,7 @@ impl ScriptedCoordinator {
         self.wait_for_work();
     }
 
+    /// Remembers the producer id and epoch of a response for the producer's next request.
     fn learn(&mut self, name: &str, command: &Command, response: &Response) {
         let (id, epoch) = match response {
             Response::Initialized {
@@ -478,11 +499,13 @@ impl ScriptedCoordinator {
             } if *producer_id >= 0 => (*producer_id, *producer_epoch),
             _ => return,
         };
+
         let transactional_id = match command {
             Command::InitProducerId(request) => request.transactional_id.clone(),
             Command::EndTransaction(request) => request.transactional_id.clone(),
             _ => return,
         };
+
         let producer = Producer {
             transactional_id,
             id,
