@@ -77,6 +77,7 @@ impl SimulatedCluster {
             incarnations: 1000,
             topics: 0,
         };
+
         let level = |name: &str, feature_level| {
             Record::from(FeatureLevelRecord {
                 name: name.into(),
@@ -128,7 +129,11 @@ impl SimulatedCluster {
                     .map(|i| TopicPartition::new(t.name.clone(), *i))
             })
             .collect();
-        (!all.is_empty()).then(|| all[usize::from(at) % all.len()].clone())
+        if all.is_empty() {
+            return None;
+        }
+
+        Some(all[usize::from(at) % all.len()].clone())
     }
 
     fn run(&mut self, step: &Step) {
@@ -164,6 +169,7 @@ impl SimulatedCluster {
             now_ms: self.now_ms,
             ..AlterOptions::default()
         };
+
         let resources = [(ConfigResource::cluster_default(), vec![change])];
         let outcome =
             self.controller
@@ -178,8 +184,10 @@ impl SimulatedCluster {
             Step::ReportIsr(at, _) | Step::Elect(at, _) | Step::AllowUnclean(at, _) => *at,
             _ => return,
         };
+
         let Some(id) = self.pick(at) else { return };
         let topic = image.topics.by_name(&id.topic).unwrap();
+
         let records = match step {
             Step::Delete(_) => {
                 self.controller
@@ -214,21 +222,23 @@ impl SimulatedCluster {
     fn start(&mut self, id: i32, clean: bool) {
         self.incarnations += 1;
         let image = self.image();
+
         let features = SUPPORTED.iter().map(|f| FeatureRange {
             name: f.name.into(),
             min_supported_version: f.min,
             max_supported_version: f.max,
         });
-        let known = image.brokers.get(&id).map_or(-1, |broker| broker.epoch);
+        let last_epoch = image.brokers.get(&id).map_or(-1, |broker| broker.epoch);
         let request = RegisterBroker {
             broker_id: id,
             incarnation_id: Uuid::from_u128(self.incarnations),
             features: features.collect(),
             log_dirs: vec![Uuid::from_u128(5000 + id as u128)],
-            previous_broker_epoch: if clean { known } else { -1 },
+            previous_broker_epoch: if clean { last_epoch } else { -1 },
             rack: (id % 2 == 0).then(|| "even".into()),
             ..RegisterBroker::default()
         };
+
         if let Ok(outcome) = self
             .controller
             .register_broker(&image, &request, self.now_ms)
@@ -243,6 +253,7 @@ impl SimulatedCluster {
         let Some(broker) = image.brokers.get(&id) else {
             return;
         };
+
         let request = Heartbeat {
             broker_id: id,
             broker_epoch: broker.epoch,
@@ -250,6 +261,7 @@ impl SimulatedCluster {
             want_shut_down,
             ..Heartbeat::default()
         };
+
         let outcome = self
             .controller
             .heartbeat(&image, &request, self.now_ms)
@@ -257,6 +269,8 @@ impl SimulatedCluster {
         self.write(outcome.records);
     }
 
+    /// Advances the time beyond the session timeout of 9 seconds. The active brokers that are not
+    /// `silent` send a heartbeat before it ends.
     fn silence(&mut self, silent: &[i32]) {
         self.now_ms += 8_000;
         for id in (1..=4).filter(|id| !silent.contains(id)) {
@@ -265,6 +279,7 @@ impl SimulatedCluster {
                 self.heartbeat(id, false);
             }
         }
+
         self.now_ms += 2_000;
         while let Outcome {
             records,
@@ -313,6 +328,7 @@ impl SimulatedCluster {
         let Some(leader) = image.brokers.get(&partition.leader) else {
             return Vec::new();
         };
+
         let isr = partition
             .replicas
             .iter()
@@ -329,6 +345,7 @@ impl SimulatedCluster {
             leader_recovery: 0,
             partition_epoch: partition.partition_epoch,
         };
+
         let outcome = self
             .controller
             .alter_partition(image, leader.id, leader.epoch, &[request]);
@@ -339,52 +356,62 @@ impl SimulatedCluster {
 /// Checks the invariants of every partition.
 fn check(image: &Image) {
     for topic in image.topics.iter() {
-        for (index, p) in &topic.partitions {
-            let what = || format!("{}-{index}: {p:?}", topic.name);
-            let inside = |ids: &[i32]| ids.iter().all(|id| p.replicas.contains(id));
-            let mut unique = p.replicas.clone();
-            unique.sort_unstable();
-            unique.dedup();
-            assert_eq!(
-                unique.len(),
-                p.replicas.len(),
-                "a replica twice: {}",
-                what()
-            );
-            assert_eq!(p.directories.len(), p.replicas.len(), "{}", what());
-            assert!(
-                inside(&p.isr) && inside(&p.adding) && inside(&p.removing),
-                "{}",
-                what()
-            );
-            assert!(inside(&p.elr), "{}", what());
-            assert!(
-                !p.elr.iter().any(|id| p.isr.contains(id)),
-                "in ISR and ELR: {}",
-                what()
-            );
-            assert!(
-                !p.adding.iter().any(|id| p.removing.contains(id)),
-                "{}",
-                what()
-            );
-            if p.has_leader() {
-                assert!(
-                    p.isr.contains(&p.leader),
-                    "a leader out of sync: {}",
-                    what()
-                );
-                let active = |id: &i32| image.active_broker(*id).is_some();
-                assert!(
-                    p.isr.iter().all(active),
-                    "a dead member of the ISR: {}",
-                    what()
-                );
-            }
-            if !image.features.is_elr_enabled() {
-                assert!(!p.isr.is_empty() && p.elr.is_empty(), "{}", what());
-            }
+        for (index, partition) in &topic.partitions {
+            let context = || format!("{}-{index}: {partition:?}", topic.name);
+            check_partition(image, partition, context);
         }
+    }
+}
+
+fn check_partition(image: &Image, partition: &Partition, context: impl Fn() -> String) {
+    let Partition {
+        replicas,
+        isr,
+        elr,
+        adding,
+        removing,
+        ..
+    } = partition;
+
+    let mut unique = replicas.clone();
+    unique.sort_unstable();
+    unique.dedup();
+    assert_eq!(
+        unique.len(),
+        replicas.len(),
+        "a replica twice: {}",
+        context()
+    );
+    assert_eq!(partition.directories.len(), replicas.len(), "{}", context());
+
+    let are_replicas = |ids: &[i32]| ids.iter().all(|id| replicas.contains(id));
+    assert!(
+        are_replicas(isr) && are_replicas(adding) && are_replicas(removing),
+        "{}",
+        context()
+    );
+    assert!(are_replicas(elr), "{}", context());
+
+    let are_disjoint = |left: &[i32], right: &[i32]| !left.iter().any(|id| right.contains(id));
+    assert!(are_disjoint(elr, isr), "in ISR and ELR: {}", context());
+    assert!(are_disjoint(adding, removing), "{}", context());
+
+    if partition.has_leader() {
+        assert!(
+            isr.contains(&partition.leader),
+            "a leader out of sync: {}",
+            context()
+        );
+        let is_active = |id: &i32| image.active_broker(*id).is_some();
+        assert!(
+            isr.iter().all(is_active),
+            "a dead member of the ISR: {}",
+            context()
+        );
+    }
+
+    if !image.features.is_elr_enabled() {
+        assert!(!isr.is_empty() && elr.is_empty(), "{}", context());
     }
 }
 
@@ -400,28 +427,35 @@ fn check_change(step: &Step, before: &Image, after: &Image) {
             let Some(old) = old.partitions.get(index) else {
                 continue;
             };
-            let what = || format!("{}-{index}: {old:?} -> {new:?}", topic.name);
-            assert!(new.leader_epoch >= old.leader_epoch, "{}", what());
-            assert!(new.partition_epoch >= old.partition_epoch, "{}", what());
+
+            let context = || format!("{}-{index}: {old:?} -> {new:?}", topic.name);
+            assert!(new.leader_epoch >= old.leader_epoch, "{}", context());
+            assert!(new.partition_epoch >= old.partition_epoch, "{}", context());
             assert!(
                 new == old || new.partition_epoch > old.partition_epoch,
                 "{}",
-                what()
+                context()
             );
+
             // The end of a maintenance may complete a reassignment.
             let is_completed = old.is_reassigning() && !new.is_reassigning() && new.has_leader();
             if matches!(step, Step::Maintenance(..) | Step::MaintenancePass) && !is_completed {
                 let kept = |p: &Partition| (p.replicas.clone(), p.isr.clone(), p.has_leader());
-                assert_eq!(kept(new), kept(old), "{}", what());
+                assert_eq!(kept(new), kept(old), "{}", context());
             }
+
             if new.leader != old.leader {
-                assert!(new.leader_epoch > old.leader_epoch, "{}", what());
+                assert!(new.leader_epoch > old.leader_epoch, "{}", context());
                 // The new leader is safe if the old leader's AlterPartition request added it to the
                 // ISR and thereby completed a reassignment.
                 let is_vouched = is_report && old.replicas.contains(&new.leader);
                 let was_safe = old.isr.contains(&new.leader) || old.elr.contains(&new.leader);
                 let is_clean = new.leader == -1 || was_safe || is_vouched;
-                assert!(is_clean || new.leader_recovery == RECOVERING, "{}", what());
+                assert!(
+                    is_clean || new.leader_recovery == RECOVERING,
+                    "{}",
+                    context()
+                );
             }
         }
     }
@@ -429,6 +463,7 @@ fn check_change(step: &Step, before: &Image, after: &Image) {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(campaign_size(80, 400)))]
+
     #[test]
     fn partitions_make_sense_whatever_happens(
         steps in vec(step(), 1..80),
@@ -439,6 +474,7 @@ proptest! {
         for id in 1..=4 {
             world.start(id, true);
         }
+
         for step in &steps {
             let before = world.image();
             world.run(step);
@@ -446,6 +482,8 @@ proptest! {
             check(&after);
             check_change(step, &before, &after);
         }
+
+        // The records of a snapshot restore the same image.
         let image = world.image();
         let mut rebuilt = Replay::new(Image::empty());
         for record in image.records() {
@@ -464,10 +502,14 @@ fn the_world_turns() {
     for id in 1..=4 {
         world.start(id, true);
     }
+
+    // The ISR shrinks to the leader.
     world.run(&Step::Create(3, 3));
     world.run(&Step::ReportIsr(0, 0));
     let alone = world.image().partition("t1", 0).unwrap().as_ref().clone();
     assert_eq!(alone.isr, vec![alone.leader]);
+
+    // The fenced leader moves to the ELR, and the partition has no leader.
     let others: Vec<i32> = (1..=4).filter(|id| *id != alone.leader).collect();
     world.run(&Step::Silence(vec![alone.leader]));
     let eligible = world.image().partition("t1", 0).unwrap().as_ref().clone();
@@ -477,6 +519,8 @@ fn the_world_turns() {
             .iter()
             .all(|id| world.image().active_broker(*id).is_some())
     );
+
+    // The eligible replica leads again when it returns.
     world.run(&Step::Heartbeat(alone.leader));
     assert_eq!(
         world.image().partition("t1", 0).unwrap().leader,

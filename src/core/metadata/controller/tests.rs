@@ -43,6 +43,7 @@ pub(crate) fn image_of(brokers: &[(i32, bool)], features: &[(&str, i16)]) -> Ima
         }
         .into()
     });
+
     let mut harness = TestController::new();
     harness.write(features.chain(brokers).collect());
     harness.replay.image().clone()
@@ -87,6 +88,7 @@ impl TestController {
                 feature_level: f.default_level(crate::features::MetadataVersion::LATEST),
             })
         });
+
         let image = harness.image();
         let records = harness
             .controller
@@ -94,6 +96,7 @@ impl TestController {
             .unwrap()
             .records;
         harness.write(records);
+
         harness.join(Uuid::from_u128(1000), -1);
         harness
     }
@@ -116,6 +119,7 @@ impl TestController {
         }
     }
 
+    /// Applies the records of an outcome and returns its response.
     pub(super) fn done<T>(&mut self, outcome: Outcome<T>) -> T {
         self.write(outcome.records);
         outcome.response
@@ -139,6 +143,7 @@ impl TestController {
             previous_broker_epoch,
             ..RegisterBroker::default()
         };
+
         let image = self.image();
         let now = self.now_ms;
         let outcome = self.controller.register_broker(&image, &request, now)?;
@@ -159,6 +164,7 @@ impl TestController {
             want_shut_down,
             ..Heartbeat::default()
         };
+
         let now = self.now_ms;
         let outcome = self.controller.heartbeat(&image, &request, now).unwrap();
         self.done(outcome)
@@ -173,10 +179,12 @@ impl TestController {
             current_metadata_offset,
             ..Heartbeat::default()
         };
+
         let outcome = self.controller.heartbeat(&image, &request, self.now_ms);
         self.done(outcome.unwrap());
     }
 
+    /// Registers and unfences broker 1. Returns its broker epoch.
     pub(super) fn join(&mut self, incarnation_id: Uuid, previous: i64) -> i64 {
         let epoch = self.register(incarnation_id, previous).unwrap();
         assert!(self.heartbeat(true, false).is_fenced);
@@ -211,7 +219,10 @@ fn a_node_lives_stops_and_lives_again() {
     let leader =
         |harness: &TestController| harness.replay.image().partition("t", 1).unwrap().leader;
     let epoch = harness.image().brokers.get(&1).unwrap().epoch;
+
     assert_eq!(leader(&harness), 1);
+
+    // The first heartbeat of a controlled shutdown moves the only replica to the ELR.
     let first = harness.heartbeat(false, true);
     assert_eq!((first.is_fenced, first.should_shut_down), (false, false));
     let image = harness.image();
@@ -221,8 +232,10 @@ fn a_node_lives_stops_and_lives_again() {
         (-1, &vec![], &vec![1], &vec![1])
     );
     assert!(image.brokers.get(&1).unwrap().in_controlled_shutdown);
+
     assert!(harness.heartbeat(false, true).should_shut_down);
     assert!(harness.image().brokers.get(&1).unwrap().fenced);
+
     // The restarted broker reports the broker epoch of its clean shutdown.
     harness.join(Uuid::from_u128(1001), epoch);
     let image = harness.image();
@@ -238,10 +251,14 @@ fn a_node_lives_stops_and_lives_again() {
 fn leaders_recover_after_an_unclean_shutdown() {
     let mut harness = TestController::started();
     harness.create(topic("t", 1)).unwrap();
+
+    // A new process can register only when the session of the old one has expired.
     let refused = harness.register(Uuid::from_u128(1001), -1).unwrap_err();
     assert_eq!(refused.code, ErrorCode::DuplicateBrokerRegistration);
+
     harness.now_ms += 9_000;
     harness.join(Uuid::from_u128(1001), -1);
+
     let image = harness.image();
     let p = image.partition("t", 0).unwrap();
     assert_eq!((p.leader, &p.isr, p.leader_recovery), (1, &vec![1], 1));
@@ -262,13 +279,16 @@ fn controlled_shutdown_waits_for_the_other_brokers() {
         ..topic("t", -1)
     };
     harness.create(on_the_first).unwrap();
+
     assert!(!harness.heartbeat(false, true).should_shut_down);
     let sent_offset = harness.image().offset;
+
     // The leader changes may take several batches; the shutdown waits until the last one is
     // applied.
     harness.write(vec![NoOpRecord {}.into()]);
     harness.other_has_read_to(sent_offset);
     assert!(!harness.heartbeat(false, true).should_shut_down);
+
     harness.other_has_read_to(sent_offset + 1);
     assert!(harness.heartbeat(false, true).should_shut_down);
 }
@@ -277,18 +297,16 @@ fn controlled_shutdown_waits_for_the_other_brokers() {
 fn a_silent_broker_is_fenced() {
     let mut harness = TestController::started();
     harness.create(topic("t", 1)).unwrap();
+
     let image = harness.image();
-    assert_eq!(
-        harness
-            .controller
-            .fence_stale(&image, 8_999)
-            .unwrap()
-            .response,
-        None
-    );
+    // The session timeout is 9 seconds.
+    let outcome = harness.controller.fence_stale(&image, 8_999).unwrap();
+    assert_eq!(outcome.response, None);
+
     let outcome = harness.controller.fence_stale(&image, 9_000).unwrap();
     assert_eq!(harness.done(outcome), Some(1));
     assert_eq!(harness.replay.image().partition("t", 0).unwrap().leader, -1);
+
     assert!(!harness.heartbeat(false, false).is_fenced);
     assert_eq!(harness.replay.image().partition("t", 0).unwrap().leader, 1);
 }
@@ -298,6 +316,7 @@ fn topics_are_created_or_rejected_with_a_reason() {
     let mut harness = TestController::started();
     let refused =
         |harness: &mut TestController, topic: CreateTopic| harness.create(topic).unwrap_err().code;
+
     let made = harness.create(topic("a.b", 3)).unwrap();
     assert_eq!((made.partitions, made.replication_factor), (3, 1));
     let p = harness
@@ -308,10 +327,13 @@ fn topics_are_created_or_rejected_with_a_reason() {
         .clone();
     assert_eq!((p.leader, p.leader_epoch, p.partition_epoch), (1, 0, 0));
     assert_eq!(p.directories, vec![Uuid::from_u128(5000)]);
+
     assert_eq!(
         refused(&mut harness, topic("a.b", 1)),
         ErrorCode::TopicAlreadyExists
     );
+
+    // The name collides with `a.b`, because metric names replace periods by underscores.
     assert_eq!(
         refused(&mut harness, topic("a_b", 1)),
         ErrorCode::InvalidTopicException
@@ -323,10 +345,12 @@ fn topics_are_created_or_rejected_with_a_reason() {
             "{name}"
         );
     }
+
     assert_eq!(
         refused(&mut harness, topic("__cluster_metadata", 1)),
         ErrorCode::InvalidRequest
     );
+
     assert_eq!(
         refused(&mut harness, topic("c", 0)),
         ErrorCode::InvalidPartitions
@@ -335,6 +359,7 @@ fn topics_are_created_or_rejected_with_a_reason() {
         refused(&mut harness, topic("c", 10_001)),
         ErrorCode::PolicyViolation
     );
+
     let wide = CreateTopic {
         replication_factor: 2,
         ..topic("c", 1)
@@ -351,6 +376,7 @@ fn topics_are_created_or_rejected_with_a_reason() {
         refused(&mut harness, none),
         ErrorCode::InvalidReplicationFactor
     );
+
     let config = |value: Option<&str>| CreateTopic {
         configs: vec![("retention.ms".into(), value.map(Into::into))],
         ..topic("c", 1)
@@ -363,6 +389,7 @@ fn topics_are_created_or_rejected_with_a_reason() {
         refused(&mut harness, config(None)),
         ErrorCode::InvalidConfig
     );
+
     harness.create(config(Some("5"))).unwrap();
     let image = harness.image();
     assert_eq!(
@@ -371,6 +398,7 @@ fn topics_are_created_or_rejected_with_a_reason() {
             .value(&ConfigResource::topic("c"), "retention.ms"),
         Some("5")
     );
+
     let defaults = CreateTopic {
         replication_factor: -1,
         ..topic("d", -1)
@@ -386,6 +414,7 @@ fn manual_assignments_are_checked() {
         replication_factor: -1,
         ..topic("m", -1)
     };
+
     for wrong in [
         &[(1, &[1][..])][..],
         &[(0, &[])],
@@ -396,6 +425,7 @@ fn manual_assignments_are_checked() {
         let code = harness.create(manual(wrong)).unwrap_err().code;
         assert_eq!(code, ErrorCode::InvalidReplicaAssignment, "{wrong:?}");
     }
+
     let both = CreateTopic {
         partitions: 1,
         ..manual(&[(0, &[1])])
@@ -404,22 +434,20 @@ fn manual_assignments_are_checked() {
         harness.create(both).unwrap_err().code,
         ErrorCode::InvalidRequest
     );
-    assert_eq!(
-        harness
-            .create(manual(&[(0, &[1]), (1, &[1])]))
-            .unwrap()
-            .partitions,
-        2
-    );
+
+    let valid = manual(&[(0, &[1]), (1, &[1])]);
+    assert_eq!(harness.create(valid).unwrap().partitions, 2);
 }
 
 #[test]
 fn validate_only_writes_nothing() {
     let mut harness = TestController::started();
     let image = harness.image();
+
     let outcome = harness
         .controller
         .create_topics(&image, &[topic("v", 1)], true, &mut unlimited);
+
     assert!(outcome.records.is_empty());
     assert!(outcome.response[0].1.is_ok());
 }
@@ -439,13 +467,10 @@ fn partitions_are_added_and_topics_deleted() {
             harness
                 .controller
                 .create_partitions(&image, &[request], false, &mut unlimited);
-        harness
-            .done(outcome)
-            .pop()
-            .unwrap()
-            .1
-            .map_err(|problem| problem.code)
+        let (_, result) = harness.done(outcome).pop().unwrap();
+        result.map_err(|problem| problem.code)
     };
+
     assert_eq!(
         grow(&mut harness, 1, None),
         Err(ErrorCode::InvalidPartitions)
@@ -454,17 +479,11 @@ fn partitions_are_added_and_topics_deleted() {
         grow(&mut harness, 3, Some(vec![vec![1]])),
         Err(ErrorCode::InvalidReplicaAssignment)
     );
+
     assert_eq!(grow(&mut harness, 3, None), Ok(()));
-    assert_eq!(
-        harness
-            .image()
-            .topics
-            .by_name("t")
-            .unwrap()
-            .partitions
-            .len(),
-        3
-    );
+    let grown = harness.image();
+    assert_eq!(grown.topics.by_name("t").unwrap().partitions.len(), 3);
+
     let image = harness.image();
     let outcome =
         harness
@@ -484,6 +503,7 @@ fn partitions_are_added_and_topics_deleted() {
 fn producer_id_blocks_are_unique() {
     let mut harness = TestController::started();
     let epoch = harness.image().brokers.get(&1).unwrap().epoch;
+
     for first in [0, 1000, 2000] {
         let outcome = harness
             .controller
@@ -494,6 +514,7 @@ fn producer_id_blocks_are_unique() {
             ProducerIdBlock { first, count: 1000 }
         );
     }
+
     let stale = harness
         .controller
         .allocate_producer_ids(&harness.image(), 1, epoch - 1);
@@ -516,14 +537,17 @@ fn features_go_up_and_carefully_down() {
             .map(|o| o.records.len())
             .map_err(|problem| problem.code)
     };
+
     use UpgradeType::*;
     let refused = Err(ErrorCode::InvalidUpdateVersion);
+
     assert_eq!(try_it(update("transaction.version", 2, Upgrade)), Ok(0));
     assert_eq!(try_it(update("transaction.version", 1, Upgrade)), refused);
     assert_eq!(
         try_it(update("transaction.version", 1, SafeDowngrade)),
         Ok(1)
     );
+
     assert_eq!(
         try_it(update("metadata.version", 29, SafeDowngrade)),
         refused
@@ -533,6 +557,7 @@ fn features_go_up_and_carefully_down() {
         try_it(update("metadata.version", 32, SafeDowngrade)),
         refused
     );
+
     assert_eq!(try_it(update("share.version", 1, SafeDowngrade)), Ok(1));
     assert_eq!(try_it(update("nonsense", 1, Upgrade)), refused);
 }
@@ -541,6 +566,7 @@ fn features_go_up_and_carefully_down() {
 fn elections_on_request() {
     let mut harness = TestController::started();
     harness.create(topic("t", 1)).unwrap();
+
     let elect = |kind, partitions: Option<&[TopicPartition]>| {
         let outcome = harness
             .controller
@@ -552,6 +578,7 @@ fn elections_on_request() {
             .collect::<Vec<_>>()
     };
     let t = |partition| [TopicPartition::new("t", partition)];
+
     assert_eq!(
         elect(ElectionKind::Preferred, Some(&t(0))),
         vec![Err(ErrorCode::ElectionNotNeeded)]
@@ -567,6 +594,7 @@ fn elections_on_request() {
 fn a_reassignment_to_the_same_node_is_nothing_and_cancelling_none_is_refused() {
     let mut harness = TestController::started();
     harness.create(topic("t", 1)).unwrap();
+
     let reassign = |replicas: Option<Vec<i32>>| {
         let request = Reassignment {
             partition: TopicPartition::new("t", 0),
@@ -582,6 +610,7 @@ fn a_reassignment_to_the_same_node_is_nothing_and_cancelling_none_is_refused() {
             outcome.records.len(),
         )
     };
+
     assert_eq!(reassign(Some(vec![1])), (Ok(()), 0));
     assert_eq!(
         reassign(Some(vec![2])),
@@ -600,6 +629,7 @@ fn a_leader_reports_its_isr() {
     let topic_id = harness.create(topic("t", 1)).unwrap().id;
     let image = harness.image();
     let broker_epoch = image.brokers.get(&1).unwrap().epoch;
+
     let request = AlterPartition {
         topic_id,
         partition_id: 0,
@@ -618,7 +648,9 @@ fn a_leader_reports_its_isr() {
             .unwrap();
         outcome.response.into_iter().next().unwrap().map(|p| p.isr)
     };
+
     assert_eq!(ask(request.clone()), Ok(vec![1]));
+
     assert_eq!(
         ask(AlterPartition {
             leader_epoch: 1,
@@ -647,6 +679,7 @@ fn a_leader_reports_its_isr() {
         }),
         Err(ErrorCode::InvalidRequest)
     );
+
     let old = IsrMember {
         broker_id: 1,
         broker_epoch: broker_epoch - 1,

@@ -10,16 +10,20 @@ use super::Bug;
 use super::simulated_quorum::{Message, Sender, SimulatedQuorum};
 
 impl SimulatedQuorum {
-    pub(super) fn take_call(&mut self, from: Sender, to: usize, call: Call) {
+    /// Handles a request at the node `to`, checks the response, and sends it back.
+    pub(super) fn handle_call(&mut self, from: Sender, to: usize, call: Call) {
         if matches!(call.request, Request::Vote { pre_vote: true, .. }) && self.old.contains(&to) {
             let message = Message::Response(call, Response::Unsupported);
             return self.respond(to, from, message);
         }
+
         let Some(response) = self.ask(from, to, &call) else {
             return;
         };
+
         let is_possible = response.error != ErrorCode::InconsistentVoterSet;
         assert!(is_possible, "two lead in epoch {}", response.epoch);
+
         if let Request::Vote {
             epoch, pre_vote, ..
         } = call.request
@@ -28,6 +32,7 @@ impl SimulatedQuorum {
         {
             self.checks.votes(self.nodes[to].key(), epoch, from.key);
         }
+
         self.respond(
             to,
             from,
@@ -43,6 +48,7 @@ impl SimulatedQuorum {
             address: self.address_of(from),
             voter: Some(call.to),
         };
+
         match &call.request {
             Request::Vote { .. } => self.ask_for_vote(to, &vote_request(from.key, call)?),
             Request::BeginQuorumEpoch { epoch } => {

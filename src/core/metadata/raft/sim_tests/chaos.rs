@@ -17,7 +17,7 @@ type Disruption = fn(&mut SimulatedQuorum);
 
 /// Possible events and their maximum weights. Each run chooses its own weights, so that some runs
 /// have constant power failures and others constant voter changes.
-const DEEDS: [(u64, Disruption); 12] = [
+const DISRUPTIONS: [(u64, Disruption); 12] = [
     (40, SimulatedQuorum::write),
     (30, SimulatedQuorum::change_voters),
     (12, SimulatedQuorum::crash_one),
@@ -32,22 +32,24 @@ const DEEDS: [(u64, Disruption); 12] = [
     (3, SimulatedQuorum::damage_quorum_state),
 ];
 
-pub type DisruptionRates = [u64; DEEDS.len()];
+pub type DisruptionRates = [u64; DISRUPTIONS.len()];
 
-pub fn habits(random: &mut Random) -> DisruptionRates {
-    DEEDS.map(|(most, _)| random.next_u64() % (most + 1))
+/// Chooses the weights of the events for one run.
+pub fn disruption_rates(random: &mut Random) -> DisruptionRates {
+    DISRUPTIONS.map(|(max_weight, _)| random.next_u64() % (max_weight + 1))
 }
 
 impl SimulatedQuorum {
     /// Triggers one random event.
     pub fn disturb(&mut self) {
-        let total: u64 = self.habits.iter().sum();
+        let total: u64 = self.disruption_rates.iter().sum();
         let mut chosen = self.random.next_u64() % total.max(1);
-        for (habit, (_, deed)) in self.habits.into_iter().zip(DEEDS) {
-            if chosen < habit {
-                return deed(self);
+
+        for (rate, (_, disruption)) in self.disruption_rates.into_iter().zip(DISRUPTIONS) {
+            if chosen < rate {
+                return disruption(self);
             }
-            chosen -= habit;
+            chosen -= rate;
         }
     }
 
@@ -90,7 +92,7 @@ impl SimulatedQuorum {
     pub fn waits_for_damaged_voter(&self) -> bool {
         let is_damaged = |node: &Node| node.lost_end.is_some();
         let waits = |node: &Node| node.first_election_requires_all && node.log.is_empty();
-        let voters = &self.nodes[..self.nodes[0].first.1.len()];
+        let voters = &self.nodes[..self.nodes[0].initial_voters.len()];
         voters.iter().any(is_damaged) && voters.iter().all(|node| is_damaged(node) || waits(node))
     }
 
@@ -107,6 +109,7 @@ impl SimulatedQuorum {
         }
     }
 
+    /// Returns the epoch in which the node considers itself the leader.
     fn leads(&self, index: usize) -> Option<i32> {
         let quorum = self.nodes[index].quorum.as_ref()?;
         quorum.is_leader().then(|| quorum.leader().0)
@@ -145,12 +148,14 @@ impl SimulatedQuorum {
         }
     }
 
+    /// Partitions the network into two random sides.
     fn split(&mut self) {
         let sides: Vec<bool> = self
             .nodes
             .iter()
             .map(|_| self.random.next_u64().is_multiple_of(2))
             .collect();
+
         for from in 0..sides.len() {
             for to in (0..sides.len()).filter(|to| sides[from] != sides[*to]) {
                 self.cut.insert((from, to));
@@ -159,8 +164,9 @@ impl SimulatedQuorum {
     }
 
     fn cut_one_way(&mut self) {
-        let way = (self.pick(self.nodes.len()), self.pick(self.nodes.len()));
-        self.cut.insert(way);
+        let from = self.pick(self.nodes.len());
+        let to = self.pick(self.nodes.len());
+        self.cut.insert((from, to));
     }
 
     fn freeze(&mut self) {
@@ -180,18 +186,20 @@ impl SimulatedQuorum {
     /// Replaces the disk of a node if the quorum survives it; an operator would check this first.
     fn replace_disk(&mut self) {
         let index = self.pick(self.nodes.len());
-        if self.nodes[index].first.0 == 0 {
+        if self.nodes[index].initial_kraft_version == 0 {
             return;
         }
-        let before = self.nodes[index].directory_id;
-        let first = self.nodes[index].first.clone();
+
+        // A temporary change of the directory id shows whether a majority remains without the disk.
+        let directory_id = self.nodes[index].directory_id;
         self.nodes[index].directory_id = Default::default();
         let is_safe = self.can_elect();
-        self.nodes[index].directory_id = before;
+        self.nodes[index].directory_id = directory_id;
+
         if is_safe {
             self.crash(index);
             self.nodes[index].lose_disk();
-            self.nodes[index].first = (first.0, Vec::new());
+            self.nodes[index].initial_voters.clear();
             self.counts.disks += 1;
         }
     }
@@ -200,6 +208,7 @@ impl SimulatedQuorum {
     fn damage_log(&mut self) {
         let index = self.pick(self.nodes.len());
         self.crash(index);
+
         let len = self.nodes[index].log.len();
         if len > 0 {
             let offset = self.pick(len);
@@ -209,6 +218,7 @@ impl SimulatedQuorum {
             }
             self.counts.damaged_logs += 1;
         }
+
         if self.chance(700) {
             self.start(index);
         }
@@ -219,7 +229,8 @@ impl SimulatedQuorum {
         let index = self.pick(self.nodes.len());
         self.crash(index);
         if let Some(saved) = &mut self.nodes[index].saved {
-            (saved.leader_id, saved.voted) = (None, Some(ReplicaKey::ABSTENTION));
+            saved.leader_id = None;
+            saved.voted = Some(ReplicaKey::ABSTENTION);
         }
         self.start(index);
     }
@@ -233,6 +244,7 @@ impl SimulatedQuorum {
         if history.kraft_version() == 0 {
             return self.upgrade(index);
         }
+
         let other = self.pick(self.nodes.len());
         let old = self.pick(history.voters().len());
         let voter_change = if self.chance(500) {
@@ -249,9 +261,9 @@ impl SimulatedQuorum {
 
     /// Handles a request to change the voters. Returns `None` if the node crashes.
     pub(super) fn change(&mut self, index: usize, voter_change: &Request) -> Option<ErrorCode> {
-        let is_hasty = self.bug == Some(Bug::ChangesOverlap);
+        let skips_checks = self.bug == Some(Bug::ChangesOverlap);
         let changed = self.act_with_result(index, |quorum, now| match voter_change {
-            _ if is_hasty => (Ok(changed_anyhow(quorum, voter_change)), Vec::new()),
+            _ if skips_checks => (Ok(changed_without_checks(quorum, voter_change)), Vec::new()),
             Request::AddRaftVoter { voter } => {
                 (quorum.add_voter(now, voter.clone()).map(Some), Vec::new())
             }
@@ -269,10 +281,12 @@ impl SimulatedQuorum {
             Ok(None) => return Some(ErrorCode::None),
             Err(problem) => return Some(problem.code),
         };
+
         // An operator would first check that a majority of the new voters is available.
         if voters.is_empty() || !self.has_majority(&voters) {
             return Some(ErrorCode::InvalidRequest);
         }
+
         // Do not remove the leader while some nodes do not support pre-votes: the removed leader
         // might have to be elected again, but does not become a candidate in that case.
         let removes_itself = !voters
@@ -281,11 +295,13 @@ impl SimulatedQuorum {
         if removes_itself && !self.old.is_empty() {
             return Some(ErrorCode::InvalidRequest);
         }
-        if !is_hasty {
+
+        if !skips_checks {
             self.checks.changes_voters(&self.nodes[index], &voters);
         }
-        let is_there = self.append_voters(index, vec![Body::Voters(Arc::new(voters))]);
-        is_there.then_some(ErrorCode::None)
+
+        let is_running = self.append_voters(index, vec![Body::Voters(Arc::new(voters))]);
+        is_running.then_some(ErrorCode::None)
     }
 
     /// Upgrades from static voters to voters in the log, once all voters have sent their data.
@@ -300,6 +316,7 @@ impl SimulatedQuorum {
         }
     }
 
+    /// Appends the records if the node still leads. Returns `false` if it crashes.
     fn append_voters(&mut self, index: usize, bodies: Vec<Body>) -> bool {
         self.counts.voter_changes += 1;
         match self.leads(index) {
@@ -321,7 +338,8 @@ fn updated(quorum: &mut Quorum, now: Now, voter: Voter) -> (Changed, Vec<Action>
     }
 }
 
-fn changed_anyhow(quorum: &Quorum, voter_change: &Request) -> Option<Vec<Voter>> {
+/// Returns the new voters without the checks of the state machine, for [`Bug::ChangesOverlap`].
+fn changed_without_checks(quorum: &Quorum, voter_change: &Request) -> Option<Vec<Voter>> {
     let mut voters = quorum.voters().to_vec();
     match voter_change {
         Request::AddRaftVoter { voter } => {

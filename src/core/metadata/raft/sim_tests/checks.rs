@@ -33,6 +33,7 @@ impl Checks {
             other.is_none(),
             "{who:?} and {other:?} lead in epoch {epoch}"
         );
+
         let end = self
             .ends
             .range(..epoch)
@@ -53,18 +54,20 @@ impl Checks {
 
     /// Checks that a new leader never sends a lower high watermark than earlier leaders.
     pub fn check_high_watermark(&mut self, epoch: i32, high_watermark: Option<i64>) {
-        if high_watermark.is_some() {
-            let before = self
-                .sent_high_watermarks
-                .range(..=epoch)
-                .filter_map(|(_, sent)| *sent)
-                .max();
-            assert!(
-                before <= high_watermark,
-                "the high watermark falls from {before:?} to {high_watermark:?}"
-            );
-            self.sent_high_watermarks.insert(epoch, high_watermark);
+        if high_watermark.is_none() {
+            return;
         }
+
+        let before = self
+            .sent_high_watermarks
+            .range(..=epoch)
+            .filter_map(|(_, sent)| *sent)
+            .max();
+        assert!(
+            before <= high_watermark,
+            "the high watermark falls from {before:?} to {high_watermark:?}"
+        );
+        self.sent_high_watermarks.insert(epoch, high_watermark);
     }
 
     /// Checks that the high watermark never decreases, on each node and globally, and that
@@ -81,6 +84,7 @@ impl Checks {
             "{} commits what it does not have",
             node.id
         );
+
         let epoch = node.quorum.as_ref().map_or(0, |quorum| quorum.leader().0);
         for offset in before..high_watermark {
             let record = &node.log[offset];
@@ -104,6 +108,7 @@ impl Checks {
             last < Some(leader.high_watermark),
             "the last change of the voters is not committed"
         );
+
         let keys = |voters: &[Voter]| voters.iter().map(ReplicaKey::of).collect::<BTreeSet<_>>();
         let changed = keys(voters)
             .symmetric_difference(&keys(leader.history().voters()))
@@ -116,16 +121,17 @@ impl Checks {
     pub fn check_leader(&self, node: &Node, response: &PartitionResponse) {
         let Some(quorum) = &node.quorum else { return };
         let (epoch, leader_id) = quorum.leader();
+
         let is_error = matches!(
             response.error,
             ErrorCode::FencedLeaderEpoch | ErrorCode::NotLeaderOrFollower
         );
-        if response.epoch < epoch
-            || response.error == ErrorCode::UnknownLeaderEpoch
-            || (response.epoch == epoch && !is_error)
-        {
+        let is_stale = response.epoch < epoch || response.error == ErrorCode::UnknownLeaderEpoch;
+        let confirms_epoch = response.epoch == epoch && !is_error;
+        if is_stale || confirms_epoch {
             return;
         }
+
         let is_possible = match response.leader_id {
             Some(_) if response.address.is_none() => false,
             Some(id) if id == node.id => quorum.is_leader(),
@@ -155,19 +161,18 @@ impl Checks {
 
     /// Checks that all nodes have the same log after all failures have ended.
     pub fn ends_well(&self, nodes: &[Node]) {
-        let leaders = nodes
-            .iter()
-            .filter(|n| n.quorum.as_ref().is_some_and(|q| q.is_leader()));
-        let leaders: Vec<&Node> = leaders.collect();
+        let leaders: Vec<&Node> = nodes.iter().filter(|node| node.is_leader()).collect();
         let &[leader] = leaders.as_slice() else {
             let leaders: Vec<i32> = leaders.iter().map(|node| node.id).collect();
             panic!("{leaders:?} lead when all is well")
         };
+
         assert_eq!(
             self.committed.len(),
             leader.log.len(),
             "the leader cannot commit"
         );
+
         for node in nodes {
             self.knows_voters(node);
             assert!(
@@ -188,16 +193,12 @@ impl Checks {
 
 /// Returns whether there is a leader and all other nodes have its log.
 pub fn is_settled(nodes: &[Node]) -> bool {
-    let leads = |node: &&Node| {
-        node.quorum
-            .as_ref()
-            .is_some_and(|quorum| quorum.is_leader())
+    let Some(leader) = nodes.iter().find(|node| node.is_leader()) else {
+        return false;
     };
-    let leader = nodes.iter().find(leads);
-    leader.is_some_and(|leader| {
-        let end = leader.log.len();
-        nodes
-            .iter()
-            .all(|node| (node.log.len(), node.high_watermark) == (end, end))
-    })
+
+    let end = leader.log.len();
+    nodes
+        .iter()
+        .all(|node| node.log.len() == end && node.high_watermark == end)
 }

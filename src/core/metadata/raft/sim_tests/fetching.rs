@@ -15,6 +15,7 @@ const RECORDS_PER_FETCH: usize = 8;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Fetch {
+    /// Random number that matches the response to the request.
     number: u64,
     key: ReplicaKey,
     epoch: i32,
@@ -24,6 +25,7 @@ pub(super) struct Fetch {
 
 #[derive(Clone, Debug)]
 pub(super) enum Fetched {
+    /// Records and the leader's high watermark.
     Records(Vec<Record>, Option<i64>),
     /// The logs diverge: an epoch and its end offset in the leader's log.
     Diverging(i32, usize),
@@ -40,24 +42,28 @@ pub fn fetches(quorum: &Quorum) -> bool {
 }
 
 impl SimulatedQuorum {
+    /// Sends a fetch to the leader, or to a random node while the replica looks for a leader.
     pub(super) fn fetch(&mut self, index: usize) {
-        let anybody = self.pick(self.nodes.len());
+        let random_node = self.pick(self.nodes.len());
         let number = self.random.next_u64();
         let node = &mut self.nodes[index];
         let Some(quorum) = &node.quorum else { return };
+
         let target = quorum.fetch_from();
         let (epoch, _) = quorum.leader();
         let is_leader = matches!(target, FetchFrom::Leader { .. }) && !node.asks_anyone;
         let to = match target {
             FetchFrom::Nowhere => return,
             FetchFrom::Leader { id, .. } if !node.asks_anyone => usize::try_from(id).unwrap() - 1,
-            _ => anybody,
+            _ => random_node,
         };
         node.asks_anyone = false;
+
         if to == index {
             node.fetch_ms = self.ms + 1;
             return;
         }
+
         // The leader's process has ended, or a firewall rejects the connection.
         let is_rejected = self.cut.contains(&(index, to)) && number.is_multiple_of(2);
         if is_leader && (self.nodes[to].quorum.is_none() || is_rejected) {
@@ -65,12 +71,14 @@ impl SimulatedQuorum {
             self.act(index, Quorum::leader_refused);
             return;
         }
+
         let node = &mut self.nodes[index];
         // Sync the log before the fetch, because the fetch acknowledges all records before its
         // offset. Records that this node appended as a leader may not be synced yet.
         if self.bug != Some(Bug::FollowerConfirmsUnsynced) {
             node.sync();
         }
+
         node.fetching = Some(Fetching {
             number,
             until_ms: self.ms + REQUEST_TIMEOUT_MS,
@@ -90,11 +98,13 @@ impl SimulatedQuorum {
         let Some(quorum) = &self.nodes[to].quorum else {
             return;
         };
+
         let (error, fetched) = match quorum.check_leader(fetch.epoch) {
             Err(error) => (error, Some(Fetched::Nothing)),
-            Ok(()) => (ErrorCode::None, self.give(to, &fetch)),
+            Ok(()) => (ErrorCode::None, self.read_for_fetch(to, &fetch)),
         };
         let Some(fetched) = fetched else { return };
+
         let Some(quorum) = &self.nodes[to].quorum else {
             return;
         };
@@ -103,31 +113,35 @@ impl SimulatedQuorum {
     }
 
     /// Returns the response to a fetch, or `None` if the node crashes.
-    fn give(&mut self, to: usize, fetch: &Fetch) -> Option<Fetched> {
+    fn read_for_fetch(&mut self, to: usize, fetch: &Fetch) -> Option<Fetched> {
         let node = &self.nodes[to];
         let committed = node.high_watermark;
         // The beginning of the log may have been deleted, so that a replica far behind needs a
         // snapshot.
-        let cleaned = if fetch.offset == 0 { 300 } else { 30 };
-        if fetch.offset < committed && self.chance(cleaned) {
+        let snapshot_per_mille = if fetch.offset == 0 { 300 } else { 30 };
+        if fetch.offset < committed && self.chance(snapshot_per_mille) {
             self.counts.snapshots += 1;
             let records = self.nodes[to].log[..committed].to_vec();
-            let is_there = self.act(to, |quorum, now| {
+            let is_running = self.act(to, |quorum, now| {
                 quorum.follower_fetched_snapshot(now, fetch.key)
             });
-            return is_there.then_some(Fetched::Snapshot(records));
+            return is_running.then_some(Fetched::Snapshot(records));
         }
+
         let node = &self.nodes[to];
         let (epoch, end) = node.end_of_epoch(fetch.last_epoch);
         if fetch.offset > 0 && (epoch != fetch.last_epoch || end < fetch.offset) {
             return Some(Fetched::Diverging(epoch, end));
         }
+
         let confirmed = Message::Confirmed(fetch.epoch, fetch.key, fetch.offset as i64);
         if self.confirms_late {
             self.send(to, to, confirmed);
         } else if !self.confirm(to, &confirmed) {
             return None;
         }
+
+        // The response ends with a complete batch.
         let node = &self.nodes[to];
         let rest = &node.log[fetch.offset..];
         let enough = rest
@@ -136,6 +150,7 @@ impl SimulatedQuorum {
             .position(|record| record.ends_batch);
         let len = enough.map_or(rest.len(), |more| RECORDS_PER_FETCH + more + 1);
         let records = rest[..len].to_vec();
+
         let high_watermark = match self.bug {
             Some(Bug::OldHighWatermarkSent) => Some(node.high_watermark as i64),
             _ => node.quorum.as_ref().and_then(Quorum::high_watermark),
@@ -157,6 +172,7 @@ impl SimulatedQuorum {
         })
     }
 
+    /// Handles the response to a fetch, unless the node no longer waits for it.
     pub(super) fn receive(
         &mut self,
         index: usize,
@@ -171,21 +187,24 @@ impl SimulatedQuorum {
         {
             return;
         }
+
         node.fetching = None;
         node.fetch_ms = self.ms + IDLE_MS;
+
         self.checks.check_leader(&self.nodes[index], response);
-        if self.act_with_result(index, |quorum, now| quorum.update_leader(now, response))
-            != Some(true)
-        {
+        let is_accepted =
+            self.act_with_result(index, |quorum, now| quorum.update_leader(now, response));
+        if is_accepted != Some(true) {
             return;
         }
+
         let high_watermark = match fetched {
             Fetched::Nothing => None,
             Fetched::Records(records, high_watermark) => {
                 if !records.is_empty() {
                     self.nodes[index].fetch_ms = self.ms;
                 }
-                let actions = self.take_in(index, records);
+                let actions = self.append_records(index, records);
                 if !self.act(index, |_, _| actions) {
                     return;
                 }
@@ -198,22 +217,26 @@ impl SimulatedQuorum {
                 None
             }
             Fetched::Snapshot(records) => {
-                if !self.begin_anew(index, records) {
+                if !self.load_snapshot(index, records) {
                     return;
                 }
                 None
             }
         };
+
         // The node may crash between the append and the sync.
         if self.chance(self.faults.interrupted) {
             return self.crash(index);
         }
+
         if self.bug != Some(Bug::FollowerConfirmsUnsynced) {
             self.nodes[index].sync();
         }
         self.act(index, |quorum, now| quorum.fetched(now, high_watermark));
     }
 
+    /// Truncates the log to the end of the leader's epoch. Returns whether the node is still
+    /// running.
     fn truncate_diverging(&mut self, index: usize, epoch: i32, end: usize) -> bool {
         let node = &mut self.nodes[index];
         assert!(
@@ -221,6 +244,7 @@ impl SimulatedQuorum {
             "{} is sent back before what is committed",
             node.id
         );
+
         let (broker_epoch, own_end) = node.end_of_epoch(epoch);
         let to = if broker_epoch == epoch {
             own_end.min(end)
@@ -232,6 +256,7 @@ impl SimulatedQuorum {
             "{} is to cut off what is committed",
             node.id
         );
+
         node.log.truncate(to);
         node.durable = node.durable.min(to);
         node.fetch_ms = self.ms;
@@ -239,11 +264,14 @@ impl SimulatedQuorum {
         self.bug == Some(Bug::VotersNotReverted) || self.act(index, Quorum::truncated)
     }
 
-    fn begin_anew(&mut self, index: usize, records: Vec<Record>) -> bool {
+    /// Replaces the log by a snapshot. Returns whether the node is still running.
+    fn load_snapshot(&mut self, index: usize, records: Vec<Record>) -> bool {
         let node = &mut self.nodes[index];
         node.log = records;
         node.durable = node.log.len();
-        let (mut kraft_version, mut voters) = node.first.clone();
+
+        let mut kraft_version = node.initial_kraft_version;
+        let mut voters = node.initial_voters.clone();
         for record in &node.log {
             match &record.body {
                 Body::KRaftVersion(version) => kraft_version = *version,
@@ -251,6 +279,7 @@ impl SimulatedQuorum {
                 _ => {}
             }
         }
+
         let end = node.log.len() as i64;
         let history = QuorumHistory::new(end, kraft_version, voters);
         self.act(index, |quorum, now| quorum.snapshot_loaded(now, history))

@@ -65,6 +65,7 @@ impl Bug {
         Self::LossForgotten,
     ];
 
+    /// Changes the state machine after each call, for the bugs that are part of its state.
     fn meddle(self, quorum: &mut Quorum) {
         match (self, &mut quorum.state) {
             (Self::VotesTwice, State::Unattached { .. }) => quorum.term.voted = None,
@@ -126,17 +127,20 @@ impl Counts {
 fn play(seed: u64, bug: Option<Bug>, is_traced: bool) -> Counts {
     let mut world = SimulatedQuorum::new(seed, bug);
     world.is_traced = is_traced;
+
     for _ in 0..40 {
         let pause_ms = world.pick(100) as i64;
         world.run(world.ms + pause_ms);
         world.disturb();
     }
+
     world.heal();
     world.counts.committed = world.checks.committed.len();
     if !world.can_elect() || world.waits_for_damaged_voter() {
         world.counts.hopeless = 1;
         return world.counts;
     }
+
     // Stop as soon as new records reach all nodes; waiting longer would change nothing.
     for _ in 0..30 {
         world.write();
@@ -145,6 +149,7 @@ fn play(seed: u64, bug: Option<Bug>, is_traced: bool) -> Counts {
             break;
         }
     }
+
     world.checks.ends_well(&world.nodes);
     world.counts
 }
@@ -156,18 +161,31 @@ fn seeds(default: u64) -> std::ops::Range<u64> {
     from.parse().unwrap_or(0)..to.parse().unwrap_or(default)
 }
 
+/// Returns the simulations that begin with at least three static voters, in the order of their
+/// seeds.
+fn quorums_with_static_voters() -> impl Iterator<Item = SimulatedQuorum> {
+    (0..)
+        .map(|seed| SimulatedQuorum::new(seed, None))
+        .filter(|world| {
+            let node = &world.nodes[0];
+            node.initial_kraft_version == 0 && node.initial_voters.len() >= 3
+        })
+}
+
 #[test]
 fn whatever_happens_one_leads_and_nothing_committed_is_lost() {
     let mut sum = Counts::default();
     let mut failed = Vec::new();
     let seeds = seeds(campaign_size(200, 1000));
     let is_traced = seeds.end - seeds.start == 1;
+
     for seed in seeds {
         match catch_unwind(|| play(seed, None, is_traced)) {
             Ok(counts) => sum += counts,
             Err(_) => failed.push(seed),
         }
     }
+
     println!("{sum:?}");
     assert!(failed.is_empty(), "with the seeds {failed:?}");
     assert!(is_traced || sum.has_all(), "too little happens: {sum:?}");
@@ -181,11 +199,13 @@ fn flapping_voters_do_not_disturb_the_leader() {
         world.heal();
         world.run(2000);
         let (epoch, leader) = world.leader().unwrap();
+
         let lost = (leader + 1) % world.nodes.len();
         // With two voters both are needed for a majority.
         if world.nodes[leader].history().voters().len() == 2 {
             continue;
         }
+
         for _ in 0..5 {
             world.isolate(lost);
             world.run(world.ms + 700);
@@ -193,6 +213,7 @@ fn flapping_voters_do_not_disturb_the_leader() {
             world.run(world.ms + 300);
             assert_eq!(world.leader(), Some((epoch, leader)), "seed {seed}");
         }
+
         world.write();
         world.run(world.ms + 300);
         world.checks.ends_well(&world.nodes);
@@ -201,20 +222,20 @@ fn flapping_voters_do_not_disturb_the_leader() {
 
 #[test]
 fn a_majority_with_new_disks_waits_for_the_voter_that_has_the_log() {
-    let has_static_voters =
-        |world: &SimulatedQuorum| world.nodes[0].first.0 == 0 && world.nodes[0].first.1.len() >= 3;
-    let worlds = (0..).map(|seed| SimulatedQuorum::new(seed, None));
-    for mut world in worlds.filter(has_static_voters).take(40) {
+    for mut world in quorums_with_static_voters().take(40) {
         world.heal();
         world.run(3000);
         world.write();
         world.run(3500);
         let committed = world.checks.committed.len();
         assert!(committed > 0 && checks::is_settled(&world.nodes));
-        let intact = world.pick(world.nodes[0].first.1.len());
+
+        let intact = world.pick(world.nodes[0].initial_voters.len());
         (0..world.nodes.len()).for_each(|index| world.crash(index));
         // Messages of the old processes expire.
         world.run(4000);
+
+        // All other nodes start with empty disks, and must not elect a leader.
         for index in (0..world.nodes.len()).filter(|index| *index != intact) {
             world.nodes[index].lose_disk();
             world.nodes[index].first_election_requires_all = true;
@@ -222,6 +243,7 @@ fn a_majority_with_new_disks_waits_for_the_voter_that_has_the_log() {
         }
         world.run(6000);
         assert_eq!(world.leader(), None);
+
         world.start(intact);
         world.run(12_000);
         world.checks.ends_well(&world.nodes);
@@ -231,10 +253,7 @@ fn a_majority_with_new_disks_waits_for_the_voter_that_has_the_log() {
 
 #[test]
 fn the_latest_backup_wins_the_election_after_a_restore() {
-    let has_static_voters =
-        |world: &SimulatedQuorum| world.nodes[0].first.0 == 0 && world.nodes[0].first.1.len() >= 3;
-    let worlds = (0..).map(|seed| SimulatedQuorum::new(seed, None));
-    for mut world in worlds.filter(has_static_voters).take(40) {
+    for mut world in quorums_with_static_voters().take(40) {
         world.heal();
         world.run(3000);
         let backups: Vec<_> = world
@@ -242,22 +261,29 @@ fn the_latest_backup_wins_the_election_after_a_restore() {
             .iter()
             .map(|node| (node.log.clone(), node.saved.clone()))
             .collect();
+
         world.write();
         world.run(3500);
         let committed = world.checks.committed.len();
-        let latest = world.pick(world.nodes[0].first.1.len());
+
+        let latest = world.pick(world.nodes[0].initial_voters.len());
         (0..world.nodes.len()).for_each(|index| world.crash(index));
         world.run(4000);
+
+        // All other nodes start from their older backups, and must not elect a leader.
         for (index, (log, saved)) in backups.into_iter().enumerate() {
             let node = &mut world.nodes[index];
             node.is_restored = true;
             if index != latest {
-                (node.durable, node.log, node.saved) = (log.len(), log, saved);
+                node.durable = log.len();
+                node.log = log;
+                node.saved = saved;
                 world.start(index);
             }
         }
         world.run(6000);
         assert_eq!(world.leader(), None);
+
         world.start(latest);
         world.run(12_000);
         world.checks.ends_well(&world.nodes);

@@ -46,26 +46,31 @@ pub struct Node {
     auto_join: bool,
     pub first_election_requires_all: bool,
     pub is_restored: bool,
+
     /// `None` while the node is down.
     pub quorum: Option<Quorum>,
     /// Incarnation of the node. Responses are delivered only to the incarnation that sent the
     /// request.
     pub life: u64,
+
     pub log: Vec<Record>,
     /// Length of the log that certainly survives a crash.
     pub durable: usize,
     pub saved: Option<PersistedState>,
     /// Stored end of the log before damaged records were removed.
     pub lost_end: Option<LogPosition>,
-    /// Initial `kraft.version` and voters.
-    pub first: (i16, Vec<Voter>),
+    /// The `kraft.version` and the voters that apply before the first record.
+    pub initial_kraft_version: i16,
+    pub initial_voters: Vec<Voter>,
     pub high_watermark: usize,
+
     /// Time at which the leader has synced its current log.
     pub sync_ms: Option<i64>,
     pub fetching: Option<Fetching>,
     pub fetch_ms: i64,
     /// The leader did not respond; look for a leader among the other nodes.
     pub asks_anyone: bool,
+
     /// The node is paused until this time without noticing it.
     pub frozen_until_ms: i64,
     /// Speed of its clock in percent.
@@ -74,7 +79,7 @@ pub struct Node {
 }
 
 impl Node {
-    pub fn new(id: i32, random: &mut Random, first: (i16, Vec<Voter>)) -> Self {
+    pub fn new(id: i32, random: &mut Random) -> Self {
         Self {
             id,
             directory_id: directory(id, 0),
@@ -88,7 +93,8 @@ impl Node {
             durable: 0,
             saved: None,
             lost_end: None,
-            first,
+            initial_kraft_version: 1,
+            initial_voters: Vec::new(),
             high_watermark: 0,
             sync_ms: None,
             fetching: None,
@@ -105,6 +111,12 @@ impl Node {
             id: self.id,
             directory_id: self.directory_id,
         }
+    }
+
+    pub fn is_leader(&self) -> bool {
+        self.quorum
+            .as_ref()
+            .is_some_and(|quorum| quorum.is_leader())
     }
 
     pub fn as_voter(&self) -> Voter {
@@ -145,8 +157,8 @@ impl Node {
 
     /// Returns the voters and `kraft.version` history of the complete log.
     pub fn history(&self) -> QuorumHistory {
-        let (kraft_version, voters) = self.first.clone();
-        let mut history = QuorumHistory::new(0, kraft_version, voters);
+        let mut history =
+            QuorumHistory::new(0, self.initial_kraft_version, self.initial_voters.clone());
         for (offset, record) in (0..).zip(&self.log) {
             match &record.body {
                 Body::KRaftVersion(version) => history.add_kraft_version(offset, *version),
@@ -166,13 +178,10 @@ impl Node {
 
     /// Crashes the node. Some unsynced records may have reached the disk.
     pub fn crash(&mut self, random: &mut Random) {
-        let loose = self.log.len() - self.durable;
-        let written = random.next_u64() as usize % (loose + 1);
-        self.log.truncate(self.durable + written);
-        while self.log.last().is_some_and(|record| !record.ends_batch) {
-            self.log.pop();
-        }
-        self.durable = self.log.len();
+        let unsynced = self.log.len() - self.durable;
+        let written = random.next_u64() as usize % (unsynced + 1);
+        self.truncate_to_batch(self.durable + written);
+
         self.quorum = None;
         self.high_watermark = 0;
         self.sync_ms = None;
@@ -183,6 +192,11 @@ impl Node {
     /// Removes the batch of a stopped node that contains `offset`, and all later ones.
     pub fn remove_damage(&mut self, offset: usize) {
         self.lost_end = self.lost_end.max(Some(self.now(0).log_end()));
+        self.truncate_to_batch(offset);
+    }
+
+    /// Keeps the complete batches before `offset`. They count as durable afterwards.
+    fn truncate_to_batch(&mut self, offset: usize) {
         self.log.truncate(offset);
         while self.log.last().is_some_and(|record| !record.ends_batch) {
             self.log.pop();

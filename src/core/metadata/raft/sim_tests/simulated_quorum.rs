@@ -39,6 +39,15 @@ struct Envelope {
     message: Message,
 }
 
+/// Next step of the simulation. Events with the same time happen in the order of this type.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Event {
+    /// The first message in flight arrives.
+    Delivery,
+    /// The timer of the node with this index expires.
+    Timer(usize),
+}
+
 /// Probabilities of failures in this run, per thousand.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Faults {
@@ -59,13 +68,15 @@ pub struct SimulatedQuorum {
     /// Whether to print the actions of the state machines.
     pub is_traced: bool,
     pub faults: Faults,
-    pub habits: DisruptionRates,
+    pub disruption_rates: DisruptionRates,
+    /// Whether leaders process the offsets of fetches as separate, delayed messages.
     pub confirms_late: bool,
     /// Network paths that are interrupted.
     pub cut: BTreeSet<(usize, usize)>,
     /// Nodes that do not support pre-votes.
     pub old: BTreeSet<usize>,
-    letters: BTreeMap<(i64, u64), Envelope>,
+    /// Messages in flight, by delivery time and serial number.
+    in_flight: BTreeMap<(i64, u64), Envelope>,
     serial: u64,
 }
 
@@ -75,6 +86,7 @@ impl SimulatedQuorum {
         let kraft_version = i16::from(!random.next_u64().is_multiple_of(4));
         let voters = 1 + random.next_u64() as usize % 5;
         let nodes = voters.max(3) + random.next_u64() as usize % 2;
+
         let mut world = Self {
             ms: 0,
             nodes: Vec::new(),
@@ -88,22 +100,24 @@ impl SimulatedQuorum {
                 interrupted: random.next_u64() % 8,
                 delay_max_ms: 2 + random.next_u64() % 30,
             },
-            habits: chaos::habits(&mut random),
+            disruption_rates: chaos::disruption_rates(&mut random),
             confirms_late: random.next_u64().is_multiple_of(2),
             cut: BTreeSet::new(),
             old: (0..nodes)
                 .filter(|_| random.next_u64().is_multiple_of(12))
                 .collect(),
-            letters: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             serial: 0,
             random,
         };
+
         world.nodes = (1..)
             .take(nodes)
-            .map(|id| Node::new(id, &mut world.random, (1, Vec::new())))
+            .map(|id| Node::new(id, &mut world.random))
             .collect();
+
         let static_voter = |node: &Node| voter(node.id, Default::default(), node.port);
-        let first: Vec<Voter> = match kraft_version {
+        let initial_voters: Vec<Voter> = match kraft_version {
             0 => world.nodes.iter().take(voters).map(static_voter).collect(),
             _ => world
                 .nodes
@@ -113,23 +127,28 @@ impl SimulatedQuorum {
                 .collect(),
         };
         for (index, node) in world.nodes.iter_mut().enumerate() {
-            // Not with voters in the log, because they may lose a disk before the first election.
+            // This applies only to static voters, because dynamic ones may lose a disk before the
+            // first election.
             node.first_election_requires_all = kraft_version == 0 && seed.is_multiple_of(2);
             // Controllers that join later are formatted without voters.
             if kraft_version == 0 || index < voters {
-                node.first = (kraft_version, first.clone());
+                node.initial_kraft_version = kraft_version;
+                node.initial_voters = initial_voters.clone();
             }
         }
+
         for node in 0..nodes {
             world.start(node);
         }
         world
     }
 
+    /// Returns `true` with this probability.
     pub fn chance(&mut self, thousandths: u64) -> bool {
         thousandths > 0 && self.random.next_u64() % 1000 < thousandths
     }
 
+    /// Returns a random index below `len`, or 0 if `len` is 0.
     pub fn pick(&mut self, len: usize) -> usize {
         (self.random.next_u64() % len.max(1) as u64) as usize
     }
@@ -141,10 +160,12 @@ impl SimulatedQuorum {
             saved.voted = None;
         }
         node.port += u16::from(seed.is_multiple_of(8));
+
         let now = node.now(self.ms);
         let (quorum, actions) =
             Quorum::start(node.settings(seed), node.saved.clone(), node.history(), now);
         node.quorum = Some(quorum);
+
         if self.bug == Some(Bug::LossForgotten) {
             node.lost_end = None;
         }
@@ -160,32 +181,35 @@ impl SimulatedQuorum {
 
     /// Processes all events until this time.
     pub fn run(&mut self, until_ms: i64) {
-        loop {
-            let letter = self.letters.first_key_value().map(|(at, _)| at.0);
-            let node = (0..self.nodes.len())
-                .filter_map(|node| Some((self.due_ms(node)?, node)))
-                .min();
-            let is_letter = letter.is_some_and(|ms| node.is_none_or(|(due_ms, _)| ms <= due_ms));
-            let at_ms = if is_letter {
-                letter
-            } else {
-                node.map(|(due_ms, _)| due_ms)
-            };
-            let Some(at_ms) = at_ms.filter(|ms| *ms <= until_ms) else {
-                break;
-            };
+        while let Some((at_ms, event)) = self.next_event()
+            && at_ms <= until_ms
+        {
             self.ms = self.ms.max(at_ms);
-            match (is_letter, node) {
-                (false, Some((_, node))) => self.wake(node),
-                _ => self.deliver(),
+            match event {
+                Event::Delivery => self.deliver(),
+                Event::Timer(index) => self.wake(index),
             }
         }
         self.ms = until_ms;
     }
 
+    /// Returns the earliest event and its time.
+    fn next_event(&self) -> Option<(i64, Event)> {
+        let delivery = self
+            .in_flight
+            .keys()
+            .next()
+            .map(|(at_ms, _)| (*at_ms, Event::Delivery));
+        let timers = (0..self.nodes.len())
+            .filter_map(|index| Some((self.due_ms(index)?, Event::Timer(index))));
+        timers.chain(delivery).min()
+    }
+
+    /// Returns when the node next fetches, syncs or handles a timeout.
     fn due_ms(&self, index: usize) -> Option<i64> {
         let node = &self.nodes[index];
         let quorum = node.quorum.as_ref()?;
+
         let fetch_ms = match node.fetching {
             _ if !fetching::fetches(quorum) => None,
             Some(fetching) => Some(fetching.until_ms),
@@ -204,6 +228,7 @@ impl SimulatedQuorum {
         if !self.act(index, Quorum::tick) {
             return;
         }
+
         let node = &mut self.nodes[index];
         if node.sync_ms.is_some_and(|ms| ms <= self.ms) {
             node.sync_ms = None;
@@ -212,6 +237,7 @@ impl SimulatedQuorum {
                 return;
             }
         }
+
         let node = &mut self.nodes[index];
         if node
             .fetching
@@ -220,6 +246,7 @@ impl SimulatedQuorum {
             node.fetching = None;
             node.asks_anyone = true;
         }
+
         if node.fetching.is_none() && node.fetch_ms <= self.ms {
             self.fetch(index);
         }
@@ -231,6 +258,7 @@ impl SimulatedQuorum {
             .is_some()
     }
 
+    /// Like [`Self::act`], for calls with a result. Returns `None` if the node is down or crashes.
     pub fn act_with_result<T>(
         &mut self,
         index: usize,
@@ -239,6 +267,7 @@ impl SimulatedQuorum {
         let node = &mut self.nodes[index];
         let now = node.now(self.ms);
         let quorum = node.quorum.as_mut()?;
+
         let (result, actions) = ask(quorum, now);
         if let Some(bug) = self.bug {
             bug.meddle(quorum);
@@ -246,6 +275,7 @@ impl SimulatedQuorum {
         self.perform(index, actions).then_some(result)
     }
 
+    /// Performs the actions in order. Returns `false` if the node crashes before one of them.
     fn perform(&mut self, index: usize, actions: Vec<Action>) -> bool {
         let mut actions = VecDeque::from(actions);
         while let Some(action) = actions.pop_front() {
@@ -258,10 +288,12 @@ impl SimulatedQuorum {
                     node.log.len()
                 );
             }
+
             if self.chance(self.faults.interrupted) {
                 self.crash(index);
                 return false;
             }
+
             match action {
                 Action::Save(saved) => self.nodes[index].saved = Some(saved),
                 Action::Lead(start) => {
@@ -291,10 +323,10 @@ impl SimulatedQuorum {
         true
     }
 
-    /// Appends records, as the leader or from the leader, and passes the voters in them to the
-    /// state machine.
+    /// Appends one batch as the leader, and schedules the sync of the log.
     pub fn append(&mut self, index: usize, epoch: i32, bodies: Vec<Body>) -> Vec<Action> {
         let sync_ms = self.ms + 1 + self.pick(20) as i64;
+
         let last = bodies.len() - 1;
         let record = |(i, body)| Record {
             epoch,
@@ -302,9 +334,11 @@ impl SimulatedQuorum {
             ends_batch: i == last,
         };
         let records = bodies.into_iter().enumerate().map(record).collect();
-        let actions = self.take_in(index, records);
+        let actions = self.append_records(index, records);
+
         let node = &mut self.nodes[index];
         node.sync_ms = node.sync_ms.or(Some(sync_ms));
+
         let now = node.now(self.ms);
         if self.bug == Some(Bug::LeaderCountsUnsynced)
             && let Some(quorum) = &mut node.quorum
@@ -314,10 +348,13 @@ impl SimulatedQuorum {
         actions
     }
 
-    pub(super) fn take_in(&mut self, index: usize, records: Vec<Record>) -> Vec<Action> {
+    /// Appends records, as the leader or from the leader, and passes the voters in them to the
+    /// state machine.
+    pub(super) fn append_records(&mut self, index: usize, records: Vec<Record>) -> Vec<Action> {
         let node = &mut self.nodes[index];
         let first = node.log.len() as i64;
         node.log.extend(records.iter().cloned());
+
         let now = node.now(self.ms);
         let Some(quorum) = &mut node.quorum else {
             return Vec::new();
@@ -343,6 +380,7 @@ impl SimulatedQuorum {
         self.post(from, to.index, Some(to.life), message);
     }
 
+    /// Schedules the delivery of a message. The network may duplicate or lose it.
     fn post(&mut self, from: usize, to: usize, life: Option<u64>, message: Message) {
         let node = &self.nodes[from];
         let from = Sender {
@@ -350,16 +388,18 @@ impl SimulatedQuorum {
             life: node.life,
             key: node.key(),
         };
+
         let copies = 1 + usize::from(self.chance(self.faults.doubled));
         for _ in 0..copies {
             let delay_ms = 1 + self.random.next_u64() % self.faults.delay_max_ms.max(1);
             if self.chance(self.faults.lost) {
                 continue;
             }
+
             self.serial += 1;
             let at = (self.ms + delay_ms as i64, self.serial);
             let message = message.clone();
-            self.letters.insert(
+            self.in_flight.insert(
                 at,
                 Envelope {
                     from,
@@ -371,24 +411,28 @@ impl SimulatedQuorum {
         }
     }
 
+    /// Delivers the first message in flight. A frozen node receives it when it continues.
     fn deliver(&mut self) {
-        let Some((_, letter)) = self.letters.pop_first() else {
+        let Some((_, envelope)) = self.in_flight.pop_first() else {
             return;
         };
-        let Envelope { from, to, life, .. } = letter;
+
+        let Envelope { from, to, life, .. } = envelope;
         let node = &self.nodes[to];
         if node.frozen_until_ms > self.ms {
             self.serial += 1;
-            self.letters
-                .insert((node.frozen_until_ms, self.serial), letter);
+            self.in_flight
+                .insert((node.frozen_until_ms, self.serial), envelope);
             return;
         }
-        let is_there = node.quorum.is_some() && life.is_none_or(|life| life == node.life);
-        if !is_there || self.cut.contains(&(from.index, to)) {
+
+        let is_running = node.quorum.is_some() && life.is_none_or(|life| life == node.life);
+        if !is_running || self.cut.contains(&(from.index, to)) {
             return;
         }
-        match letter.message {
-            Message::Call(call) => self.take_call(from, to, call),
+
+        match envelope.message {
+            Message::Call(call) => self.handle_call(from, to, call),
             Message::Response(call, response) => {
                 if let Response::Partition(response) = &response {
                     self.checks.check_leader(&self.nodes[to], response);
