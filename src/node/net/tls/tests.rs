@@ -37,6 +37,7 @@ impl Service for Echo {
         if &frame[..] != b"file" {
             return MaybeReady::Now(Body::from(frame).into());
         }
+
         let mut body = Body::from(Bytes::from_static(b"head"));
         body.push_file(self.0.clone());
         body.push_bytes(Bytes::from_static(b"tail"));
@@ -44,11 +45,13 @@ impl Service for Echo {
     }
 }
 
+/// A server with one TLS listener, and the settings of a client that trusts it.
 struct Node {
     _runtime: Runtime,
     _server: Server,
     address: SocketAddr,
     client: ClientConfig,
+    /// Content of the file that [`Echo`] serves.
     content: Vec<u8>,
 }
 
@@ -78,12 +81,14 @@ impl Node {
         };
         let identity = Identity::load(&settings, &|path| std::fs::read(path));
         let identity = Arc::new(ArcSwap::from_pointee(identity.unwrap()));
+
         let mut roots = RootCertStore::empty();
         roots.add(certified.cert.der().clone()).unwrap();
         let provider = Arc::new(ottla_security::tls::cryptography());
         let client = ClientConfig::builder_with_provider(provider)
             .with_protocol_versions(&[version])
             .unwrap();
+
         let (content, file) = cold_file();
         let runtime = tokio::runtime::Runtime::new().unwrap();
         let listener = Listener {
@@ -103,6 +108,7 @@ impl Node {
                 .unwrap();
             (server, address)
         });
+
         Self {
             _runtime: runtime,
             _server: server,
@@ -112,6 +118,7 @@ impl Node {
         }
     }
 
+    /// Opens a TCP connection without starting a handshake.
     fn plain(&self) -> TcpStream {
         let stream = TcpStream::connect(self.address).unwrap();
         stream
@@ -133,11 +140,13 @@ fn cold_file() -> (Vec<u8>, FileSlice) {
     let content: Vec<u8> = (0..FILE_BYTES)
         .map(|at| (at ^ (at >> 8) ^ (at >> 16)) as u8)
         .collect();
+
     // The temporary directory may be in memory, and the source tree may be read-only.
     let on_disk = tempfile::tempfile_in(env!("CARGO_MANIFEST_DIR"));
     let mut file = on_disk.or_else(|_| tempfile::tempfile()).unwrap();
     file.write_all(&content).unwrap();
     evict(&file).unwrap();
+
     let slice = FileSlice {
         file: Arc::new(file),
         position: 5,
@@ -168,6 +177,7 @@ fn responses_arrive_whole_and_in_order() {
         for word in [&b"word"[..], b"file", b"", &long, b"file", b"last"] {
             send(&mut stream, word);
         }
+
         let file = [b"head", &node.content[5..], b"tail"].concat();
         for expected in [&b"word"[..], &file, b"", &long, &file, b"last"] {
             assert!(
@@ -176,6 +186,7 @@ fn responses_arrive_whole_and_in_order() {
                 expected.len()
             );
         }
+
         // In a resumed session, the first request arrives with the end of the handshake.
         for _ in 0..3 {
             let mut again = node.connect();
@@ -192,6 +203,8 @@ fn connections_without_a_handshake_are_closed() {
         ..NetLimits::default()
     };
     let node = Node::with_limits(&rustls::version::TLS13, limits);
+
+    // Four clients that never complete a handshake.
     let mut frame = node.plain();
     send(&mut frame, b"a request without TLS");
     let mut silent = node.plain();
@@ -199,9 +212,11 @@ fn connections_without_a_handshake_are_closed() {
     slow.write_all(&[0x16, 3, 1, 0, 200, 1]).unwrap();
     let mut garbage = node.plain();
     garbage.write_all(&[0x16; 300]).unwrap();
+
     let mut stream = node.connect();
     send(&mut stream, b"word");
     assert_eq!(receive(&mut stream), b"word");
+
     for (peer, what) in [
         (&mut frame, "frame"),
         (&mut silent, "silent"),
@@ -210,11 +225,9 @@ fn connections_without_a_handshake_are_closed() {
     ] {
         let mut rest = Vec::new();
         let end = peer.read_to_end(&mut rest);
-        assert!(
-            rest.len() <= 7
-                && !end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock),
-            "{what}"
-        );
+        let is_still_open = end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
+        // The server sends at most a TLS alert, which has 7 bytes.
+        assert!(rest.len() <= 7 && !is_still_open, "{what}");
     }
 }
 
@@ -252,6 +265,7 @@ fn large_incomplete_handshakes_count_towards_the_login_memory() {
         matches!(first, Ok(0) | Err(std::io::ErrorKind::ConnectionReset)),
         "{first:?}"
     );
+
     let mut stream = node.connect();
     send(&mut stream, b"word");
     assert_eq!(receive(&mut stream), b"word");

@@ -54,11 +54,13 @@ impl Fixture {
         for file in fs::read_dir(from).unwrap().map(Result::unwrap) {
             fs::copy(file.path(), dir.path().join("t-0").join(file.file_name())).unwrap();
         }
+
         fs::write(
             dir.path().join("recovery-point-offset-checkpoint"),
             "0\n1\nt 0 199\n",
         )
         .unwrap();
+
         let dirs = test_dirs::open(dir.path());
         let log = dirs.logs().remove(0);
         Self { log, dirs, dir }
@@ -102,6 +104,7 @@ impl Fixture {
                 &[],
             );
         }
+
         self.log.append_as_follower(&builder.build(), 3, 0).unwrap();
         self.log.raise_high_watermark(i64::MAX);
     }
@@ -135,11 +138,13 @@ impl Fixture {
         let mut changed = original.clone();
         change(&mut changed);
         fs::write(&path, changed).unwrap();
+
         let extent = self.log.extent_at(base);
         let transactions = &mut Transactions::default();
         let found = segment::verify(&self.log, &extent, transactions, &|_| true, || {
             extent.offsets.end
         });
+
         fs::write(&path, original).unwrap();
         found.unwrap().into_keys().collect()
     }
@@ -186,11 +191,13 @@ fn a_log_of_apache_kafka_has_no_findings() {
 fn every_damaged_byte_of_a_segment_is_found() {
     let fixture = Fixture::small_segments();
     fixture.fill(8);
+
     for base in [0, fixture.log.extent_at(i64::MAX).offsets.start] {
         for position in 0..usize::try_from(fixture.log.extent_at(base).size_bytes).unwrap() {
             let found = fixture.verify_with(FileKind::Log, base, |bytes| {
                 bytes[position] ^= 1 << (position % 8)
             });
+            // The checksum does not cover the leader epoch in bytes 12 to 15.
             let is_epoch = (12..16).contains(&(position % BATCH_BYTES));
             let expected = if is_epoch {
                 FindingKind::LeaderEpoch
@@ -200,6 +207,7 @@ fn every_damaged_byte_of_a_segment_is_found() {
             assert_eq!(found, [expected], "byte {position} of segment {base}");
         }
     }
+
     let found = fixture.verify_with(FileKind::Log, 0, |bytes| bytes.truncate(BATCH_BYTES));
     assert_eq!(found, [FindingKind::DamagedBatch]);
 }
@@ -209,6 +217,7 @@ fn large_batches_are_verified_in_chunks() {
     let fixture = Fixture::new(LogConfig::default());
     (0..3).for_each(|timestamp| fixture.append(-1, timestamp, 400_000));
     assert_eq!(fixture.scrub(), []);
+
     let found = fixture.verify_with(FileKind::Log, 0, |bytes| bytes[1_500_000] ^= 1);
     assert_eq!(found, [FindingKind::DamagedBatch]);
 }
@@ -221,17 +230,23 @@ fn damaged_index_entries_are_found() {
         let found = fixture.verify_with(kind, 0, |bytes| bytes[position] ^= 0x40);
         assert_eq!(found, [expected], "byte {position}");
     };
-    (0..size(FileKind::OffsetIndex))
-        .for_each(|at| check(FileKind::OffsetIndex, at, FindingKind::OffsetIndex));
-    (0..size(FileKind::TimeIndex))
-        .for_each(|at| check(FileKind::TimeIndex, at, FindingKind::TimeIndex));
+
+    for at in 0..size(FileKind::OffsetIndex) {
+        check(FileKind::OffsetIndex, at, FindingKind::OffsetIndex);
+    }
+    for at in 0..size(FileKind::TimeIndex) {
+        check(FileKind::TimeIndex, at, FindingKind::TimeIndex);
+    }
+
     // The last stable offset of an entry only matters to later entries.
     let checked = (0..size(FileKind::TxnIndex)).filter(|at| at % txn_index::ENTRY_BYTES < 26);
     checked.for_each(|at| check(FileKind::TxnIndex, at, FindingKind::TransactionIndex));
+
     let found = fixture.verify_with(FileKind::TimeIndex, 0, |bytes| {
         bytes.truncate(bytes.len() - 12)
     });
     assert_eq!(found, [FindingKind::TimeIndex]);
+
     let found = fixture.verify_with(FileKind::TxnIndex, 0, Vec::clear);
     assert_eq!(found, [FindingKind::TransactionIndex]);
 }
@@ -240,6 +255,7 @@ fn damaged_index_entries_are_found() {
 fn one_index_entry_for_several_batches_is_valid() {
     let fixture = Fixture::small_segments();
     fixture.fill(8);
+
     // The last offset of the third batch, with the position of the second.
     let entry = [5_u32.to_be_bytes(), (BATCH_BYTES as u32).to_be_bytes()].concat();
     assert_eq!(
@@ -257,6 +273,7 @@ fn long_transaction() -> (Fixture, Range<i64>) {
     fixture.end(2, EndTxn::Abort);
     fixture.fill(8);
     fixture.end(1, EndTxn::Abort);
+
     assert_eq!(fixture.scrub(), []);
     let last = fixture.log.extent_at(i64::MAX).offsets;
     (fixture, last)
@@ -272,10 +289,13 @@ fn a_missing_entry_for_a_transaction_of_an_earlier_segment_is_found() {
 #[test]
 fn a_last_stable_offset_that_hides_a_later_entry_is_found() {
     let (fixture, _) = long_transaction();
+
     let path = fixture.path(FileKind::TxnIndex, 0);
     let mut entry = fs::read(&path).unwrap();
+    // The lowest byte of the last stable offset.
     entry[33] = 4;
     fs::write(path, entry).unwrap();
+
     let first = fixture.log.extent_at(0).offsets;
     assert_eq!(fixture.scrub(), [(FindingKind::TransactionIndex, first)]);
 }
@@ -287,6 +307,8 @@ fn an_entry_that_includes_a_committed_transaction_is_found() {
         fixture.append(1, 0, 50);
         fixture.end(1, outcome);
     }
+
+    // Byte 17 is the lowest byte of the first offset.
     let found = fixture.verify_with(FileKind::TxnIndex, 0, |entry| entry[17] = 1);
     assert_eq!(found, [FindingKind::TransactionIndex]);
 }
@@ -294,19 +316,17 @@ fn an_entry_that_includes_a_committed_transaction_is_found() {
 #[test]
 fn a_wrong_transaction_index_is_not_used() {
     let (fixture, last) = long_transaction();
+
     let path = fixture.path(FileKind::TxnIndex, last.start);
     let mut entry = fs::read(&path).unwrap();
+    // The lowest byte of the producer id.
     entry[9] ^= 4;
     fs::write(path, entry).unwrap();
+
     let options = ReadOptions::new(0, 1, ReadBound::LastStable);
     fixture.scrub();
-    assert!(
-        VerifiedAborts::default()
-            .read(&fixture.log, &options)
-            .unwrap()
-            .slice
-            .is_none()
-    );
+    let result = VerifiedAborts::default().read(&fixture.log, &options);
+    assert!(result.unwrap().slice.is_none());
 }
 
 #[test]
@@ -316,10 +336,14 @@ fn the_first_fetch_after_a_start_verifies_the_transaction_index() {
         let (Fixture { dirs, dir, log }, last) = long_transaction();
         dirs.close_cleanly(0).unwrap();
         let path = log.path().join(FileKind::TxnIndex.file_name(last.start));
+
         let log = test_dirs::open(dir.path()).logs().remove(0);
         let mut entry = fs::read(&path).unwrap();
-        position.iter().for_each(|position| entry[*position] ^= 2);
+        if let Some(position) = position {
+            entry[position] ^= 2;
+        }
         fs::write(path, entry).unwrap();
+
         log.raise_high_watermark(i64::MAX);
         let verified = VerifiedAborts::default();
         let options = ReadOptions::new(0, 1, ReadBound::LastStable);
@@ -339,9 +363,10 @@ fn offset_gaps_are_found_only_without_compaction() {
             cleanup_compact,
             ..LogConfig::default()
         });
-        [0, 10, 12]
-            .into_iter()
-            .for_each(|offset| fixture.append_at(offset, -1, 0, 50));
+        for offset in [0, 10, 12] {
+            fixture.append_at(offset, -1, 0, 50);
+        }
+
         let gap = (!cleanup_compact).then_some((FindingKind::OffsetGap, 2..10));
         assert_eq!(fixture.scrub(), Vec::from_iter(gap));
     }
@@ -351,6 +376,7 @@ fn offset_gaps_are_found_only_without_compaction() {
 fn offset_gaps_are_only_suspected() {
     let fixture = Fixture::small_segments();
     (0..12).for_each(|index| fixture.append_at(10 * index, -1, 0, 50));
+
     let findings = fixture.scrub();
     let [(_, first), .., (_, last)] = &findings[..] else {
         panic!("{findings:?}")
@@ -363,10 +389,12 @@ fn offset_gaps_are_only_suspected() {
 fn a_missing_segment_is_damage() {
     let fixture = Fixture::small_segments();
     fixture.fill(8);
+
     fixture.log.release();
     for kind in [FileKind::Log, FileKind::OffsetIndex, FileKind::TimeIndex] {
         fs::remove_file(fixture.path(kind, 0)).unwrap();
     }
+
     assert_eq!(fixture.scrub(), [(FindingKind::ReadError, 0..10)]);
     assert!(fixture.log.missing_segment().is_some());
 }
@@ -375,10 +403,12 @@ fn a_missing_segment_is_damage() {
 fn an_unreadable_segment_is_a_finding() {
     let fixture = Fixture::small_segments();
     fixture.fill(8);
+
     // A directory can be opened, but its reads fail like those of a bad sector.
     let path = fixture.path(FileKind::Log, 0);
     fs::remove_file(&path).unwrap();
     fs::create_dir_all(path.join("entry")).unwrap();
+
     assert_eq!(fixture.scrub(), [(FindingKind::ReadError, 0..10)]);
 }
 
@@ -386,6 +416,7 @@ fn an_unreadable_segment_is_a_finding() {
 fn a_segment_that_is_truncated_during_the_scrub_has_no_findings() {
     let fixture = Fixture::small_segments();
     fixture.fill(8);
+
     let mut scrub = LogScrub::new(fixture.log.clone(), 0);
     let truncate = |_| fixture.log.truncate_to(4).is_ok();
     assert_eq!(scrub.scrub_segment(&truncate).unwrap(), []);
@@ -398,16 +429,19 @@ fn a_segment_that_is_truncated_during_the_scrub_has_no_findings() {
 fn a_truncation_does_not_hide_the_damage_of_an_earlier_segment() {
     let fixture = Fixture::small_segments();
     fixture.fill(8);
+
     let path = fixture.path(FileKind::Log, 0);
     let mut bytes = fs::read(&path).unwrap();
     bytes[BATCH_BYTES - 1] ^= 1;
     fs::write(path, bytes).unwrap();
+
     let mut scrub = LogScrub::new(fixture.log.clone(), 0);
     let mut kinds = Vec::new();
     while scrub.next_offset().is_some() {
         let findings = scrub.scrub_segment(&|_| fixture.log.truncate_to(14).is_ok());
         kinds.extend(findings.unwrap().iter().map(|found| found.kind));
     }
+
     assert_eq!(kinds, [FindingKind::DamagedBatch]);
 }
 
@@ -427,6 +461,7 @@ proptest! {
             delete_retention_ms: 0,
             ..LogConfig::default()
         });
+
         for (now_ms, (step, producer_id, number)) in (1..).zip(steps) {
             let start = fixture.log.log_start_offset();
             let end = fixture.log.log_end_offset();
@@ -445,6 +480,7 @@ proptest! {
             }
             prop_assert_eq!(fixture.scrub(), []);
         }
+
         fixture.dirs.close_cleanly(0).unwrap();
         let log = test_dirs::open(fixture.dir.path()).logs().remove(0);
         log.raise_high_watermark(i64::MAX);
@@ -460,6 +496,7 @@ proptest! {
 fn a_pass_omits_only_an_active_segment_that_is_recent() {
     let fixture = Fixture::small_segments();
     fixture.fill(1);
+
     let next_offset = |age| {
         LogScrub::new(fixture.log.clone(), 0)
             .without_recent_segment(age)
@@ -471,6 +508,7 @@ fn a_pass_omits_only_an_active_segment_that_is_recent() {
         .unwrap()
         .created()
         .is_ok();
+
     assert_eq!(next_offset(Duration::MAX).is_none(), has_birth_time);
     assert_eq!(next_offset(Duration::ZERO), Some(0));
 }
@@ -492,6 +530,7 @@ fn a_pass_continues_after_a_restart() {
     fixture.fill(16);
     let clock = Arc::new(ManualClock::at(WEEK_MS));
     let start = || Scrubber::new(fixture.dirs.clone(), clock.clone(), || SETTINGS);
+
     // Each process stops as soon as it has read one of the three closed segments.
     let run_briefly = || {
         let scrubber = start();
@@ -506,6 +545,7 @@ fn a_pass_continues_after_a_restart() {
         });
         scrubber.progress().remove(0)
     };
+
     let progress: Vec<_> = (0..4).map(|_| run_briefly()).collect();
     assert_eq!(progress[3].completed_ms, Some(WEEK_MS));
 
@@ -519,6 +559,7 @@ fn a_pass_continues_after_a_restart() {
         (scrubber.read_bytes(), scrubber.progress()[0].age_ms),
         (0, WEEK_MS - 1)
     );
+
     clock.advance(1);
     worker(&scrubber).run_due_work(Command::default());
     assert_eq!(scrubber.progress()[0].completed_ms, Some(2 * WEEK_MS));
@@ -528,6 +569,7 @@ fn a_pass_continues_after_a_restart() {
 fn an_invalid_checkpoint_starts_a_new_pass() {
     let fixture = Fixture::small_segments();
     fixture.fill(1);
+
     for text in ["", "0\n5", "1\n5 5\n", "0\n99999999999999 5\n", "0\n-7 5\n"] {
         fs::write(fixture.dir.path().join(checkpoint::FILE_NAME), text).unwrap();
         let scrubber = Scrubber::new(fixture.dirs.clone(), Arc::new(ManualClock::at(100)), || {

@@ -21,6 +21,9 @@ const OTHER_ID: Uuid = Uuid::from_u128(0x7777_7777_7777_7777_7777_7777_7777_7777
 const LOG_START: i64 = 3;
 const LOG_END: i64 = 14;
 
+/// Position in a batch of the lowest byte of its leader epoch.
+const EPOCH_LOW_BYTE: usize = 15;
+
 /// A stopped leader of the topic `t` and its files. The log has the epochs 5, 7 and 9, an aborted
 /// and an open transaction, and deleted records.
 struct Stopped {
@@ -34,16 +37,15 @@ impl Stopped {
         let mut node = TestNode::new(1);
         node.create_topic("t", ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
         node.create_topic("u", OTHER_ID, vec![partition(&[2], &[2])]);
+
         let led = hosted(&node);
         let append =
             |batch, origin| assert!(led.append_blocking(batch, origin, Acks::All, 0).is_ok());
         for producer_id in 0..3 {
-            (0..2).for_each(|_| {
-                append(
-                    batch(2 - usize::from(producer_id == 2)),
-                    AppendOrigin::Client,
-                )
-            });
+            let records = if producer_id == 2 { 1 } else { 2 };
+            for _ in 0..2 {
+                append(batch(records), AppendOrigin::Client);
+            }
             if producer_id > 0 {
                 append(transactional(producer_id), AppendOrigin::Raft);
             }
@@ -60,12 +62,14 @@ impl Stopped {
             }
             (0..2).for_each(|_| change(&mut node, NODE_ID, &[NODE_ID]));
         }
+
         led.delete_records_before(LOG_START).unwrap();
         let dirs = node.manager.log_dirs();
         dirs.checkpoint(&dirs.dirs()[0]).unwrap();
         if is_clean {
             dirs.close_cleanly(1).unwrap();
         }
+
         let dir = dirs.dirs()[0].path().to_owned();
         let files = files_in(&dir);
         Self { node, dir, files }
@@ -76,12 +80,14 @@ impl Stopped {
         for path in files_in(&self.dir).keys() {
             std::fs::remove_file(path).unwrap();
         }
+
         for (path, original) in &self.files {
-            if let Some(bytes) = if path.ends_with(name) {
+            let bytes = if path.ends_with(name) {
                 content
             } else {
                 Some(&original[..])
-            } {
+            };
+            if let Some(bytes) = bytes {
                 std::fs::write(path, bytes).unwrap();
             }
         }
@@ -97,6 +103,7 @@ impl Stopped {
         hosted(&self.node)
     }
 
+    /// Loads the log directory into a new replica manager, and returns the number of its logs.
     fn load(&self) -> Result<usize, StorageError> {
         let dirs = Arc::new(LogDirs::open(std::slice::from_ref(&self.dir), None).unwrap());
         let manager = ReplicaManager::new(
@@ -152,8 +159,16 @@ fn files_in(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     files
 }
 
-/// Returns the position, the last offset and the leader epoch of each batch from [`LOG_START`] on.
-fn batches(log: &Log) -> Vec<(u64, i64, i32)> {
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct StoredBatch {
+    /// Position in the segment file.
+    position: usize,
+    last_offset: i64,
+    epoch: i32,
+}
+
+/// Returns the batches from [`LOG_START`] on.
+fn batches(log: &Log) -> Vec<StoredBatch> {
     let slice = log
         .read(&ReadOptions::new(LOG_START, 1 << 20, ReadBound::LogEnd))
         .unwrap()
@@ -164,14 +179,15 @@ fn batches(log: &Log) -> Vec<(u64, i64, i32)> {
         .file
         .read_exact_at(&mut bytes, slice.position)
         .unwrap();
+
     let mut at = 0;
     let mut batches = Vec::new();
     while let Ok(batch) = AnyBatch::parse(&bytes[at..]) {
-        batches.push((
-            slice.position + at as u64,
-            batch.last_offset(),
-            batch.leader_epoch(),
-        ));
+        batches.push(StoredBatch {
+            position: slice.position as usize + at,
+            last_offset: batch.last_offset(),
+            epoch: batch.leader_epoch(),
+        });
         at += batch.size_bytes();
     }
     batches
@@ -214,6 +230,7 @@ fn corruptions(original: &[u8]) -> Vec<Option<Vec<u8>>> {
         [&original[size / 2..], &original[size / 2..]].concat(),
     ];
     all.extend([0, 4, size / 2, size - 2, size - 1].map(|len| original[..len].to_vec()));
+
     for (at, bit) in (0..size.min(24)).flat_map(|at| (0..5).map(move |bit| (size - 1 - at, bit))) {
         let mut flipped = original.to_vec();
         flipped[at] ^= 1 << bit;
@@ -224,10 +241,13 @@ fn corruptions(original: &[u8]) -> Vec<Option<Vec<u8>>> {
     all.into_iter().map(Some).chain([None]).collect()
 }
 
+/// Asserts that no corruption of a file changes what clients and followers observe. `stops` lists
+/// whether the shutdown before it is clean.
 fn check_corruptions(name: &str, stops: &[bool]) {
     for is_clean in stops {
         let mut stopped = Stopped::new(*is_clean);
         let expected = observed(&stopped.start());
+
         for content in corruptions(&stopped.original(name)) {
             stopped.damage(name, content.as_deref());
             let text = content.as_deref().map(String::from_utf8_lossy);
@@ -269,6 +289,7 @@ fn a_follower_verifies_its_epochs_before_it_truncates() {
     let mut stopped = Stopped::new(true);
     change(&mut stopped.node, 2, &[2]);
     stopped.damage("leader-epoch-checkpoint", Some(b"0\n3\n5 3\n7 4\n9 5\n"));
+
     let follower = stopped.start();
     for _ in 0..2 {
         let position = follower.fetch_position(2).unwrap();
@@ -284,6 +305,7 @@ fn a_replica_verifies_its_epochs_before_the_controller_compares_them() {
     let mut stopped = Stopped::new(true);
     change(&mut stopped.node, -1, &[]);
     stopped.damage("leader-epoch-checkpoint", Some(b"0\n3\n5 3\n7 4\n9 5\n"));
+
     let entries = stopped.start().log().epoch_entries();
     assert_eq!(
         entries
@@ -299,21 +321,25 @@ fn a_leader_corrects_the_epoch_of_one_of_its_last_batches() {
         let mut stopped = Stopped::new(is_clean);
         let original = batches(&stopped.start().log());
         let segment = format!("{:020}.log", 0);
+
         // The last batch gets the epoch of the leader. After a clean shutdown, the others are left
         // to the scrubber.
-        for (from_end, epoch) in [(1, 11), (2, 9)]
-            .into_iter()
-            .take(2 - usize::from(is_clean))
-        {
+        let cases: &[(usize, i32)] = if is_clean {
+            &[(1, 11)]
+        } else {
+            &[(1, 11), (2, 9)]
+        };
+        for &(from_end, epoch) in cases {
             let index = original.len() - from_end;
             let mut bytes = stopped.original(&segment);
-            bytes[original[index].0 as usize + 13] ^= 1;
+            bytes[original[index].position + 13] ^= 1;
             stopped.damage(&segment, Some(&bytes));
+
             let log = stopped.start().log();
             let mut expected = original.clone();
-            expected[index].2 = epoch;
+            expected[index].epoch = epoch;
             assert_eq!(batches(&log), expected);
-            assert_eq!(log.epoch_of(original[index].1), Some(epoch));
+            assert_eq!(log.epoch_of(original[index].last_offset), Some(epoch));
         }
     }
 }
@@ -322,23 +348,24 @@ fn a_leader_corrects_the_epoch_of_one_of_its_last_batches() {
 fn a_batch_with_the_epoch_of_its_successor_is_fetched_from_another_replica() {
     let mut stopped = Stopped::new(true);
     let original = batches(&stopped.start().log());
-    let (position, last_offset, _) = *original.iter().rfind(|batch| batch.2 == 7).unwrap();
+    let target = *original.iter().rfind(|batch| batch.epoch == 7).unwrap();
+
     let segment = format!("{:020}.log", 0);
     let intact = stopped.original(&segment);
     let mut bytes = stopped.original(&segment);
-    bytes[position as usize + 15] = 9;
+    bytes[target.position + EPOCH_LOW_BYTE] = 9;
     stopped.damage(&segment, Some(&bytes));
+
     let led = stopped.start();
     diverging_epochs(&led);
+
     let state = ottla_metadata::image::Partition::from(&partition(&[NODE_ID, 2], &[NODE_ID, 2]));
     led.repair_round(&state, &mut |_, _| Response::Records {
-        records: intact[position as usize..].to_vec().into(),
+        records: intact[target.position..].to_vec().into(),
         high_watermark: LOG_END,
     });
-    assert_eq!(
-        (batches(&led.log()), led.log().epoch_of(last_offset)),
-        (original, Some(7))
-    );
+    assert_eq!(batches(&led.log()), original);
+    assert_eq!(led.log().epoch_of(target.last_offset), Some(7));
 }
 
 /// Returns the number of bytes that a follower gets from `offset` on.
@@ -351,19 +378,19 @@ fn fetched_bytes(led: &Partition, offset: i64) -> usize {
 fn a_leader_corrects_a_wrong_epoch_before_a_follower_gets_the_batch() {
     let mut stopped = Stopped::new(true);
     let original = batches(&stopped.start().log());
-    let index = original.iter().position(|batch| batch.2 == 9).unwrap() + 1;
-    let (position, last_offset, _) = original[index];
+    let index = original.iter().position(|batch| batch.epoch == 9).unwrap() + 1;
+    let target = original[index];
     let segment = format!("{:020}.log", 0);
 
     for epoch in [1, 10, 99] {
         let mut bytes = stopped.original(&segment);
-        bytes[position as usize + 15] = epoch;
+        bytes[target.position + EPOCH_LOW_BYTE] = epoch;
         stopped.damage(&segment, Some(&bytes));
         let led = stopped.start();
 
         assert_eq!(
-            fetched_bytes(&led, last_offset),
-            bytes.len() - position as usize
+            fetched_bytes(&led, target.last_offset),
+            bytes.len() - target.position
         );
         assert_eq!(batches(&led.log()), original, "{epoch}");
     }
@@ -373,11 +400,12 @@ fn a_leader_corrects_a_wrong_epoch_before_a_follower_gets_the_batch() {
 /// changes.
 fn assert_copied_unchanged(led: &Partition) {
     let original = batches(&led.log());
-    for &(_, last_offset, last_fetched_epoch) in original.iter().rev() {
+    for batch in original.iter().rev() {
+        let last_offset = batch.last_offset;
         assert!(fetched_bytes(led, last_offset) > 0);
 
         let next_fetch = ReadRequest {
-            last_fetched_epoch,
+            last_fetched_epoch: batch.epoch,
             ..ReadRequest::new(ReadOptions::new(last_offset + 1, 4000, ReadBound::LogEnd))
         };
         assert_eq!(
@@ -396,6 +424,7 @@ fn a_follower_gets_the_batches_before_an_epoch_reset_unchanged() {
         node.create_topic("t", ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
         let led = hosted(&node);
         let log = led.log();
+
         let append = |epoch| {
             log.assign_epoch(epoch, log.log_end_offset());
             log.append_as_leader(batch(1), epoch, AppendOrigin::Client, 0)
@@ -430,8 +459,9 @@ fn the_verification_changes_no_batch_that_may_precede_an_epoch_reset() {
     // The last two batches before epoch 9 get these epochs.
     for (epochs, first_cached_epoch) in [([7, 51], 5), ([9, 51], 9), ([51, 51], 9)] {
         let mut bytes = stopped.original(&segment);
-        for (old, epoch) in original.iter().filter(|old| old.2 == 7).skip(1).zip(epochs) {
-            bytes[old.0 as usize + 15] = epoch;
+        let last_two = original.iter().filter(|old| old.epoch == 7).skip(1);
+        for (old, epoch) in last_two.zip(epochs) {
+            bytes[old.position + EPOCH_LOW_BYTE] = epoch;
         }
         stopped.damage(&segment, Some(&bytes));
         let led = stopped.start();
@@ -447,9 +477,10 @@ fn an_epoch_reset_is_no_damage_after_the_loss_of_the_checkpoint() {
     let mut expected = batches(&stopped.start().log());
     let segment = format!("{:020}.log", 0);
     let mut bytes = stopped.original(&segment);
-    for (position, _, epoch) in expected.iter_mut().rev().take(2) {
-        bytes[*position as usize + 15] = 6;
-        *epoch = 6;
+
+    for batch in expected.iter_mut().rev().take(2) {
+        bytes[batch.position + EPOCH_LOW_BYTE] = 6;
+        batch.epoch = 6;
     }
     stopped.damage(&segment, Some(&bytes));
     std::fs::remove_file(stopped.dir.join("t-0/leader-epoch-checkpoint")).unwrap();
@@ -457,8 +488,9 @@ fn an_epoch_reset_is_no_damage_after_the_loss_of_the_checkpoint() {
     let log = stopped.start().log();
 
     assert_eq!(batches(&log), expected);
-    for (_, offset, epoch) in expected {
-        assert!(!log.has_wrong_epoch(offset, epoch), "{offset}");
+    for batch in expected {
+        let offset = batch.last_offset;
+        assert!(!log.has_wrong_epoch(offset, batch.epoch), "{offset}");
     }
 }
 
@@ -486,24 +518,32 @@ fn the_batches_before_the_cached_epochs_decide_about_a_divergence() {
 fn a_diverged_replica_does_not_repair_a_batch_whose_epoch_is_unknown() {
     let mut stopped = Stopped::new(false);
     let original = batches(&stopped.start().log());
-    let at = original.iter().find(|batch| batch.2 == 9).unwrap().0 as usize;
+
+    let at = original
+        .iter()
+        .find(|batch| batch.epoch == 9)
+        .unwrap()
+        .position;
     let segment = format!("{:020}.log", 0);
     let [intact, mut diverged, mut damaged] = [(); 3].map(|()| stopped.original(&segment));
-    diverged[at + 15] = 7;
+    diverged[at + EPOCH_LOW_BYTE] = 7;
     damaged[at + 70] ^= 1;
     stopped.damage(&segment, Some(&damaged));
+
     std::fs::write(
         stopped.dir.join("t-0/leader-epoch-checkpoint"),
         "0\n2\n5 3\n7 4\n",
     )
     .unwrap();
+
     let led = stopped.start();
     let state = ottla_metadata::image::Partition::from(&partition(&[NODE_ID, 2, 3], &[NODE_ID, 2]));
-    led.repair_round(&state, &mut |id, _| Response::Records {
-        records: if id == 2 { &intact } else { &diverged }[at..]
-            .to_vec()
-            .into(),
-        high_watermark: LOG_END,
+    led.repair_round(&state, &mut |id, _| {
+        let source = if id == 2 { &intact } else { &diverged };
+        Response::Records {
+            records: source[at..].to_vec().into(),
+            high_watermark: LOG_END,
+        }
     });
     assert_eq!(batches(&led.log()), original);
 }
@@ -513,15 +553,23 @@ fn a_lagging_follower_keeps_its_copy_of_a_batch_whose_epoch_is_unknown() {
     for has_header in [true, false] {
         let mut stopped = Stopped::new(true);
         let original = batches(&stopped.start().log());
-        let (at, last_offset, _) = *original.iter().rfind(|batch| batch.2 == 7).unwrap();
-        let at = at as usize;
-        let end = original.iter().find(|batch| batch.2 == 9).unwrap().0 as usize;
+        let target = *original.iter().rfind(|batch| batch.epoch == 7).unwrap();
+        let at = target.position;
+        let last_offset = target.last_offset;
+        let end = original
+            .iter()
+            .find(|batch| batch.epoch == 9)
+            .unwrap()
+            .position;
+
         let segment = format!("{:020}.log", 0);
         let intact = stopped.original(&segment);
         let mut damaged = stopped.original(&segment);
-        damaged[if has_header { end - 5 } else { at }..end].fill(0xff);
+        let damage_start = if has_header { end - 5 } else { at };
+        damaged[damage_start..end].fill(0xff);
         stopped.damage(&segment, Some(&damaged));
         std::fs::write(stopped.dir.join("t-0/leader-epoch-checkpoint"), [0; 20]).unwrap();
+
         let led = stopped.start();
         let fetch = || {
             let request = ReadRequest {
@@ -531,6 +579,7 @@ fn a_lagging_follower_keeps_its_copy_of_a_batch_whose_epoch_is_unknown() {
             let read = led.read(&request).map_err(|error| error.code());
             read.map(|read| read.diverging_epoch)
         };
+
         let state = ottla_metadata::image::Partition::from(&partition(&[NODE_ID, 2], &[NODE_ID]));
         let repair = || {
             led.repair_round(&state, &mut |_, _| Response::Records {
@@ -538,6 +587,7 @@ fn a_lagging_follower_keeps_its_copy_of_a_batch_whose_epoch_is_unknown() {
                 high_watermark: last_offset + 1,
             });
         };
+
         assert_eq!(fetch(), Err(ErrorCode::CorruptMessage));
         repair();
         if has_header {
@@ -559,16 +609,18 @@ fn a_damaged_batch_keeps_its_leader_epoch() {
     let mut stopped = Stopped::new(true);
     let led = stopped.start();
     let expected = led.log().epoch_entries();
+
     let segment = format!("{:020}.log", 0);
     let first_of_epoch = batches(&led.log())
         .into_iter()
-        .find(|batch| batch.2 == 9)
+        .find(|batch| batch.epoch == 9)
         .unwrap();
-    let at = first_of_epoch.0 as usize;
+    let at = first_of_epoch.position;
     let mut bytes = stopped.original(&segment);
-    bytes[at + 15] = 0;
+    bytes[at + EPOCH_LOW_BYTE] = 0;
     bytes[at + 70] ^= 1;
     stopped.damage(&segment, Some(&bytes));
+
     let log = stopped.start().log();
     log.verify_epochs(5, Blocking::Allowed).unwrap();
     assert_eq!(log.epoch_entries(), expected);
@@ -579,6 +631,7 @@ fn a_topic_id_is_restored_if_half_of_it_is_left() {
     let mut stopped = Stopped::new(false);
     let original = stopped.original("partition.metadata");
     let flipped = [9, 30].map(|at| [&original[..at], b"1", &original[at + 1..]].concat());
+
     for content in [&flipped[0], &flipped[1], &original[..35]] {
         stopped.damage("partition.metadata", Some(content));
         assert_eq!(stopped.start().log().log_end_offset(), LOG_END);
@@ -593,19 +646,20 @@ fn a_topic_id_is_restored_if_half_of_it_is_left() {
 fn a_lost_topic_id_does_not_make_the_last_leader_a_stray() {
     let text = |id| format!("version: 0\ntopic_id: {}", uuid_to_string(id)).into_bytes();
     let mut stopped = Stopped::new(true);
+
     for content in [None, Some(&[][..]), Some(&[0; 43]), Some(&text(OTHER_ID))] {
         stopped.damage("partition.metadata", content);
         let error = stopped.load().unwrap_err().to_string();
+
+        // The error contains the command that restores the file.
         let command = error.split_once("run: ").unwrap().1;
-        assert!(
-            std::process::Command::new("sh")
-                .args(["-c", command])
-                .status()
-                .unwrap()
-                .success()
-        );
+        let status = std::process::Command::new("sh")
+            .args(["-c", command])
+            .status();
+        assert!(status.unwrap().success());
         assert_eq!(stopped.load().unwrap(), 1);
     }
+
     stopped.damage("partition.metadata", Some(&text(Uuid::from_bytes([8; 16]))));
     assert_eq!(
         stopped.load().unwrap(),

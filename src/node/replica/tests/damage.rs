@@ -30,14 +30,13 @@ fn followers_stop_at_a_damaged_batch_of_the_leader() {
         if restarts {
             node.restart(node.image.clone());
         }
+
         let led = node.partition(0);
         let read = |offset| {
-            led.read(&ReadRequest::new(ReadOptions::new(
-                offset,
-                1 << 20,
-                ReadBound::LogEnd,
-            )))
+            let options = ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd);
+            led.read(&ReadRequest::new(options))
         };
+
         assert_eq!(read(0).unwrap().records_bytes(), batch(1).size_bytes());
         assert_eq!(read(1).unwrap_err().code(), ErrorCode::CorruptMessage);
         assert_eq!(led.log().first_damaged_offset(), Some(1));
@@ -49,6 +48,7 @@ fn a_follower_keeps_its_intact_records_after_a_crash() {
     let mut node = damaged_leader();
     node.lead_by(NO_LEADER);
     node.restart(node.image.clone());
+
     node.change(PartitionChangeRecord {
         leader: 2,
         isr: Some(vec![2]),
@@ -61,6 +61,7 @@ fn a_follower_keeps_its_intact_records_after_a_crash() {
 fn a_fetch_waits_for_the_repair_of_a_replicated_partition() {
     let node = damaged_leader();
     node.partition(0).log().rescan(0).unwrap();
+
     let request = ReadRequest::new(ReadOptions::new(1, 1 << 20, ReadBound::HighWatermark));
     let result = node.partition(0).read_or_wait(&request).unwrap();
     assert_eq!((result.records_bytes(), result.high_watermark), (0, 4));
@@ -77,6 +78,7 @@ fn the_report_contains_the_damage_and_the_log_of_a_partition_without_a_leader() 
         node.apply(&[registration.into()]);
     }
     assert_eq!(node.manager.report(), ReplicaReport::default());
+
     node.partition(0).log().rescan(0).unwrap();
     for _ in 0..20 {
         node.lead_by(NODE_ID);
@@ -84,6 +86,7 @@ fn the_report_contains_the_damage_and_the_log_of_a_partition_without_a_leader() 
             .append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
             .unwrap();
     }
+
     // Epoch 26 has no records.
     node.lead_by(NODE_ID);
     node.change(PartitionChangeRecord {
@@ -91,6 +94,7 @@ fn the_report_contains_the_damage_and_the_log_of_a_partition_without_a_leader() 
         isr: Some(Vec::new()),
         ..PartitionChangeRecord::default()
     });
+
     let report = node.manager.report();
     let ([log], [_]) = (&report.leaderless[..], &report.damaged[..]) else {
         panic!("{report:?}")

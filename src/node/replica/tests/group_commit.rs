@@ -54,6 +54,7 @@ impl Gate {
         state.arrived += 1;
         let number = state.arrived;
         self.changed.notify_all();
+
         self.changed
             .wait_while(&mut state, |state| state.allowed < number);
         if state.is_broken {
@@ -108,6 +109,7 @@ fn node(in_first: usize) -> (TestNode, Opened) {
     let mut node = TestNode::on(2, |path| {
         Disk::with_faults(path, Arc::new(FirstDir(gate.clone())))
     });
+
     let placed = |dir| {
         let mut placed = partition(&[NODE_ID], &[NODE_ID]);
         placed.directories = vec![dir];
@@ -119,6 +121,7 @@ fn node(in_first: usize) -> (TestNode, Opened) {
     partitions.push(placed(second));
     node.create_topic("t", TOPIC_ID, partitions);
     node.set_config("t", "flush.messages", "1");
+
     *gate.state.lock() = State::default();
     (node, Opened(gate))
 }
@@ -143,15 +146,18 @@ async fn a_sync_that_lacked_resources_is_repeated() {
             }
         }
     }
+
     let disk = Arc::new(Exhausted(Mutex::new(false)));
     let mut node = TestNode::on(1, |path| Disk::with_faults(path, disk.clone()));
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID], &[NODE_ID])]);
     node.set_config("t", "flush.messages", "1");
     let led = node.partition(0);
+
     let info = append(&led);
     *disk.0.lock() = true;
     led.sync_if_required(&info).await.unwrap_err();
     assert!(led.is_unwritable());
+
     *disk.0.lock() = false;
     node.manager.check_unwritable();
     assert_eq!(led.log().high_watermark(), 1);
@@ -161,6 +167,7 @@ async fn a_sync_that_lacked_resources_is_repeated() {
 async fn appends_during_a_sync_share_the_next_one() {
     let (node, gate) = &node(1);
     let led = node.partition(0);
+
     let mut first = Box::pin(led.sync_if_required(&append(&led)));
     gate.wait_for(1).await;
     let others: Vec<_> = (0..10)
@@ -170,13 +177,16 @@ async fn appends_during_a_sync_share_the_next_one() {
         timeout(SOON, &mut first).await.is_err(),
         "acknowledged before the sync has returned"
     );
+
     gate.allow(1);
     first.await.unwrap();
+
     gate.wait_for(2).await;
     gate.allow(1);
     for other in others {
         other.await.unwrap();
     }
+
     assert_eq!(gate.arrived(), 2);
     assert_eq!(led.log().high_watermark(), 11);
 }
@@ -185,9 +195,11 @@ async fn appends_during_a_sync_share_the_next_one() {
 async fn records_are_not_visible_before_they_are_durable() {
     let (mut node, gate) = node(1);
     let led = node.partition(0);
+
     let first = led.sync_if_required(&append(&led));
     gate.wait_for(1).await;
     let second = led.sync_if_required(&append(&led));
+
     // A metadata update must not make unsynced records visible.
     node.change(PartitionChangeRecord {
         isr: Some(vec![NODE_ID]),
@@ -198,6 +210,7 @@ async fn records_are_not_visible_before_they_are_durable() {
         (2, 0)
     );
     assert_eq!(led.is_committed(&appended(&led, 0)), Ok(false));
+
     gate.allow(1);
     first.await.unwrap();
     // When this append is made, the first append is synced and the second is not.
@@ -206,6 +219,7 @@ async fn records_are_not_visible_before_they_are_durable() {
         (led.log().log_end_offset(), led.log().high_watermark()),
         (3, 1)
     );
+
     gate.allow(2);
     second.await.unwrap();
     third.await.unwrap();
@@ -216,9 +230,11 @@ async fn records_are_not_visible_before_they_are_durable() {
 async fn a_sync_that_fails_acknowledges_nothing_and_closes_the_directory() {
     let (node, gate) = &node(1);
     let led = node.partition(0);
+
     let first = led.sync_if_required(&append(&led));
     gate.wait_for(1).await;
     let second = led.sync_if_required(&append(&led));
+
     gate.state.lock().is_broken = true;
     gate.allow(1);
     assert_eq!(
@@ -231,8 +247,10 @@ async fn a_sync_that_fails_acknowledges_nothing_and_closes_the_directory() {
     );
     assert!(led.log().is_offline());
     assert_eq!((gate.arrived(), led.log().high_watermark()), (1, 0));
+
     let refused = led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0);
     assert_eq!(refused.unwrap_err().code(), ErrorCode::KafkaStorageError);
+
     let elsewhere = node.partition(1);
     elsewhere
         .sync_if_required(&append(&elsewhere))
@@ -244,12 +262,14 @@ async fn a_sync_that_fails_acknowledges_nothing_and_closes_the_directory() {
 #[tokio::test]
 async fn a_disk_that_has_stopped_holds_up_no_other() {
     let (node, gate) = &node(40);
-    let held: Vec<_> = (0..40).map(|index| node.partition(index)).collect();
-    let held: Vec<_> = held
+
+    let leaders: Vec<_> = (0..40).map(|index| node.partition(index)).collect();
+    let held: Vec<_> = leaders
         .iter()
         .map(|led| led.sync_if_required(&append(led)))
         .collect();
     gate.wait_for(1).await;
+
     let elsewhere = node.partition(40);
     for _ in 0..10 {
         let settled = timeout(TIMEOUT, elsewhere.sync_if_required(&append(&elsewhere))).await;
@@ -257,6 +277,7 @@ async fn a_disk_that_has_stopped_holds_up_no_other() {
             .expect("held up by another directory's disk")
             .unwrap();
     }
+
     gate.allow(40);
     for settling in held {
         settling.await.unwrap();
@@ -270,12 +291,14 @@ async fn new_leaders_sync_their_log() {
     gate.allow(1_000_000);
     node.set_config("t", "flush.messages", "1000");
     let led = node.partition(0);
+
     led.append_blocking(batch(3), AppendOrigin::Client, Acks::All, 0)
         .unwrap();
     assert_eq!(
         (led.log().recovery_point(), led.log().high_watermark()),
         (0, 3)
     );
+
     node.set_config("t", "flush.messages", "1");
     node.change(PartitionChangeRecord {
         leader: NODE_ID,

@@ -30,6 +30,7 @@ fn at(after_ms: i64) -> ClusterSnapshot {
         let record = Record::RegisterBroker(registration);
         image.apply(&record, 0, &mut Delta::default()).unwrap();
     }
+
     ClusterSnapshot {
         node_id: 1,
         image: Arc::new(image).into(),
@@ -102,11 +103,13 @@ fn the_high_watermark_is_the_lowest_log_end_of_the_isr() {
         (&[1, 2, 3], &[(2, 140), (3, 112)], 142, 112),
         (&[2, 1, 3], &[(2, 142), (3, 142)], 142, 142),
     ];
+
     for (members, fetches, log_end, expected) in cases {
         let mut isr = leader(&[1, 2, 3], members);
         for (id, offset) in *fetches {
             isr.fetched(&fetch(*id, *offset), *log_end, &at(0)).unwrap();
         }
+
         // Late enough that followers outside the ISR do not count as caught up.
         let found = watermark(&isr, *log_end, &at(2 * LAG_MAX_MS));
         assert_eq!(found, Some(*expected), "{members:?} {fetches:?}");
@@ -120,17 +123,20 @@ fn caught_up_followers_join_the_isr() {
     // follower cannot join.
     isr.fetched(&fetch(2, 90), 120, &at(0)).unwrap();
     assert!(!isr.propose_joining(2, 80, &at(0)));
+
     isr.fetched(&fetch(2, 110), 120, &at(0)).unwrap();
     assert!(
         !isr.propose_joining(2, 111, &at(0)),
         "behind the high watermark"
     );
+
     assert!(isr.propose_joining(2, 110, &at(0)));
     assert_eq!(proposed(&isr), [(1, 10), (2, 20)]);
     assert_eq!(watermark(&isr, 120, &at(2 * LAG_MAX_MS)), Some(110));
 
     isr.fetched(&fetch(3, 120), 120, &at(0)).unwrap();
     assert!(!isr.propose_joining(3, 110, &at(0)), "one change at a time");
+
     let request = change(&isr).unwrap();
     let response = Ok(state(&[1, 2, 3], &[1, 2], 8));
     assert_eq!(
@@ -149,18 +155,22 @@ fn only_the_process_that_is_registered_joins() {
         broker_epoch,
         ..fetch(2, 120)
     };
+
     let stale = isr.fetched(&of_epoch(19), 120, &at(0));
     assert!(matches!(stale, Err(ReplicaError::NotLeader)));
+
     // The metadata does not contain this broker epoch yet: the fetch succeeds, but the follower
     // cannot join the ISR.
     isr.fetched(&of_epoch(21), 120, &at(0)).unwrap();
     assert!(!isr.propose_joining(2, 100, &at(0)));
+
     isr.fetched(&of_epoch(-1), 120, &at(0)).unwrap();
     assert!(isr.propose_joining(2, 100, &at(0)));
 
     let mut isr = leader(&[1, 2, 3, 9], &[1]);
     isr.fetched(&fetch(9, 120), 120, &at(0)).unwrap();
     assert!(!isr.propose_joining(9, 100, &at(0)), "not registered");
+
     let stranger = isr.fetched(&fetch(4, 120), 120, &at(0));
     assert!(matches!(stranger, Err(ReplicaError::UnknownReplica)));
 }
@@ -169,11 +179,13 @@ fn only_the_process_that_is_registered_joins() {
 fn lagging_followers_leave_the_isr() {
     let mut isr = leader(&[1, 2, 3], &[1, 2, 3]);
     assert!(!isr.propose_leaving(100, &at(LAG_MAX_MS)));
+
     // Broker 2 never reaches the log end, but always has everything up to the log end of the
     // previous fetch.
     for (step, end) in [(0, 110), (20_000, 120), (40_000, 130), (60_000, 140)] {
         isr.fetched(&fetch(2, end - 10), end, &at(step)).unwrap();
     }
+
     assert!(isr.propose_leaving(140, &at(60_000)));
     assert_eq!(proposed(&isr), [(1, 10), (2, 20)]);
     assert_eq!(watermark(&isr, 140, &at(60_000)), Some(-1));
@@ -182,12 +194,14 @@ fn lagging_followers_leave_the_isr() {
     let request = change(&isr).unwrap();
     let busy = Err(ErrorCode::NetworkException);
     assert_eq!(isr.handle_response(&request, &busy), IsrChangeResult::Retry);
+
     let refused = Err(ErrorCode::IneligibleReplica);
     assert_eq!(
         isr.handle_response(&request, &refused),
         IsrChangeResult::Settled
     );
     assert_eq!(change(&isr), None);
+
     assert!(isr.propose_leaving(140, &at(60_000)));
     let done = Ok(state(&[1, 2, 3], &[1, 2], 8));
     isr.handle_response(&request, &done);
@@ -200,10 +214,12 @@ fn metadata_supersedes_pending_isr_changes() {
     isr.fetched(&fetch(2, 120), 120, &at(0)).unwrap();
     assert!(isr.propose_joining(2, 100, &at(0)));
     let request = change(&isr).unwrap();
+
     // Same partition epoch: the controller may still apply the change, so the high watermark
     // continues to wait for broker 2.
     isr.update(&state(&[1, 2, 3], &[1], 7));
     assert_eq!(change(&isr).as_ref(), Some(&request));
+
     // Newer partition epoch: the controller has made another change before receiving the request,
     // and can only reject it.
     isr.update(&state(&[1, 2, 3], &[1, 3], 8));
@@ -214,6 +230,7 @@ fn metadata_supersedes_pending_isr_changes() {
         Some(-1),
         "broker 3 is in sync and has not fetched"
     );
+
     isr.update(&state(&[1, 2, 3], &[1], 7));
     assert_eq!(watermark(&isr, 120, &at(0)), Some(-1), "old news");
 }
@@ -226,9 +243,11 @@ fn with_too_few_in_sync_nothing_is_committed() {
         settled: 115,
     };
     let later = at(2 * LAG_MAX_MS);
+
     assert_eq!(isr.high_watermark(own, 2, &later), None);
     assert!(isr.check_min_isr(2).is_err() && isr.check_min_isr(1).is_ok());
     assert_eq!(isr.high_watermark(own, 1, &later), Some(115));
+
     isr.update(&state(&[1, 2, 3], &[1, 2, 3], 8));
     assert!(isr.check_min_isr(4).is_ok(), "there are no more replicas");
     assert!(isr.check_min_isr_after_append(3).is_ok());
@@ -239,6 +258,7 @@ fn reelected_leaders_keep_the_state_of_their_followers() {
     let mut isr = leader(&[1, 2, 3], &[1, 2, 3]);
     isr.fetched(&fetch(2, 120), 120, &at(0)).unwrap();
     isr.fetched(&fetch(3, 110), 120, &at(0)).unwrap();
+
     let again = Isr::new(1, &state(&[1, 2], &[1, 2], 9), 120, Some(&isr), START_MS);
     assert_eq!(watermark(&again, 125, &at(0)), Some(120));
     assert!(!again.is_only_replica() && leader(&[1], &[1]).is_only_replica());
@@ -254,6 +274,7 @@ fn consumers_are_redirected_to_a_replica_with_their_offset() {
         };
         isr.fetched(&fetch, 120, &at(0)).unwrap();
     }
+
     // Offset, replicas in the consumer's rack, and expected preferred replica.
     let cases: &[(i64, &[i32], Option<i32>)] = &[
         (100, &[2, 3, 4], Some(3)),
@@ -265,6 +286,7 @@ fn consumers_are_redirected_to_a_replica_with_their_offset() {
         let found = isr.nearest(*offset, |id| rack.contains(&id));
         assert_eq!(found, *expected, "{offset} {rack:?}");
     }
+
     assert_eq!(isr.low_watermark(70, |_| true), 0);
     assert_eq!(isr.low_watermark(70, |id| id == 3), 50);
 }
@@ -275,6 +297,7 @@ fn the_high_watermark_does_not_wait_for_a_removed_follower_whose_broker_is_unfen
     isr.fetched(&fetch(3, 100), 100, &at(0)).unwrap();
     isr.fetched(&fetch(2, 110), 110, &at(10)).unwrap();
     isr.update(&state(&[1, 2, 3], &[1, 2], 8));
+
     let own = LeaderEnd {
         log_end: 110,
         settled: 110,
@@ -293,6 +316,7 @@ fn a_replica_in_an_offline_log_directory_does_not_join() {
             ..state(&[1, 2], &[1], partition_epoch)
         });
         isr.fetched(&fetch(2, 100), 100, &at(0)).unwrap();
+
         let own = LeaderEnd {
             log_end: 110,
             settled: 110,

@@ -61,6 +61,7 @@ fn a_single_replica_commits_its_appends() {
     assert_eq!(partition.log().high_watermark(), 5);
     assert_eq!(partition.is_committed(&appended(&partition, 4)), Ok(true));
     assert_eq!(partition.is_committed(&appended(&partition, 5)), Ok(false));
+
     let found = partition.read(&read(3)).unwrap();
     assert_eq!((found.high_watermark, found.log_start_offset), (5, 0));
     assert!(found.slice.is_some() && !found.has_more);
@@ -71,12 +72,15 @@ fn the_high_watermark_waits_for_the_isr() {
     let mut node = TestNode::new(1);
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID, 2])]);
     let led = node.partition(0);
+
     assert_eq!(append(&led, 4), Ok(0));
     assert_eq!(led.log().high_watermark(), 0);
     assert!(led.read(&read(0)).unwrap().slice.is_none());
+
     fetched(&led, 2, 3).unwrap();
     assert_eq!(led.log().high_watermark(), 3);
     assert_eq!(code(fetched(&led, 7, 4)), ErrorCode::UnknownLeaderEpoch);
+
     // The controller removes the follower from the ISR within the same leader epoch, so the leader
     // commits the remaining records alone.
     node.change(PartitionChangeRecord {
@@ -93,7 +97,9 @@ fn acks_all_needs_enough_replicas() {
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2, 3], &[NODE_ID])]);
     node.set_config("t", "min.insync.replicas", "2");
     let led = node.partition(0);
+
     assert_eq!(append(&led, 1), Err(ErrorCode::NotEnoughReplicas));
+
     let leader_only = led
         .append_blocking(batch(1), AppendOrigin::Client, Acks::Leader, 0)
         .unwrap();
@@ -103,12 +109,14 @@ fn acks_all_needs_enough_replicas() {
         Ok(false),
         "nothing is, with too few"
     );
+
     node.change(PartitionChangeRecord {
         isr: Some(vec![NODE_ID, 2]),
         ..PartitionChangeRecord::default()
     });
     fetched(&led, 2, 1).unwrap();
     assert_eq!(led.is_committed(&appended(&led, 0)), Ok(true));
+
     node.change(PartitionChangeRecord {
         isr: Some(vec![NODE_ID]),
         ..PartitionChangeRecord::default()
@@ -117,6 +125,7 @@ fn acks_all_needs_enough_replicas() {
         led.is_committed(&appended(&led, 0)),
         Err(ErrorCode::NotEnoughReplicasAfterAppend)
     );
+
     node.set_config("t", "min.insync.replicas", "1");
     assert_eq!(append(&led, 1), Ok(1));
 }
@@ -130,6 +139,7 @@ fn overwritten_records_are_not_acknowledged() {
         led.append_blocking(batch(1), AppendOrigin::Client, Acks::All, 0)
             .unwrap()
     };
+
     let first = append();
     // A new epoch with the same leader changes nothing.
     node.lead_by(NODE_ID);
@@ -158,6 +168,7 @@ fn old_follower_offsets_are_ignored_after_an_election() {
     let led = node.partition(0);
     append(&led, 2).unwrap();
     fetched(&led, 3, 2).unwrap();
+
     // Broker 2 briefly becomes the leader without having these two records, and broker 3 follows
     // it. This node receives all of these metadata changes at once.
     let lead = |leader| {
@@ -170,12 +181,14 @@ fn old_follower_offsets_are_ignored_after_an_election() {
     };
     let before = led.leader_epoch();
     node.apply(&[lead(2), lead(NODE_ID)]);
+
     // The leader read the data for this fetch before the leader epoch changed, but processes the
     // follower's offset only now.
     assert_eq!(
         code(fetched_in(before, &led, 3, 2)),
         ErrorCode::FencedLeaderEpoch
     );
+
     fetched(&led, 2, 2).unwrap();
     assert_eq!(led.log().high_watermark(), 0);
     fetched(&led, 3, 2).unwrap();
@@ -188,9 +201,11 @@ fn acks_1_waits_for_no_replica() {
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2, 3], &[NODE_ID])]);
     node.set_config("t", "min.insync.replicas", "2");
     let led = node.partition(0);
+
     led.append_blocking(batch(1), AppendOrigin::Client, Acks::Leader, 0)
         .unwrap();
     assert_eq!(led.log().high_watermark(), 0);
+
     node.set_config("t", "min.insync.replicas", "1");
     assert_eq!(led.log().high_watermark(), 1);
 }
@@ -207,6 +222,7 @@ fn min_isr_is_limited_by_the_number_of_replicas() {
 fn leadership_follows_the_metadata() {
     let (mut node, led) = TestNode::with_leader();
     append(&led, 2).unwrap();
+
     node.change(PartitionChangeRecord {
         leader: 2,
         isr: Some(vec![2]),
@@ -214,13 +230,12 @@ fn leadership_follows_the_metadata() {
     });
     assert_eq!(append(&led, 1), Err(ErrorCode::NotLeaderOrFollower));
     assert_eq!(code(led.read(&read(0))), ErrorCode::NotLeaderOrFollower);
-    assert!(
-        led.read(&ReadRequest {
-            leader_only: false,
-            ..read(0)
-        })
-        .is_ok()
-    );
+    let any_replica = ReadRequest {
+        leader_only: false,
+        ..read(0)
+    };
+    assert!(led.read(&any_replica).is_ok());
+
     node.change(PartitionChangeRecord {
         leader: NODE_ID,
         isr: Some(vec![NODE_ID]),
@@ -228,11 +243,12 @@ fn leadership_follows_the_metadata() {
     });
     assert_eq!(append(&led, 1), Ok(2));
     assert_eq!(led.leader_epoch(), 7);
+
     let epochs: Vec<_> = led
         .log()
         .epoch_entries()
         .iter()
-        .map(|e| (e.epoch, e.start_offset))
+        .map(|entry| (entry.epoch, entry.start_offset))
         .collect();
     assert_eq!(epochs, [(5, 0), (7, 2)]);
 }
@@ -242,6 +258,7 @@ fn leadership_follows_the_metadata() {
 fn partitions_without_a_leader_cannot_be_read() {
     let (mut node, led) = TestNode::with_leader();
     append(&led, 2).unwrap();
+
     node.change(PartitionChangeRecord {
         leader: NO_LEADER,
         ..PartitionChangeRecord::default()
@@ -276,6 +293,7 @@ fn diverging_readers_get_the_truncation_offset() {
         ..PartitionChangeRecord::default()
     });
     append(&led, 2).unwrap();
+
     // Fetch offset, last epoch of the reader, and expected diverging epoch.
     for (offset, epoch, expected) in [
         (3, 5, None),
@@ -294,6 +312,7 @@ fn diverging_readers_get_the_truncation_offset() {
             "{offset} {epoch}"
         );
     }
+
     let too_new = ReadRequest {
         last_fetched_epoch: 9,
         ..read(5)
@@ -306,29 +325,31 @@ fn deleted_topics_leave_and_their_names_are_free() {
     let (mut node, led) = TestNode::with_leader();
     append(&led, 3).unwrap();
     let old = led.log().path();
+
     node.delete_topic(TOPIC_ID);
     assert!(node.manager.by_name("t", 0).is_none());
     assert_eq!(append(&led, 1), Err(ErrorCode::UnknownTopicOrPartition));
+    let any_replica = ReadRequest {
+        leader_only: false,
+        ..read(0)
+    };
     assert_eq!(
-        code(led.read(&ReadRequest {
-            leader_only: false,
-            ..read(0)
-        })),
+        code(led.read(&any_replica)),
         ErrorCode::UnknownTopicOrPartition
     );
     assert!(!old.exists() && led.log().path().to_string_lossy().ends_with("-delete"));
 
     let again = Uuid::from_u128(99);
     node.create_topic("t", again, vec![partition(&[NODE_ID], &[NODE_ID])]);
-    let born = node.manager.by_name("t", 0).unwrap();
+    let recreated = node.manager.by_name("t", 0).unwrap();
     assert_eq!(
-        born.id(),
+        recreated.id(),
         TopicIdPartition {
             topic_id: again,
             partition: 0
         }
     );
-    assert_eq!(append(&born, 1), Ok(0));
+    assert_eq!(append(&recreated, 1), Ok(0));
 }
 
 #[test]
@@ -342,12 +363,14 @@ fn partitions_go_where_the_metadata_places_them() {
         TOPIC_ID,
         vec![placed, partition(&[NODE_ID], &[NODE_ID]), elsewhere],
     );
+
     assert_eq!(node.partition(0).log().dir_id(), node.dirs[1]);
     assert_eq!(
         node.partition(1).log().dir_id(),
         node.dirs[0],
         "the emptier one"
     );
+
     let other = TopicIdPartition {
         topic_id: TOPIC_ID,
         partition: 2,
@@ -363,6 +386,7 @@ fn partitions_go_where_the_metadata_places_them() {
 fn records_are_deleted_up_to_the_high_watermark() {
     let (mut node, led) = TestNode::with_leader();
     append(&led, 4).unwrap();
+
     assert_eq!(
         code(led.delete_records_before(5)),
         ErrorCode::OffsetOutOfRange
@@ -371,9 +395,11 @@ fn records_are_deleted_up_to_the_high_watermark() {
         code(led.delete_records_before(-2)),
         ErrorCode::OffsetOutOfRange
     );
+
     assert_eq!(led.delete_records_before(2).unwrap(), 2);
     assert_eq!(code(led.read(&read(1))), ErrorCode::OffsetOutOfRange);
     assert_eq!(led.delete_records_before(-1).unwrap(), 4);
+
     node.set_config("t", "cleanup.policy", "compact");
     assert_eq!(
         code(led.delete_records_before(-1)),
@@ -391,7 +417,9 @@ async fn waiting_produce_requests_complete_or_time_out() {
         led.wait_committed(&appended(&led, 0), Instant::now() + Duration::from_secs(1))
             .await
     };
+
     assert_eq!(wait(led.clone()).await, Err(ErrorCode::RequestTimedOut));
+
     let waiting = tokio::spawn(wait(led.clone()));
     tokio::task::yield_now().await;
     fetched(&led, 2, 1).unwrap();
@@ -414,11 +442,13 @@ async fn waiting_produce_requests_complete_or_time_out() {
 async fn an_append_that_must_be_durable_is_seen_once_it_is() {
     let (mut node, led) = TestNode::with_leader();
     node.set_config("t", "flush.messages", "1");
+
     let info = led
         .append_blocking(batch(2), AppendOrigin::Client, Acks::All, 0)
         .unwrap();
     assert!(info.flush_due);
     assert_eq!(led.log().high_watermark(), 0);
+
     led.sync_if_required(&info).await.unwrap();
     assert_eq!(
         (led.log().recovery_point(), led.log().high_watermark()),
@@ -433,23 +463,17 @@ fn a_replica_moves_to_another_directory_while_it_is_in_use() {
     placed.directories = vec![node.dirs[0]];
     node.create_topic("t", TOPIC_ID, vec![placed]);
     let led = node.partition(0);
+
     for _ in 0..30 {
         append(&led, 1000).unwrap();
     }
     led.delete_records_before(1500).unwrap();
+
     let old = led.log();
-    let replica_move = node
-        .manager
-        .start_move(led.name(), node.dirs[1])
-        .unwrap()
-        .unwrap();
-    assert!(
-        node.manager
-            .start_move(led.name(), node.dirs[1])
-            .unwrap()
-            .is_none(),
-        "it is on its way"
-    );
+    let start_move = || node.manager.start_move(led.name(), node.dirs[1]).unwrap();
+    let replica_move = start_move().unwrap();
+    assert!(start_move().is_none(), "it is on its way");
+
     let writer = {
         let led = led.clone();
         std::thread::spawn(move || (0..30).all(|_| append(&led, 100).is_ok()))
@@ -469,28 +493,25 @@ fn a_replica_moves_to_another_directory_while_it_is_in_use() {
         (1500, 33_000)
     );
     assert_eq!(new.latest_epoch(), Some(5));
+
     assert!(led.read(&read(1500)).unwrap().slice.is_some());
     assert_eq!(append(&led, 1), Ok(33_000));
     assert!(node.manager.log_dirs().future_logs().is_empty());
-    assert!(
-        node.manager
-            .start_move(led.name(), node.dirs[1])
-            .unwrap()
-            .is_none(),
-        "it is there"
-    );
+
+    assert!(start_move().is_none(), "it is there");
+
     let delta = ottla_metadata::Delta::from_empty(&node.image);
     assert_eq!(
         node.manager.misplaced(&node.image, &delta),
         [],
         "before 3.7-IV2"
     );
-    let name = ottla_metadata::features::METADATA_VERSION.to_owned();
-    node.apply(&[ottla_metadata::records::FeatureLevelRecord {
-        name,
+
+    let version = ottla_metadata::records::FeatureLevelRecord {
+        name: ottla_metadata::features::METADATA_VERSION.to_owned(),
         feature_level: 17,
-    }
-    .into()]);
+    };
+    node.apply(&[version.into()]);
     assert_eq!(
         node.manager.misplaced(&node.image, &delta),
         [(led.id(), node.dirs[1])]
@@ -505,18 +526,13 @@ fn a_move_is_given_up_for_another_and_with_its_topic() {
     node.create_topic("t", TOPIC_ID, vec![placed]);
     let led = node.partition(0);
     append(&led, 10).unwrap();
-    let first = node
-        .manager
-        .start_move(led.name(), node.dirs[1])
-        .unwrap()
-        .unwrap();
-    let second = node
-        .manager
-        .start_move(led.name(), node.dirs[2])
-        .unwrap()
-        .unwrap();
+
+    let start_move = |dir| node.manager.start_move(led.name(), dir).unwrap().unwrap();
+    let first = start_move(node.dirs[1]);
+    let second = start_move(node.dirs[2]);
     assert!(!first.run().unwrap());
     assert_eq!(node.manager.log_dirs().future_logs().len(), 1);
+
     node.delete_topic(TOPIC_ID);
     assert!(!second.run().unwrap());
     assert!(node.manager.log_dirs().future_logs().is_empty());
@@ -543,6 +559,7 @@ fn follower_fetches_do_not_wait_for_a_hanging_append() {
     node.set_broker_config("transaction.partition.verification.enable", "false");
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID, 2])]);
     let led = node.partition(0);
+
     let transactional = BatchOptions {
         producer_id: 7,
         producer_epoch: 0,
@@ -567,6 +584,7 @@ fn follower_fetches_do_not_wait_for_a_hanging_append() {
         move || append(&led, 1)
     });
     std::thread::sleep(Duration::from_millis(100));
+
     let (sender, receiver) = std::sync::mpsc::channel();
     let fetching = std::thread::spawn({
         let led = led.clone();
@@ -574,9 +592,11 @@ fn follower_fetches_do_not_wait_for_a_hanging_append() {
     });
     let has_response = receiver.recv_timeout(Duration::from_secs(20));
     stuck.0.store(false, Ordering::Release);
+
     assert_eq!(has_response, Ok(true));
     assert_eq!(writing.join().unwrap(), Ok(2));
     fetching.join().unwrap().unwrap();
+
     let until = std::time::Instant::now() + Duration::from_secs(20);
     while led.log().last_stable_offset() < 2 {
         assert!(
@@ -608,9 +628,11 @@ fn replicas_that_could_not_be_created_on_a_full_disk_are_retried() {
         node.create_topic(name, id, vec![partition(&[NODE_ID], &[NODE_ID])]);
     }
     node.delete_topic(deleted);
+
     let manager = &node.manager;
     manager.apply(&node.image, &manager.partitions_to_retry());
     assert!(manager.by_name("t", 0).is_none());
+
     full.0.store(false, Ordering::Release);
     manager.apply(&node.image, &manager.partitions_to_retry());
     assert_eq!(append(&node.partition(0), 1), Ok(0));

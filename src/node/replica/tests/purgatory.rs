@@ -37,11 +37,13 @@ fn watchers_of_abandoned_sessions_do_not_slow_down_later_appends() {
         partition: 0,
     };
     let registration = waiters.register_watcher(&watcher, partition);
+
     for (change, is_kept) in [(committed(1), true), (APPEND, false)] {
         waiters.wake_for(change);
         assert_eq!(watcher.take_changed(), HashSet::from([partition]));
         assert_eq!(waiters.waiter_count(), usize::from(is_kept));
     }
+
     drop(registration);
     assert!(!waiters.has_readers());
 }
@@ -54,6 +56,7 @@ fn waiters_are_woken_only_by_the_changes_that_they_depend_on() {
         [APPEND, committed(7), committed(8), Change::ANY].map(|change| waiters.wake_for(change))
     };
     let reader = |bound| waiters.register_reader(&WaitingReader::new(bound));
+
     assert_eq!(woken(reader(ReadBound::LogEnd)), [true, false, false, true]);
     assert_eq!(
         woken(reader(ReadBound::LastStable)),
@@ -71,6 +74,7 @@ async fn a_change_between_the_look_and_the_wait_is_not_lost() {
     let waiters = Arc::new(Purgatory::default());
     let waiter = Arc::new(Notify::new());
     let _registration = waiters.register(&waiter);
+
     waiters.wake();
     assert!(tokio::time::timeout(SOON, waiter.notified()).await.is_ok());
     assert!(tokio::time::timeout(SOON, waiter.notified()).await.is_err());
@@ -83,9 +87,11 @@ async fn waiters_are_notified_of_all_their_partitions() {
     let one = Arc::new(Notify::new());
     let two = Arc::new(Notify::new());
     let _registrations = [a.register(&one), b.register(&one), b.register(&two)];
+
     a.wake();
     assert!(tokio::time::timeout(SOON, one.notified()).await.is_ok());
     assert!(tokio::time::timeout(SOON, two.notified()).await.is_err());
+
     b.wake();
     assert!(tokio::time::timeout(SOON, one.notified()).await.is_ok());
     assert!(tokio::time::timeout(SOON, two.notified()).await.is_ok());
@@ -95,9 +101,11 @@ async fn waiters_are_notified_of_all_their_partitions() {
 async fn a_reader_is_handed_the_last_batch_once() {
     let waiters = Arc::new(Purgatory::default());
     let reader = WaitingReader::new(ReadBound::LogEnd);
+
     assert!(!waiters.has_readers());
     let registration = waiters.register_reader(&reader);
     assert!(waiters.has_readers());
+
     for records in [1, 2] {
         let partition = TopicIdPartition {
             topic_id: TOPIC_ID,
@@ -110,8 +118,10 @@ async fn a_reader_is_handed_the_last_batch_once() {
         });
     }
     assert_eq!(reader.woken().await.unwrap().batch, batch(2));
+
     waiters.wake();
     assert!(reader.woken().await.is_none());
+
     drop(registration);
     assert!(!waiters.has_readers() && !waiters.wake());
 }
@@ -122,10 +132,16 @@ fn append_for_followers(waiting: usize) -> Vec<BoxFuture<'static, Option<NewBatc
     let wait = |_| {
         let reader = WaitingReader::new(ReadBound::LogEnd);
         let registration = waiters.register_reader(&reader);
-        async move { (reader.woken().await, registration).0 }.boxed()
+        async move {
+            let batch = reader.woken().await;
+            drop(registration);
+            batch
+        }
+        .boxed()
     };
     let mut waits: Vec<_> = (0..3).map(wait).collect();
     assert!(!waits.iter_mut().take(waiting).any(is_woken));
+
     let partition = TopicIdPartition {
         topic_id: TOPIC_ID,
         partition: 0,
@@ -170,6 +186,7 @@ fn dropped_registrations_are_removed() {
     let waiter = Arc::new(Notify::new());
     let first = waiters.register(&waiter);
     let second = waiters.register(&waiter);
+
     drop(first);
     assert_eq!(waiters.waiter_count(), 1);
     drop(second);

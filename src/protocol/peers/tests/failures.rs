@@ -25,9 +25,11 @@ async fn respond_to_heartbeat(stream: &mut TcpStream, error: ErrorCode) {
 async fn a_silent_connection_is_closed_although_its_caller_is_gone() {
     let (fake, peer) = FakeNode::new().await;
     let (mut stream, _) = tokio::join!(fake.accept(), peer.connect_if_needed());
+
     let heartbeat = BrokerHeartbeatRequest::default();
     let call = peer.call(&heartbeat, Duration::from_millis(100));
     assert!(futures::FutureExt::now_or_never(call).is_none());
+
     request(&mut stream).await;
     assert_closed(&mut stream).await;
 }
@@ -36,16 +38,17 @@ async fn a_silent_connection_is_closed_although_its_caller_is_gone() {
 async fn a_standby_controller_gets_one_request_per_connection() {
     let (fake, _) = FakeNode::new().await;
     let (_leads, controller) = active_at(&fake.listener);
+
     let server = async {
         let mut standby = fake.accept().await;
         respond_to_heartbeat(&mut standby, ErrorCode::NotController).await;
         assert_closed(&mut standby).await;
         respond_to_heartbeat(&mut fake.accept().await, ErrorCode::None).await;
     };
+
     let beat = Heartbeat::default();
-    tokio::join!(server, controller.heartbeat(&beat, LIMIT))
-        .1
-        .unwrap();
+    let ((), response) = tokio::join!(server, controller.heartbeat(&beat, LIMIT));
+    response.unwrap();
 }
 
 #[tokio::test]
@@ -53,35 +56,34 @@ async fn a_request_to_a_silent_controller_is_repeated_on_a_new_connection() {
     let (fake, _) = FakeNode::new().await;
     let (_leads, controller) = active_at(&fake.listener);
     let controller = controller.with_request_timeout(Duration::from_secs(2));
+
     let server = async {
         let mut silent = fake.accept().await;
         request(&mut silent).await;
         assert_closed(&mut silent).await;
         respond_to_heartbeat(&mut fake.accept().await, ErrorCode::None).await;
     };
+
     let beat = Heartbeat::default();
-    tokio::join!(server, controller.heartbeat(&beat, LIMIT * 6))
-        .1
-        .unwrap();
+    let ((), response) = tokio::join!(server, controller.heartbeat(&beat, LIMIT * 6));
+    response.unwrap();
 }
 
 #[tokio::test]
 async fn the_metadata_log_is_not_fetched_twice_from_a_follower() {
     let (fake, peer) = FakeNode::new().await;
+
     let server = async {
         let mut stream = fake.accept().await;
         let (header, _) = request(&mut stream).await;
         let partition =
             PartitionData::default().with_error_code(ErrorCode::NotLeaderOrFollower.code());
         let topic = FetchableTopicResponse::default().with_partitions(vec![partition]);
-        respond(
-            &mut stream,
-            &header,
-            &FetchResponse::default().with_responses(vec![topic]),
-        )
-        .await;
+        let response = FetchResponse::default().with_responses(vec![topic]);
+        respond(&mut stream, &header, &response).await;
         assert_closed(&mut stream).await;
     };
+
     let fetch = Fetch {
         version_max: 13,
         cluster_id: None,
@@ -100,16 +102,18 @@ async fn a_connection_is_replaced_only_if_all_responses_indicate_the_wrong_node(
     let (fake, peer) = FakeNode::new().await;
     let (mut stream, _) = tokio::join!(fake.accept(), peer.connect_if_needed());
     let wrong = ErrorCode::NotLeaderOrFollower;
+
     peer.check_errors([wrong]);
     tokio::time::sleep(MISROUTED_MAX).await;
     // One partition has moved, and the node still leads the other.
     peer.check_errors([wrong, ErrorCode::None]);
     peer.check_errors([wrong]);
+
     let heartbeat = BrokerHeartbeatRequest::default();
     let server = respond_to_heartbeat(&mut stream, ErrorCode::None);
-    tokio::join!(server, peer.call(&heartbeat, LIMIT))
-        .1
-        .unwrap();
+    let ((), response) = tokio::join!(server, peer.call(&heartbeat, LIMIT));
+    response.unwrap();
+
     tokio::time::sleep(MISROUTED_MAX).await;
     peer.check_errors([wrong]);
     assert_closed(&mut stream).await;
@@ -130,10 +134,10 @@ async fn failure(peer: &Peer, security: Security, server: impl Future<Output = (
         ..settings()
     };
     let peer = Peer::new(peer.address().clone(), settings);
+
     let heartbeat = BrokerHeartbeatRequest::default();
-    tokio::join!(server, peer.call(&heartbeat, LIMIT))
-        .1
-        .unwrap_err()
+    let ((), response) = tokio::join!(server, peer.call(&heartbeat, LIMIT));
+    response.unwrap_err()
 }
 
 /// Accepts a connection, sends `response` and reads until the client closes the connection.
@@ -156,6 +160,7 @@ async fn a_tls_alert_is_a_refusal_and_a_closed_connection_is_not() {
             tls: Some(Arc::new(Stores::open(None).unwrap())),
             ..Security::none("SSL")
         };
+
         let error = failure(&peer, security, respond_with(&fake, response)).await;
         assert!(matches!(error, PeerError::Tls { .. }), "{error}");
         assert_eq!(
@@ -194,6 +199,7 @@ async fn a_connection_that_ends_during_the_login_is_not_a_refusal() {
         login: Some(PeerCredentials::open(login).unwrap()),
         ..Security::none("SASL_PLAINTEXT")
     };
+
     let server = async { drop(request(&mut fake.accept().await).await) };
     let error = failure(&peer, security, server).await;
     assert!(!error.is_refusal() && error.is_unreachable());

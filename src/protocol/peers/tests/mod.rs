@@ -53,6 +53,7 @@ impl FakeNode {
         let (mut stream, _) = self.listener.accept().await.unwrap();
         let (header, _) = request(&mut stream).await;
         assert_eq!((header.api_key, header.api_version), (18, 3));
+
         let api = |(key, version)| {
             ApiVersion::default()
                 .with_api_key(key)
@@ -84,9 +85,11 @@ async fn request(stream: &mut TcpStream) -> (RequestHeader, Bytes) {
 async fn respond(stream: &mut TcpStream, to: &RequestHeader, body: &impl Encodable) {
     let header = ResponseHeader::new(to.api_key, to.api_version, to.correlation_id);
     let mut frame = BytesMut::new();
+    // The size is known only after the encoding.
     frame.put_i32(0);
     frame.put_slice(header.as_bytes());
     body.encode(&mut frame, to.api_version).unwrap();
+
     let size = i32::try_from(frame.len() - 4).unwrap();
     frame[..4].copy_from_slice(&size.to_be_bytes());
     stream.write_all(&frame).await.unwrap();
@@ -95,6 +98,7 @@ async fn respond(stream: &mut TcpStream, to: &RequestHeader, body: &impl Encodab
 #[tokio::test]
 async fn concurrent_requests_get_their_responses_in_a_common_version() {
     let (fake, peer) = FakeNode::new().await;
+
     let server = async {
         let mut stream = fake.accept().await;
         // Both requests are in flight before the first response is sent.
@@ -107,11 +111,13 @@ async fn concurrent_requests_get_their_responses_in_a_common_version() {
             respond(&mut stream, &header, &response).await;
         }
     };
+
     let ask = |id: i32| {
         let heartbeat = BrokerHeartbeatRequest::default().with_broker_id(id.into());
         let peer = &peer;
         async move { peer.call(&heartbeat, LIMIT).await.unwrap().throttle_time_ms }
     };
+
     assert_eq!(tokio::join!(server, ask(7), ask(8)), ((), 7, 8));
 }
 
@@ -124,6 +130,7 @@ async fn unsupported_requests_are_not_sent() {
         response,
         Err(PeerError::UnsupportedVersion { key: 64, .. })
     ));
+
     let spoken = peer.api_versions().unwrap();
     assert_eq!((spoken.range(63), spoken.range(64)), (Some(0..=1), None));
 }
@@ -138,17 +145,21 @@ async fn closed_connections_are_reopened() {
         let mut stream = fake.accept().await;
         request(&mut stream).await;
         drop(stream);
+
         let mut stream = fake.accept().await;
         request(&mut stream).await;
         stream.write_i32(i32::MAX).await.unwrap();
+
         let mut other = fake.accept().await;
         let (mut header, _) = request(&mut other).await;
         header.correlation_id += 1;
         respond(&mut other, &header, &BrokerHeartbeatResponse::default()).await;
+
         let mut last = fake.accept().await;
         let (header, _) = request(&mut last).await;
         respond(&mut last, &header, &BrokerHeartbeatResponse::default()).await;
     };
+
     let client = async {
         for _ in 0..3 {
             let response = peer.call(&heartbeat, LIMIT).await;
@@ -159,6 +170,7 @@ async fn closed_connections_are_reopened() {
         }
         peer.call(&heartbeat, LIMIT).await.unwrap();
     };
+
     tokio::join!(server, client);
 }
 
@@ -173,12 +185,14 @@ async fn requests_to_an_unresponsive_node_time_out() {
             "{response:?}"
         );
     };
+
     let server = async {
         let mut stream = fake.accept().await;
         request(&mut stream).await;
         // The timeout of the request also closes the connection.
         assert_eq!(stream.read(&mut [0; 1]).await.unwrap(), 0);
     };
+
     tokio::join!(server, client);
 }
 
@@ -195,6 +209,7 @@ async fn serve_controller(listener: TcpListener) -> Vec<i16> {
     });
     let versions = ApiVersionsResponse::default().with_api_keys(all.collect());
     respond(&mut stream, &header, &versions).await;
+
     let mut keys = Vec::new();
     loop {
         let (header, body) = request(&mut stream).await;
@@ -214,29 +229,18 @@ async fn serve_controller(listener: TcpListener) -> Vec<i16> {
                 respond(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
             }
             67 => {
-                respond(
-                    &mut stream,
-                    &header,
-                    &AllocateProducerIdsResponse::default(),
-                )
-                .await
+                let response = AllocateProducerIdsResponse::default();
+                respond(&mut stream, &header, &response).await;
             }
             73 => {
-                respond(
-                    &mut stream,
-                    &header,
-                    &AssignReplicasToDirsResponse::default(),
-                )
-                .await
+                let response = AssignReplicasToDirsResponse::default();
+                respond(&mut stream, &header, &response).await;
             }
+            // The Envelope request is the last one.
             _ => {
                 let refused = ErrorCode::ClusterAuthorizationFailed.code();
-                respond(
-                    &mut stream,
-                    &header,
-                    &EnvelopeResponse::default().with_error_code(refused),
-                )
-                .await;
+                let response = EnvelopeResponse::default().with_error_code(refused);
+                respond(&mut stream, &header, &response).await;
                 return keys;
             }
         }
@@ -266,8 +270,8 @@ fn active_at(listener: &TcpListener) -> (watch::Sender<Option<Leader>>, ActiveCo
         epoch: 1,
         address,
     };
-    let (leads, known) = watch::channel(Some(leader));
-    (leads, ActiveController::new(known, settings()))
+    let (leads, leader_updates) = watch::channel(Some(leader));
+    (leads, ActiveController::new(leader_updates, settings()))
 }
 
 #[tokio::test]
@@ -275,6 +279,7 @@ async fn the_request_timeout_excludes_the_connection_setup() {
     let (fake, _) = FakeNode::new().await;
     let (_leads, controller) = active_at(&fake.listener);
     let limit = Duration::from_secs(1);
+
     let server = async {
         let (mut stream, _) = fake.listener.accept().await.unwrap();
         let (header, _) = request(&mut stream).await;
@@ -282,9 +287,11 @@ async fn the_request_timeout_excludes_the_connection_setup() {
         let heartbeat = ApiVersion::default().with_api_key(63).with_max_version(1);
         let versions = ApiVersionsResponse::default().with_api_keys(vec![heartbeat]);
         respond(&mut stream, &header, &versions).await;
+
         let (header, _) = request(&mut stream).await;
         respond(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
     };
+
     let beat = Heartbeat::default();
     let client = async { controller.heartbeat(&beat, limit).await.unwrap() };
     tokio::join!(server, client);
@@ -294,22 +301,26 @@ async fn the_request_timeout_excludes_the_connection_setup() {
 async fn requests_are_not_repeated_at_a_reelected_controller() {
     let (fake, _) = FakeNode::new().await;
     let (leads, controller) = active_at(&fake.listener);
+
     let server = async {
         let (mut stream, _) = fake.listener.accept().await.unwrap();
         let (header, _) = request(&mut stream).await;
         let heartbeat = ApiVersion::default().with_api_key(63).with_max_version(1);
         let versions = ApiVersionsResponse::default().with_api_keys(vec![heartbeat]);
         respond(&mut stream, &header, &versions).await;
+
         let (header, _) = request(&mut stream).await;
         leads.send_modify(|leader| leader.iter_mut().for_each(|leader| leader.epoch += 1));
         tokio::task::yield_now().await;
         respond(&mut stream, &header, &BrokerHeartbeatResponse::default()).await;
+
         // If the client sent the request again, it would open another connection.
         tokio::select! {
             _ = fake.listener.accept() => panic!("the request was sent twice"),
             () = tokio::time::sleep(Duration::from_millis(100)) => {}
         }
     };
+
     let beat = Heartbeat::default();
     let client = async { controller.heartbeat(&beat, LIMIT).await.unwrap() };
     tokio::join!(server, client);
@@ -320,11 +331,13 @@ async fn requests_to_the_controller_have_kafkas_format() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (_leads, controller) = active_at(&listener);
     let id = Uuid::from_u128(1000);
+
     let calls = async {
         controller
             .register_broker("c", &broker(id), LIMIT)
             .await
             .unwrap();
+
         let beat = Heartbeat {
             offline_log_dirs: vec![id],
             cordoned_log_dirs: Some(vec![id; 200]),
@@ -332,6 +345,7 @@ async fn requests_to_the_controller_have_kafkas_format() {
         };
         controller.heartbeat(&beat, LIMIT).await.unwrap();
         controller.allocate_producer_ids(2, 3, LIMIT).await.unwrap();
+
         let partition = TopicIdPartition {
             topic_id: id,
             partition: 4,
@@ -341,6 +355,7 @@ async fn requests_to_the_controller_have_kafkas_format() {
             .assign_replicas_to_dirs(2, 3, &placed, LIMIT)
             .await
             .unwrap();
+
         let topic = CreateTopic {
             name: "t".to_owned(),
             assignments: vec![(0, vec![1, 2])],
@@ -351,6 +366,7 @@ async fn requests_to_the_controller_have_kafkas_format() {
             controller.create_topics(&[topic], None, LIMIT).await,
             Ok(Vec::new())
         );
+
         let member = IsrMember {
             broker_id: 2,
             broker_epoch: 3,
@@ -366,12 +382,14 @@ async fn requests_to_the_controller_have_kafkas_format() {
         // The response does not contain the partition, so the result is unknown.
         let altered = controller.alter_partitions(2, 3, &[change], LIMIT).await;
         assert_eq!(altered, Ok(vec![Err(ErrorCode::UnknownServerError)]));
+
         let client = std::net::Ipv4Addr::LOCALHOST.into();
         let forwarded = controller
             .forward(Bytes::from_static(b"request"), "User:a", client, LIMIT)
             .await;
         assert_eq!(forwarded, Err(ErrorCode::ClusterAuthorizationFailed));
     };
+
     let (keys, ()) = tokio::join!(serve_controller(listener), calls);
     assert_eq!(keys, [62, 63, 67, 73, 19, 56, 58]);
 }

@@ -11,15 +11,13 @@ const PIPE_BYTES: usize = 10;
 
 fn connection() -> (Connection, DuplexStream) {
     let (near, far) = tokio::io::duplex(PIPE_BYTES);
-    (
-        Connection::open(
-            Box::new(near),
-            RESPONSE_BYTES_MAX,
-            crate::memory::Memory::default(),
-            Arc::<FrameProgress>::default(),
-        ),
-        far,
-    )
+    let connection = Connection::open(
+        Box::new(near),
+        RESPONSE_BYTES_MAX,
+        crate::memory::Memory::default(),
+        Arc::<FrameProgress>::default(),
+    );
+    (connection, far)
 }
 
 /// Sends `parts` tenths of a response with the correlation id 0, with a pause before each.
@@ -41,6 +39,7 @@ async fn frames_that_make_progress_do_not_time_out() {
         }
         trickle(&mut far, 10).await;
     };
+
     let call = connection.call(0, vec![0; 10 * PIPE_BYTES].into(), Deadline::after(LIMIT));
     assert_eq!(tokio::join!(node, call).1.unwrap().len(), 100);
 }
@@ -49,8 +48,10 @@ async fn frames_that_make_progress_do_not_time_out() {
 async fn a_response_that_stops_times_out_after_its_last_part() {
     let (connection, mut far) = connection();
     let start = Instant::now();
+
     let call = connection.call(0, Bytes::from_static(b"x"), Deadline::after(LIMIT));
     assert_eq!(tokio::join!(trickle(&mut far, 4), call).1, None);
+    // Four pauses of half the limit, and then the limit itself.
     assert_eq!(start.elapsed(), LIMIT * 3);
 }
 
@@ -67,6 +68,7 @@ async fn later_requests_do_not_extend_the_wait_for_a_silent_node() {
         sleep(LIMIT / 2).await;
         call(1).await
     };
+
     assert_eq!(tokio::join!(call(0), later), (None, None));
     assert_eq!(start.elapsed(), LIMIT);
 }
@@ -83,6 +85,7 @@ async fn the_parts_of_a_response_are_reported_before_its_end() {
             .await
             .unwrap();
     };
+
     let heartbeat = BrokerHeartbeatRequest::default();
     let call = peer.reporting_progress(peer.call(&heartbeat, 2 * LIMIT), || reported.notify_one());
     assert!(matches!(

@@ -34,13 +34,16 @@ fn offset_commit_10_names_topics_by_id() {
          00000004 0000000000000001 ffffffff 00 00 00 00",
     );
     let request: OffsetCommitRequest = decode(8, 10, body).unwrap();
+
     assert_eq!((&*request.group_id, &*request.member_id), ("g", "m"));
     assert_eq!(request.generation_id_or_member_epoch, 5);
     assert_eq!(request.group_instance_id.as_deref(), Some("i"));
+
     let [topic] = &request.topics[..] else {
         panic!("{request:?}")
     };
     assert_eq!((topic.topic_id, &*topic.name), (topic_id(), ""));
+
     let [first, second] = &topic.partitions[..] else {
         panic!("{topic:?}")
     };
@@ -66,6 +69,7 @@ fn offset_commit_9_names_topics_by_name() {
         "0267 00000005 026d 00 02 0274 02 00000003 000000000000002a 00000007 036d64 00 00 00",
     );
     let request: OffsetCommitRequest = decode(8, 9, body).unwrap();
+
     let [topic] = &request.topics[..] else {
         panic!("{request:?}")
     };
@@ -79,10 +83,12 @@ fn offset_fetch_10_names_topics_by_id() {
          0268 00 ffffffff 00 00 01 00",
     );
     let request: OffsetFetchRequest = decode(9, 10, body).unwrap();
+
     assert!(request.require_stable);
     let [some, all] = &request.groups[..] else {
         panic!("{request:?}")
     };
+
     assert_eq!(
         (
             &*some.group_id,
@@ -96,6 +102,7 @@ fn offset_fetch_10_names_topics_by_id() {
         (topic.topic_id, &topic.partition_indexes[..]),
         (topic_id(), &[0, 1][..])
     );
+
     assert_eq!(
         (
             &*all.group_id,
@@ -110,6 +117,7 @@ fn offset_fetch_10_names_topics_by_id() {
 fn list_offsets_11_looks_like_10() {
     let body = bytes("ffffffff 01 02 0274 02 00000001 00000002 fffffffffffffffa 00 00 00007530 00");
     let request: ListOffsetsRequest = decode(2, 11, body).unwrap();
+
     let partition = ListOffsetsPartition::default()
         .with_partition_index(1)
         .with_current_leader_epoch(2)
@@ -142,6 +150,7 @@ fn describe_log_dirs_5_contains_cordoned_directories() {
             is_cordoned: true,
         }],
     };
+
     let vectors = [
         (
             1,
@@ -155,6 +164,7 @@ fn describe_log_dirs_5_contains_cordoned_directories() {
              0000000000000007 0000000000000008 01 00 00",
         ),
     ];
+
     for (version, expected) in vectors {
         let body = encode(35, version, response.clone()).unwrap();
         let [crate::Chunk::Bytes(encoded)] = body.chunks() else {

@@ -57,6 +57,7 @@ fn compare_types(
         let name = format!("{} {version}", message.name);
         let body = &sample.body;
         assert_eq!(check(message.key, version, body), Ok(0), "{name}");
+
         let repeated = types.map(|repeat| repeat(message.key, version, body));
         if repeated == [None, None] {
             lacking.push(name.clone());
@@ -65,6 +66,7 @@ fn compare_types(
             assert_eq!(body_again.as_ref(), Ok(body), "{name}");
         }
     });
+
     lacking.dedup();
     lacking
 }
@@ -111,6 +113,7 @@ fn wrong_lengths_are_rejected_in_every_field() {
             }
         }
     });
+
     assert!(cases > 10_000, "only {cases} cases");
 }
 
@@ -126,6 +129,7 @@ fn lengths_of_zero_are_decoded_or_rejected() {
                 Form::Uvarint => &[1],
                 Form::Plain => &[0],
             };
+
             let mut body = sample.body.clone();
             body[length.at..length.at + zero.len()].copy_from_slice(zero);
             if check(message.key, version, &body).is_ok() {
@@ -140,6 +144,7 @@ fn lengths_of_zero_are_decoded_or_rejected() {
             }
         }
     });
+
     assert!(valid > 1000, "only {valid} were decoded");
 }
 
@@ -154,6 +159,7 @@ fn a_text_is_no_longer_than_in_kafka() {
         let rest = [0, 0, 0, 1, 1, 0, 0];
         check(HEARTBEAT, FLEXIBLE, &[group_id, rest.to_vec()].concat())
     };
+
     assert_eq!(check(32_767), Ok(0));
     let field = "GroupId";
     let problem = Problem::LongText(32_768);
@@ -172,6 +178,7 @@ fn the_elements_of_a_large_request_are_limited_too() {
             &with_many_elements(metadata, 12, 0, topics, false),
         )
     };
+
     assert_eq!(check(500_000), Ok(0));
     assert!(check(2_000_000).is_err());
 }
@@ -188,6 +195,7 @@ fn wrong_lengths(body: &[u8], length: Length) -> Vec<Vec<u8>> {
     let behind = &body[length.at + width..];
     let with = |bytes: &[u8]| [before, bytes, behind].concat();
     let left = behind.len();
+
     let mut bodies = match length.form {
         Form::Int16 => vec![
             with(&(-2i16).to_be_bytes()),
@@ -211,6 +219,7 @@ fn wrong_lengths(body: &[u8], length: Length) -> Vec<Vec<u8>> {
             with(&[0xff; 6]),
         ],
     };
+
     if !length.nullable {
         bodies.extend(match length.form {
             Form::Int16 => Some(with(&[0xff; 2])),
@@ -236,6 +245,7 @@ fn uvarint(mut value: usize) -> Vec<u8> {
 fn valid_requests_decode_within_the_memory_limit() {
     let mut passed = 0;
     let mut refused = 0;
+
     let messages = REQUESTS.iter().copied().flatten();
     for message in messages.step_by(campaign_size(11, 1)) {
         for version in [message.first, message.last] {
@@ -251,6 +261,7 @@ fn valid_requests_decode_within_the_memory_limit() {
                     refused += 1;
                     continue;
                 }
+
                 let (decoded, bytes) = allocated(|| decode_only(message.key, version, &body));
                 passed += usize::from(decoded.is_some());
                 let limit = memory_limit_bytes(body.len());
@@ -264,6 +275,7 @@ fn valid_requests_decode_within_the_memory_limit() {
             }
         }
     }
+
     assert!(
         passed > campaign_size(10, 500) && refused > campaign_size(0, 100),
         "{passed} passed, {refused} were refused"

@@ -25,9 +25,10 @@ impl TestDirs {
             .enable_all()
             .build()
             .unwrap();
-        let _entered = runtime.enter();
+        let entered = runtime.enter();
         let dir_io = Arc::new(DirIo::new(&[A, B]));
-        drop(_entered);
+        drop(entered);
+
         Self { runtime, dir_io }
     }
 
@@ -60,12 +61,12 @@ fn hang() -> (mpsc::Sender<()>, impl FnOnce() + Send + 'static) {
 fn writes_run_inline_if_the_disk_responds() {
     let world = TestDirs::new(3);
     let dir_io = world.dir_io.clone();
+
     let done = world.runtime.spawn(async move {
         let caller = std::thread::current().id();
+        let is_on_caller = move || std::thread::current().id() == caller;
         matches!(
-            dir_io.run(A, &QueuedJobs::default(), move || std::thread::current()
-                .id()
-                == caller),
+            dir_io.run(A, &QueuedJobs::default(), is_on_caller),
             SubmittedJob::Done(true)
         )
     });
@@ -78,24 +79,28 @@ fn a_directory_hangs_only_while_the_same_write_is_running() {
     let world = TestDirs::new(3);
     let start = Instant::now();
     let is_hanging = |dir, limits| world.dir_io.is_hanging(dir, LIMIT, start + LIMIT * limits);
+
     for limits in [0, 2] {
         let write = world.dir_io.watch.enter(0).unwrap();
         assert!(!is_hanging(A, limits));
         assert!(is_hanging(A, limits + 1) && !is_hanging(B, limits + 1));
         write.leave();
     }
+
     assert!(!is_hanging(A, 4));
 }
 
 #[test]
 fn a_hanging_directory_blocks_no_other_directory_and_loses_no_job() {
     let world = TestDirs::new(3);
-    let (gates, hung): (Vec<_>, Vec<_>) = (0..50)
-        .map(|_| {
-            let (gate, work) = hang();
-            (gate, world.run(B, work))
-        })
-        .unzip();
+    let mut gates = Vec::new();
+    let mut hung = Vec::new();
+    for _ in 0..50 {
+        let (gate, work) = hang();
+        gates.push(gate);
+        hung.push(world.run(B, work));
+    }
+
     for _ in 0..100 {
         let started_at = Instant::now();
         world.wait(world.run(A, || {}));
@@ -106,6 +111,7 @@ fn a_hanging_directory_blocks_no_other_directory_and_loses_no_job() {
         );
     }
     assert!(hung.iter().all(|hung| !hung.is_finished()));
+
     drop(gates);
     for hung in hung {
         world.wait(hung);
@@ -116,11 +122,12 @@ fn a_hanging_directory_blocks_no_other_directory_and_loses_no_job() {
 fn sockets_are_polled_while_the_polling_thread_hangs() {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     let world = TestDirs::new(3);
+
     // The task that reads from the first socket hangs in directory B. Another thread must then poll
     // the second socket.
     let dir_io = world.dir_io.clone();
     let (gate, work) = hang();
-    let (first, second) = world.runtime.block_on(async {
+    let (hung, second) = world.runtime.block_on(async {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let client = || async { tokio::net::TcpStream::connect(address).await.unwrap() };
@@ -128,6 +135,7 @@ fn sockets_are_polled_while_the_polling_thread_hangs() {
         let mut second = client().await;
         let (mut hangs, _) = listener.accept().await.unwrap();
         let (mut echoes, _) = listener.accept().await.unwrap();
+
         let hung = tokio::spawn(async move {
             hangs.read_u8().await.unwrap();
             dir_io.run(B, &QueuedJobs::default(), work).done().await
@@ -137,6 +145,7 @@ fn sockets_are_polled_while_the_polling_thread_hangs() {
                 echoes.write_u8(byte).await.unwrap();
             }
         });
+
         first.write_u8(1).await.unwrap();
         for byte in 0..20 {
             second.write_u8(byte).await.unwrap();
@@ -145,9 +154,10 @@ fn sockets_are_polled_while_the_polling_thread_hangs() {
         }
         (hung, second)
     });
-    assert!(!first.is_finished());
+
+    assert!(!hung.is_finished());
     drop((gate, second));
-    world.wait(first);
+    world.wait(hung);
 }
 
 #[test]
@@ -157,6 +167,7 @@ fn a_woken_task_does_not_wait_for_a_hanging_task() {
     let (gate, work) = hang();
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let woken = world.runtime.spawn(async move { receiver.await.ok() });
+
     let hung = world.runtime.spawn(async move {
         // Give the other task time to start waiting.
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -167,8 +178,10 @@ fn a_woken_task_does_not_wait_for_a_hanging_task() {
         });
         dir_io.run(B, &QueuedJobs::default(), work).done().await
     });
+
     world.wait(woken);
     assert!(!hung.is_finished());
+
     drop(gate);
     world.wait(hung);
 }
@@ -179,6 +192,7 @@ fn queued_jobs_run_in_order() {
     let done = Arc::new(Mutex::new(Vec::new()));
     let (gate, work) = hang();
     let hung = world.run(B, work);
+
     let dir_io = world.dir_io.clone();
     let list = done.clone();
     let queued = world.runtime.spawn(async move {
@@ -195,11 +209,13 @@ fn queued_jobs_run_in_order() {
             }
             tokio::task::yield_now().await;
         }
+
         for job in jobs {
             job.done().await.unwrap();
         }
         Some(())
     });
+
     world.wait(queued);
     world.wait(hung);
     assert_eq!(*done.lock(), (0..1000).collect::<Vec<_>>());
@@ -214,6 +230,7 @@ fn runs_inline_beside_a_queued_job(queue_stuck_timeout: Duration) -> [bool; 2] {
     let other = QueuedJobs::default();
     let (_gate, work) = hang();
     let _hung = world.dir_io.queue(A, &own, work);
+
     [&own, &other].map(|queued_jobs| {
         matches!(
             world.dir_io.run(A, queued_jobs, || {}),
@@ -246,8 +263,10 @@ fn a_partition_keeps_its_queue_until_its_jobs_are_finished() {
     let (gate, work) = hang();
     let _before_move = world.dir_io.queue(A, &queued_jobs, work);
     let after_move = world.dir_io.queue(B, &queued_jobs, thread_name);
+
     drop(gate);
     assert_eq!(world.runtime.block_on(after_move).unwrap(), "log-dir-0");
+
     let later = world.dir_io.queue(B, &queued_jobs, thread_name);
     assert_eq!(world.runtime.block_on(later).unwrap(), "log-dir-1");
 }
@@ -257,14 +276,17 @@ fn dropping_the_future_cancels_the_job() {
     let world = TestDirs::new(2);
     let (gate, work) = hang();
     let hung = world.dir_io.queue(B, &QueuedJobs::default(), work);
+
     let payload = Arc::new(());
     let held = payload.clone();
     let queued_jobs = QueuedJobs::default();
     let queued = world.dir_io.queue(B, &queued_jobs, move || drop(held));
     assert_eq!(Arc::strong_count(&payload), 2);
+
     drop(queued);
     assert_eq!(Arc::strong_count(&payload), 1);
     assert!(queued_jobs.is_empty());
+
     drop(gate);
     assert_eq!(world.runtime.block_on(hung), Some(()));
 }
@@ -273,8 +295,10 @@ fn dropping_the_future_cancels_the_job() {
 fn a_panic_affects_only_its_own_job() {
     let world = TestDirs::new(2);
     let queued_jobs = QueuedJobs::default();
+
     let broken = world.dir_io.queue(A, &queued_jobs, || panic!("on purpose"));
     assert_eq!(world.runtime.block_on(broken), None::<()>);
+
     let next = world.dir_io.queue(A, &queued_jobs, || 7);
     assert_eq!(world.runtime.block_on(next), Some(7));
     assert!(queued_jobs.is_empty());
@@ -284,36 +308,35 @@ fn a_panic_affects_only_its_own_job() {
 fn lookups_are_limited_in_each_directory() {
     let world = TestDirs::new(3);
     let (started, starts) = mpsc::channel();
-    let (gates, lookups): (Vec<_>, Vec<_>) = (0..3 * LOOKUPS_MAX)
-        .map(|_| {
-            let (gate, work) = hang();
-            let dir_io = world.dir_io.clone();
-            let started = started.clone();
-            let lookup = async move {
-                dir_io
-                    .cold_read(B, move || {
-                        started.send(()).unwrap();
-                        work();
-                    })
-                    .await
-            };
-            (gate, world.runtime.spawn(lookup))
-        })
-        .unzip();
+    let mut gates = Vec::new();
+    let mut lookups = Vec::new();
+    for _ in 0..3 * LOOKUPS_MAX {
+        let (gate, work) = hang();
+        let dir_io = world.dir_io.clone();
+        let started = started.clone();
+        let report_and_hang = move || {
+            started.send(()).unwrap();
+            work();
+        };
+        let lookup = async move { dir_io.cold_read(B, report_and_hang).await };
+        gates.push(gate);
+        lookups.push(world.runtime.spawn(lookup));
+    }
     for _ in 0..LOOKUPS_MAX {
         starts.recv_timeout(TIMEOUT).unwrap();
     }
+
+    // The other directory still serves lookups.
     let dir_io = world.dir_io.clone();
-    world.wait(
-        world
-            .runtime
-            .spawn(async move { dir_io.cold_read(A, || {}).await }),
-    );
+    let other_lookup = async move { dir_io.cold_read(A, || {}).await };
+    world.wait(world.runtime.spawn(other_lookup));
+
     assert_eq!(world.dir_io.queues[1].lookups.available_permits(), 0);
     assert!(
         starts.try_recv().is_err(),
         "more than {LOOKUPS_MAX} lookups run"
     );
+
     drop(gates);
     for lookup in lookups {
         world.wait(lookup);

@@ -33,6 +33,7 @@ impl Leader for Unresponsive {
             "only one small batch is damaged"
         );
         self.0.fetch_add(1, Ordering::Relaxed);
+
         Box::pin(async move {
             tokio::time::advance(limit).await;
             let address = Address {
@@ -63,6 +64,7 @@ async fn later_rounds_skip_a_broker_that_has_just_timed_out() {
         ..RegisterBrokerRecord::default()
     })]);
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
+
     let damaged = node.partition(0);
     for _ in 0..4 {
         damaged
@@ -75,6 +77,7 @@ async fn later_rounds_skip_a_broker_that_has_just_timed_out() {
     let broker = Arc::new(Unresponsive::default());
     let client: Arc<dyn Leader> = broker.clone();
     let repairs = Repairs::new(Arc::new(move |_| client.clone()), endpoint.name.to_string());
+
     for requests in [1, 1, 2] {
         repairs.round(&damaged, damaged.state().unwrap()).await;
         assert_eq!(broker.0.load(Ordering::Relaxed), requests);
@@ -127,6 +130,7 @@ impl Leader for OutOfRange {
 async fn the_log_start_offset_of_a_source_ends_the_search_outside_its_log() {
     let mut node = TestNode::new(1);
     node.create_topic("t", TOPIC_ID, vec![partition(&[NODE_ID, 2], &[NODE_ID])]);
+
     for (offset, expected) in [(0, 100), (101, i64::MAX)] {
         let response = fetch(&OutOfRange, &node.partition(0), 0, offset).await;
         assert!(matches!(

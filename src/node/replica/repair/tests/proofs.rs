@@ -17,7 +17,9 @@ use crate::repair::*;
 use crate::test_node::{TOPIC_ID, TestNode, partition};
 
 /// Two replicas with segments of five batches. Broker 0 repairs its log.
-struct Pair([TestNode; 2]);
+struct Pair {
+    nodes: [TestNode; 2],
+}
 
 /// A disk of 100 GiB with this much free space.
 struct FreeBytes(u64);
@@ -47,7 +49,7 @@ fn keyed(base_offset: i64, keys: impl IntoIterator<Item = i64>) -> Bytes {
 
 impl Pair {
     fn new(policy: &str) -> Self {
-        Self([0, 1].map(|id| {
+        let nodes = [0, 1].map(|id| {
             let mut node = TestNode::of_cluster(id, 1, |path| Disk::new(path));
             let state = ottla_metadata::records::PartitionRecord {
                 leader: 9,
@@ -60,6 +62,7 @@ impl Pair {
             };
             node.apply(&[version.into()]);
             node.create_topic("t", TOPIC_ID, vec![state]);
+
             node.set_config("t", "cleanup.policy", policy);
             let log = node.partition(0).log();
             log.set_config(Arc::new(LogConfig {
@@ -67,7 +70,8 @@ impl Pair {
                 ..LogConfig::clone(&log.config())
             }));
             node
-        }))
+        });
+        Self { nodes }
     }
 
     /// Returns replicas with the same 15 records.
@@ -78,7 +82,7 @@ impl Pair {
     }
 
     fn log(&self, node: usize) -> Arc<Log> {
-        self.0[node].partition(0).log()
+        self.nodes[node].partition(0).log()
     }
 
     /// Appends records whose key is their offset.
@@ -115,8 +119,8 @@ impl Pair {
     }
 
     fn restart(&mut self, node: usize, free_bytes: u64) {
-        let image = self.0[node].image.clone();
-        self.0[node].restart_on(image, |path| {
+        let image = self.nodes[node].image.clone();
+        self.nodes[node].restart_on(image, |path| {
             Disk::with_faults(path, Arc::new(FreeBytes(free_bytes)))
         });
         self.log(node).raise_high_watermark(i64::MAX);
@@ -130,33 +134,35 @@ impl Pair {
     /// Like [`Self::repair`], and passes each response through `relay`.
     fn repair_with(&self, mut relay: impl FnMut(Response) -> Response) -> usize {
         let mut state = image::Partition::from(&partition(&[0, 1], &[0, 1]));
-        let mut requests = 0;
         state.leader = 0;
-        self.0[0]
+
+        let mut requests = 0;
+        self.nodes[0]
             .partition(0)
             .repair_round(&state, &mut |_, offset| {
                 requests += 1;
-                relay(
-                    match read(
-                        &self.log(1),
-                        &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd),
-                    ) {
-                        Ok((records, _)) => Response::Records {
-                            records,
-                            high_watermark: self.log(1).high_watermark(),
-                        },
-                        Err(error) => Response::Missing {
-                            next_offset: error.next_readable_offset(),
-                        },
-                    },
-                )
+                relay(self.response_of_source(offset))
             });
         requests
     }
 
+    /// Returns the response of broker 1 to a fetch from `offset` on.
+    fn response_of_source(&self, offset: i64) -> Response {
+        let log = self.log(1);
+        match read(&log, &ReadOptions::new(offset, 1 << 20, ReadBound::LogEnd)) {
+            Ok((records, _)) => Response::Records {
+                records,
+                high_watermark: log.high_watermark(),
+            },
+            Err(error) => Response::Missing {
+                next_offset: error.next_readable_offset(),
+            },
+        }
+    }
+
     /// Returns whether broker 0 stays out of this ISR.
     fn is_incomplete(&self, isr: &[i32]) -> bool {
-        self.0[0]
+        self.nodes[0]
             .partition(0)
             .is_incomplete(&image::Partition::from(&partition(&[0, 1], isr)))
     }
@@ -179,10 +185,14 @@ impl Pair {
         found
     }
 
+    /// Returns the start and end offsets of the ranges that broker 0 reports as lost.
     fn lost(&self) -> Vec<(i64, i64)> {
-        let damage = self.0[0].partition(0).damage().into_iter();
-        let lost = damage.filter(|damage| damage.state == DamageState::Lost);
-        lost.map(|lost| (lost.offsets.start, lost.offsets.end))
+        self.nodes[0]
+            .partition(0)
+            .damage()
+            .into_iter()
+            .filter(|damage| damage.state == DamageState::Lost)
+            .map(|lost| (lost.offsets.start, lost.offsets.end))
             .collect()
     }
 }
@@ -202,17 +212,20 @@ fn one_intact_record_between_two_large_damaged_ranges_is_not_lost() {
             .iter()
             .for_each(|batch| pair.append_batch(node, batch));
     }
+
+    // Both replicas lose the two large batches. Only broker 1 keeps the record between them.
     let [first, intact, second, _] = batches.map(|batch| batch.len());
     pair.damage(0, 0..first + intact + second);
     pair.damage(1, 0..first);
     pair.damage(1, first + intact..first + intact + second);
+
     assert!(pair.repair() < 10);
     assert_eq!(pair.lost(), [(0, 5001), (5002, 10_002)]);
 
     let damaged = fs::read(pair.file(0, FileKind::Log, 0)).unwrap();
-    [0..5001, 5002..10_002]
-        .into_iter()
-        .for_each(|lost| pair.0[0].partition(0).accept_loss(lost));
+    for lost in [0..5001, 5002..10_002] {
+        pair.nodes[0].partition(0).accept_loss(lost);
+    }
     pair.repair();
     assert_eq!(pair.offsets(), [5001, 10_002]);
     assert_eq!(
@@ -233,16 +246,18 @@ fn a_compacted_replica_that_lacks_a_key_does_not_replace_the_log() {
             (0..8).filter(|offset| *offset != 1 && !(has_lost_key && *offset == 6)),
         );
         (0..2).for_each(|node| pair.append_batch(node, &keyed(8, [1])));
-        pair.0[0]
+
+        pair.nodes[0]
             .clock
             .advance(i64::from(is_old) * pair.log(0).config().delete_retention_ms);
         let size = keyed(0, [0]).len();
         pair.damage(0, size..3 * size);
+
         pair.repair();
         if has_lost_key && is_old {
             // A tombstone in the damaged range may have expired on the other replica.
             assert_eq!(pair.lost(), [(1, 3)]);
-            pair.0[0].partition(0).accept_loss(1..3);
+            pair.nodes[0].partition(0).accept_loss(1..3);
             pair.repair();
         }
         assert_eq!(pair.offsets(), [0, 2, 3, 4, 5, 6, 7, 8]);
@@ -255,20 +270,23 @@ fn a_replica_without_a_segment_leaves_the_isr_until_it_is_repaired() {
         let pair = Pair::new(policy);
         (0..2).for_each(|node| pair.append(node, 0..15));
         let is_out = || {
-            pair.0[0]
+            pair.nodes[0]
                 .manager
                 .pending_assignments()
                 .iter()
                 .any(|(_, dir)| *dir == DIRECTORY_LOST)
         };
+
         pair.remove_segment(0, base);
         assert_eq!((pair.offsets(), is_out()), ((0..base).collect(), false));
+
         let mut was_out = Vec::new();
         pair.repair_with(|response| {
             was_out.push(is_out());
             response
         });
         assert_eq!(was_out[..2], [false, true]);
+
         assert_eq!((pair.offsets(), is_out()), ((0..15).collect(), false));
         assert_eq!(**pair.log(0).disk().quarantined_files(), []);
     }
@@ -279,28 +297,32 @@ fn a_segment_that_all_replicas_lack_is_lost_and_does_not_shrink_the_isr() {
     let pair = Pair::filled();
     (0..2).for_each(|node| pair.remove_segment(node, 5));
     pair.log(0).apply_retention(0).unwrap();
+
     pair.repair_with(|response| {
         assert!(!pair.is_incomplete(&[0, 1]));
         response
     });
+
     assert_eq!(pair.lost(), [(5, 10)]);
     assert!(!pair.is_incomplete(&[0, 1]) && !pair.is_incomplete(&[1]));
 }
 
 #[test]
 fn segments_that_were_removed_from_a_stopped_broker_are_fetched() {
-    let cases =
-        ["delete", "compact"].map(|policy| [&[0][..], &[5], &[0, 5]].map(|bases| (policy, bases)));
+    let removed_segments: [&[i64]; 3] = [&[0], &[5], &[0, 5]];
+    let cases = ["delete", "compact"].map(|policy| removed_segments.map(|bases| (policy, bases)));
     for (policy, bases) in cases.concat() {
         let mut pair = Pair::new(policy);
         (0..2).for_each(|node| pair.append(node, 0..15));
+
         bases.iter().for_each(|base| pair.remove_segment(0, *base));
         (0..2).for_each(|_| pair.restart(0, 50 << 30));
+
         assert!(pair.is_incomplete(&[1]));
         pair.repair();
         assert!(!pair.is_incomplete(&[1]));
         assert_eq!(pair.offsets(), Vec::from_iter(0..15), "{policy} {bases:?}");
-        assert!(!pair.0[0].partition(0).needs_repair());
+        assert!(!pair.nodes[0].partition(0).needs_repair());
     }
 }
 
@@ -311,9 +333,10 @@ fn the_log_starts_at_the_first_record_that_any_replica_has() {
         pair.log(1).delete_records_before(start).unwrap();
         pair.remove_segment(0, 0);
         pair.restart(0, 50 << 30);
+
         pair.repair();
         assert_eq!(pair.offsets(), Vec::from_iter(start.min(5)..15));
-        assert!(!pair.0[0].partition(0).needs_repair());
+        assert!(!pair.nodes[0].partition(0).needs_repair());
     }
 }
 
@@ -322,32 +345,28 @@ fn first_segments_that_were_removed_from_a_full_disk_wait_for_space_or_a_trim() 
     let mut pair = Pair::filled();
     pair.remove_segment(0, 0);
     pair.restart(0, 100);
+
     let requests = pair.repair();
     assert!(pair.repair() < requests, "the size of the records is known");
     let waiting = Damage {
         offsets: 0..5,
         state: DamageState::Waiting,
     };
-    assert_eq!(
-        (
-            pair.log(0).log_start_offset(),
-            pair.0[0].partition(0).damage()
-        ),
-        (0, vec![waiting])
-    );
+    assert_eq!(pair.log(0).log_start_offset(), 0);
+    assert_eq!(pair.nodes[0].partition(0).damage(), [waiting]);
     assert!(pair.is_incomplete(&[1]));
 
     pair.log(0).delete_records_before(5).unwrap();
     pair.repair();
     assert_eq!(pair.offsets(), Vec::from_iter(5..15));
-    assert!(!pair.is_incomplete(&[1]) && !pair.0[0].partition(0).needs_repair());
+    assert!(!pair.is_incomplete(&[1]) && !pair.nodes[0].partition(0).needs_repair());
 }
 
 #[test]
 fn a_suspected_gap_delays_only_the_remote_copy_of_its_segment() {
     let pair = Pair::filled();
     pair.log(0).suspect_offset_gap(7);
-    let verify = |offsets| pair.0[0].partition(0).verify_for_copy(offsets).is_ok();
+    let verify = |offsets| pair.nodes[0].partition(0).verify_for_copy(offsets).is_ok();
     assert_eq!([0..5, 5..10, 10..15].map(verify), [true, false, true]);
 }
 
@@ -358,6 +377,7 @@ fn the_quarantine_yields_if_the_disk_is_almost_full() {
     pair.repair();
     for (free_bytes, files) in [(4 << 30, 1), (3 << 30, 0)] {
         pair.restart(0, free_bytes);
+
         let log = pair.log(0);
         let limits = crate::log_maintenance::log_manager::Intervals::default().quarantine;
         log.disk().limit_quarantine(limits, 0).unwrap();
@@ -374,9 +394,10 @@ fn an_offset_gap_is_filled_only_if_all_later_ones_are() {
         pair.append(1, without(source_lacks));
         pair.log(0).suspect_offset_gap(2);
         pair.log(0).suspect_offset_gap(13);
+
         pair.repair();
         assert_eq!(pair.offsets(), Vec::from_iter(without(remaining)));
-        let rewritten = pair.0[0].manager.repair_counts().segments();
+        let rewritten = pair.nodes[0].manager.repair_counts().segments();
         assert_eq!(
             (rewritten, pair.log(0).suspected_gaps()),
             (2 - remaining.len() as u64, None)
@@ -394,13 +415,15 @@ fn an_offset_gap_before_a_compacted_batch_is_not_filled() {
             leader_epoch: 0,
             ..BatchOptions::default()
         };
+
         pair.append(0, (0..base).filter(|offset| *offset != 2));
         pair.append_batch(0, &BatchBuilder::empty(options, 1));
         pair.append(0, (end..20).filter(|offset| *offset != 15));
         pair.append(1, 0..20);
-        [2, 15]
-            .into_iter()
-            .for_each(|offset| pair.log(0).suspect_offset_gap(offset));
+        for offset in [2, 15] {
+            pair.log(0).suspect_offset_gap(offset);
+        }
+
         pair.repair();
         let expected = (0..20).filter(|offset| *offset != 2 && !(base..end).contains(offset));
         assert_eq!(pair.offsets(), Vec::from_iter(expected));
@@ -411,10 +434,11 @@ fn an_offset_gap_before_a_compacted_batch_is_not_filled() {
 fn a_long_search_continues_in_the_next_round_and_reports_no_loss_before_its_end() {
     let pair = Pair::new("delete");
     let end = round::SEARCH_STEPS_MAX as i64 * 3 / 2;
-    [keyed(0, 0..end), keyed(end, [0])]
-        .iter()
-        .for_each(|batch| pair.append_batch(0, batch));
+    for batch in [keyed(0, 0..end), keyed(end, [0])] {
+        pair.append_batch(0, &batch);
+    }
     pair.damage(0, 70..75);
+
     for lost in [vec![], vec![(0, end)]] {
         let requests = pair.repair_with(|_| Response::Missing { next_offset: None });
         assert!(requests < round::SEARCH_STEPS_MAX + 10);
@@ -439,6 +463,7 @@ fn accepted_from(
             high_watermark: 100,
         }
     };
+
     let mut sources = Sources {
         log,
         replicas: vec![Source {
@@ -449,6 +474,7 @@ fn accepted_from(
         high_watermark_min: i64::MIN,
         fetch: &mut fetch,
     };
+
     match sources.find(offsets, 0, sources::Local::Damaged) {
         sources::Found::Batches(copy) => Some(copy.batches.len()),
         _ => None,
@@ -473,6 +499,7 @@ fn a_shared_later_batch_proves_a_batch_with_an_unexpected_epoch() {
             .append_as_follower(&in_epoch(offset, epoch), 5, 0)
             .unwrap();
     }
+
     for is_in_sync in [false, true] {
         assert_eq!(
             accepted_from(&pair.log(0), is_in_sync, &[(1, 4), (2, 5)], 1..2),
@@ -502,9 +529,10 @@ fn a_follower_whose_log_ends_inside_a_dropped_range_continues() {
         isr: Some(vec![1]),
         ..Default::default()
     };
-    pair.0[0].apply(&[change.into()]);
+    pair.nodes[0].apply(&[change.into()]);
     pair.append(0, 0..4);
-    let follower = pair.0[0].partition(0);
+    let follower = pair.nodes[0].partition(0);
+
     let options = BatchOptions {
         base_offset: 2,
         leader_epoch: 0,
@@ -515,6 +543,7 @@ fn a_follower_whose_log_ends_inside_a_dropped_range_continues() {
         log_start_offset: 0,
         records: BatchBuilder::empty(options, 5),
     };
+
     for end in [0, 8] {
         follower
             .append_fetched(&follower.fetch_position(9).unwrap(), &data, 0)
@@ -531,8 +560,9 @@ fn a_lagging_replica_is_a_source_if_no_tombstone_can_have_expired() {
     // The other replica has compacted offset 2.
     pair.append(1, [0, 1, 3, 4]);
     pair.damage(0, size..3 * size);
+
     let state = image::Partition::from(&partition(&[0, 1], &[0]));
-    pair.0[0]
+    pair.nodes[0]
         .partition(0)
         .repair_round(&state, &mut |_, offset| {
             let read = read(
@@ -544,13 +574,16 @@ fn a_lagging_replica_is_a_source_if_no_tombstone_can_have_expired() {
                 high_watermark: 5,
             }
         });
-    assert_eq!(pair.0[0].partition(0).damage(), []);
+
+    assert_eq!(pair.nodes[0].partition(0).damage(), []);
 }
 
 #[test]
 fn a_hole_with_too_few_offsets_for_its_markers_waits_for_an_operator() {
     let mut pair = Pair::new("delete");
     let size = keyed(0, [0]).len();
+
+    // Two transactions are open before a hole of one offset, on both replicas.
     for node in 0..2 {
         for producer_id in 0..2 {
             let mut builder = BatchBuilder::new(BatchOptions {
@@ -568,6 +601,7 @@ fn a_hole_with_too_few_offsets_for_its_markers_waits_for_an_operator() {
         pair.append(node, 2..5);
         pair.damage(node, 2 * size..3 * size);
     }
+
     pair.restart(0, 50 << 30);
     assert!(pair.log(0).was_unsynced(2));
 
@@ -582,7 +616,7 @@ fn a_hole_with_too_few_offsets_for_its_markers_waits_for_an_operator() {
     }
 
     // Offset 2 is now an abort marker.
-    pair.0[0].partition(0).accept_loss(2..3);
+    pair.nodes[0].partition(0).accept_loss(2..3);
     pair.repair();
     assert!(pair.log(0).damaged_ranges().is_empty());
     assert_eq!(pair.offsets(), [0, 1, 2, 3, 4]);

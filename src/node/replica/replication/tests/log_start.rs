@@ -12,8 +12,10 @@ async fn followers_below_the_log_start_restart_there() {
     let pair = Pair::with_connection(1, true);
     pair.append(0, 10);
     pair.append(0, 10);
+
     // Offset 15 is in the middle of the second batch.
     pair.leader.partition(0).delete_records_before(15).unwrap();
+
     pair.connection.is_cut.store(false, Ordering::SeqCst);
     pair.wait_alike(0).await;
     assert_eq!(pair.follower.partition(0).log().log_start_offset(), 15);
@@ -25,6 +27,7 @@ async fn a_new_log_start_offset_is_not_applied_on_a_runtime_thread() {
     let pair = Pair::new(1);
     pair.append(0, 10);
     pair.wait_alike(0).await;
+
     let follower = pair.follower.partition(0);
     let position = follower.fetch_position(1).unwrap();
     let may_sync = |log_start_offset| {

@@ -57,6 +57,7 @@ pub(super) struct LeaderConnection {
     /// Whether the next request waits until the connection is closed.
     should_hang: AtomicBool,
     closed: Notify,
+
     /// Number of fetched partitions that the leader did not know.
     unknown: AtomicUsize,
     /// If set, the leader reports that its own batches diverge from offset 1 on, and adds the time
@@ -77,6 +78,7 @@ impl Leader for LeaderConnection {
             let mut session = std::mem::take(&mut *self.session.lock());
             session.retain(|id, _| !removed.contains(id));
             session.extend(fetch.partitions.iter().map(|from| (from.partition, *from)));
+
             if self.should_hang.swap(false, Ordering::SeqCst) {
                 self.closed.notified().await;
                 return Err(PeerError::NoController);
@@ -86,6 +88,7 @@ impl Leader for LeaderConnection {
                 let why = String::new();
                 return Err(PeerError::Disconnected { address, why });
             }
+
             // Simulates a leader that waits for new records.
             tokio::time::sleep(Duration::from_millis(5)).await;
             let error = if self.is_cut.load(Ordering::SeqCst) {
@@ -94,11 +97,18 @@ impl Leader for LeaderConnection {
                 self.session.lock().clone_from(&session);
                 ErrorCode::None
             };
-            let partitions = session.values().filter(|_| error == ErrorCode::None);
-            let partitions = partitions.map(|from| self.respond(&fetch, from));
+
+            let partitions = if error == ErrorCode::None {
+                session
+                    .values()
+                    .map(|from| self.respond(&fetch, from))
+                    .collect()
+            } else {
+                Vec::new()
+            };
             Ok(Fetched {
                 error,
-                partitions: partitions.collect(),
+                partitions,
                 endpoints: Vec::new(),
             })
         })
@@ -142,6 +152,7 @@ impl LeaderConnection {
             snapshot: None,
             records: Bytes::new(),
         };
+
         match self.manager.get(&from.partition) {
             Some(partition) => {
                 if let Err(error) = self.read(&partition, fetch, from, &mut response) {
@@ -156,6 +167,7 @@ impl LeaderConnection {
         response
     }
 
+    /// Fills `response` from the leader's log, and applies the faults of the connection.
     fn read(
         &self,
         partition: &Arc<Partition>,
@@ -171,6 +183,7 @@ impl LeaderConnection {
         response.diverging_epoch = found.diverging_epoch;
         response.high_watermark = found.high_watermark;
         response.log_start_offset = found.log_start_offset;
+
         if let Some(times) = self.divergences.lock().as_mut().filter(|_| from.offset > 1) {
             times.push(Instant::now());
             response.diverging_epoch = Some((from.last_fetched_epoch, 1));
@@ -178,6 +191,7 @@ impl LeaderConnection {
         if response.diverging_epoch.is_some() {
             return Ok(());
         }
+
         let follower = FollowerFetch {
             replica_id: fetch.replica_id,
             broker_epoch: fetch.replica_epoch,
@@ -185,6 +199,7 @@ impl LeaderConnection {
             log_start_offset: from.log_start_offset,
         };
         partition.follower_fetched(&follower, found.log_end_offset, from.current_leader_epoch)?;
+
         if let Some(slice) = found.slice {
             let mut records = vec![0; slice.len];
             slice
@@ -214,6 +229,7 @@ impl IsrController for EventuallyAccepting {
         let mut requests = self.0.lock();
         let is_first = requests.is_empty();
         requests.extend(changes.iter().cloned());
+
         let responses = changes.iter().map(|change| {
             Ok(image::Partition {
                 isr: change.isr.iter().map(|member| member.broker_id).collect(),
@@ -223,6 +239,7 @@ impl IsrController for EventuallyAccepting {
                 ..image::Partition::default()
             })
         });
+
         assert_eq!(broker_epoch, 100);
         let response = if is_first {
             Err(ErrorCode::NotController)
@@ -277,6 +294,7 @@ impl Pair {
         let node = |id| TestNode::with_settings(id, 1, |path| Disk::new(path), settings);
         let mut leader = node(1);
         let mut follower = node(2);
+
         let connection = Arc::new(LeaderConnection {
             manager: leader.manager.clone(),
             is_cut: AtomicBool::new(is_cut),
@@ -289,6 +307,7 @@ impl Pair {
             divergences: Mutex::default(),
             session: Mutex::default(),
         });
+
         let controller: Arc<EventuallyAccepting> = Arc::default();
         let replication = [&leader, &follower].map(|node| {
             let connection = connection.clone();
@@ -298,9 +317,11 @@ impl Pair {
             };
             Replication::start(&node.manager, links)
         });
+
         for node in [&mut leader, &mut follower] {
             node.apply(&[registered(1), registered(2)]);
         }
+
         Self {
             leader,
             follower,
@@ -330,6 +351,7 @@ impl Pair {
                 log.log_start_offset(),
             )
         };
+
         until(|| {
             let (end, high_watermark, _) = ends(&led);
             end == high_watermark && ends(&follower) == ends(&led)
@@ -338,9 +360,10 @@ impl Pair {
     }
 }
 
-pub(super) async fn until(is_so: impl Fn() -> bool) {
+/// Polls `condition` until it holds. Panics after [`TIMEOUT`].
+pub(super) async fn until(condition: impl Fn() -> bool) {
     let wait = async {
-        while !is_so() {
+        while !condition() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
@@ -357,6 +380,7 @@ async fn a_follower_gets_everything_and_joins_the_isr() {
     for index in 0..3 {
         pair.wait_alike(index).await;
     }
+
     let led = pair.leader.partition(0);
     // The follower is in the ISR, so records that it does not have are not committed.
     until(|| pair.controller.has_added(2) && led.isr_change().is_none()).await;
@@ -364,6 +388,7 @@ async fn a_follower_gets_everything_and_joins_the_isr() {
     pair.append(0, 5);
     tokio::time::sleep(Duration::from_millis(50)).await;
     assert_eq!(led.is_committed(&appended(&led, 34)), Ok(false));
+
     pair.connection.is_cut.store(false, Ordering::SeqCst);
     led.wait_committed(&appended(&led, 34), Instant::now() + TIMEOUT)
         .await
@@ -371,14 +396,11 @@ async fn a_follower_gets_everything_and_joins_the_isr() {
     pair.wait_alike(0).await;
     let epochs = |node: &TestNode| node.partition(0).log().epoch_entries();
     assert_eq!(epochs(&pair.leader), epochs(&pair.follower));
+
     // Followers also delete the records.
     led.delete_records_before(15).unwrap();
-    assert_eq!(
-        led.wait_deleted(15, Instant::now() + TIMEOUT)
-            .await
-            .unwrap(),
-        15
-    );
+    let deleted = led.wait_deleted(15, Instant::now() + TIMEOUT).await;
+    assert_eq!(deleted.unwrap(), 15);
     assert_eq!(pair.follower.partition(0).log().log_start_offset(), 15);
 }
 
@@ -388,10 +410,12 @@ async fn a_follower_records_when_the_process_of_the_leader_ends() {
     pair.wait_alike(0).await;
     let disconnected = || pair.follower.manager.disconnected_leaders();
     assert_eq!(disconnected(), BTreeMap::new());
+
     pair.connection.has_ended.store(true, Ordering::SeqCst);
     until(|| !disconnected().is_empty()).await;
     let now_ms = pair.follower.clock.monotonic_ms();
     assert_eq!(disconnected(), BTreeMap::from([(1, now_ms)]));
+
     pair.connection.has_ended.store(false, Ordering::SeqCst);
     until(|| disconnected().is_empty()).await;
 }
@@ -403,8 +427,10 @@ async fn a_follower_does_not_wait_for_a_leader_that_learns_of_the_topic_later() 
     let mut pair = Pair::without_topics(false, &slow);
     let create =
         |node: &mut TestNode| node.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1])]);
+
     create(&mut pair.follower);
     until(|| pair.connection.unknown.load(Ordering::SeqCst) > 0).await;
+
     create(&mut pair.leader);
     pair.append(0, 10);
     pair.wait_alike(0).await;
@@ -415,11 +441,14 @@ async fn new_partitions_do_not_wait_for_the_request_in_flight() {
     let mut pair = Pair::new(1);
     pair.append(0, 10);
     pair.wait_alike(0).await;
+
     pair.connection.should_hang.store(true, Ordering::SeqCst);
     until(|| !pair.connection.should_hang.load(Ordering::SeqCst)).await;
+
     for node in [&mut pair.leader, &mut pair.follower] {
         node.create_topic("u", Uuid::from_u128(0x5678), vec![partition(&[1, 2], &[1])]);
     }
+
     let new = |node: &TestNode| node.manager.by_name("u", 0).unwrap();
     let led = new(&pair.leader);
     let followed = new(&pair.follower);
@@ -435,8 +464,10 @@ async fn a_new_leader_epoch_does_not_wait_for_the_request_in_flight() {
     let mut pair = Pair::new(1);
     pair.append(0, 10);
     pair.wait_alike(0).await;
+
     pair.connection.should_hang.store(true, Ordering::SeqCst);
     until(|| !pair.connection.should_hang.load(Ordering::SeqCst)).await;
+
     for node in [&mut pair.leader, &mut pair.follower] {
         node.lead_by(1);
     }
@@ -447,10 +478,12 @@ async fn a_new_leader_epoch_does_not_wait_for_the_request_in_flight() {
 #[tokio::test(flavor = "multi_thread")]
 async fn damaged_records_are_not_written() {
     let pair = Pair::new(1);
+
     pair.connection.is_noisy.store(true, Ordering::SeqCst);
     pair.append(0, 10);
     until(|| pair.connection.damaged.load(Ordering::SeqCst) >= 2).await;
     assert_eq!(pair.follower.partition(0).log().log_end_offset(), 0);
+
     pair.connection.is_noisy.store(false, Ordering::SeqCst);
     pair.wait_alike(0).await;
 }
@@ -459,11 +492,14 @@ async fn damaged_records_are_not_written() {
 async fn followers_replace_a_batch_with_a_damaged_leader_epoch() {
     let pair = Pair::with_connection(1, true);
     pair.append(0, 1);
+
+    // The follower has the same batch, with one flipped bit in its leader epoch 5.
     let mut damaged = batch(1);
     damaged.assign_offsets(0, 5 | 32);
     let damaged = [&damaged.header_bytes()[..], &damaged.body].concat();
     let log = pair.follower.partition(0).log();
     log.append_as_follower(&damaged, i32::MAX, 0).unwrap();
+
     pair.connection.is_cut.store(false, Ordering::SeqCst);
     until(|| log.latest_epoch() == Some(5)).await;
     pair.wait_alike(0).await;
@@ -474,12 +510,15 @@ async fn fetchers_leave_when_there_is_nothing_to_fetch() {
     let mut pair = Pair::new(1);
     pair.append(0, 1);
     pair.wait_alike(0).await;
+
     // The follower becomes the leader, and its fetcher drops the partition.
     pair.follower.lead_by(2);
     let fetchers = pair.follower.manager.fetchers.get().unwrap().clone();
     until(|| fetchers.is_idle()).await;
+
     pair.follower.lead_by(1);
     assert!(!fetchers.is_idle());
+
     let [leader, follower] = pair.replication;
     leader.stop();
     follower.stop();
@@ -492,6 +531,7 @@ async fn fetchers_leave_when_there_is_nothing_to_fetch() {
 fn scheduled(now: Instant) -> (TestNode, FetchSchedule) {
     let mut node = TestNode::of_cluster(2, 1, |path| Disk::new(path));
     node.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1]); 3]);
+
     let mut schedule = FetchSchedule::default();
     for index in 0..3 {
         assert!(schedule.add(node.partition(index)));
@@ -508,11 +548,9 @@ fn changes(step: Step) -> (Vec<i32>, Vec<i32>) {
     let Step::Fetch(changes) = step else {
         panic!("no request: {step:?}");
     };
-    let updated = changes.updated.iter().map(|(id, _)| id.partition);
-    (
-        updated.collect(),
-        changes.removed.iter().map(|id| id.partition).collect(),
-    )
+    let updated = changes.updated.iter().map(|(id, _)| id.partition).collect();
+    let removed = changes.removed.iter().map(|id| id.partition).collect();
+    (updated, removed)
 }
 
 #[test]
@@ -521,6 +559,7 @@ fn requests_contain_only_the_partitions_whose_position_has_changed() {
     let (node, mut schedule) = scheduled(now);
     let id = |index| node.partition(index).id();
     assert_eq!(changes(schedule.next(1, now, None)), (vec![], vec![]));
+
     for index in [0, 2] {
         assert!(schedule.begin_response(id(index)).is_some());
     }
@@ -528,6 +567,7 @@ fn requests_contain_only_the_partitions_whose_position_has_changed() {
         schedule.begin_response(id(0)).is_none(),
         "a repeated partition is ignored"
     );
+
     // Partition 2 is still writing its records.
     let mut records = batch(10);
     records.assign_offsets(0, 5);
@@ -538,6 +578,7 @@ fn requests_contain_only_the_partitions_whose_position_has_changed() {
         .unwrap();
     schedule.finish_response(id(0), NextFetch::Now);
     assert_eq!(changes(schedule.next(1, now, None)), (vec![0], vec![2]));
+
     schedule.finish_response(id(2), NextFetch::At(now + TIMEOUT));
     schedule.finish_response(id(0), NextFetch::AfterLeaderEpoch(5));
     schedule.finish_response(id(1), NextFetch::AfterLeaderEpoch(4));
@@ -547,6 +588,7 @@ fn requests_contain_only_the_partitions_whose_position_has_changed() {
         (vec![], vec![0]),
         "partition 1 keeps its position"
     );
+
     assert_eq!(
         changes(schedule.next(1, now + TIMEOUT, None)),
         (vec![2], vec![])
@@ -557,6 +599,7 @@ fn requests_contain_only_the_partitions_whose_position_has_changed() {
 fn all_partitions_are_requested_again_after_a_failed_request() {
     let now = Instant::now();
     let (_node, mut schedule) = scheduled(now);
+
     schedule.reset_session(NextFetch::At(now + TIMEOUT));
     assert!(
         matches!(schedule.next(1, now, None), Step::Sleep(Some(until)) if until == now + TIMEOUT)
@@ -571,11 +614,13 @@ fn all_partitions_are_requested_again_after_a_failed_request() {
 fn partitions_with_another_leader_are_removed_without_a_response() {
     let now = Instant::now();
     let (mut node, mut schedule) = scheduled(now);
+
     node.lead_by(2);
     assert_eq!(
         changes(schedule.next(1, now + CHECK_INTERVAL, None)),
         (vec![], vec![0])
     );
+
     assert!(matches!(
         schedule.next(7, now + 2 * CHECK_INTERVAL, None),
         Step::Stop
@@ -595,9 +640,11 @@ fn partitions_that_move_to_another_fetcher_leave_the_session() {
 fn a_replica_that_is_assigned_again_replaces_the_removed_one() {
     let now = Instant::now();
     let (node, mut schedule) = scheduled(now);
+
     node.partition(0).retire(true);
     let (again, _) = scheduled(now);
     schedule.add(again.partition(0));
+
     assert_eq!(
         changes(schedule.next(1, now, None)),
         (vec![], vec![]),
@@ -618,17 +665,21 @@ fn a_throttled_replica_waits_unless_it_is_in_sync() {
         ],
     );
     node.set_config("t", "follower.replication.throttled.replicas", "0:2,1:2");
+
     let mut schedule = FetchSchedule::default();
     for index in 0..3 {
         schedule.add(node.partition(index));
     }
+
     let now = Instant::now();
     let throttled_until = Some(now + TIMEOUT);
     assert_eq!(changes(schedule.next(1, now, throttled_until)).0, [1, 2]);
+
     let step = schedule.next(1, now, throttled_until);
     assert!(matches!(
         step,
         Step::Fetch(changes) if changes.updated.is_empty() && changes.until == throttled_until
     ));
+
     assert_eq!(changes(schedule.next(1, now, None)).0, [0]);
 }

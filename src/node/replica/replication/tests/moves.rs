@@ -27,6 +27,7 @@ impl Leader for Session {
         let mut session = self.0.lock();
         session.retain(|index| !removed.iter().any(|id| id.partition == *index));
         session.extend(fetch.partitions.iter().map(|from| from.partition.partition));
+
         Box::pin(async {
             tokio::time::sleep(Duration::from_millis(2)).await;
             Ok(Fetched {
@@ -51,6 +52,7 @@ fn add_replicas(node: &mut TestNode) {
     for index in [0, 1] {
         node.set_broker_config(&move_directive(index, &[1, 2]), Directive::VALUE);
     }
+
     let moving = PartitionRecord {
         adding_replicas: vec![2],
         ..partition(&[1, 2], &[1])
@@ -64,7 +66,7 @@ async fn a_new_replica_has_another_connection_until_it_is_in_the_isr() {
     let sessions: Arc<Mutex<Vec<Arc<Session>>>> = Arc::default();
     let opened = sessions.clone();
     let links = PeerClients {
-        controller: Arc::new(Silent(0, tokio::sync::mpsc::unbounded_channel().0)),
+        controller: Arc::new(Silent::new(0, tokio::sync::mpsc::unbounded_channel().0)),
         connect: Arc::new(move |_: &Endpoint| -> Arc<dyn Leader> {
             let session = Arc::new(Session::default());
             opened.lock().push(session.clone());
@@ -72,6 +74,7 @@ async fn a_new_replica_has_another_connection_until_it_is_in_the_isr() {
         }),
     };
     let replication = Replication::start(&node.manager, links);
+
     let partitions = || {
         let sessions = sessions.lock();
         BTreeSet::from_iter(
@@ -80,15 +83,18 @@ async fn a_new_replica_has_another_connection_until_it_is_in_the_isr() {
                 .map(|session| Vec::from_iter(session.0.lock().clone())),
         )
     };
+
     node.apply(&[registered(1, 100, 1), registered(2, 200, 2)]);
     add_replicas(&mut node);
     until(|| partitions() == BTreeSet::from([vec![0, 1], vec![2]])).await;
+
     node.change(PartitionChangeRecord {
         isr: Some(vec![1, 2]),
         adding_replicas: Some(Vec::new()),
         ..PartitionChangeRecord::default()
     });
     until(|| partitions() == BTreeSet::from([vec![1], vec![0, 2]])).await;
+
     replication.stop();
 }
 
@@ -96,6 +102,7 @@ async fn a_new_replica_has_another_connection_until_it_is_in_the_isr() {
 async fn the_destination_syncs_continuously() {
     let mut node = TestNode::of_cluster(2, 1, |path| Disk::new(path));
     add_replicas(&mut node);
+
     let record = |index| node.partition(index).moving.record_fetched(3 << 20);
     assert_eq!([0; 4].map(record), [false, false, true, false]);
     assert_eq!([2; 4].map(record), [false; 4]);
@@ -113,8 +120,10 @@ async fn the_pause_of_a_move_ends_when_the_throttle_permits() {
             ..partition(&[1, 2, 3], &[1, 3])
         };
         node.create_topic("t", TOPIC_ID, vec![moving]);
+
         node.set_config("t", "leader.replication.throttled.replicas", "0:1");
         node.set_broker_config("leader.replication.throttled.rate", "1000");
+
         node.partition(0).record_sent(2000);
         let end = Instant::now() + Duration::from_secs(2);
         assert_eq!(

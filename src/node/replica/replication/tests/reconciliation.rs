@@ -104,6 +104,7 @@ impl Pair {
             load_factor: 0.9,
             io_buffer_bytes: 1 << 16,
         };
+
         for pause_ms in pauses_ms {
             self.advance(*pause_ms);
             self.write(&[("filler", Some("f"))]);
@@ -127,11 +128,10 @@ fn batches(log: &Log) -> Vec<Vec<u8>> {
         .iter()
         .filter(|segment| segment.size_bytes() > 0)
     {
-        let file = std::fs::File::open(
-            log.path()
-                .join(format!("{:020}.log", segment.base_offset())),
-        )
-        .unwrap();
+        let path = log
+            .path()
+            .join(format!("{:020}.log", segment.base_offset()));
+        let file = std::fs::File::open(path).unwrap();
         let mut walk = BatchIter::batches(&file, 0, segment.size_bytes());
         while let Some(found) = walk.next_complete() {
             batches.push(found.unwrap().1.to_vec());
@@ -146,7 +146,9 @@ fn keys(node: &TestNode) -> String {
     for batch in batches(&node.partition(0).log()) {
         visit_records(&batch, 1 << 20, |record| {
             if let Some([key]) = record.key {
-                keys.extend(record.value.is_none().then_some('-'));
+                if record.value.is_none() {
+                    keys.push('-');
+                }
                 keys.push(char::from(*key));
             }
         })
@@ -161,6 +163,7 @@ fn after_missed_tombstone() -> Pair {
     pair.write(&[("k", Some("kept"))]);
     pair.write(&[("a", Some("deleted")), ("l", Some("kept"))]);
     pair.replicate();
+
     pair.write(&[("a", None)]);
     pair.compact(&[0, DAY_MS]);
     assert_eq!(keys(&pair.leader), "kl");
@@ -181,12 +184,15 @@ async fn a_follower_ends_the_transactions_whose_markers_it_has_missed() {
         pair.write_in_transaction(producer_id, key);
     }
     pair.replicate();
+
     for (producer_id, kind) in [(1, EndTxn::Abort), (2, EndTxn::Commit), (3, EndTxn::Commit)] {
         pair.end_transaction(producer_id, kind);
     }
     pair.write(&[("b", Some("later"))]);
     pair.compact(&[0, 0, DAY_MS]);
+
     pair.catch_up().await;
+    // The second iteration checks the state after a restart.
     for _ in 0..2 {
         let log = pair.follower.partition(0).log();
         log.raise_high_watermark(log.log_end_offset());
@@ -201,9 +207,11 @@ async fn a_short_absence_needs_no_reconciliation() {
     let pair = disconnected();
     pair.write(&[("a", Some("deleted"))]);
     pair.replicate();
+
     pair.write(&[("a", Some("removed"))]);
     pair.write(&[("a", None)]);
     pair.compact(&[DAY_MS / 2]);
+
     pair.catch_up().await;
     assert_eq!(keys(&pair.follower), "a-a");
 }
@@ -216,6 +224,7 @@ async fn a_follower_keeps_the_records_that_are_damaged_on_the_leader() {
         .write(true)
         .open(log.path().join(format!("{:020}.log", 0)));
     file.unwrap().write_all_at(b"damage", 62).unwrap();
+
     pair.connection.is_cut.store(false, Ordering::SeqCst);
     until(|| log.first_damaged_offset().is_some()).await;
     assert_eq!(keys(&pair.follower), "kal");
@@ -229,6 +238,7 @@ async fn an_eligible_replica_keeps_its_records() {
         eligible_leader_replicas: Some(vec![2]),
         ..PartitionChangeRecord::default()
     });
+
     pair.catch_up().await;
     assert_eq!(keys(&pair.follower), "kal");
 }
@@ -240,6 +250,7 @@ async fn a_leader_retains_tombstones_while_a_follower_makes_progress() {
     pair.write(&[("a", None)]);
     pair.compact(&[0]);
     pair.advance(DAY_MS);
+
     let fetch = FollowerFetch {
         replica_id: 2,
         broker_epoch: 200,
@@ -247,6 +258,7 @@ async fn a_leader_retains_tombstones_while_a_follower_makes_progress() {
         log_start_offset: 0,
     };
     let led = pair.leader.partition(0);
+
     for expected in ["-a", ""] {
         led.follower_fetched(&fetch, led.log().log_end_offset(), 5)
             .unwrap();
@@ -261,6 +273,7 @@ async fn a_cleaner_checkpoint_that_is_too_high_restores_no_deleted_key() {
     for (key, value) in [("a", Some("deleted")), ("a", None), ("k", Some("kept"))] {
         pair.write(&[(key, value)]);
     }
+
     let checkpoint = pair
         .leader
         .partition(0)
@@ -269,6 +282,7 @@ async fn a_cleaner_checkpoint_that_is_too_high_restores_no_deleted_key() {
         .with_file_name("cleaner-offset-checkpoint");
     std::fs::write(checkpoint, "0\n1\nt 0 2\n").unwrap();
     pair.leader.restart(pair.leader.image.clone());
+
     pair.compact(&[0, DAY_MS, DAY_MS]);
     assert_eq!(keys(&pair.leader), "k");
 }

@@ -13,7 +13,16 @@ use crate::replication::*;
 use crate::test_node::{TOPIC_ID, TestNode, partition};
 
 /// A node that never responds. Reports its port for each Fetch request.
-pub(super) struct Silent(pub u16, pub mpsc::UnboundedSender<u16>);
+pub(super) struct Silent {
+    port: u16,
+    fetches: mpsc::UnboundedSender<u16>,
+}
+
+impl Silent {
+    pub(super) fn new(port: u16, fetches: mpsc::UnboundedSender<u16>) -> Self {
+        Self { port, fetches }
+    }
+}
 
 impl Leader for Silent {
     fn fetch(
@@ -22,7 +31,7 @@ impl Leader for Silent {
         _: Vec<TopicIdPartition>,
         _: Duration,
     ) -> BoxFuture<'_, Result<Fetched, PeerError>> {
-        let _ = self.1.send(self.0);
+        let _ = self.fetches.send(self.port);
         Box::pin(pending())
     }
 
@@ -65,25 +74,28 @@ async fn a_new_registration_of_the_leader_ends_the_request_in_flight() {
     let mut follower = TestNode::with_settings(2, 1, |path| Disk::new(path), &[]);
     let (sender, mut fetches) = mpsc::unbounded_channel();
     let links = PeerClients {
-        controller: Arc::new(Silent(0, sender.clone())),
+        controller: Arc::new(Silent::new(0, sender.clone())),
         connect: Arc::new(move |at: &Endpoint| -> Arc<dyn Leader> {
-            Arc::new(Silent(at.port, sender.clone()))
+            Arc::new(Silent::new(at.port, sender.clone()))
         }),
     };
     let replication = Replication::start(&follower.manager, links);
     follower.apply(&[registered(1, 100, 1), registered(2, 200, 2)]);
     follower.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1])]);
+
     let mut next_port = async || {
         tokio::time::timeout(Duration::from_secs(20), fetches.recv())
             .await
             .unwrap()
     };
     assert_eq!(next_port().await, Some(1));
+
     // The second registration has the same address, but its name may resolve to another machine.
     for epoch in [101, 102] {
         follower.apply(&[registered(1, epoch, 3)]);
         assert_eq!(next_port().await, Some(3));
     }
+
     replication.stop();
 }
 
@@ -92,10 +104,12 @@ async fn a_deletion_stops_waiting_for_a_follower_that_is_fenced() {
     let mut pair = Pair::with_connection(1, true);
     pair.append(0, 5);
     let led = pair.leader.partition(0);
+
     led.delete_records_before(3).unwrap();
     let deadline = tokio::time::Instant::now() + Duration::from_secs(3600);
     let mut deleted = Box::pin(led.wait_deleted(3, deadline));
     assert!(deleted.as_mut().now_or_never().is_none());
+
     let id = 2;
     let epoch = 200;
     pair.leader.apply(&[FenceBrokerRecord { id, epoch }.into()]);

@@ -38,6 +38,7 @@ fn fill(follower: &Partition) {
     log.raise_high_watermark(3);
 }
 
+/// Returns the number of copies of the partition in the quarantine.
 fn copies(follower: &Partition) -> usize {
     let quarantine = follower.log().path().with_file_name(QUARANTINE).join("t-0");
     std::fs::read_dir(quarantine).map_or(0, Iterator::count)
@@ -50,6 +51,7 @@ fn the_retry_of_a_failed_truncation_keeps_a_copy() {
     node.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1])]);
     let follower = node.partition(0);
     fill(&follower);
+
     let position = follower.fetch_position(1).unwrap();
     assert!(follower.truncate_diverging(&position, (5, 1)).is_err());
 
@@ -64,6 +66,7 @@ fn a_repeated_truncation_keeps_one_copy_and_is_reported() {
     let mut node = TestNode::of_cluster(2, 1, |path| Disk::new(path));
     node.create_topic("t", TOPIC_ID, vec![partition(&[1, 2], &[1])]);
     let follower = node.partition(0);
+
     for expected in [None, Some(StallCause::Truncation { offset: 1 })] {
         fill(&follower);
         let position = follower.fetch_position(1).unwrap();

@@ -18,8 +18,8 @@ fn acquired() -> Bench {
 impl Bench {
     fn dead_letters(&mut self) -> Vec<(i64, i64, i16, Cause)> {
         let ranges = self.records.take_dead_letters().unwrap_or_default();
-        let shown = ranges.iter();
-        shown
+        ranges
+            .iter()
             .map(|range| {
                 (
                     range.first_offset,
@@ -29,6 +29,12 @@ impl Bench {
                 )
             })
             .collect()
+    }
+
+    /// Returns the `delivery_complete_count` of the next write, without starting it.
+    fn next_complete_count(&self) -> i32 {
+        let write = self.records.clone().take_write().unwrap();
+        write.delivery_complete_count
     }
 
     fn acknowledge_all(&mut self, first: i64, last: i64, acknowledgement: Acknowledgement) {
@@ -43,15 +49,7 @@ fn rejected_records_are_archived_in_three_steps() {
     let batch = acknowledged(0, 3, &[Reject, Reject, Gap, Accept]);
     bench.acknowledge("a", &[batch]).unwrap();
     assert_eq!(bench.dead_letters(), []);
-    assert_eq!(
-        bench
-            .records
-            .clone()
-            .take_write()
-            .unwrap()
-            .delivery_complete_count,
-        2
-    );
+    assert_eq!(bench.next_complete_count(), 2);
     assert_eq!(
         bench.write(true),
         [(0, 1, 3, 1), (2, 2, 4, 1), (3, 3, 2, 1)]
@@ -65,15 +63,7 @@ fn rejected_records_are_archived_in_three_steps() {
     assert_eq!(again, Err(InvalidAcknowledgement::NotHeld));
 
     bench.records.dead_letters_written();
-    assert_eq!(
-        bench
-            .records
-            .clone()
-            .take_write()
-            .unwrap()
-            .delivery_complete_count,
-        4
-    );
+    assert_eq!(bench.next_complete_count(), 4);
     assert_eq!(bench.write(true), [(0, 1, 4, 1)]);
     assert_eq!(bench.bounds(), (4, 10));
     assert!(bench.records.has_no_pending_writes());
@@ -93,10 +83,12 @@ fn releases_and_expired_locks_at_the_delivery_limit_write_dead_letters() {
     let mut bench = acquired();
     bench.acknowledge_all(0, 9, Release);
     assert_eq!(bench.write(true), [(0, 9, 0, 1)]);
+
     assert_eq!(
         bench.take(&acquire_request("a", 10), &[(0, 9)]),
         [(0, 9, 2)]
     );
+
     bench.acknowledge_all(0, 2, Release);
     bench.records.expire(LOCK_MS, &bench.settings);
     assert_eq!(bench.dead_letters(), []);
@@ -110,9 +102,11 @@ fn one_write_to_the_queue_is_in_flight() {
     bench.acknowledge_all(0, 1, Reject);
     bench.write(true);
     assert_eq!(bench.dead_letters(), [(0, 1, 1, Rejected)]);
+
     bench.acknowledge_all(2, 3, Reject);
     bench.write(true);
     assert_eq!(bench.dead_letters(), []);
+
     bench.records.dead_letters_written();
     assert_eq!(bench.write(true), [(0, 1, 4, 1)]);
     assert_eq!(bench.dead_letters(), [(2, 3, 1, Rejected)]);
@@ -124,8 +118,10 @@ fn the_log_start_offset_does_not_drop_dead_letters() {
     bench.acknowledge_all(4, 5, Reject);
     bench.records.log_starts_at(8);
     assert_eq!(bench.bounds(), (4, 10));
+
     bench.write(true);
     assert_eq!(bench.dead_letters(), [(4, 5, 1, Rejected)]);
+
     bench.records.dead_letters_written();
     bench.records.log_starts_at(8);
     assert_eq!(bench.bounds(), (8, 10));
@@ -150,11 +146,13 @@ fn loaded_records_continue_with_the_write_to_the_queue() {
         records: Records::load(5, &state, &settings()).unwrap(),
         settings: settings(),
     };
+
     assert_eq!(bench.records.next_read_offset(&bench.settings), Some(8));
     assert_eq!(
         bench.dead_letters(),
         [(5, 6, 1, Rejected), (7, 7, 5, DeliveryLimit)]
     );
+
     bench.records.dead_letters_written();
     assert_eq!(bench.write(true), [(5, 6, 4, 1), (7, 7, 4, 5)]);
     assert_eq!(bench.bounds(), (8, 8));

@@ -80,11 +80,11 @@ impl ShareStates for MemoryStates {
         key: SharePartitionKey,
         leader_epoch: i32,
     ) -> BoxFuture<'static, Result<ShareState, ErrorCode>> {
-        let states = self;
         async move {
             tokio::task::yield_now().await;
-            states.check()?;
-            let mut partitions = states.partitions.lock();
+            self.check()?;
+
+            let mut partitions = self.partitions.lock();
             let fresh = || Remembered {
                 start_offset: -1,
                 ..Remembered::default()
@@ -101,15 +101,16 @@ impl ShareStates for MemoryStates {
         key: SharePartitionKey,
         change: ShareStateChange,
     ) -> BoxFuture<'static, Result<(), ErrorCode>> {
-        let states = self;
         async move {
             tokio::task::yield_now().await;
-            states.check()?;
-            let mut partitions = states.partitions.lock();
+            self.check()?;
+
+            let mut partitions = self.partitions.lock();
             let remembered = partitions.get_mut(&key).ok_or(ErrorCode::GroupIdNotFound)?;
             if change.leader_epoch < remembered.leader_epoch {
                 return Err(ErrorCode::FencedLeaderEpoch);
             }
+
             remembered.change(&change);
             Ok(())
         }

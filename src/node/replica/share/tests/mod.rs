@@ -63,9 +63,10 @@ fn acknowledged(
     }
 }
 
+/// Returns the first offset, the last offset and the delivery count of each range.
 fn shown(acquired: &[AcquiredRecords]) -> Vec<(i64, i64, i16)> {
-    let shown = acquired.iter();
-    shown
+    acquired
+        .iter()
         .map(|records| {
             (
                 records.first_offset,
@@ -90,10 +91,12 @@ impl Bench {
         }
     }
 
+    /// Acquires records from a log with the batches `found`, each with its first and last offset.
     fn take(&mut self, request: &AcquireRequest, found: &[(i64, i64)]) -> Vec<(i64, i64, i16)> {
         let Some(from) = self.records.next_read_offset(&self.settings) else {
             return Vec::new();
         };
+
         let found = log(found);
         let acquired = self.records.acquire(request, &self.settings, from, &found);
         self.records.check();
@@ -110,13 +113,16 @@ impl Bench {
         result
     }
 
-    /// Completes the next write and returns its batches.
+    /// Completes the next write and returns its batches: first offset, last offset, delivery state
+    /// and delivery count. The states are 0 (available), 2 (acknowledged), 3 (archiving) and 4
+    /// (archived).
     fn write(&mut self, is_done: bool) -> Vec<(i64, i64, i8, i16)> {
         let Some(write) = self.records.take_write() else {
             return Vec::new();
         };
         self.records.written(write.number, is_done);
         self.records.check();
+
         let batches = write.batches.iter().map(|batch| {
             let StateBatch {
                 first_offset,
@@ -138,9 +144,11 @@ impl Bench {
 fn records_are_acquired_once_and_the_start_offset_advances() {
     let mut bench = Bench::new();
     let found = [(0, 4), (5, 9), (10, 14)];
+
     assert_eq!(bench.take(&acquire_request("a", 7), &found), [(0, 9, 1)]);
     assert_eq!(bench.take(&acquire_request("b", 7), &found), [(10, 14, 1)]);
     assert_eq!(bench.take(&acquire_request("c", 7), &found), []);
+
     assert_eq!(
         bench.acknowledge("b", &[acknowledged(0, 4, &[Accept])]),
         Err(InvalidAcknowledgement::NotHeld)
@@ -153,15 +161,18 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
         bench.acknowledge("a", &[acknowledged(4, 5, &[Accept])]),
         Err(InvalidAcknowledgement::AlreadyAcknowledged)
     );
+
     assert_eq!(bench.bounds(), (0, 15));
     assert_eq!(bench.write(true), [(0, 4, 2, 1)]);
     assert_eq!(bench.bounds(), (5, 15));
+
     assert_eq!(
         bench.acknowledge("b", &[acknowledged(10, 14, &[Reject])]),
         Ok(Some(1))
     );
     assert_eq!(bench.write(true), [(10, 14, 4, 1)]);
     assert_eq!(bench.bounds(), (5, 15));
+
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(5, 9, &[Gap])]),
         Ok(Some(2))
@@ -169,6 +180,7 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
     bench.write(true);
     assert_eq!(bench.bounds(), (15, 15));
     assert!(bench.records.runs.is_empty());
+
     // A finished record may be acknowledged again, because the first response may have been lost.
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(0, 9, &[Accept])]),
@@ -184,6 +196,7 @@ fn records_are_acquired_once_and_the_start_offset_advances() {
 fn invalid_acknowledgements_change_nothing() {
     let mut bench = Bench::new();
     bench.take(&acquire_request("a", 10), &[(0, 9)]);
+
     let each = [Accept, Accept, Release, Release, Reject];
     let refused = bench.acknowledge(
         "a",
@@ -191,6 +204,7 @@ fn invalid_acknowledgements_change_nothing() {
     );
     assert_eq!(refused, Err(InvalidAcknowledgement::NotDelivered));
     assert_eq!(bench.write(true), []);
+
     assert_eq!(
         bench.acknowledge("a", &[acknowledged(0, 4, &each)]),
         Ok(Some(0))
@@ -200,6 +214,7 @@ fn invalid_acknowledgements_change_nothing() {
         [(0, 1, 2, 1), (2, 3, 0, 1), (4, 4, 4, 1)]
     );
     assert_eq!(bench.bounds(), (2, 10));
+
     assert_eq!(
         bench.take(&acquire_request("b", 10), &[(0, 9)]),
         [(2, 3, 2)]
@@ -213,16 +228,19 @@ fn failed_writes_keep_the_acquisition_lock() {
     bench
         .acknowledge("a", &[acknowledged(0, 9, &[Accept])])
         .unwrap();
+
     let write = bench.records.take_write().unwrap();
     assert_eq!(write.delivery_complete_count, 10);
     // Records with an acknowledgement in flight do not expire.
     assert!(!bench.records.expire(LOCK_MS, &bench.settings));
     assert_eq!(bench.records.next_expiry_ms(), None);
+
     bench.records.written(write.number, false);
     assert_eq!(bench.take(&acquire_request("b", 10), &[(0, 9)]), []);
     assert_eq!(bench.records.next_expiry_ms(), Some(LOCK_MS));
     assert!(!bench.records.expire(LOCK_MS - 1, &bench.settings));
     assert!(bench.records.expire(LOCK_MS, &bench.settings));
+
     assert_eq!(
         bench.take(&acquire_request("b", 10), &[(0, 9)]),
         [(0, 9, 2)]
@@ -236,6 +254,7 @@ fn failed_writes_keep_the_acquisition_lock() {
 fn acquisition_locks_can_be_renewed() {
     let mut bench = Bench::new();
     bench.take(&acquire_request("a", 10), &[(0, 9)]);
+
     let renew = [acknowledged(0, 9, &[Renew])];
     let later = LOCK_MS - 1;
     let renewed = bench
@@ -243,6 +262,7 @@ fn acquisition_locks_can_be_renewed() {
         .acknowledge("a", &renew, &bench.settings, later);
     assert_eq!(renewed, Ok(None));
     assert_eq!(bench.records.next_expiry_ms(), Some(later + LOCK_MS));
+
     bench.settings.may_renew = false;
     assert_eq!(
         bench.acknowledge("a", &renew),
@@ -255,6 +275,7 @@ fn leaving_members_release_their_records() {
     let mut bench = Bench::new();
     bench.take(&acquire_request("a", 5), &[(0, 4)]);
     bench.take(&acquire_request("b", 5), &[(5, 9)]);
+
     assert_eq!(bench.records.release("c", &bench.settings), None);
     assert_eq!(bench.records.release("a", &bench.settings), Some(0));
     assert_eq!(bench.write(true), [(0, 4, 0, 1)]);
@@ -268,21 +289,25 @@ fn leaving_members_release_their_records() {
 fn records_in_flight_are_limited() {
     let mut bench = Bench::new();
     bench.settings.record_locks_max = 20;
+
     assert_eq!(
         bench.take(&acquire_request("a", 15), &[(0, 14)]),
         [(0, 14, 1)]
     );
+
     // Batches are not split.
     assert_eq!(
         bench.take(&acquire_request("a", 15), &[(15, 29)]),
         [(15, 29, 1)]
     );
     assert_eq!(bench.records.next_read_offset(&bench.settings), None);
+
     bench
         .acknowledge("a", &[acknowledged(10, 12, &[Release])])
         .unwrap();
     bench.write(true);
     assert_eq!(bench.records.next_read_offset(&bench.settings), Some(10));
+
     let again = bench.take(&acquire_request("b", 500), &[(0, 14), (15, 29), (30, 44)]);
     assert_eq!(again, [(10, 12, 2)]);
     assert_eq!(bench.bounds(), (0, 30));
@@ -296,12 +321,14 @@ fn the_record_limit_is_strict_in_record_limit_mode() {
         ..acquire_request(member, records_max)
     };
     let found = [(0, 9), (10, 19)];
+
     assert_eq!(bench.take(&counting("a", 3), &found), [(0, 2, 1)]);
     // The rest of a split batch is returned as a separate range.
     assert_eq!(
         bench.take(&counting("b", 10), &found),
         [(3, 9, 1), (10, 12, 1)]
     );
+
     bench
         .acknowledge("b", &[acknowledged(3, 12, &[Release])])
         .unwrap();
@@ -316,6 +343,7 @@ fn small_batches_are_given_out_in_stretches() {
         batch_size: 4,
         ..acquire_request("a", 500)
     };
+
     let found = [(0, 1), (2, 4), (5, 5), (6, 20), (21, 21)];
     let stretches = [(0, 4, 1), (5, 20, 1), (21, 21, 1)];
     assert_eq!(bench.take(&small, &found), stretches);
@@ -326,6 +354,7 @@ fn repeatedly_released_records_are_isolated_and_archived() {
     let mut bench = Bench::new();
     let found = [(0, 99)];
     let mut sizes = Vec::new();
+
     for round in 1.. {
         let taken = bench.take(&acquire_request("a", 500), &found);
         let [(0, last, delivery_count)] = taken.as_slice() else {
@@ -336,6 +365,7 @@ fn repeatedly_released_records_are_isolated_and_archived() {
         bench.records.release("a", &bench.settings);
         bench.write(true);
     }
+
     // After repeated releases, the batch is halved, and then the record is delivered alone.
     assert_eq!(sizes, [100, 100, 100, 50, 1]);
     assert_eq!(bench.records.start(), 1);
@@ -355,6 +385,7 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
         start_offset: 5,
         batches: batches.to_vec(),
     };
+
     let known = state(&[batch(10, 14, 2), batch(15, 19, 0), batch(30, 34, 4)]);
     let mut bench = Bench {
         records: Records::load(5, &known, &settings()).unwrap(),
@@ -362,6 +393,7 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
     };
     bench.records.check();
     assert_eq!(bench.records.next_read_offset(&bench.settings), Some(5));
+
     // These records were acquired from the previous leader, and the acquisition is lost.
     for lost in [
         acknowledged(5, 9, &[Accept]),
@@ -372,12 +404,15 @@ fn a_coordinator_that_remembers_gaps_has_them_given_out() {
             Err(InvalidAcknowledgement::NotHeld)
         );
     }
+
     let found = [(0, 9), (10, 19), (20, 24), (28, 39)];
     let taken = bench.take(&acquire_request("a", 500), &found);
     assert_eq!(taken, [(5, 9, 1), (15, 19, 2), (20, 29, 1), (35, 39, 1)]);
     assert_eq!(bench.bounds(), (5, 40));
+
     let done = Records::load(5, &state(&[batch(5, 9, 2)]), &settings()).unwrap();
     assert_eq!((done.start(), done.next()), (10, 10));
+
     for nonsense in [
         batch(4, 9, 0),
         batch(9, 8, 0),
@@ -400,12 +435,14 @@ fn deleted_records_do_not_block_the_group() {
         .acknowledge("a", &[acknowledged(0, 3, &[Release])])
         .unwrap();
     bench.write(true);
+
     // The records were compacted while members had acquired them.
     assert_eq!(
         bench.take(&acquire_request("b", 500), &[(1000, 1009)]),
         [(1000, 1009, 1)]
     );
     assert_eq!(bench.bounds(), (4, 1010));
+
     bench.records.log_starts_at(12);
     bench.records.check();
     assert_eq!(
@@ -418,6 +455,7 @@ fn deleted_records_do_not_block_the_group() {
     );
     assert_eq!(bench.write(true), [(12, 19, 2, 1)]);
     assert_eq!(bench.bounds(), (1000, 1010));
+
     bench.records.log_starts_at(2000);
     assert_eq!(bench.bounds(), (2000, 2000));
 }
@@ -428,6 +466,7 @@ fn aborted_records_are_nobodys() {
     let mut found = log(&[(0, 4), (5, 9), (10, 14), (15, 19)]);
     found[0].is_aborted = true;
     found[2].is_aborted = true;
+
     let taken = records.acquire(&acquire_request("a", 500), &settings(), 0, &found);
     assert_eq!(shown(&taken), [(5, 9, 1), (15, 19, 1)]);
     records.check();

@@ -32,7 +32,7 @@ enum Step {
         batches_max: usize,
     },
     /// Acknowledges `len` of the records that the member has acquired, starting at index `from`.
-    Say {
+    Acknowledge {
         member: usize,
         from: usize,
         len: usize,
@@ -63,7 +63,7 @@ enum Step {
 
 fn step() -> impl Strategy<Value = Step> {
     let member = || 0..MEMBERS.len();
-    let word = prop::sample::select(vec![Accept, Release, Reject, Gap, Renew]);
+    let acknowledgement = prop::sample::select(vec![Accept, Release, Reject, Gap, Renew]);
     prop_oneof![
         6 => (member(), 1..60_i64, any::<bool>(), 1..8_usize).prop_map(
             |(member, records_max, counts_records, batches_max)| Step::Fetch {
@@ -73,8 +73,8 @@ fn step() -> impl Strategy<Value = Step> {
                 batches_max,
             }
         ),
-        8 => (member(), 0..50_usize, 1..30_usize, prop::collection::vec(word, 1..3))
-            .prop_map(|(member, from, len, types)| Step::Say { member, from, len, types }),
+        8 => (member(), 0..50_usize, 1..30_usize, prop::collection::vec(acknowledgement, 1..3))
+            .prop_map(|(member, from, len, types)| Step::Acknowledge { member, from, len, types }),
         1 => member().prop_map(|member| Step::Leave { member }),
         2 => (1..LOCK_MS).prop_map(|ms| Step::Wait { ms }),
         5 => Just(Step::BeginWrite),
@@ -88,22 +88,39 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
+/// The acquisition lock of a record.
+#[derive(Debug, PartialEq)]
+struct Lock {
+    member: usize,
+    expiry_ms: i64,
+    /// Whether an acknowledgement of the record waits for its write.
+    is_acknowledged: bool,
+}
+
+/// An acknowledgement of one record that waits for its write.
+struct Pending {
+    write_number: u64,
+    offset: i64,
+    acknowledgement: Acknowledgement,
+}
+
+/// The state machine under test, its environment, and the state that the test expects.
 struct Model {
     records: Records,
     settings: ShareSettings,
     log: Vec<LogBatch>,
     log_start: i64,
     now_ms: i64,
-    under_way: Option<Write>,
+    write_in_flight: Option<Write>,
     coordinator: Remembered,
-    /// Acquired records, by offset: member, expiry time of the lock, and whether an acknowledgement
-    /// is pending.
-    held: BTreeMap<i64, (usize, i64, bool)>,
+
+    /// Acquired records, by offset.
+    held: BTreeMap<i64, Lock>,
     /// Offsets whose acknowledgement was confirmed, and all delivered offsets.
     done: BTreeSet<i64>,
     delivered: BTreeSet<i64>,
-    /// Pending acknowledgements, with the number of the write that contains them.
-    pending: Vec<(u64, BTreeSet<i64>, Acknowledgement)>,
+    pending: Vec<Pending>,
+
     /// Offsets that were stored as archiving, and offsets in the dead-letter queue.
     archiving: BTreeSet<i64>,
     dead_letters: BTreeSet<i64>,
@@ -126,13 +143,14 @@ impl Model {
             });
             first = last + 1;
         }
+
         Self {
             records: Records::new(0),
             settings: settings(),
             log,
             log_start: 0,
             now_ms: 0,
-            under_way: None,
+            write_in_flight: None,
             coordinator: Remembered::default(),
             held: BTreeMap::new(),
             done: BTreeSet::new(),
@@ -158,24 +176,23 @@ impl Model {
                 counts_records,
                 batches_max,
             } => self.fetch(*member, *records_max, *counts_records, *batches_max),
-            Step::Say {
+            Step::Acknowledge {
                 member,
                 from,
                 len,
                 types,
-            } => self.say(*member, *from, *len, types),
+            } => self.acknowledge(*member, *from, *len, types),
             Step::Leave { member } => self.leave(*member),
             Step::Wait { ms } => {
                 self.now_ms += ms;
                 self.records.expire(self.now_ms, &self.settings);
                 let now_ms = self.now_ms;
-                self.held.retain(|_, (_, until_ms, is_acknowledged)| {
-                    *is_acknowledged || *until_ms > now_ms
-                });
+                self.held
+                    .retain(|_, lock| lock.is_acknowledged || lock.expiry_ms > now_ms);
             }
             Step::BeginWrite => {
                 if let Some(write) = self.records.take_write() {
-                    self.under_way = Some(write);
+                    self.write_in_flight = Some(write);
                 }
             }
             Step::EndWrite { is_done } => self.end_write(*is_done),
@@ -195,6 +212,7 @@ impl Model {
             }
             Step::EndDeadLetters => self.end_dead_letters(),
         }
+
         self.records.check();
         let bound = 3 * usize::try_from(self.records.in_flight()).unwrap() + 1;
         assert!(self.records.runs.len() <= bound, "{:?}", self.records);
@@ -206,6 +224,7 @@ impl Model {
         let Some(from) = from.filter(|from| *from >= self.log_start) else {
             return;
         };
+
         let found = self.read(from, batches_max);
         let request = AcquireRequest {
             member: Arc::from(MEMBERS[member]),
@@ -215,12 +234,16 @@ impl Model {
             now_ms: self.now_ms,
         };
         let acquired = self.records.acquire(&request, &self.settings, from, &found);
+
         let mut count = 0;
         for records in &acquired {
             for offset in records.first_offset..=records.last_offset {
-                let before = self
-                    .held
-                    .insert(offset, (member, self.now_ms + LOCK_MS, false));
+                let lock = Lock {
+                    member,
+                    expiry_ms: self.now_ms + LOCK_MS,
+                    is_acknowledged: false,
+                };
+                let before = self.held.insert(offset, lock);
                 assert_eq!(before, None, "{offset} is with two members");
                 assert!(!self.done.contains(&offset), "{offset} was done with");
                 assert!(
@@ -234,12 +257,11 @@ impl Model {
         assert!(!counts_records || count <= records_max);
     }
 
-    fn say(&mut self, member: usize, from: usize, len: usize, types: &[Acknowledgement]) {
-        let held = self
+    fn acknowledge(&mut self, member: usize, from: usize, len: usize, types: &[Acknowledgement]) {
+        let offsets: Vec<i64> = self
             .held
             .iter()
-            .filter(|(_, held)| held.0 == member && !held.2);
-        let offsets: Vec<i64> = held
+            .filter(|(_, lock)| lock.member == member && !lock.is_acknowledged)
             .map(|(offset, _)| *offset)
             .skip(from)
             .take(len)
@@ -247,6 +269,7 @@ impl Model {
         let Some(stretch) = offsets.chunk_by(|one, next| one + 1 == *next).next() else {
             return;
         };
+
         let batch = AcknowledgedBatch {
             first_offset: stretch[0],
             last_offset: stretch[stretch.len() - 1],
@@ -255,6 +278,8 @@ impl Model {
                 each => each.iter().copied().cycle().take(stretch.len()).collect(),
             },
         };
+
+        // Another member cannot acknowledge these records.
         let others = (member + 1) % MEMBERS.len();
         let stranger = self.records.clone().acknowledge(
             MEMBERS[others],
@@ -263,6 +288,7 @@ impl Model {
             self.now_ms,
         );
         assert!(stranger.is_err());
+
         let write = self
             .records
             .acknowledge(
@@ -272,38 +298,45 @@ impl Model {
                 self.now_ms,
             )
             .unwrap();
+
         for (at, offset) in stretch.iter().enumerate() {
-            let word = batch
+            let acknowledgement = *batch
                 .acknowledgements
                 .get(at)
                 .unwrap_or(&batch.acknowledgements[0]);
-            let entry = self.held.get_mut(offset).unwrap();
-            match word {
-                Renew => entry.1 = self.now_ms + LOCK_MS,
-                word => {
-                    entry.2 = true;
-                    self.pending
-                        .push((write.unwrap(), BTreeSet::from([*offset]), *word));
-                }
+            let lock = self.held.get_mut(offset).unwrap();
+            if acknowledgement == Renew {
+                lock.expiry_ms = self.now_ms + LOCK_MS;
+            } else {
+                lock.is_acknowledged = true;
+                self.pending.push(Pending {
+                    write_number: write.unwrap(),
+                    offset: *offset,
+                    acknowledgement,
+                });
             }
         }
     }
 
     fn leave(&mut self, member: usize) {
         let write = self.records.release(MEMBERS[member], &self.settings);
-        for (offset, held) in &mut self.held {
-            if held.0 == member && !held.2 {
-                held.2 = true;
-                self.pending
-                    .push((write.unwrap(), BTreeSet::from([*offset]), Release));
+        for (offset, lock) in &mut self.held {
+            if lock.member == member && !lock.is_acknowledged {
+                lock.is_acknowledged = true;
+                self.pending.push(Pending {
+                    write_number: write.unwrap(),
+                    offset: *offset,
+                    acknowledgement: Release,
+                });
             }
         }
     }
 
     fn end_write(&mut self, is_done: bool) {
-        let Some(write) = self.under_way.take() else {
+        let Some(write) = self.write_in_flight.take() else {
             return;
         };
+
         if is_done {
             self.coordinator.change(&change_of(&write));
             self.check_archiving();
@@ -313,10 +346,15 @@ impl Model {
         self.records.expire(self.now_ms, &self.settings);
     }
 
+    /// Asserts that a record leaves the archiving state only after it is in the dead-letter queue.
     fn check_archiving(&mut self) {
-        let stored = self.coordinator.offsets.iter();
-        let stored = stored.filter(|(_, (state, _))| *state == ARCHIVING);
-        let stored: BTreeSet<i64> = stored.map(|(offset, _)| *offset).collect();
+        let stored: BTreeSet<i64> = self
+            .coordinator
+            .offsets
+            .iter()
+            .filter(|(_, (state, _))| *state == ARCHIVING)
+            .map(|(offset, _)| *offset)
+            .collect();
         for offset in self.archiving.difference(&stored) {
             assert!(
                 self.dead_letters.contains(offset),
@@ -343,16 +381,15 @@ impl Model {
     /// Confirms or rejects the acknowledgements of a write. Members whose locks have expired lose
     /// their records.
     fn settle(&mut self, number: u64, is_done: bool) {
-        let (settled, waiting) = std::mem::take(&mut self.pending)
-            .into_iter()
-            .partition(|entry| entry.0 == number);
-        self.pending = waiting;
-        let settled: Vec<(u64, BTreeSet<i64>, Acknowledgement)> = settled;
-        if is_done {
-            let over = settled.iter().filter(|entry| entry.2 != Release);
-            self.done
-                .extend(over.flat_map(|entry| entry.1.iter().copied()));
+        for entry in self
+            .pending
+            .extract_if(.., |entry| entry.write_number == number)
+        {
+            if is_done && entry.acknowledgement != Release {
+                self.done.insert(entry.offset);
+            }
         }
+
         // Query the state machine for the holder of a record. The model only knows that no other
         // member may hold it.
         let holds = |offset: i64| {
@@ -364,17 +401,14 @@ impl Model {
                 )
             })
         };
-        let pending: BTreeSet<i64> = self
-            .pending
-            .iter()
-            .flat_map(|entry| entry.1.iter().copied())
-            .collect();
+        let pending: BTreeSet<i64> = self.pending.iter().map(|entry| entry.offset).collect();
         let now_ms = self.now_ms;
-        self.held.retain(|offset, held| {
-            if held.2 && !pending.contains(offset) {
-                held.2 = false;
+        self.held.retain(|offset, lock| {
+            let is_pending = pending.contains(offset);
+            if !is_pending {
+                lock.is_acknowledged = false;
             }
-            holds(*offset) && (pending.contains(offset) || held.1 > now_ms)
+            holds(*offset) && (is_pending || lock.expiry_ms > now_ms)
         });
     }
 
@@ -383,18 +417,18 @@ impl Model {
         let log_start = self.log_start;
         self.log.retain(|batch| batch.last >= log_start);
         self.records.log_starts_at(log_start);
+
         let start = self.records.start().min(log_start);
         self.held.retain(|offset, _| *offset >= start);
-        for entry in &mut self.pending {
-            entry.1.retain(|offset| *offset >= start);
-        }
+        self.pending.retain(|entry| entry.offset >= start);
     }
 
     fn crash(&mut self) {
-        self.under_way = None;
+        self.write_in_flight = None;
         self.dead_letters_in_flight = None;
         self.held.clear();
         self.pending.clear();
+
         let start = self.coordinator.start_offset;
         self.records = Records::load(start, &self.coordinator.state(), &self.settings).unwrap();
         self.records.log_starts_at(self.log_start);
@@ -412,13 +446,14 @@ impl Model {
             self.run(&step);
         }
         assert!(self.archiving.is_subset(&self.dead_letters));
+
         for _ in 0..2000 {
             self.fetch(0, 500, false, 100);
             if self.held.is_empty() {
                 break;
             }
             let len = self.held.len();
-            self.run(&Step::Say {
+            self.run(&Step::Acknowledge {
                 member: 0,
                 from: 0,
                 len,
@@ -427,6 +462,7 @@ impl Model {
             self.run(&Step::BeginWrite);
             self.run(&Step::EndWrite { is_done: true });
         }
+
         for batch in &self.log {
             for offset in batch.first.max(self.log_start)..=batch.last {
                 assert!(

@@ -40,6 +40,7 @@ impl Bench {
             Arc::new(ManualQueue(writes)),
             node.clock.clone(),
         );
+
         let bench = Self {
             node,
             partition,
@@ -67,6 +68,7 @@ impl Bench {
             .shares
             .get_or_load("g", &self.partition, &self.settings)
             .unwrap();
+
         let changed = Arc::new(Notify::new());
         let _registration = share.register(&changed);
         while share.next_read_offset(&self.settings) == Ok(None) {
@@ -98,6 +100,7 @@ impl Bench {
         let Some(stretch) = self.read(share, records_max) else {
             return Vec::new();
         };
+
         let request = AcquireRequest {
             now_ms: self.node.clock.monotonic_ms(),
             ..acquire_request(member, records_max)
@@ -125,6 +128,7 @@ async fn new_leaders_continue_from_the_stored_state() {
         .acknowledge(&share, "a", acknowledged(0, 14, &[Accept]))
         .await
         .unwrap();
+
     bench.node.change(PartitionChangeRecord {
         leader: NODE_ID,
         ..PartitionChangeRecord::default()
@@ -134,13 +138,16 @@ async fn new_leaders_continue_from_the_stored_state() {
         Err(ErrorCode::NotLeaderOrFollower)
     );
     assert!(bench.shares.get("g", &bench.partition.id()).is_none());
+
     let next = bench.share().await;
     assert_eq!(bench.take(&next, "b", 5), [(15, 19, 1)]);
+
     // The share partition of the previous leader epoch rejects acknowledgements.
     let late = bench
         .acknowledge(&share, "a", acknowledged(15, 19, &[Accept]))
         .await;
     assert_eq!(late.unwrap_err().code(), ErrorCode::NotLeaderOrFollower);
+
     bench.node.lead_by(2);
     let gone = bench
         .shares
@@ -159,6 +166,7 @@ async fn groups_start_at_the_configured_offset() {
     ] {
         let mut bench = Bench::new(2);
         bench.settings.offset_reset = reset;
+
         let share = bench.share().await;
         assert_eq!(
             share.next_read_offset(&bench.settings),
@@ -176,6 +184,7 @@ async fn records_are_redelivered_after_lock_expiry_and_disconnects() {
     let changed = Arc::new(Notify::new());
     let _registration = share.register(&changed);
     assert_eq!(bench.take(&share, "a", 10), [(0, 9, 1)]);
+
     // Setting the wall clock back does not extend the locks.
     bench.node.clock.set_by(-3_600_000);
     bench.node.clock.advance(20);
@@ -183,6 +192,7 @@ async fn records_are_redelivered_after_lock_expiry_and_disconnects() {
         .await
         .unwrap();
     assert_eq!(bench.take(&share, "b", 20), [(0, 9, 2), (10, 19, 1)]);
+
     bench.shares.release("g", "b").await;
     assert_eq!(bench.take(&share, "a", 20), [(0, 9, 3), (10, 19, 2)]);
 }
@@ -192,6 +202,7 @@ async fn rejected_state_writes_are_reverted() {
     let bench = Bench::new(1);
     let share = bench.share().await;
     bench.take(&share, "a", 10);
+
     bench
         .states
         .refuse(Some(ErrorCode::CoordinatorLoadInProgress));
@@ -200,11 +211,13 @@ async fn rejected_state_writes_are_reverted() {
         .await
         .unwrap_err();
     assert_eq!(refused.code(), ErrorCode::CoordinatorNotAvailable);
+
     bench.states.refuse(None);
     bench
         .acknowledge(&share, "a", acknowledged(0, 4, &[Accept]))
         .await
         .unwrap();
+
     bench.states.refuse(Some(ErrorCode::FencedStateEpoch));
     let fenced = bench
         .acknowledge(&share, "a", acknowledged(5, 9, &[Accept]))
@@ -212,6 +225,7 @@ async fn rejected_state_writes_are_reverted() {
         .unwrap_err();
     assert_eq!(fenced.code(), ErrorCode::NotLeaderOrFollower);
     assert!(bench.shares.get("g", &bench.partition.id()).is_none());
+
     bench.states.refuse(None);
     let next = bench.share().await;
     assert_eq!(bench.take(&next, "a", 10), [(5, 9, 1)]);
@@ -222,9 +236,11 @@ async fn the_state_is_loaded_again_after_all_members_left() {
     let bench = Bench::new(1);
     let share = bench.share().await;
     bench.take(&share, "a", 10);
+
     bench.shares.release("g", "a").await;
     bench.shares.leave("g");
     assert!(share.next_read_offset(&bench.settings).is_err());
+
     // Simulates an administrator who resets the group's offsets.
     for remembered in bench.states.partitions.lock().values_mut() {
         remembered.start_offset = 7;
@@ -232,6 +248,7 @@ async fn the_state_is_loaded_again_after_all_members_left() {
     }
     let share = bench.share().await;
     assert_eq!(bench.take(&share, "b", 10), [(7, 9, 1)]);
+
     // The share partition only ends after the write in flight has finished.
     let response = share.acknowledge("b", &[acknowledged(7, 8, &[Accept])], &bench.settings);
     bench.shares.leave("g");
@@ -256,6 +273,7 @@ async fn read_committed_members_get_no_aborted_records() {
         });
         builder.append(1_000_000, None, Some(b"value"), &[]);
         let batch = ValidBatch::trusted(&builder.build()).unwrap();
+
         let start = TransactionStart {
             producer_id: 7,
             producer_epoch: 0,
@@ -267,18 +285,17 @@ async fn read_committed_members_get_no_aborted_records() {
     };
     let end = |bench: &Bench, kind| {
         let marker = ValidBatch::trusted(&end_txn_marker(kind, 7, 0, 0, 1_000_000)).unwrap();
-        let transaction_version = 0;
-        bench.append_from(
-            AppendOrigin::TxnMarker {
-                transaction_version,
-            },
-            marker,
-        );
+        let origin = AppendOrigin::TxnMarker {
+            transaction_version: 0,
+        };
+        bench.append_from(origin, marker);
     };
+
     write(&bench, 0);
     let share = bench.share().await;
     assert_eq!(bench.take(&share, "a", 50), [(0, 9, 1)]);
     assert_eq!(bench.take(&share, "a", 50), []);
+
     end(&bench, EndTxn::Abort);
     write(&bench, 1);
     end(&bench, EndTxn::Commit);
@@ -292,8 +309,10 @@ async fn read_committed_members_get_no_aborted_records() {
 async fn no_more_batches_are_looked_at_than_anybody_can_be_given() {
     let bench = Bench::new(50);
     let share = bench.share().await;
+
     // The read covers 100 record locks and 20 requested records, in batches of ten.
     assert_eq!(bench.read(&share, 20).unwrap().batches.len(), 13);
+
     // Although the size of a read is limited, it always contains an available record.
     for first in (0..100).step_by(10) {
         assert_eq!(bench.take(&share, "a", 1), [(first, first + 9, 1)]);
@@ -315,8 +334,10 @@ async fn a_read_that_must_not_block_fails_if_a_file_is_not_open() {
         };
         share.read(0, read, &bench.settings)
     };
+
     bench.partition.log().release();
     assert!(read(Blocking::Forbidden).unwrap_err().would_block());
+
     for blocking in [Blocking::Allowed, Blocking::Forbidden] {
         assert_eq!(read(blocking).unwrap().unwrap().batches.len(), 2);
     }
@@ -326,6 +347,7 @@ async fn a_read_that_must_not_block_fails_if_a_file_is_not_open() {
 async fn deleted_partitions_release_their_files() {
     let mut bench = Bench::new(1);
     let share = bench.share().await;
+
     bench.node.delete_topic(TOPIC_ID);
     let partition = Arc::downgrade(&bench.partition);
     drop(bench.partition);
@@ -361,8 +383,11 @@ async fn dead_letters_are_archived_after_the_last_member_has_left() {
     let mut bench = Bench::new(1);
     let (share, write) = bench.reject_first().await;
     tokio::time::pause();
+
     bench.shares.leave("g");
+    // State 3 is archiving, and state 4 is archived.
     assert_eq!(bench.stored_state(&share).await, 3);
+
     drop(write);
     assert_eq!(bench.stored_state(&share).await, 4);
     assert!(bench.shares.get("g", &bench.partition.id()).is_none());
@@ -373,10 +398,12 @@ async fn a_slow_dead_letter_queue_does_not_keep_the_state_of_a_group_without_mem
     let mut bench = Bench::new(1);
     let (share, write) = bench.reject_first().await;
     tokio::time::pause();
+
     bench.shares.leave("g");
     // The clock is paused, so this advances it past `DEAD_LETTER_WAIT` without waiting.
     sleep(Duration::from_secs(2)).await;
     assert!(bench.shares.get("g", &bench.partition.id()).is_none());
+
     drop(write);
     assert_eq!(bench.stored_state(&share).await, 3);
 }
@@ -385,9 +412,11 @@ async fn a_slow_dead_letter_queue_does_not_keep_the_state_of_a_group_without_mem
 async fn the_next_leader_repeats_an_interrupted_write_to_the_dead_letter_queue() {
     let mut bench = Bench::new(1);
     let (share, (ranges, done)) = bench.reject_first().await;
+
     bench.node.lead_by(NODE_ID);
     drop(done);
     assert_eq!(bench.stored_state(&share).await, 3);
+
     let next = bench.share().await;
     assert_eq!(bench.queue.recv().await.unwrap().0, ranges);
     assert_eq!(bench.stored_state(&next).await, 4);
@@ -448,6 +477,7 @@ async fn a_panic_in_a_request_ends_the_share_partition() {
         Arc::new(WallClockOnly),
     );
     let share = bench.share().await;
+
     let acknowledge = || drop(share.acknowledge("a", &[], &bench.settings));
     assert!(catch_unwind(AssertUnwindSafe(acknowledge)).is_err());
     assert_eq!(

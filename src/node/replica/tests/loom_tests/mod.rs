@@ -23,6 +23,7 @@ use crate::test_node::{TOPIC_ID, batch};
 use purgatory::{Change, NewBatch, Purgatory, WaitingReader};
 use watch::Watch;
 
+/// Runs a model with up to `preemptions` preemptions, or one fewer in a small campaign.
 fn check(preemptions: usize, model: impl Fn() + Send + Sync + 'static) {
     let mut builder = loom::model::Builder::new();
     builder.preemption_bound = Some(campaign_size(preemptions - 1, preemptions));
@@ -37,14 +38,18 @@ fn check_hanging_write(timeouts_expire: bool) {
             let watch = Watch::new(1, 1, None);
             watch.enter(0).unwrap().leave();
             (0..delay).for_each(|_| thread::yield_now());
+
             let slot = watch.enter(0).unwrap();
             while !watch.is_stuck(0) {
                 thread::yield_now();
             }
+
             slot.leave();
             while watch.is_stuck(0) {
                 thread::yield_now();
             }
+
+            // A model ends only when all of its threads have, so the watchdog must exit.
             sync::TIMEOUTS_EXPIRE.set(true);
             if let Some(watchdog) = sync::PARKED.take() {
                 watchdog.unpark();
@@ -98,9 +103,11 @@ fn a_cancelled_fetch_wakes_the_next_follower() {
             .each_ref()
             .map(|reader| partition.register_reader(reader));
         let [first, second] = readers;
+
         let waiting = wait(&first);
         let cancelled = thread::spawn(move || drop(second.woken().now_or_never()));
         append(&partition, &batch);
+
         waiting.join().unwrap();
         cancelled.join().unwrap();
     });
@@ -116,6 +123,7 @@ fn concurrent_appends_wake_all_followers() {
         let [a, b] = [(); 2].map(|()| WaitingReader::new(ReadBound::LogEnd));
         let _registrations = [(&one, &a), (&one, &b), (&other, &b)]
             .map(|(partition, reader)| partition.register_reader(reader));
+
         let other_batch = batch.clone();
         let threads = [
             wait(&a),
@@ -123,8 +131,9 @@ fn concurrent_appends_wake_all_followers() {
             thread::spawn(move || append(&other, &other_batch)),
         ];
         append(&one, &batch);
-        threads
-            .into_iter()
-            .for_each(|thread| thread.join().unwrap());
+
+        for thread in threads {
+            thread.join().unwrap();
+        }
     });
 }

@@ -31,6 +31,7 @@ pub(super) struct Broker {
     pub checked_to: i64,
 }
 
+/// A leader's successful response to a fetch.
 #[derive(Clone)]
 pub(super) enum Found {
     Diverging((i32, i64)),
@@ -44,27 +45,29 @@ impl Broker {
 
     /// Runs a round of the repair. A broker responds if it is up and in the same leader epoch.
     pub fn repair(&self, brokers: &[Broker]) {
-        let Some((state, partition)) = self
-            .partition()
-            .and_then(|partition| Some((partition.state()?, partition)))
-        else {
+        let Some(partition) = self.partition() else {
             return;
         };
+        let Some(state) = partition.state() else {
+            return;
+        };
+
         partition.repair_round(&state, &mut |id, offset| {
             let request = ReadRequest {
                 current_leader_epoch: state.leader_epoch,
                 leader_only: false,
                 ..ReadRequest::new(ReadOptions::new(offset, FETCH_BYTES, ReadBound::LogEnd))
             };
-            let read = brokers[id as usize - 1]
-                .partition()
-                .map(|source| source.read(&request));
-            match read.map(|read| read.map_err(|error| error.code())) {
-                Some(Ok(found)) => Response::Records {
+            let Some(source) = brokers[id as usize - 1].partition() else {
+                return Response::Unavailable;
+            };
+
+            match source.read(&request).map_err(|error| error.code()) {
+                Ok(found) => Response::Records {
                     records: records_of(&found),
                     high_watermark: found.high_watermark,
                 },
-                Some(Err(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange)) => {
+                Err(ErrorCode::CorruptMessage | ErrorCode::OffsetOutOfRange) => {
                     Response::Missing { next_offset: None }
                 }
                 _ => Response::Unavailable,
@@ -93,6 +96,7 @@ impl Broker {
         let Some(partition) = self.partition() else {
             return Some(Err(ErrorCode::NotLeaderOrFollower));
         };
+
         let request = ReadRequest {
             current_leader_epoch: at.leader_epoch,
             last_fetched_epoch: at.last_fetched_epoch,
@@ -104,6 +108,7 @@ impl Broker {
             offset: at.offset,
             log_start_offset: at.log_start_offset,
         };
+
         let found = partition.read(&request).and_then(|found| {
             if let Some(diverging) = found.diverging_epoch {
                 return Ok(Found::Diverging(diverging));

@@ -33,13 +33,16 @@ pub(crate) fn for_all_seeds<T>(
             .chain(regressions.iter().copied())
             .collect(),
     };
+
     let mut failed = Vec::new();
-    let run = |seed| {
-        catch_unwind(|| run(seed))
-            .inspect_err(|_| failed.push(seed))
-            .ok()
-    };
-    let results = seeds.into_iter().filter_map(run).collect();
+    let mut results = Vec::new();
+    for seed in seeds {
+        match catch_unwind(|| run(seed)) {
+            Ok(result) => results.push(result),
+            Err(_) => failed.push(seed),
+        }
+    }
+
     assert!(failed.is_empty(), "with the seeds {failed:?}");
     results
 }
@@ -51,6 +54,7 @@ fn play(seed: u64, steps: usize) -> SimulatedCluster {
         world.step();
         world.check();
     }
+
     world.heal();
     world.check_replicas();
     world
@@ -72,10 +76,12 @@ fn committed_records_survive_a_crash_of_all_replicas_if_one_has_them() {
             }
             world.crash_all();
         }
+
         world.heal();
         world.check_replicas();
         world.counts.damaged
     });
+
     let count = damaged_leaders.len() as u32;
     assert!(
         damaged_leaders.iter().sum::<u32>() >= count / 4,
@@ -91,6 +97,7 @@ fn much_happens_in_the_world() {
     for seed in 100..140 {
         sum += play(seed, 400).counts;
     }
+
     let simulated_cluster::Counts {
         acknowledged,
         truncations,

@@ -32,21 +32,34 @@ struct Written {
     is_aborted: bool,
 }
 
+/// Epoch and open transaction of a transactional producer.
+#[derive(Default)]
+struct Producer {
+    epoch: i16,
+    next_sequence: i32,
+    /// Index in [`World::written`] of the first batch of the open transaction.
+    first_batch: Option<usize>,
+}
+
+/// Offset, key and value of a record.
+type KeyedRecord = (i64, u8, Option<Bytes>);
+
+/// Three replicas, and the original log that they are compared with.
 struct World {
     random: fastrand::Rng,
     nodes: Vec<TestNode>,
     written: Vec<Written>,
-    /// Epoch, next sequence number and index of the first batch of the open transaction, for each
-    /// producer.
-    producers: [(i16, i32, Option<usize>); 3],
+    producers: [Producer; 3],
     leader_epoch: i32,
     leader: i32,
+
     is_compacted: bool,
     /// Whether tombstones and markers never expire. Otherwise, the first replica of a compacted log
     /// is never damaged.
     keeps_tombstones: bool,
     /// Number of replicas that receive new batches. The others are outside the ISR.
     in_sync: usize,
+
     now_ms: i64,
     /// Base offsets of the batches that were damaged on each replica.
     damaged: [BTreeSet<i64>; 3],
@@ -56,6 +69,7 @@ impl World {
     fn new(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
         let is_compacted = random.bool();
+
         let nodes = (0..3).map(|id| {
             let mut node = TestNode::of_cluster(id, 1, |path| Disk::new(path));
             node.create_topic(
@@ -67,16 +81,15 @@ impl World {
                     ..partition(&[0, 1, 2], &[0, 1, 2])
                 }],
             );
+
             node.set_config("t", "index.interval.bytes", "200");
-            node.set_config(
-                "t",
-                "cleanup.policy",
-                if is_compacted { "compact" } else { "delete" },
-            );
+            let policy = if is_compacted { "compact" } else { "delete" };
+            node.set_config("t", "cleanup.policy", policy);
             node.set_config("t", "delete.retention.ms", &DELETE_RETENTION_MS.to_string());
             set_segment_bytes(&node, &mut random);
             node
         });
+
         Self {
             nodes: nodes.collect(),
             random,
@@ -110,33 +123,21 @@ impl World {
             ..BatchOptions::default()
         };
         let count = self.random.i32(1..4);
-        if let Some(producer) = producer {
-            let (epoch, sequence, first) = &mut self.producers[producer];
-            (
-                options.producer_id,
-                options.producer_epoch,
-                options.transactional,
-            ) = (producer as i64, *epoch, true);
-            if let Some(first) = first.take_if(|_| ends_txn) {
-                let kind = if self.random.bool() {
-                    EndTxn::Abort
-                } else {
-                    EndTxn::Commit
-                };
-                let of_txn = self.written[first..]
-                    .iter_mut()
-                    .filter(|batch| batch.header.producer_id == options.producer_id);
-                of_txn.for_each(|batch| batch.is_aborted = kind == EndTxn::Abort);
-                (*epoch, *sequence, options.producer_epoch) = (*epoch + 1, 0, *epoch + 1);
-                let marker = ControlRecord::EndTxn {
-                    kind,
-                    coordinator_epoch: 0,
-                };
-                return self.replicate(control_batch(options, self.now_ms, &[marker]));
+
+        if let Some(id) = producer {
+            let producer = &mut self.producers[id];
+            options.producer_id = id as i64;
+            options.producer_epoch = producer.epoch;
+            options.transactional = true;
+            if ends_txn && let Some(first_batch) = producer.first_batch.take() {
+                return self.append_marker(id, first_batch, options);
             }
-            (options.base_sequence, *sequence) = (*sequence, *sequence + count);
-            first.get_or_insert(self.written.len());
+
+            options.base_sequence = producer.next_sequence;
+            producer.next_sequence += count;
+            producer.first_batch.get_or_insert(self.written.len());
         }
+
         let mut builder = BatchBuilder::new(options);
         for _ in 0..count {
             let value = vec![self.random.u8(..); self.random.usize(1..60)];
@@ -146,6 +147,32 @@ impl World {
         self.replicate(builder.build());
     }
 
+    /// Commits or aborts the transaction that starts at `first_batch`, and bumps the producer
+    /// epoch.
+    fn append_marker(&mut self, id: usize, first_batch: usize, mut options: BatchOptions) {
+        let kind = if self.random.bool() {
+            EndTxn::Abort
+        } else {
+            EndTxn::Commit
+        };
+        for batch in &mut self.written[first_batch..] {
+            if batch.header.producer_id == options.producer_id {
+                batch.is_aborted = kind == EndTxn::Abort;
+            }
+        }
+
+        let producer = &mut self.producers[id];
+        producer.epoch += 1;
+        producer.next_sequence = 0;
+        options.producer_epoch = producer.epoch;
+
+        let marker = ControlRecord::EndTxn {
+            kind,
+            coordinator_epoch: 0,
+        };
+        self.replicate(control_batch(options, self.now_ms, &[marker]));
+    }
+
     fn replicate(&mut self, bytes: Bytes) {
         for node in 0..self.in_sync {
             self.log(node)
@@ -153,6 +180,7 @@ impl World {
                 .unwrap();
             self.log(node).raise_high_watermark(i64::MAX);
         }
+
         let header = BatchHeader::parse(&bytes).unwrap();
         self.written.push(Written {
             header,
@@ -174,6 +202,7 @@ impl World {
         if !self.keeps_tombstones {
             self.now_ms += DELETE_RETENTION_MS + 1;
         }
+
         let memory = CleanerMemory {
             dedupe_buffer_bytes: 1 << 14,
             load_factor: 0.9,
@@ -197,14 +226,9 @@ impl World {
         let base = segments[self.random.usize(..segments.len())].base_offset();
         let path = log.path().join(format!("{base:020}.log"));
         let mut bytes = std::fs::read(&path).unwrap_or_default();
+
         let mut batches = Vec::new();
         let mut position = 0;
-        let is_damaged = |offset: &i64| {
-            self.damaged[node]
-                .range(offset - 40..offset + 40)
-                .next()
-                .is_some()
-        };
         while let Some(header) = bytes
             .get(position..)
             .and_then(|rest| BatchHeader::parse(rest).ok())
@@ -214,36 +238,43 @@ impl World {
         }
         // A damaged last batch looks like a torn tail after a crash.
         batches.retain(|(offset, _)| *offset < self.written.last().unwrap().header.base_offset);
+
+        let is_near_damage = |offset: &i64| {
+            self.damaged[node]
+                .range(offset - 40..offset + 40)
+                .next()
+                .is_some()
+        };
         if batches.is_empty()
             || position != bytes.len()
-            || batches.iter().any(|(offset, _)| is_damaged(offset))
+            || batches.iter().any(|(offset, _)| is_near_damage(offset))
         {
             return;
         }
+
         let first = self.random.usize(..batches.len());
         let kind = self.random.u8(..5);
-        let hit = &batches[first..batches.len().min(first + if kind < 3 { 1 } else { 3 })];
-        let others = |offset: &i64| {
-            self.damaged
+        let batches_max = if kind < 3 { 1 } else { 3 };
+        let hit = &batches[first..batches.len().min(first + batches_max)];
+        let other_copies = |offset: &i64| {
+            let intact = self
+                .damaged
                 .iter()
-                .filter(|damaged| !damaged.contains(offset))
-                .count()
-                - 1
+                .filter(|damaged| !damaged.contains(offset));
+            intact.count() - 1
         };
-        if hit.iter().any(|(offset, _)| others(offset) < copies) {
+        if hit.iter().any(|(offset, _)| other_copies(offset) < copies) {
             return;
         }
+
         let start = hit[0].1.start;
         let end = hit[hit.len() - 1].1.end;
         match kind {
             0 | 1 => bytes[self.random.usize(start + 16..end)] ^= 1 << self.random.u8(..8),
             // The offset has no checksum, so compaction can hide a change of it.
             2 => {
-                bytes[start
-                    + self
-                        .random
-                        .usize(if self.is_compacted { 8..12 } else { 0..12 })] ^=
-                    1 << self.random.u8(..8)
+                let header_bytes = if self.is_compacted { 8..12 } else { 0..12 };
+                bytes[start + self.random.usize(header_bytes)] ^= 1 << self.random.u8(..8);
             }
             3 => bytes[start + self.random.usize(..30)..end].fill(0),
             _ => {
@@ -259,6 +290,7 @@ impl World {
                 bytes[start..end].copy_from_slice(&copy);
             }
         }
+
         std::fs::File::options()
             .write(true)
             .open(path)
@@ -274,6 +306,7 @@ impl World {
             let dirs = self.nodes[node].manager.log_dirs();
             dirs.checkpoint(&dirs.dirs()[0]).unwrap();
         }
+
         let image = self.nodes[node].image.clone();
         self.nodes[node].restart(image);
         set_segment_bytes(&self.nodes[node], &mut self.random);
@@ -293,11 +326,13 @@ impl World {
         state.leader = self.leader;
         let clock = &self.nodes[node].clock;
         clock.advance(self.now_ms - ottla_base::Clock::now_ms(&**clock));
+
         let mut random = self.random.fork();
         self.nodes[node]
             .partition(0)
             .repair_round(&state, &mut |source, offset| {
                 let log = self.log(source as usize);
+                // Replica 0 acts like Apache Kafka, which serves its files without checks.
                 let options = ReadOptions {
                     verify: source > 0,
                     ..ReadOptions::new(offset, random.usize(1..600), ReadBound::LogEnd)
@@ -317,7 +352,7 @@ impl World {
 
     /// Reads as a consumer with `read_committed`, up to the first damage. Returns the records, and
     /// the offset at which it stops.
-    fn consume(&self, node: usize) -> (Vec<(i64, u8, Option<Bytes>)>, i64) {
+    fn consume(&self, node: usize) -> (Vec<KeyedRecord>, i64) {
         let log = self.log(node);
         let mut offset = 0;
         let mut found = Vec::new();
@@ -325,6 +360,7 @@ impl World {
             verify: true,
             ..ReadOptions::new(offset, 1, ReadBound::LastStable)
         };
+
         while let Ok((bytes, aborted)) = read(&log, &options(offset))
             && let Ok(header) = BatchHeader::parse(&bytes)
         {
@@ -333,6 +369,7 @@ impl World {
                 "replica {node} skips offset {offset}"
             );
             offset = header.next_offset();
+
             let is_aborted = aborted
                 .iter()
                 .any(|txn| txn.producer_id == header.producer_id && txn.first_offset < offset);
@@ -343,21 +380,23 @@ impl World {
         (found, offset)
     }
 
-    fn committed(&self) -> Vec<(i64, u8, Option<Bytes>)> {
-        let data = self
-            .written
+    fn committed(&self) -> Vec<KeyedRecord> {
+        self.written
             .iter()
-            .filter(|batch| !batch.header.is_control() && !batch.is_aborted);
-        data.flat_map(|batch| records_of(&batch.bytes)).collect()
+            .filter(|batch| !batch.header.is_control() && !batch.is_aborted)
+            .flat_map(|batch| records_of(&batch.bytes))
+            .collect()
     }
 
     fn check_reads(&self, node: usize) {
         let (found, end) = self.consume(node);
         let mut committed = self.committed();
+
         assert!(
             found.iter().all(|record| committed.contains(record)),
             "replica {node} has a wrong record"
         );
+
         committed.retain(|(offset, ..)| *offset < end);
         assert!(
             self.is_compacted || found == committed,
@@ -365,6 +404,7 @@ impl World {
         );
     }
 
+    /// Runs one random event. Damage leaves at least `copies` intact copies of each batch.
     fn step(&mut self, copies: usize) {
         let node = self.random.usize(..3);
         match self.random.u8(..10) {
@@ -382,12 +422,13 @@ impl World {
 
     fn end_transactions(&mut self) {
         for producer in 0..3 {
-            if self.producers[producer].2.is_some() {
+            if self.producers[producer].first_batch.is_some() {
                 self.append(Some(producer), true);
             }
         }
     }
 
+    /// Finds all damage, and runs three rounds without failures on each replica.
     fn heal(&mut self) {
         self.end_transactions();
         (0..3).for_each(|node| self.scrub(node));
@@ -403,24 +444,30 @@ impl World {
             (&[][..], self.end_offset()),
             "replica {node}"
         );
+
         self.check_reads(node);
         assert_eq!(
             latest(self.consume(node).0),
             latest(self.committed()),
             "replica {node}"
         );
-        for batch in self.written.iter().filter(|_| !self.is_compacted) {
-            let offset = batch.header.base_offset;
-            let (bytes, _) = read(&log, &ReadOptions::new(offset, 1, ReadBound::LogEnd)).unwrap();
-            assert_eq!(
-                (bytes, log.epoch_of(offset)),
-                (batch.bytes.clone(), Some(batch.header.leader_epoch))
-            );
+
+        if !self.is_compacted {
+            for batch in &self.written {
+                let offset = batch.header.base_offset;
+                let (bytes, _) =
+                    read(&log, &ReadOptions::new(offset, 1, ReadBound::LogEnd)).unwrap();
+                assert_eq!(
+                    (bytes, log.epoch_of(offset)),
+                    (batch.bytes.clone(), Some(batch.header.leader_epoch))
+                );
+            }
         }
+
         for producer in log.active_producers() {
             assert_eq!(
                 producer.producer_epoch,
-                self.producers[producer.producer_id as usize].0
+                self.producers[producer.producer_id as usize].epoch
             );
         }
     }
@@ -435,6 +482,7 @@ fn set_segment_bytes(node: &TestNode, random: &mut fastrand::Rng) {
     }));
 }
 
+/// Returns the bytes and the aborted transactions of a read. Panics on a storage error.
 pub(super) fn read(
     log: &Log,
     options: &ReadOptions<'_>,
@@ -443,6 +491,7 @@ pub(super) fn read(
         Err(ReadError::Storage(error)) => panic!("{error}"),
         result => result?,
     };
+
     let mut bytes = vec![0; result.records_bytes()];
     if let Some(slice) = result.slice {
         slice
@@ -454,7 +503,7 @@ pub(super) fn read(
 }
 
 /// Returns the value of each key that is not deleted.
-fn latest(records: Vec<(i64, u8, Option<Bytes>)>) -> BTreeMap<u8, Option<Bytes>> {
+fn latest(records: Vec<KeyedRecord>) -> BTreeMap<u8, Option<Bytes>> {
     let mut values: BTreeMap<_, _> = records
         .into_iter()
         .map(|(_, key, value)| (key, value))
@@ -463,7 +512,7 @@ fn latest(records: Vec<(i64, u8, Option<Bytes>)>) -> BTreeMap<u8, Option<Bytes>>
     values
 }
 
-fn records_of(batch: &[u8]) -> Vec<(i64, u8, Option<Bytes>)> {
+fn records_of(batch: &[u8]) -> Vec<KeyedRecord> {
     let records = records(batch, 1 << 20).unwrap().map(Result::unwrap);
     records
         .map(|record| (record.offset, record.key.unwrap()[0], record.value))
@@ -482,6 +531,7 @@ fn played(mut world: World, copies: usize) -> World {
         world.compact(node);
     }
     assert!(world.written.len() < 30 || world.log(0).segments().len() > 1);
+
     (0..40).for_each(|_| world.step(copies));
     world.heal();
     world
@@ -507,6 +557,7 @@ fn replicas_repair_each_other_if_each_batch_has_an_intact_copy() {
             segments
         },
     );
+
     assert!(
         segments.iter().sum::<u64>() >= segments.len() as u64,
         "{segments:?}"
@@ -518,28 +569,48 @@ fn compacted_replicas_are_combined_if_all_of_them_are_damaged() {
     for_all_seeds(&[], |seed| {
         let mut world = World::new(seed);
         world.keeps_tombstones = true;
-        if world.is_compacted {
-            let world = played(world, 1);
-            // A damaged range includes the offsets that compaction has removed around it, so the
-            // ranges can overlap.
-            let is_damaged = |node, offset| {
-                world
-                    .log(node)
-                    .damaged_ranges()
-                    .iter()
-                    .any(|range| offsets_of(range).contains(&offset))
-            };
-            let has_copies =
-                (0..world.end_offset()).all(|offset| (0..3).any(|node| !is_damaged(node, offset)));
-            (0..3).for_each(|node| {
-                if has_copies {
-                    world.check_replica(node)
-                } else {
-                    world.check_reads(node)
-                }
-            });
+        if !world.is_compacted {
+            return;
+        }
+        let world = played(world, 1);
+
+        // A damaged range includes the offsets that compaction has removed around it, so the ranges
+        // can overlap.
+        let is_damaged = |node, offset| {
+            world
+                .log(node)
+                .damaged_ranges()
+                .iter()
+                .any(|range| offsets_of(range).contains(&offset))
+        };
+        let has_copies =
+            (0..world.end_offset()).all(|offset| (0..3).any(|node| !is_damaged(node, offset)));
+
+        for node in 0..3 {
+            if has_copies {
+                world.check_replica(node);
+            } else {
+                world.check_reads(node);
+            }
         }
     });
+}
+
+/// Overwrites these batches with zeros in the segment files of a log.
+fn erase(log: &Log, batches: &[Written]) {
+    for segment in log.segments().iter() {
+        let path = log
+            .path()
+            .join(format!("{:020}.log", segment.base_offset()));
+        let mut bytes = std::fs::read(&path).unwrap();
+        for batch in batches {
+            let size = batch.bytes.len();
+            if let Some(at) = bytes.windows(size).position(|window| window == batch.bytes) {
+                bytes[at..at + size].fill(0);
+            }
+        }
+        std::fs::write(path, bytes).unwrap();
+    }
 }
 
 #[test]
@@ -547,32 +618,18 @@ fn only_batches_without_a_copy_are_lost_and_only_with_consent() {
     for_all_seeds(&[], |seed| {
         let mut world = World::new(seed);
         (0..30).for_each(|_| world.append(None, false));
+
         // The replicas lose overlapping ranges, which have one batch in common.
         let lost = world.random.usize(3..27);
-        for (node, batches) in [lost - 2..=lost, lost..=lost + 2, lost - 1..=lost + 1]
-            .into_iter()
-            .enumerate()
-        {
-            for segment in world.log(node).segments().iter() {
-                let path = world
-                    .log(node)
-                    .path()
-                    .join(format!("{:020}.log", segment.base_offset()));
-                let mut bytes = std::fs::read(&path).unwrap();
-                for batch in &world.written[batches.clone()] {
-                    if let Some(at) = bytes
-                        .windows(batch.bytes.len())
-                        .position(|window| window == batch.bytes)
-                    {
-                        bytes[at..at + batch.bytes.len()].fill(0);
-                    }
-                }
-                std::fs::write(path, bytes).unwrap();
-            }
+        let ranges = [lost - 2..=lost, lost..=lost + 2, lost - 1..=lost + 1];
+        for (node, batches) in ranges.into_iter().enumerate() {
+            erase(&world.log(node), &world.written[batches]);
         }
+
         world.heal();
         let header = world.written.remove(lost).header;
         let offsets = header.base_offset..header.next_offset();
+
         for node in &world.nodes {
             let mut damage = node.partition(0).damage();
             damage.retain(|damage| damage.state == DamageState::Lost);
@@ -585,6 +642,7 @@ fn only_batches_without_a_copy_are_lost_and_only_with_consent() {
             );
             assert!(!node.partition(0).expects_repair());
         }
+
         let accepting = world.random.usize(..3);
         world.nodes[accepting].partition(0).accept_loss(offsets);
         world.heal();
@@ -597,17 +655,21 @@ fn replicas_that_have_missed_tombstones_do_not_restore_deleted_records() {
     for_all_seeds(&[], |seed| {
         let mut world = World::new(seed);
         (0..3).for_each(|_| world.append_some(20));
+
         world.in_sync = 1;
         for _ in 0..4 {
             world.append_some(12);
             world.end_transactions();
             world.compact(0);
         }
+
         let (before, _) = world.consume(0);
+        // Byte 16 is the magic of the first batch.
         let first = std::fs::File::options()
             .write(true)
             .open(world.log(0).path().join(format!("{:020}.log", 0)));
         first.unwrap().write_all_at(&[0xff], 16).unwrap();
+
         world.scrub(0);
         world.repair(0, 0.0);
         world.check_reads(0);

@@ -17,7 +17,8 @@ impl SimulatedCluster {
     pub fn crash_all(&mut self) {
         (1..=BROKERS).for_each(|id| self.kill(id));
         self.controller.activate(&self.image, self.now_ms);
-        self.pass(SILENCE_MS, None);
+        self.advance_time(SILENCE_MS, None);
+
         for _ in 0..2 * BROKERS {
             let id = self.any_broker();
             self.start(id);
@@ -31,6 +32,7 @@ impl SimulatedCluster {
         let has_copy = others
             .filter(|other| **other != id)
             .any(|other| self.has_all_committed(*other));
+
         if has_copy && self.below(2) == 0 {
             let at = self.random.next_u64();
             let is_damaged = self.broker(id).node.damage_log(0, at);
@@ -50,9 +52,10 @@ impl SimulatedCluster {
         else {
             return;
         };
+
         for Damage { offsets, state } in leader.damage() {
-            if state == DamageState::Lost && self.committed.range(offsets.start..).next().is_none()
-            {
+            let is_uncommitted = self.committed.range(offsets.start..).next().is_none();
+            if state == DamageState::Lost && is_uncommitted {
                 leader.accept_loss(offsets);
             }
         }
@@ -61,21 +64,19 @@ impl SimulatedCluster {
     fn has_all_committed(&self, id: i32) -> bool {
         let broker = &self.brokers[id as usize - 1];
         // A broker that has not applied all metadata may be about to delete its log.
-        let is_current = broker
-            .node
-            .image
-            .partition("t", 0)
-            .map(|state| &state.replicas)
-            == self.image.partition("t", 0).map(|state| &state.replicas);
+        let replicas = |image: &Image| image.partition("t", 0).map(|state| state.replicas.clone());
+        let is_current = replicas(&broker.node.image) == replicas(&self.image);
         let Some(partition) = broker.node.manager.by_name("t", 0).filter(|_| is_current) else {
             return false;
         };
+
         let log = partition.log();
         // An empty log without a leader epoch cannot prove that the offsets before its start were
         // committed and deleted.
         if log.log_start_offset() > 0 && log.latest_epoch().is_none() {
             return false;
         }
+
         let batches = batches(&log, log.log_start_offset(), ReadBound::LogEnd);
         let mut committed = self.committed.range(log.log_start_offset()..);
         committed.all(|(last_offset, crc)| {

@@ -26,6 +26,8 @@ use crate::test_node::{TOPIC_ID, TestNode, appended};
 use crate::{Acks, FetchPosition, Partition};
 
 const BROKERS: i32 = 4;
+/// Sender or recipient of a message that stands for the controller.
+const CONTROLLER: i32 = 0;
 /// Time without contact to the controller: between the session timeout and
 /// `replica.lag.time.max.ms`.
 const SILENCE_MS: i64 = 10_000;
@@ -37,11 +39,14 @@ pub(super) struct SimulatedCluster {
     /// Metadata log, and the image that results from it.
     records: Vec<Record>,
     image: Image,
+
     brokers: Vec<Broker>,
-    mail: Vec<InFlightMessage>,
+    in_flight: Vec<InFlightMessage>,
+
     produced: Vec<Produced>,
     /// Checksums of all batches that were ever visible below a high watermark, by last offset.
     committed: BTreeMap<i64, u32>,
+
     now_ms: i64,
     incarnations: u128,
     /// Whether any broker that restarts may lose the end of its log, instead of only those that
@@ -76,7 +81,8 @@ impl std::ops::AddAssign for Counts {
 /// A produced batch that is not acknowledged yet.
 struct Produced {
     /// Broker id and broker epoch. Only the process that received the batch can acknowledge it.
-    leader: (i32, i64),
+    leader_id: i32,
+    broker_epoch: i64,
     partition: Arc<Partition>,
     last_offset: i64,
     checksum: u32,
@@ -88,11 +94,11 @@ struct InFlightMessage {
     to: i32,
     /// Broker epoch of the requesting process. No other process receives the response.
     epoch: i64,
-    what: What,
+    body: Body,
 }
 
 #[derive(Clone)]
-enum What {
+enum Body {
     Fetch(FetchPosition),
     Fetched(FetchPosition, Result<Found, ErrorCode>),
     Change(AlterPartition),
@@ -104,6 +110,7 @@ impl SimulatedCluster {
         let mut random = Random::new(seed);
         let elr = i16::from(random.next_u64().is_multiple_of(2));
         let min_isr = 1 + random.next_u64() % 2;
+
         let on = |id| TestNode::of_cluster(id, 1, |path| Disk::new(path));
         let broker = |id| Broker {
             id,
@@ -124,12 +131,13 @@ impl SimulatedCluster {
             ],
             environment: &|_| None,
         };
+
         let mut world = Self {
             controller: Controller::new(Arc::new(BrokerConfig::load(&source).unwrap()), seed),
             records: Vec::new(),
             image: Image::empty(),
             brokers: (1..=BROKERS).map(broker).collect(),
-            mail: Vec::new(),
+            in_flight: Vec::new(),
             produced: Vec::new(),
             committed: BTreeMap::new(),
             now_ms: 0,
@@ -138,6 +146,7 @@ impl SimulatedCluster {
             counts: Counts::default(),
             random,
         };
+
         world.write(vec![
             level(METADATA_VERSION, 30),
             level(ELR_VERSION, elr),
@@ -170,6 +179,7 @@ impl SimulatedCluster {
         self.write(vec![topic.into(), partition.into()]);
     }
 
+    /// Draws a random number below `limit`.
     fn below(&mut self, limit: u64) -> u64 {
         self.random.next_u64() % limit
     }
@@ -182,6 +192,7 @@ impl SimulatedCluster {
         &mut self.brokers[id as usize - 1]
     }
 
+    /// Appends records to the metadata log, and counts the elections and ISR changes among them.
     fn write(&mut self, records: Vec<Record>) {
         let state = |image: &Image| image.partition("t", 0).map(|p| (p.leader, p.isr.len()));
         for record in records {
@@ -191,6 +202,7 @@ impl SimulatedCluster {
                 .apply(&record, offset, &mut Delta::default())
                 .unwrap();
             self.records.push(record);
+
             if let (Some((leader, isr)), Some((new_leader, new_isr))) = (before, state(&self.image))
             {
                 self.counts.leaders +=
@@ -205,23 +217,27 @@ impl SimulatedCluster {
     pub fn step(&mut self) {
         let id = self.any_broker();
         let few = 1 + self.below(4) as usize;
+
         match self.below(100) {
             0..25 => self.produce(id),
             25..45 => self.fetch(id),
             45..48 => self.brokers[id as usize - 1].repair(&self.brokers),
             48..80 => (0..few).for_each(|_| self.deliver_any()),
-            80..90 => self.hear(id, few),
-            90..92 => self.pass(7_000, None),
-            92..94 => self.pass(SILENCE_MS, Some(id)),
+            80..90 => self.apply_metadata(id, few),
+            90..92 => self.advance_time(7_000, None),
+            92..94 => self.advance_time(SILENCE_MS, Some(id)),
             94..95 => self.kill(id),
             95..97 => self.start(id),
             97..98 => self.delete_records(id),
             98..99 => self.reassign(id),
-            _ => std::mem::take(&mut self.mail)
-                .iter()
-                .for_each(|mail| self.lose(mail)),
+            _ => {
+                for message in std::mem::take(&mut self.in_flight) {
+                    self.lose(&message);
+                }
+            }
         }
-        self.ask_for_changes();
+
+        self.send_isr_changes();
     }
 
     fn produce(&mut self, id: i32) {
@@ -231,6 +247,7 @@ impl SimulatedCluster {
         let Some(partition) = broker.partition() else {
             return;
         };
+
         let mut builder = BatchBuilder::new(BatchOptions::default());
         for _ in 0..count {
             builder.append(1_000_000, Some(b"key"), Some(&value), &[]);
@@ -239,9 +256,11 @@ impl SimulatedCluster {
         let Ok(info) = partition.append_blocking(batch, AppendOrigin::Client, Acks::All, 0) else {
             return;
         };
+
         let batches = batches(&partition.log(), info.first_offset, ReadBound::LogEnd);
         let produced = Produced {
-            leader: (id, broker.epoch),
+            leader_id: id,
+            broker_epoch: broker.epoch,
             partition,
             last_offset: info.last_offset,
             checksum: batches[0].crc,
@@ -251,78 +270,83 @@ impl SimulatedCluster {
 
     fn fetch(&mut self, id: i32) {
         let broker = self.broker(id);
-        let (epoch, Some(partition)) = (broker.epoch, broker.partition()) else {
+        let epoch = broker.epoch;
+        let Some(partition) = broker.partition() else {
             return;
         };
+
         for leader in 1..=BROKERS {
             if let Some(position) = partition.fetch_position(leader) {
-                self.send(id, leader, epoch, What::Fetch(position));
+                self.send(id, leader, epoch, Body::Fetch(position));
             }
         }
     }
 
-    fn send(&mut self, from: i32, to: i32, epoch: i64, what: What) {
-        self.mail.push(InFlightMessage {
+    fn send(&mut self, from: i32, to: i32, epoch: i64, body: Body) {
+        self.in_flight.push(InFlightMessage {
             from,
             to,
             epoch,
-            what,
+            body,
         });
     }
 
     /// Delivers, drops or duplicates a random message.
     fn deliver_any(&mut self) {
-        if self.mail.is_empty() {
+        if self.in_flight.is_empty() {
             return;
         }
-        let at = self.below(self.mail.len() as u64) as usize;
-        let mail = self.mail.swap_remove(at);
+
+        let at = self.below(self.in_flight.len() as u64) as usize;
+        let message = self.in_flight.swap_remove(at);
         match self.below(20) {
-            0 => self.lose(&mail),
+            0 => self.lose(&message),
             1 => {
-                self.mail.push(mail.clone());
-                self.deliver(mail);
+                self.in_flight.push(message.clone());
+                self.deliver(message);
             }
-            _ => self.deliver(mail),
+            _ => self.deliver(message),
         }
     }
 
     /// Drops a message. For requests to the controller, the broker sees a closed connection and
     /// retries.
-    fn lose(&mut self, mail: &InFlightMessage) {
-        let (requester, change) = match &mail.what {
-            What::Change(change) => (mail.from, change),
-            What::Changed(change, _) => (mail.to, change),
+    fn lose(&mut self, message: &InFlightMessage) {
+        let (requester, change) = match &message.body {
+            Body::Change(change) => (message.from, change),
+            Body::Changed(change, _) => (message.to, change),
             _ => return,
         };
-        let change = change.clone();
-        let lost = What::Changed(change, Err(ErrorCode::NetworkException));
+
+        let lost = Body::Changed(change.clone(), Err(ErrorCode::NetworkException));
         self.deliver(InFlightMessage {
-            from: 0,
+            from: CONTROLLER,
             to: requester,
-            epoch: mail.epoch,
-            what: lost,
+            epoch: message.epoch,
+            body: lost,
         });
     }
 
-    fn deliver(&mut self, mail: InFlightMessage) {
+    fn deliver(&mut self, message: InFlightMessage) {
         let InFlightMessage {
             from,
             to,
             epoch,
-            what,
-        } = mail;
-        match what {
-            What::Fetch(position) => {
+            body,
+        } = message;
+        match body {
+            Body::Fetch(position) => {
                 let response = self.broker(to).respond(from, epoch, &position);
                 if let Some(response) = response {
-                    self.send(to, from, epoch, What::Fetched(position, response));
+                    self.send(to, from, epoch, Body::Fetched(position, response));
                 }
             }
-            What::Fetched(position, response) if self.broker(to).epoch == epoch => {
-                self.take_in(to, from, &position, response);
+
+            Body::Fetched(position, response) if self.broker(to).epoch == epoch => {
+                self.handle_fetched(to, from, &position, response);
             }
-            What::Change(change) => {
+
+            Body::Change(change) => {
                 let changes = std::slice::from_ref(&change);
                 let outcome = self
                     .controller
@@ -334,9 +358,10 @@ impl SimulatedCluster {
                     }
                     Err(problem) => Err(problem.code),
                 };
-                self.send(0, from, epoch, What::Changed(change, response));
+                self.send(CONTROLLER, from, epoch, Body::Changed(change, response));
             }
-            What::Changed(change, response) if self.broker(to).epoch == epoch => {
+
+            Body::Changed(change, response) if self.broker(to).epoch == epoch => {
                 let broker = self.broker(to);
                 if let Some(partition) = broker.partition()
                     && partition.handle_isr_response(&change, &response) == IsrChangeResult::Retry
@@ -344,11 +369,14 @@ impl SimulatedCluster {
                     broker.node.manager.cluster.isr_changes.submit(partition);
                 }
             }
-            What::Fetched(..) | What::Changed(..) => {}
+
+            // The process that sent the request has been replaced.
+            Body::Fetched(..) | Body::Changed(..) => {}
         }
     }
 
-    fn take_in(
+    /// Applies a leader's response on the follower `id`, as its replica fetcher would.
+    fn handle_fetched(
         &mut self,
         id: i32,
         leader: i32,
@@ -358,6 +386,7 @@ impl SimulatedCluster {
         let Some(partition) = self.broker(id).partition() else {
             return;
         };
+
         let truncations = partition.log().truncations();
         match found {
             Ok(Found::Data(data)) => {
@@ -367,9 +396,8 @@ impl SimulatedCluster {
                 partition.truncate_diverging(position, diverging).unwrap()
             }
             Err(ErrorCode::OffsetOutOfRange) => {
-                let leading = self.broker(leader).partition();
-                if let Some(leading) =
-                    leading.filter(|l| l.check_leader(position.leader_epoch).is_ok())
+                if let Some(leading) = self.broker(leader).partition()
+                    && leading.check_leader(position.leader_epoch).is_ok()
                 {
                     let log = leading.log();
                     partition
@@ -383,6 +411,7 @@ impl SimulatedCluster {
             }
             Err(_) => {}
         }
+
         let was_cut = partition.log().truncations() > truncations;
         self.counts.truncations += u32::from(was_cut);
         let end = partition.log().log_end_offset();
@@ -390,7 +419,8 @@ impl SimulatedCluster {
         broker.checked_to = broker.checked_to.min(end);
     }
 
-    fn ask_for_changes(&mut self) {
+    /// Sends the ISR changes that the leaders have proposed to the controller.
+    fn send_isr_changes(&mut self) {
         for id in 1..=BROKERS {
             let broker = self.broker(id);
             let epoch = broker.epoch;
@@ -399,13 +429,13 @@ impl SimulatedCluster {
                 .iter()
                 .filter_map(|partition| partition.isr_change())
             {
-                self.send(id, 0, epoch, What::Change(change));
+                self.send(id, CONTROLLER, epoch, Body::Change(change));
             }
         }
     }
 
     /// Applies the next metadata records on a broker.
-    fn hear(&mut self, id: i32, count: usize) {
+    fn apply_metadata(&mut self, id: i32, count: usize) {
         let broker = &mut self.brokers[id as usize - 1];
         let to = self.records.len().min(broker.applied_records + count);
         if broker.is_up && to > broker.applied_records {
@@ -416,7 +446,7 @@ impl SimulatedCluster {
 
     /// Advances the time. Running brokers except `silent` send heartbeats; the controller fences
     /// the others.
-    fn pass(&mut self, ms: i64, silent: Option<i32>) {
+    fn advance_time(&mut self, ms: i64, silent: Option<i32>) {
         for half in [ms / 2, ms - ms / 2] {
             self.now_ms += half;
             for id in 1..=BROKERS {
@@ -426,11 +456,13 @@ impl SimulatedCluster {
                 }
             }
         }
+
         while let Ok(outcome) = self.controller.fence_stale(&self.image, self.now_ms)
             && outcome.response.is_some()
         {
             self.write(outcome.records);
         }
+
         for broker in &self.brokers {
             if let Some(partition) = broker.partition() {
                 partition.check_isr();
@@ -460,10 +492,12 @@ impl SimulatedCluster {
         self.broker(id).is_up = false;
     }
 
+    /// Registers and restarts a stopped broker, whose log may be damaged first.
     fn start(&mut self, id: i32) {
         if self.broker(id).is_up {
             return;
         }
+
         self.incarnations += 1;
         let features = SUPPORTED.iter().map(|feature| FeatureRange {
             name: feature.name.into(),
@@ -478,6 +512,7 @@ impl SimulatedCluster {
             previous_broker_epoch: -1,
             ..RegisterBroker::default()
         };
+
         // The controller rejects the registration while it considers the previous process alive.
         let registered = self
             .controller
@@ -485,6 +520,7 @@ impl SimulatedCluster {
         let Ok(registered) = registered else { return };
         self.write(registered.records);
         self.counts.restarts += u32::from(self.broker(id).epoch >= 0);
+
         let image = self.image.clone();
         let applied_records = self.records.len();
         if self.has_crashes {
@@ -498,10 +534,13 @@ impl SimulatedCluster {
             let is_damaged = self.broker(id).node.damage_log(kind, at);
             self.counts.damaged += u32::from(is_damaged);
         }
+
         let broker = self.broker(id);
         broker.node.restart(image);
-        (broker.epoch, broker.is_up) = (registered.response, true);
-        (broker.applied_records, broker.checked_to) = (applied_records, 0);
+        broker.epoch = registered.response;
+        broker.is_up = true;
+        broker.applied_records = applied_records;
+        broker.checked_to = 0;
         self.heartbeat(id);
     }
 
@@ -533,8 +572,8 @@ impl SimulatedCluster {
         let counts = &mut self.counts;
         let mut acknowledged = Vec::new();
         self.produced.retain(|produced| {
-            let leader = &brokers[produced.leader.0 as usize - 1];
-            if !leader.is_up || leader.epoch != produced.leader.1 {
+            let leader = &brokers[produced.leader_id as usize - 1];
+            if !leader.is_up || leader.epoch != produced.broker_epoch {
                 return false;
             }
             let is_committed = produced
@@ -546,6 +585,7 @@ impl SimulatedCluster {
             is_committed == Ok(false)
         });
         counts.acknowledged += acknowledged.len() as u32;
+
         for (last_offset, checksum) in acknowledged {
             let known = *self.committed.entry(last_offset).or_insert(checksum);
             assert_eq!(
@@ -553,6 +593,7 @@ impl SimulatedCluster {
                 "acknowledged, but something else is committed"
             );
         }
+
         self.check_committed();
     }
 
@@ -562,24 +603,27 @@ impl SimulatedCluster {
             for id in 1..=BROKERS {
                 self.start(id);
             }
-            self.pass(2_000, None);
+            self.advance_time(2_000, None);
             self.accept_loss_of_uncommitted_records();
+
             for _ in 0..4 {
                 for id in 1..=BROKERS {
-                    self.hear(id, usize::MAX / 2);
+                    self.apply_metadata(id, usize::MAX / 2);
                     self.fetch(id);
                     self.brokers[id as usize - 1].repair(&self.brokers);
                 }
-                self.ask_for_changes();
-                while let Some(mail) = self.mail.pop() {
-                    self.deliver(mail);
+                self.send_isr_changes();
+                while let Some(message) = self.in_flight.pop() {
+                    self.deliver(message);
                 }
             }
+
             self.check();
             if self.is_settled() {
                 return;
             }
         }
+
         panic!(
             "the cluster does not settle: {:?}",
             self.image.partition("t", 0)
@@ -594,6 +638,7 @@ impl SimulatedCluster {
         else {
             return false;
         };
+
         let logs: Vec<_> = self.logs();
         let end = logs.first().map_or(0, |log| log.log_end_offset());
         state.isr.len() == state.replicas.len()
