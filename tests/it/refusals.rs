@@ -131,7 +131,6 @@ fn batches_are_refused_for_kafkas_reasons() {
     // (topic, records, expected error code, expected indexes of the invalid records). The attribute
     // bits are 0x07 for the codec, 0x08 for LogAppendTime, 0x10 for transactional and 0x20 for
     // control.
-    #[rustfmt::skip]
     let cases: Vec<(&str, Bytes, i16, Vec<i32>)> = vec![
         ("plain", good.clone(), 0, vec![]),
         ("nowhere", good.clone(), 3, vec![]),
@@ -143,18 +142,48 @@ fn batches_are_refused_for_kafkas_reasons() {
         ("plain", changed(&good, |h| h.base_offset = 5), 87, vec![]),
         ("plain", changed(&good, |h| h.record_count = 0), 87, vec![]),
         ("plain", changed(&good, |h| h.record_count = 3), 87, vec![]),
-        ("plain", changed(&good, |h| (h.record_count, h.last_offset_delta) = (3, 2)), 87, vec![]),
-        ("plain", changed(&good, |h| (h.record_count, h.last_offset_delta) = (1, 0)), 87, vec![]),
-        ("plain", changed(&good, |h| h.attributes |= 0x20), 87, vec![]),
+        (
+            "plain",
+            changed(&good, |h| (h.record_count, h.last_offset_delta) = (3, 2)),
+            87,
+            vec![],
+        ),
+        (
+            "plain",
+            changed(&good, |h| (h.record_count, h.last_offset_delta) = (1, 0)),
+            87,
+            vec![],
+        ),
+        (
+            "plain",
+            changed(&good, |h| h.attributes |= 0x20),
+            87,
+            vec![],
+        ),
         ("plain", changed(&good, |h| h.producer_id = 4), 87, vec![]),
-        ("plain", changed(&good, |h| h.attributes |= 0x10), 53, vec![]),
+        (
+            "plain",
+            changed(&good, |h| h.attributes |= 0x10),
+            53,
+            vec![],
+        ),
         ("plain", changed(&good, |h| h.attributes |= 5), 76, vec![]),
         ("plain", changed(&good, |h| h.attributes |= 1), 87, vec![]),
-        ("plain", batch(Codec::Lz4, &[0, 3 * hour, 0, 9 * hour], None), 32, vec![1, 3]),
+        (
+            "plain",
+            batch(Codec::Lz4, &[0, 3 * hour, 0, 9 * hour], None),
+            32,
+            vec![1, 3],
+        ),
         ("compact", good.clone(), 87, vec![0, 1]),
         ("compact", batch(Codec::Zstd, &[0], Some(b"k")), 0, vec![]),
         ("stamped", good.clone(), 0, vec![]),
-        ("stamped", changed(&good, |h| h.attributes |= 8), 32, vec![0, 1]),
+        (
+            "stamped",
+            changed(&good, |h| h.attributes |= 8),
+            32,
+            vec![0, 1],
+        ),
         ("narrow", batch(Codec::None, &[0; 20], None), 10, vec![]),
         ("narrow", batch(Codec::None, &[5000], None), 32, vec![0]),
     ];
