@@ -18,8 +18,9 @@ use crate::metadata::REQUEST_TIMEOUT;
 use crate::segments::Lineage;
 
 impl Tier {
-    /// Resolves the offset gaps of the local log, and returns the last offsets before it that no
-    /// remote segment has. The metadata must be current.
+    /// Resolves the offset gaps of the local log. Then looks at the offsets between the log start
+    /// offset and the local start offset, and returns the last range that no remote segment has.
+    /// The caller must have caught up with the metadata topic.
     pub(crate) async fn compare_with_remote(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -43,9 +44,12 @@ impl Tier {
         .await?
     }
 
-    /// Fails, and keeps this replica out of the ISR, if in-sync replicas have some of the `missing`
-    /// offsets on their disks. They have a lower local start offset, so two replicas never leave in
-    /// favor of each other.
+    /// Fails, and keeps this replica out of the ISR, if other in-sync replicas still have some of
+    /// the `missing` offsets on their disks. One of them can then copy these records as the leader.
+    /// Also fails if a replica that may have them does not respond.
+    ///
+    /// A replica counts as a holder only if its local start offset is lower than this replica's.
+    /// Two replicas can therefore never both leave the ISR because of each other.
     pub(crate) async fn compare_with_replicas(
         &self,
         partition: &Partition,

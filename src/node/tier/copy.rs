@@ -72,9 +72,11 @@ struct Source {
     has_offset_gaps: bool,
 }
 
-/// An upload that has failed. The next one uses its id, so that an outage does not fill the
-/// metadata topic. A request of the first upload can still arrive later, so both must write
-/// interchangeable objects: with the same contents and the same data key.
+/// The identity and the contents of an upload, which are kept after a failure.
+///
+/// The retry reuses the segment id. Otherwise, each retry during an outage would add a CopyStarted
+/// record to the metadata topic. A delayed request of the failed upload can then overwrite an
+/// object of the retry, so both must write the same contents with the same data key.
 pub struct Attempt {
     record: SegmentRecord,
     key: Option<WrappedKey>,
@@ -242,8 +244,9 @@ impl Tier {
         }
     }
 
-    /// Returns `None` also if the metadata exceeds the limit. Apache Kafka stops copying in that
-    /// case.
+    /// Returns the custom metadata for the CopyFinished record, or `None` if no fields are
+    /// configured. Metadata that exceeds the size limit is omitted, whereas Apache Kafka stops
+    /// copying.
     fn custom_metadata(&self, name: &ObjectName, stored_bytes: u64) -> Option<Bytes> {
         let bytes_max = self
             .replicas
@@ -361,8 +364,9 @@ impl Tier {
             })
             .await??;
 
-            // The object does not exist before its last piece is written. The next attempt reports
-            // the damage to the repair.
+            // The file may have been damaged since it was verified. The object does not exist
+            // before its last piece is written, so failing here keeps the damage out of the store.
+            // The next attempt verifies the file again, and reports the damage to the repair.
             let is_last = position + len == file_bytes;
             if is_last && digest.finalize() != source.checksum {
                 return Err(TierError::local(
@@ -397,8 +401,8 @@ impl Tier {
         quota.min(self.store.settings.upload_bytes_per_second)
     }
 
-    /// Restarts the reported wait of the copy, unless other segments are due. Those wait even while
-    /// this one makes progress.
+    /// Restarts the wait that the status reports for the copy. If further segments are due, the
+    /// wait continues, because they are delayed even while this upload makes progress.
     fn record_copy_progress(&self, partition: &Partition) {
         let is_only_due_segment = partition
             .remote_stats()

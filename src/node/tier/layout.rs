@@ -53,8 +53,8 @@ struct ExtentBounds {
     position: u32,
     /// The last offset of the first batch.
     indexed_offset: u32,
-    /// 0 until the extent was downloaded. With it, a reader does not need the previous extent to
-    /// find the next batch.
+    /// The offset after the last batch, or 0 until the extent is first downloaded. A reader that
+    /// continues at this offset can then skip the extent without downloading it again.
     end_offset: AtomicU32,
 }
 

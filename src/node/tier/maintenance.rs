@@ -71,68 +71,90 @@ impl Tier {
         progress: &mut Progress,
     ) -> Result<()> {
         let id = partition.id();
-        let caught_up = self.metadata.catch_up_for(id).await;
-
-        if caught_up.is_ok() {
-            if partition.is_leader() {
-                self.continue_after_restore(partition).await?;
-            }
-
-            // An incomplete leader copies nothing. A replica of Apache Kafka would take later
-            // copies as a proof of the earlier ones.
-            let missing = self.compare_with_remote(partition).await?;
-            self.compare_with_replicas(partition, missing).await?;
+        if let Err(error) = self.metadata.catch_up_for(id).await {
+            // Nothing can be copied, but the metrics and the status must still show the growing
+            // lag.
+            let (_, wait) = self.next_copy(partition, progress).await?;
+            let failure = Err(error);
+            self.end_copy_wait(id, wait, &failure);
+            return failure;
         }
 
-        let mut deletion = Ok(true);
-        loop {
-            // The lag is also reported while the metadata is not available.
-            let tier = self.clone();
-            let replica = partition.clone();
-            let next = spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
-            self.track_transaction(partition, next.as_ref(), progress);
+        if partition.is_leader() {
+            self.continue_after_restore(partition).await?;
+        }
 
-            let next = next.filter(|next| next.is_stable);
-            let wait = next
-                .as_ref()
-                .map(|_| self.waits.begin(partition, WaitKind::Copy));
-            let has_more = match &caught_up {
-                Ok(()) => {
-                    self.delete_and_copy(partition, next, progress, &mut deletion)
-                        .await
-                }
-                Err(error) => Err(error.clone()),
-            };
-            match wait {
-                Some(wait) => wait.end(&has_more),
-                None => self.waits.record_progress(id, WaitKind::Copy),
-            }
+        // A leader that lacks records which other replicas still have fails here, before it copies
+        // anything. If it copied later segments, a replica that runs Apache Kafka would assume that
+        // the earlier ones are copied too.
+        let missing = self.compare_with_remote(partition).await?;
+        self.compare_with_replicas(partition, missing).await?;
 
-            if !has_more? {
-                break;
-            }
+        let mut deletion_error = None;
+        let mut has_more = true;
+        while has_more {
+            let (next, wait) = self.next_copy(partition, progress).await?;
+            let step = self
+                .delete_and_copy(partition, next, progress, &mut deletion_error)
+                .await;
+            self.end_copy_wait(id, wait, &step);
+            has_more = step?;
         }
 
         if !partition.is_leader() {
             return Ok(());
         }
 
-        // A failed deletion is reported only now, after the copies.
-        deletion?;
+        // A failed deletion is reported only now, so that it does not stop the copies.
+        if let Some(error) = deletion_error {
+            return Err(error);
+        }
 
         let tier = self.clone();
         let partition = partition.clone();
         spawn_blocking(move || tier.check_complete(&partition)).await?
     }
 
-    /// Deletes some segments, and copies `next`. Returns whether there may be more work. `deletion`
-    /// is the result of the last deletion.
+    /// Updates the tiered end and the metrics. If a segment can be copied now, returns it together
+    /// with the wait under which the status reports the copy.
+    async fn next_copy(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        progress: &mut Progress,
+    ) -> Result<(Option<DueSegment>, Option<Wait>)> {
+        let tier = self.clone();
+        let replica = partition.clone();
+        let next = spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
+        self.track_transaction(partition, next.as_ref(), progress);
+
+        match next {
+            Some(next) if next.is_stable => {
+                let wait = self.waits.begin(partition, WaitKind::Copy);
+                Ok((Some(next), Some(wait)))
+            }
+            _ => Ok((None, None)),
+        }
+    }
+
+    /// Ends the wait that `next_copy` has returned. If there is none, no copy is due, so the
+    /// failure of an earlier copy is no longer reported.
+    fn end_copy_wait<T>(&self, id: TopicIdPartition, wait: Option<Wait>, result: &Result<T>) {
+        match wait {
+            Some(wait) => wait.end(result),
+            None => self.waits.record_progress(id, WaitKind::Copy),
+        }
+    }
+
+    /// Deletes some segments, and copies `next`. Returns whether there may be more work.
+    ///
+    /// A failed deletion does not fail the call. It sets `deletion_error`, and later calls then
+    /// only copy.
     async fn delete_and_copy(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         next: Option<DueSegment>,
         progress: &mut Progress,
-        deletion: &mut Result<bool>,
+        deletion_error: &mut Option<TierError>,
     ) -> Result<bool> {
         if !partition.is_leader() {
             return Ok(false);
@@ -145,14 +167,18 @@ impl Tier {
         }
 
         // A store that denies deletions must not stop the copies.
-        if deletion.is_ok() {
-            *deletion = self.expire(partition).await;
+        let mut has_deleted = false;
+        if deletion_error.is_none() {
+            match self.expire(partition).await {
+                Ok(deleted) => has_deleted = deleted,
+                Err(error) => *deletion_error = Some(error),
+            }
         }
 
         // Retention may just have deleted the records of the next segment.
         let next = next.filter(|next| next.offsets.end > partition.log().log_start_offset());
         let Some(next) = next else {
-            return Ok(*deletion == Ok(true));
+            return Ok(has_deleted);
         };
 
         let base_offset = next.offsets.start;
@@ -175,7 +201,8 @@ impl Tier {
         progress: &mut Progress,
     ) {
         let log = partition.log();
-        // Without an open transaction, the last stable offset is at least this high watermark.
+        // The high watermark is read first. Without an open transaction, the last stable offset
+        // that is read afterwards cannot be below it.
         let high_watermark = log.high_watermark();
         let first_offset = log.last_stable_offset();
 
@@ -360,7 +387,9 @@ impl Tier {
         let lineage = Lineage::of(&log);
         let oldest_timestamp_ms = self.oldest_timestamp_ms(&log.config());
 
-        // The log start offset may never pass the records that an unclean election has discarded.
+        // A segment normally becomes obsolete when the log start offset passes it. That may never
+        // happen to a segment that an unclean election has discarded, because the new log can end
+        // below it. Such a segment is deleted by its age instead.
         let is_discarded_and_old = |segment: &RemoteSegment| {
             segment.max_timestamp_ms < oldest_timestamp_ms
                 && lineage.common_end(segment) <= log_start.max(segment.offsets.start)
@@ -371,8 +400,9 @@ impl Tier {
                 segment.offsets.end <= log_start || is_discarded_and_old(segment)
             });
 
-            // The segments of later epochs are kept. This broker may not know that it has lost the
-            // leadership to a replica with a shorter log.
+            // A segment with a later leader epoch is kept. It shows that another replica has become
+            // the leader without this broker knowing. That replica's log may be shorter, and may
+            // need the segment.
             expired
                 .chain(segments.redundant_copies(log_start, &lineage))
                 .filter(|segment| !segment.is_after_epoch(leader_epoch))

@@ -1,9 +1,17 @@
-//! Reads and writes `__remote_log_metadata`.
+//! Reads and writes `__remote_log_metadata`, the topic that lists the remote segments.
 //!
-//! The state of a metadata partition is the replay of its committed records. It advances only in
-//! [`RemoteMetadata::catch_up`], so a broker without tiered partitions reads nothing. Partitions
-//! that this broker leads are accessed directly. For the others, it is a client on the inter-broker
-//! listener.
+//! Two kinds of partitions appear in this file:
+//!
+//! - A *data partition* is a partition of a tiered topic. Its `TopicIdPartition` is named `id`.
+//! - A *metadata partition* is a partition of `__remote_log_metadata`. Its number is named `index`.
+//!   All records about one data partition go to the same metadata partition.
+//!
+//! The broker keeps a `View` of each metadata partition, which it builds by replaying the committed
+//! records. No consumer runs in the background. A view advances only in a *catch-up*
+//! ([`RemoteMetadata::catch_up`]), so a broker without tiered topics reads nothing.
+//!
+//! If this broker leads a metadata partition, it accesses the local replica directly. Otherwise, it
+//! is a client of the leader on the inter-broker listener.
 
 use std::collections::HashMap;
 use std::os::unix::fs::FileExt as _;
@@ -42,11 +50,10 @@ const FETCH_BYTES: i32 = 1 << 20;
 /// The replica id in the requests of a consumer.
 const CONSUMER: i32 = -1;
 
-/// The remote segments of all partitions whose records are in one metadata partition.
+/// The remote segments of each data partition whose records are in one metadata partition.
 type Segments = RwLock<HashMap<TopicIdPartition, PartitionSegments>>;
 
-/// This broker's view of `__remote_log_metadata`. An `index` is the number of one of its
-/// partitions.
+/// This broker's access to `__remote_log_metadata`.
 pub struct RemoteMetadata {
     settings: MetadataTopicSettings,
     replicas: Arc<ReplicaManager>,
@@ -55,26 +62,36 @@ pub struct RemoteMetadata {
     readers: Option<BrokerPeers>,
     writers: Option<BrokerPeers>,
     clock: Arc<dyn Clock>,
-    partitions: Vec<MetadataPartition>,
+    /// One view for each metadata partition, by index.
+    views: Vec<View>,
 }
 
+/// The state that this broker has replayed from one metadata partition.
 #[derive(Default)]
-struct MetadataPartition {
+struct View {
     segments: Arc<Segments>,
-    /// Whether a catch-up has succeeded.
+    /// Whether any catch-up has succeeded since the broker started.
     is_loaded: AtomicBool,
-    /// Held during a catch-up.
+    /// Locked for the whole of a catch-up, so that only one runs at a time.
     position: Arc<tokio::sync::Mutex<Position>>,
 }
 
 /// How far a metadata partition has been replayed.
 #[derive(Default)]
 struct Position {
+    /// The id of the metadata topic to which `offset` refers.
     topic_id: Uuid,
     /// The offset of the next record to apply.
     offset: i64,
     /// Start time of the last catch-up, and its result.
     last_catch_up: Option<(Instant, Result<()>)>,
+}
+
+/// The outcome of a replay. The lock also comes back after a failure, so that the catch-up can
+/// store the result for the calls that wait for the lock.
+struct Replayed {
+    position: OwnedMutexGuard<Position>,
+    result: Result<()>,
 }
 
 /// The leader of a metadata partition.
@@ -147,15 +164,13 @@ impl RemoteMetadata {
             readers: peers.clone().map(BrokerPeers::new),
             writers: peers.map(BrokerPeers::new),
             clock,
-            partitions: (0..settings.partitions)
-                .map(|_| MetadataPartition::default())
-                .collect(),
+            views: (0..settings.partitions).map(|_| View::default()).collect(),
         }
     }
 
-    /// Returns the metadata partition of a partition.
+    /// Returns the index of the metadata partition that has the records of the data partition `id`.
     pub fn index_of(&self, id: TopicIdPartition) -> i32 {
-        metadata_partition(id, self.partitions.len())
+        metadata_partition(id, self.views.len())
     }
 
     pub fn indexes(&self) -> std::ops::Range<i32> {
@@ -168,15 +183,15 @@ impl RemoteMetadata {
             .filter(|index| self.local_leader(*index).is_some())
     }
 
-    /// Calls `read` with the known segments of a partition. It must not take long, because it
-    /// blocks the replay.
+    /// Calls `read` with the known segments of a data partition. The closure must not take long,
+    /// because it blocks the replay.
     pub fn with_segments<T>(
         &self,
         id: TopicIdPartition,
         read: impl FnOnce(&PartitionSegments) -> T,
     ) -> T {
-        let partition = self.partition(self.index_of(id));
-        let guard = partition.map(|partition| partition.segments.read());
+        let view = self.view(self.index_of(id));
+        let guard = view.map(|view| view.segments.read());
 
         match guard.as_ref().and_then(|by_id| by_id.get(&id)) {
             Some(segments) => read(segments),
@@ -192,19 +207,20 @@ impl RemoteMetadata {
         self.with_segments(id, |segments| segments.state(segment))
     }
 
-    /// Returns the partitions that have records in a metadata partition.
+    /// Returns the data partitions that have records in a metadata partition.
     pub fn partitions_in(&self, index: i32) -> Vec<TopicIdPartition> {
-        match self.partition(index) {
-            Some(partition) => partition.segments.read().keys().copied().collect(),
+        match self.view(index) {
+            Some(view) => view.segments.read().keys().copied().collect(),
             None => Vec::new(),
         }
     }
 
-    fn partition(&self, index: i32) -> Option<&MetadataPartition> {
-        self.partitions.get(index as usize)
+    fn view(&self, index: i32) -> Option<&View> {
+        self.views.get(index as usize)
     }
 
-    /// Calls [`Self::catch_up`] for the metadata partition that has the records of a partition.
+    /// Calls [`Self::catch_up`] for the metadata partition that has the records of the data
+    /// partition `id`.
     pub async fn catch_up_for(&self, id: TopicIdPartition) -> Result<()> {
         self.catch_up(self.index_of(id)).await
     }
@@ -213,84 +229,129 @@ impl RemoteMetadata {
     /// calls share their requests. After a failure, some of the records may be applied.
     pub async fn catch_up(&self, index: i32) -> Result<()> {
         let called_at = Instant::now();
-        let partition = self
-            .partition(index)
+        let view = self
+            .view(index)
             .ok_or(TierError::metadata("unknown partition"))?;
-        let mut position = partition.position.clone().lock_owned().await;
+        let position = view.position.clone().lock_owned().await;
 
-        // A catch-up that started while this call waited for the lock has done its work.
+        // Another catch-up may have run while this call waited for the lock. If it started after
+        // this call, it has covered every record that this call needs, so its result is reused.
         if let Some((started_at, result)) = &position.last_catch_up
             && *started_at > called_at
         {
             return result.clone();
         }
 
-        // The available records are applied even if the committed end is unknown.
         let started_at = Instant::now();
-        let committed_end = self.committed_end(index).await;
-        let replayed = loop {
-            let (batches, high_watermark) =
-                match self.next_batches(index, partition, &mut position).await {
-                    Ok(Some(fetched)) => fetched,
-                    Ok(None) => break Ok(()),
-                    Err(error) => break Err(error),
-                };
+        let Replayed {
+            mut position,
+            result,
+        } = self.replay_committed(index, view, position).await?;
 
-            let before = position.offset;
-            position = partition.apply(batches, position).await?;
-
-            if position.offset >= high_watermark {
-                break Ok(());
-            }
-            if position.offset == before {
-                let why = format!("partition {index} is damaged at offset {before}");
-                break Err(TierError::Metadata(why));
-            }
-        };
-
-        let result = match replayed.and(committed_end) {
-            Ok(end) if position.offset >= end => Ok(()),
-            Ok(_) => Err(TierError::metadata(ErrorCode::OffsetNotAvailable)),
-            Err(error) => Err(error),
-        };
         position.last_catch_up = Some((started_at, result.clone()));
-        partition
-            .is_loaded
-            .fetch_or(result.is_ok(), Ordering::AcqRel);
+        if result.is_ok() {
+            view.is_loaded.store(true, Ordering::Release);
+        }
 
         result
     }
 
-    /// Returns whether this broker knows all remote segments for which it has deleted local ones of
-    /// the partition.
-    pub fn is_loaded(&self, id: TopicIdPartition) -> bool {
-        let partition = self.partition(self.index_of(id));
-        partition.is_some_and(|partition| partition.is_loaded.load(Ordering::Acquire))
+    /// Replays a metadata partition, and checks that the view has reached the committed end. The
+    /// outer error means that the blocking task has failed, and has dropped the lock.
+    async fn replay_committed(
+        &self,
+        index: i32,
+        view: &View,
+        position: OwnedMutexGuard<Position>,
+    ) -> Result<Replayed> {
+        let committed_end = match self.committed_end(index).await {
+            Ok(offset) => offset,
+            Err(error) => {
+                // The catch-up fails, because it cannot prove that the view is complete. It still
+                // applies the available records, which may list the segment that a reader needs.
+                let mut replayed = self.replay_available(index, view, position).await?;
+                replayed.result = replayed.result.and(Err(error));
+                return Ok(replayed);
+            }
+        };
+
+        let mut replayed = self.replay_available(index, view, position).await?;
+        if replayed.result.is_ok() && replayed.position.offset < committed_end {
+            replayed.result = Err(TierError::metadata(ErrorCode::OffsetNotAvailable));
+        }
+
+        Ok(replayed)
     }
 
-    /// Returns the high watermark. Unlike a fetch, fails while that of a new leader may be below
-    /// that of the previous one.
+    /// Fetches and applies records until the view reaches the high watermark of a fetch response.
+    async fn replay_available(
+        &self,
+        index: i32,
+        view: &View,
+        mut position: OwnedMutexGuard<Position>,
+    ) -> Result<Replayed> {
+        let result = loop {
+            let (batches, high_watermark) =
+                match self.next_batches(index, view, &mut position).await {
+                    Ok(fetched) => fetched,
+                    Err(error) => break Err(error),
+                };
+
+            let fetch_offset = position.offset;
+            if fetch_offset < high_watermark {
+                position = view.apply(batches, position).await?;
+            }
+
+            if position.offset >= high_watermark {
+                break Ok(());
+            }
+            // The leader has further records, but the response does not start with an intact batch.
+            if position.offset == fetch_offset {
+                let why = format!("partition {index} is damaged at offset {fetch_offset}");
+                break Err(TierError::Metadata(why));
+            }
+        };
+
+        Ok(Replayed { position, result })
+    }
+
+    /// Returns whether a catch-up has succeeded for the data partition `id` since the broker
+    /// started.
+    ///
+    /// Before that, the view may lack remote segments whose local files this broker deleted in an
+    /// earlier run. An offset without a remote segment is then no proof that its records are lost.
+    pub fn is_loaded(&self, id: TopicIdPartition) -> bool {
+        let view = self.view(self.index_of(id));
+        view.is_some_and(|view| view.is_loaded.load(Ordering::Acquire))
+    }
+
+    /// Returns an offset below which all committed records of a metadata partition lie.
+    ///
+    /// The high watermark in a fetch response is not enough. A newly elected leader can have a
+    /// lower high watermark than its predecessor until its followers have fetched, so a replay up
+    /// to it could miss committed records. Like ListOffsets, this function fails during that time.
     async fn committed_end(&self, index: i32) -> Result<i64> {
         self.find_or_create_topic().await?;
 
         match self.leader(index, &self.readers)? {
-            Leader::Local(partition) => {
-                partition
+            Leader::Local(replica) => {
+                replica
                     .check_offsets_available()
                     .map_err(TierError::metadata)?;
-                Ok(partition.log().high_watermark())
+                Ok(replica.log().high_watermark())
             }
             Leader::Remote(peer) => list_offset(&peer, index, OffsetSpec::Latest).await,
         }
     }
 
-    /// Returns the batches from `position` on and the high watermark, or `None` if there are none.
+    /// Returns the batches from `position` on, and the leader's high watermark. Clears the view and
+    /// resets `position` if the leader's log no longer has that position.
     async fn next_batches(
         &self,
         index: i32,
-        partition: &MetadataPartition,
+        view: &View,
         position: &mut Position,
-    ) -> Result<Option<(Bytes, i64)>> {
+    ) -> Result<(Bytes, i64)> {
         // The state belongs to one topic id. It is discarded if the topic was created again.
         let topic_id = self.find_or_create_topic().await?;
         if position.topic_id != topic_id {
@@ -298,14 +359,14 @@ impl RemoteMetadata {
                 topic_id,
                 ..Position::default()
             };
-            partition.segments.write().clear();
+            view.segments.write().clear();
         }
 
-        let id = TopicIdPartition {
+        let source = TopicIdPartition {
             topic_id,
             partition: index,
         };
-        let mut fetched = self.fetch(id, position.offset).await?;
+        let mut fetched = self.fetch(source, position.offset).await?;
         if let Fetched::OutOfRange { log_start_offset } = fetched {
             tracing::warn!(
                 partition = index,
@@ -314,38 +375,38 @@ impl RemoteMetadata {
                 "records of {TOPIC} were deleted; loading the remaining ones"
             );
             position.offset = log_start_offset;
-            partition.segments.write().clear();
-            fetched = self.fetch(id, position.offset).await?;
+            view.segments.write().clear();
+            fetched = self.fetch(source, position.offset).await?;
         }
 
         match fetched {
             Fetched::Records {
                 batches,
                 high_watermark,
-            } => Ok((position.offset < high_watermark).then_some((batches, high_watermark))),
+            } => Ok((batches, high_watermark)),
             Fetched::OutOfRange { .. } => Err(TierError::metadata(ErrorCode::OffsetOutOfRange)),
         }
     }
 
-    async fn fetch(&self, id: TopicIdPartition, offset: i64) -> Result<Fetched> {
-        match self.leader(id.partition, &self.readers)? {
-            Leader::Local(partition) => {
-                spawn_blocking(move || read_local(&partition, offset)).await?
-            }
-            Leader::Remote(peer) => self.fetch_from_peer(&peer, id, offset).await,
+    /// Reads committed batches from the metadata partition `source`.
+    async fn fetch(&self, source: TopicIdPartition, offset: i64) -> Result<Fetched> {
+        match self.leader(source.partition, &self.readers)? {
+            Leader::Local(replica) => spawn_blocking(move || read_local(&replica, offset)).await?,
+            Leader::Remote(peer) => self.fetch_from_peer(&peer, source, offset).await,
         }
     }
 
     async fn fetch_from_peer(
         &self,
         peer: &Peer,
-        id: TopicIdPartition,
+        source: TopicIdPartition,
         offset: i64,
     ) -> Result<Fetched> {
         let metadata_version = self.replicas.image().features.metadata_version();
 
+        // A consumer has no log start offset and no replica epoch. The protocol uses -1 for both.
         let from = PartitionToFetch {
-            partition: id,
+            partition: source,
             current_leader_epoch: NO_EPOCH,
             offset,
             last_fetched_epoch: NO_EPOCH,
@@ -371,25 +432,26 @@ impl RemoteMetadata {
             .map_err(TierError::metadata)?;
 
         // A response without the partition is throttled or has an error.
-        let Some(partition) = response.partitions.into_iter().next() else {
+        let Some(data) = response.partitions.into_iter().next() else {
             let why = format!("empty response with error code {}", response.error);
             return Err(TierError::Metadata(why));
         };
 
-        if partition.error == ErrorCode::OffsetOutOfRange {
-            let log_start_offset = list_offset(peer, id.partition, OffsetSpec::Earliest).await?;
+        if data.error == ErrorCode::OffsetOutOfRange {
+            let log_start_offset =
+                list_offset(peer, source.partition, OffsetSpec::Earliest).await?;
             return Ok(Fetched::OutOfRange { log_start_offset });
         }
-        partition.error.into_result().map_err(TierError::metadata)?;
+        data.error.into_result().map_err(TierError::metadata)?;
 
         Ok(Fetched::Records {
-            batches: partition.records,
-            high_watermark: partition.high_watermark,
+            batches: data.records,
+            high_watermark: data.high_watermark,
         })
     }
 
-    /// Commits records about a partition, and applies them. After a failure, they may still be
-    /// committed.
+    /// Commits records about the data partition `id`, and applies them. After a failure, they may
+    /// still be committed.
     pub async fn write(&self, id: TopicIdPartition, records: &[MetadataRecord]) -> Result<()> {
         let index = self.index_of(id);
         let now_ms = self.clock.now_ms();
@@ -401,9 +463,9 @@ impl RemoteMetadata {
         }
 
         match self.leader(index, &self.writers)? {
-            Leader::Local(partition) => {
+            Leader::Local(replica) => {
                 let batch = ValidBatch::trusted(&builder.build()).map_err(TierError::local)?;
-                write_local(&partition, batch, now_ms).await?;
+                write_local(&replica, batch, now_ms).await?;
             }
             Leader::Remote(peer) => {
                 let name = TopicPartition::new(TOPIC, index);
@@ -444,18 +506,19 @@ impl RemoteMetadata {
     fn local_leader(&self, index: i32) -> Option<Arc<Partition>> {
         self.replicas
             .by_name(TOPIC, index)
-            .filter(|partition| partition.is_leader())
+            .filter(|replica| replica.is_leader())
     }
 
     fn leader(&self, index: i32, peers: &Option<BrokerPeers>) -> Result<Leader> {
-        if let Some(partition) = self.local_leader(index) {
-            return Ok(Leader::Local(partition));
+        if let Some(replica) = self.local_leader(index) {
+            return Ok(Leader::Local(replica));
         }
 
-        // The image can name this broker while its replica is not the leader.
+        // The image can name this broker as the leader while the local replica is not the leader.
+        // The broker does not send requests to itself, so no leader is available in that case.
         let leader_id = match self.replicas.image().partition(TOPIC, index) {
             Some(state) if state.leader != self.replicas.node_id() => state.leader,
-            _ => -1,
+            _ => return Err(TierError::metadata(ErrorCode::LeaderNotAvailable)),
         };
         self.peer_of(leader_id, peers).map(Leader::Remote)
     }
@@ -528,9 +591,12 @@ impl RemoteMetadata {
     }
 }
 
-impl MetadataPartition {
-    /// Replays `batches` on a blocking thread. The lock moves to that thread and back, so that a
-    /// cancelled call cannot leave records applied without their offset.
+impl View {
+    /// Replays `batches` on a blocking thread, and advances `position`.
+    ///
+    /// The thread continues even if the caller is cancelled. The lock therefore moves to the thread
+    /// and back. Otherwise, the next catch-up could start from the old offset while the thread
+    /// still applies records.
     async fn apply(
         &self,
         batches: Bytes,
@@ -558,30 +624,30 @@ async fn list_offset(leader: &Peer, index: i32, spec: OffsetSpec) -> Result<i64>
 }
 
 /// Appends a batch to a metadata partition that this broker leads, and waits until it is committed.
-async fn write_local(partition: &Arc<Partition>, batch: ValidBatch, now_ms: i64) -> Result<()> {
-    let info = partition
+async fn write_local(replica: &Arc<Partition>, batch: ValidBatch, now_ms: i64) -> Result<()> {
+    let info = replica
         .append_queued(batch, AppendOrigin::Client, Acks::All, now_ms)
         .await
         .map_err(TierError::metadata)?;
-    partition
+    replica
         .sync_if_required(&info)
         .await
         .map_err(TierError::metadata)?;
 
     let deadline = Instant::now() + REQUEST_TIMEOUT;
-    partition
+    replica
         .wait_committed(&info, deadline)
         .await
         .map_err(TierError::metadata)
 }
 
 /// Reads committed batches from a metadata partition that this broker leads. Blocks.
-fn read_local(partition: &Partition, offset: i64) -> Result<Fetched> {
+fn read_local(replica: &Partition, offset: i64) -> Result<Fetched> {
     let options = ReadOptions::new(offset, FETCH_BYTES as usize, ReadBound::HighWatermark);
-    let read = match partition.read(&ReadRequest::new(options)) {
+    let read = match replica.read(&ReadRequest::new(options)) {
         Err(error) if error.code() == ErrorCode::OffsetOutOfRange => {
             return Ok(Fetched::OutOfRange {
-                log_start_offset: partition.log().log_start_offset(),
+                log_start_offset: replica.log().log_start_offset(),
             });
         }
         read => read.map_err(TierError::metadata)?,
@@ -630,11 +696,11 @@ fn replay(segments: &Segments, mut batches: &[u8], offset: &mut i64) {
 }
 
 fn apply_record(segments: &Segments, record: MetadataRecord) {
-    let partition = record.partition();
+    let data_partition = record.partition();
 
     let mut by_id = segments.write();
-    let segments = by_id.entry(partition.id()).or_insert_with(|| {
-        let name = TopicPartition::new(&*partition.topic, partition.partition);
+    let segments = by_id.entry(data_partition.id()).or_insert_with(|| {
+        let name = TopicPartition::new(&*data_partition.topic, data_partition.partition);
         PartitionSegments::new(name)
     });
     segments.apply(record);

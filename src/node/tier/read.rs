@@ -84,7 +84,9 @@ impl RemoteTier for Tier {
             ReadBound::HighWatermark | ReadBound::LogEnd => empty.high_watermark,
         };
         let wants_no_records = options.max_bytes == 0 && !options.min_one_batch;
-        // Read before the segments, so that a catch-up in between cannot make one seem lost.
+        // The flag is read before the segments. In the other order, the first catch-up could finish
+        // between a failed lookup and the flag, and a segment that exists would be reported as
+        // lost.
         let is_loaded = self.metadata.is_loaded(partition.id());
 
         let mut offset = options.offset;
@@ -94,12 +96,13 @@ impl RemoteTier for Tier {
             }
 
             let Some((segment, end)) = self.find_segment(partition, offset, &lineage) else {
-                // A repair needs a definite response. It would otherwise wait for this replica
-                // forever.
+                // A read up to the log end comes from a replica that repairs its log. It must learn
+                // that the records are lost, or it would wait for this replica forever.
                 if options.bound == ReadBound::LogEnd && is_loaded {
                     return Err(self.missing_from(partition, offset, &lineage).into());
                 }
 
+                // The view of the metadata may be outdated, so the request waits for a catch-up.
                 ready(self.look_up_again(partition, offset))?;
                 return Err(ReplicaError::RemotePending);
             };
@@ -317,8 +320,9 @@ impl Tier {
         }
 
         if options.bound == ReadBound::LastStable && extent.has_transactions {
-            // The outcome of all transactions in the extent must be known. That is only delayed on
-            // a follower or a new leader.
+            // The aborted transactions are cached for the whole extent, so all its transactions
+            // must have ended. Segments are copied only below the last stable offset, so only a
+            // follower or a new leader, whose last stable offset lags, waits here.
             if result.last_stable_offset < extent.offsets.end.min(result.log_end_offset) {
                 return Err(ReplicaError::RemotePending);
             }
@@ -508,6 +512,8 @@ impl Tier {
             } else if let Some(index) = local_abort_index(&log, offset, offsets.end).await? {
                 index
             } else {
+                // Local retention has deleted the offset meanwhile, so the next round reads its
+                // remote segment.
                 continue;
             };
 
@@ -525,10 +531,13 @@ impl Tier {
                     aborted.push((range, txn.last_offset));
                 }
 
-                // A last stable offset above the marker may be damaged, so it does not end the
-                // search.
-                is_complete |=
-                    (offsets.end..=txn.last_offset + 1).contains(&txn.last_stable_offset);
+                // Each entry has the last stable offset at the time of its marker. If that has
+                // passed `offsets`, all transactions with records there had ended, and no later
+                // marker matters. A value beyond the marker itself may be damaged, so it does not
+                // end the search.
+                let is_past_offsets = txn.last_stable_offset >= offsets.end;
+                let is_plausible = txn.last_stable_offset <= txn.last_offset + 1;
+                is_complete |= is_past_offsets && is_plausible;
             }
 
             if is_complete {
@@ -617,13 +626,15 @@ impl Tier {
         for number in layout.extent_of(floor)..layout.extent_count() {
             let extent = self.wait_for_extent(partition, &layout, number).await?;
 
-            // The search has its own reference, so the extent stays in memory only until another
-            // download needs the space.
+            // The search holds its own reference to the extent. It reports the extent as read to
+            // its end, so that the schedule may soon evict it, and starts no read-ahead.
             let extent_key = layout.extent_key(number);
+            let is_past_middle = false;
+            let is_at_end = true;
             self.downloads
                 .schedule
                 .lock()
-                .record_read(extent_key, false, true);
+                .record_read(extent_key, is_past_middle, is_at_end);
 
             let offsets = offsets.clone();
             let key = layout.name.key(LOG);

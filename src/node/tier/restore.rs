@@ -118,8 +118,10 @@ impl SourceSegment {
         Ok((index, value))
     }
 
-    /// Returns the key of the copy for the topic `target`. Its id is new, because brokers cache
-    /// segments by id. It is the same in each attempt.
+    /// Returns the key of the copy for the topic `target`.
+    ///
+    /// The copy needs a new segment id, because brokers cache segments by id. The id is derived
+    /// from the source segment and the target, so a repeated restore writes the same objects.
     fn key_in(&self, target: Uuid) -> SegmentKey {
         let id = Uuid::from_u128(self.key.id.as_u128() ^ target.as_u128());
         SegmentKey { id, ..self.key }

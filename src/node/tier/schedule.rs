@@ -5,6 +5,10 @@
 //! before they are read. So a download waits in a queue instead, until the link has room and its
 //! memory is free. An extent is protected from eviction by a lease, which each read renews, and
 //! which ends soon after the last batch is read.
+//!
+//! An extent passes through the stages `Queued`, `Loading` and `Ready`. A *read-ahead* downloads an
+//! extent that no reader has requested yet. It skips the queue, but uses only spare memory and
+//! bandwidth. Its *window* is the number of extents that are downloaded ahead of one reader.
 
 use std::collections::{HashMap, VecDeque};
 use std::hash::Hash;
@@ -22,12 +26,14 @@ use crate::limits::{Budget, InFlight};
 
 /// Time for which an extent or a queued download is kept after a request for it.
 pub const LEASE: Duration = Duration::from_secs(2);
-/// Lease after the last batch is read. A fetch reads again if another of its partitions needs the
-/// disk.
+/// Lease after the last batch is read. It is not zero, because a fetch reads the extent again if
+/// another of its partitions needs the disk.
 const FINAL_LEASE: Duration = Duration::from_millis(250);
-/// Lease for a reader that has missed the previous download of the extent. It is also the maximum
-/// for all leases of an extent together, and the time after which an unused extent is dropped,
-/// unless a reader has waited for it and has not read it yet.
+/// This duration has three uses:
+///
+/// - It is the lease of an extent whose previous download was evicted before its reader returned.
+/// - No lease lasts longer than this after the download, however often it is renewed.
+/// - An extent that is unused for this long is dropped, unless a reader still expects it.
 const LONG_LEASE: Duration = Duration::from_secs(30);
 /// Time after which an unused extent is evicted even for a read-ahead.
 const ABANDONED: Duration = Duration::from_secs(10);
@@ -53,8 +59,9 @@ pub struct Schedule<K, J, V> {
     slots: HashMap<K, Slot<J, V>>,
     /// The slots in [`Stage::Queued`], in the order of their first request.
     queue: VecDeque<K>,
-    /// Time of the last request for a queued download. Leases end relative to it, so that the
-    /// queued downloads of a reader that has paused do not evict its other extents.
+    /// Time of the last request for a queued download. A lease counts as ended only if it had ended
+    /// by this time. Otherwise, when a reader pauses, its leases would run out, and its own queued
+    /// downloads would evict the extents that it has not read yet.
     demanded_at: Option<Instant>,
 
     /// The extents that were requested, and were dropped before any read.
@@ -264,7 +271,10 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         self.drop_expired(now);
 
         let demanded_at = self.demanded_at;
-        let is_evictable = |slot: &Slot<J, V>| slot.is_done(now) || slot.lease_end() <= demanded_at;
+        let is_evictable = |slot: &Slot<J, V>| match (slot.lease_end(), demanded_at) {
+            (Some(lease_end), Some(demanded_at)) if lease_end <= demanded_at => true,
+            _ => slot.is_done(now),
+        };
 
         let mut admitted = Vec::new();
         while self.in_flight.has_room()
@@ -401,9 +411,11 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         self.in_flight.start(cost.stored_bytes);
     }
 
-    /// Evicts extents, in the order in which their leases end, until at most `bytes_max` are used.
-    /// Evicts none and returns false if that is impossible. The extents that a reader still expects
-    /// are the last ones.
+    /// Evicts extents until at most `bytes_max` are used. Evicts none and returns false if that is
+    /// impossible.
+    ///
+    /// Extents are evicted in the order in which their leases end, except that those which a reader
+    /// still expects come last.
     fn shrink_to(&mut self, bytes_max: u64, is_evictable: impl Fn(&Slot<J, V>) -> bool) -> bool {
         if self.used_bytes <= bytes_max {
             return true;

@@ -234,8 +234,11 @@ impl PartitionSegments {
         self.finished.values()
     }
 
-    /// Returns the restored segment with the newest records. A segment with higher offsets was
-    /// discarded by an unclean election, so the result is `None` once any segment is deleted.
+    /// Returns the restored segment with the newest records: the one with the latest leader epoch.
+    ///
+    /// A segment of an earlier epoch can have higher offsets, if an unclean election has discarded
+    /// it. Once any segment is deleted, such a segment could be mistaken for the newest one, so the
+    /// result is then `None`.
     pub fn last_restored(&self) -> Option<&Arc<RemoteSegment>> {
         if self.deleted_end != 0 {
             return None;
@@ -348,9 +351,12 @@ impl PartitionSegments {
         (!missing.is_empty()).then_some(missing)
     }
 
-    /// Returns the offsets of the segments from `log_start` on, if none of them belongs to the log
-    /// of the leader in `leader_epoch`. Restored segments do not count, because the log is empty
-    /// until the restore ends.
+    /// Detects a log that has lost all its remote segments, as after the loss of a log directory or
+    /// an unclean election. Returns the offsets of the segments from `log_start` on, if none of
+    /// them shares a record with the log.
+    ///
+    /// Two kinds of segments are not reported: those of a leader after `leader_epoch`, and restored
+    /// ones, because the log is empty until the restore ends.
     pub fn detached(
         &self,
         log_start: i64,
@@ -372,9 +378,11 @@ impl PartitionSegments {
             .reduce(|all, next| all.start..all.end.max(next.end))
     }
 
-    /// Returns the unfinished copies whose records are deleted, or are in finished segments. Any
-    /// other one may be the only copy: it may be finished in a record that this broker has not read
-    /// yet.
+    /// Returns the unfinished copies that can be deleted safely, because each of their records is
+    /// below `log_start` or in a finished segment.
+    ///
+    /// Any other unfinished copy must stay. Its CopyFinished record may exist without this broker
+    /// having read it yet, and the segment may then be the only copy of its records.
     pub fn redundant_copies(
         &self,
         log_start: i64,
@@ -386,9 +394,12 @@ impl PartitionSegments {
         })
     }
 
-    /// Returns the offset below which the records are known to be deleted. The log start offset of
-    /// a new leader can be lower, because it is checkpointed and replicated with a delay. Missing
-    /// segments alone prove nothing: their metadata could be lost.
+    /// Returns the offset below which the records are known to be deleted. `remote` is the range
+    /// from the log start offset to the local start offset.
+    ///
+    /// The log start offset is checkpointed and replicated with a delay. A new leader can therefore
+    /// have a log start offset below segments that its predecessor has deleted. That no segment has
+    /// the first offsets does not prove such a deletion, because their metadata could be lost.
     pub fn deleted_before(&self, remote: Range<i64>, lineage: &Lineage) -> i64 {
         let segments = self.of_log(remote.clone(), lineage);
         let first_readable = segments
@@ -399,7 +410,8 @@ impl PartitionSegments {
             .first()
             .map_or(remote.end, |first| first.start_offset);
 
-        // Both the truncation of the leader epochs and a deleted segment prove a deletion.
+        // There are two proofs: the leader epochs were truncated up to an offset, or the metadata
+        // records the deletion of a segment that ends there.
         let proven_end = first_epoch_start.max(self.deleted_end);
         first_readable.min(proven_end).max(remote.start)
     }

@@ -526,9 +526,12 @@ impl RemoteStore {
 
     /// Completes the deletion of the objects for which [`Self::remove`] has returned false.
     ///
-    /// The status 404 is also the response for a missing bucket, and that of a gateway without a
-    /// route. Only the deletion of an existing object proves that requests reach the bucket. That
-    /// probe has a random key, because several brokers may delete the same objects.
+    /// The status 404 does not prove that an object is gone. It is also the response for a missing
+    /// bucket, and from a gateway without a route. So this function first writes and deletes a
+    /// *probe*, an empty object, to prove that requests reach the bucket. It then deletes `keys`
+    /// again.
+    ///
+    /// The probe has a random key, because several brokers may delete the same objects.
     pub(crate) async fn confirm_deletions(&self, keys: Vec<String>) -> Result<()> {
         let failed_probe = self.failed_probes.lock().pop();
         let needs_probe = !keys.is_empty() || failed_probe.is_some();
@@ -537,7 +540,8 @@ impl RemoteStore {
         }
 
         let mut next = failed_probe.or_else(|| Some(self.probe_key()));
-        // Concurrent deletions may have left several probes, and this may be the last deletion.
+        // The loop also removes the probes that earlier failures have left, because no later
+        // deletion may come to do so.
         while let Some(probe) = next {
             if let Err(error) = self.write_and_remove(&probe).await {
                 self.failed_probes.lock().push(probe);
@@ -546,7 +550,8 @@ impl RemoteStore {
             next = self.failed_probes.lock().pop();
         }
 
-        // The bucket may have returned only after the first attempt.
+        // The bucket may have been unreachable during the first deletions, and have returned just
+        // before the probe. The objects would then still exist.
         stream::iter(keys)
             .map(Ok)
             .try_for_each_concurrent(DELETES_IN_FLIGHT, |key| async move {

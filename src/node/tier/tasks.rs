@@ -167,8 +167,9 @@ impl TierTasks {
         let config = partition.log().config().remote;
 
         if config.is_none() {
-            // Tiered storage can only be disabled together with the deletion. That continues if its
-            // setting is removed afterwards.
+            // Tiered storage can only be disabled together with `remote.log.delete.on.disable`. If
+            // that setting is removed afterwards, a partition that has a task still completes the
+            // deletion.
             let topic = &partition.name().topic;
             let needs_deletion = has_task || is_set(image, topic, DELETE_ON_DISABLE);
             if !needs_deletion || is_set(image, topic, ENABLE) {
@@ -183,8 +184,8 @@ impl TierTasks {
         })
     }
 
-    /// Deletes the segments of deleted topics. That a topic is missing in an image is no proof of a
-    /// deletion, because the image may be old.
+    /// Deletes the segments of the topics that `delta` deletes. Only this event starts the
+    /// deletion. A topic that is merely absent from an image may be newer than that image.
     fn delete_topics(&self, running: &mut Running, previous: &Image, delta: &Delta) {
         let node_id = self.tier.replicas.node_id();
 
@@ -202,8 +203,10 @@ impl TierTasks {
                     .partition(REMOTE_LOG_METADATA_TOPIC, metadata_index)
                     .is_some_and(|metadata| metadata.leader == node_id);
 
-                // The leader of the metadata partition takes over if the leader of the partition is
-                // offline. It also finds the segments of a topic that has lost these settings.
+                // The leader of the deleted partition starts at once. The leader of its metadata
+                // partition repeats the deletion one interval later. That covers a partition whose
+                // leader is offline, and a topic that has segments although its settings no longer
+                // show that it was tiered.
                 let delay = if is_tiered && state.leader == node_id {
                     Duration::ZERO
                 } else if leads_metadata {
@@ -367,9 +370,10 @@ impl Tier {
         }
     }
 
-    /// Deletes the segments of a topic whose tiered storage is disabled. It may be enabled again
-    /// while this broker is cut off from the controller, so segments that are newer than this task
-    /// are kept.
+    /// Deletes the segments of a topic whose tiered storage is disabled.
+    ///
+    /// Tiered storage may be enabled again while this broker is cut off from the controller, and
+    /// another leader may then copy new segments. Segments that are newer than this task are kept.
     async fn run_disabled(self: Arc<Self>, partition: Arc<Partition>) {
         partition.clear_remote_stats();
         partition.set_lacks_uncopied_records(false);
