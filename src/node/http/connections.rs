@@ -1,7 +1,10 @@
-//! Connections that the console's budget does not cover: idle ones, and those of logins, files,
-//! scrapes and probes.
+//! The limit for the number of HTTP connections.
 //!
-//! Their number is limited, but a new connection is never refused. It replaces a connection of the
+//! The console charges each request of a user to a memory *budget* (decision 44). While such a
+//! request runs, its connection is *exempt* from the limit in this file. All other connections
+//! count: idle ones, and those of logins, files, scrapes and probes.
+//!
+//! At the limit, a new connection is not refused. It *displaces* (closes) a connection of the
 //! network that has the most, so a client can only displace itself and clients with more
 //! connections. Many clients can share an address, so connections without a running request are
 //! closed first, the least recently used one before the others.
@@ -30,7 +33,7 @@ pub struct Connections {
     large_pages: Arc<Slots>,
 }
 
-/// A limited resource. If none is free, the connection that holds one is closed.
+/// A fixed number of slots, each held by a connection. If none is free, a holder is displaced.
 struct Slots {
     count_max: usize,
     taken: Mutex<Taken>,
@@ -49,7 +52,7 @@ struct Taken {
 /// The connection that holds a slot.
 struct Holder {
     network: IpAddr,
-    /// Position in the order of use, lowest first; `None` while the budget covers the connection.
+    /// Position in the order of use, lowest first; `None` while the connection is exempt.
     last_use: Option<u64>,
     /// Number of [`Running`] guards.
     running: usize,
@@ -71,7 +74,8 @@ pub struct Connection {
     large_pages: Arc<Slots>,
     close: Arc<Notify>,
     has_sent_request: AtomicBool,
-    /// The account of a stream, which covers the connection until it is closed.
+    /// For a streaming response, its account in the console's budget. It is only kept, so that the
+    /// stream stays charged until the connection is closed.
     stream: Mutex<Option<Box<dyn Send>>>,
 }
 
@@ -160,7 +164,8 @@ impl Taken {
         self.by_id.values().filter(|holder| holder.is_counted())
     }
 
-    /// Closes a single connection; each new connection calls this again.
+    /// Selects one connection, and signals its task to close it. Does nothing while an earlier one
+    /// is still closing. The new connections that wait call this again when that slot is released.
     fn displace(&mut self) {
         if self.by_id.values().any(|holder| holder.is_closing) {
             return;
@@ -233,8 +238,8 @@ impl Connection {
         Exemption(self)
     }
 
-    /// Extends the current exemption, and keeps the `account` that covers it, until the connection
-    /// is closed.
+    /// Makes the current exemption last until the connection is closed. The `account`, which
+    /// charges the stream to the console's budget, is kept just as long.
     pub fn start_stream(&self, account: impl Send + 'static) {
         *self.stream.lock() = Some(Box::new(account));
     }
