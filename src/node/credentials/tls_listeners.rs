@@ -253,10 +253,13 @@ impl TlsListener {
         Ok(Some((loaded, next)))
     }
 
-    /// Like [`Self::next`], but a controller listener rejects replaced store files whose
-    /// certificate authority is incompatible with the current one, because other nodes replace
-    /// their files at different times. Validation of a configuration change skips this check,
-    /// because the change may concern another listener.
+    /// Like [`Self::next`], with one more check for a controller listener whose files were
+    /// replaced.
+    ///
+    /// The nodes replace their files at different times. If the new certificate authority were
+    /// incompatible with the current one, this node could not connect to those that still have the
+    /// old files. Validation of a configuration change skips this check, because the change may
+    /// concern another listener.
     fn next_to_apply(
         &self,
         config: &EffectiveConfig,
