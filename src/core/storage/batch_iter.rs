@@ -194,8 +194,9 @@ impl<'a> BatchIter<'a> {
         }
     }
 
-    /// Returns whether the bytes end inside the next batch, which must start with `offset` if its
-    /// header is complete. A complete batch whose length is damaged does not count.
+    /// Returns whether the rest of the file looks like a partially written batch. That is the case
+    /// if it is shorter than a header, or if it starts a batch at `offset` that extends beyond
+    /// `end`. A complete batch whose length field is damaged does not count.
     pub(crate) fn ends_inside_batch(&mut self, offset: i64) -> Result<bool, BatchIterError> {
         if self.end.saturating_sub(self.position) < HEADER_BYTES as u64 {
             return Ok(true);

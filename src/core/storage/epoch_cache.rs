@@ -8,6 +8,9 @@
 //! first record ([`EpochCache::persist`]). This way, a broker can become leader of thousands of
 //! partitions without writing files. Because batches can be damaged, the checkpoint of the high
 //! watermarks also writes the epochs of committed records.
+//!
+//! An *epoch reset* is a batch with a lower epoch than the batches before it (see `log/epochs.rs`).
+//! The cache then drops the conflicting entries, so that its epochs still increase.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -79,8 +82,12 @@ impl EpochCache {
         &self.entries
     }
 
-    /// Returns whether a batch that ends at `last_offset` starts an epoch. Batches before the first
-    /// entry may precede an epoch reset.
+    /// Returns whether recovery must add an entry for a batch of `epoch` that ends at
+    /// `last_offset`.
+    ///
+    /// A batch before the first entry never gets one, even if its epoch is greater than the latest.
+    /// It may precede an epoch reset, and its entry would replace the valid entries after the
+    /// reset.
     pub fn is_new(&self, epoch: i32, last_offset: i64) -> bool {
         match (self.entries.first(), self.entries.last()) {
             (Some(first), Some(latest)) => {
@@ -135,9 +142,9 @@ impl EpochCache {
         }
     }
 
-    /// Replaces the epochs that start before the end of `offsets` by `starts`, and writes the file.
-    /// The first epoch then starts no earlier than `offsets`. On a full disk, the next flush writes
-    /// the file.
+    /// Replaces all entries that start before `offsets.end` by `starts`, and writes the file.
+    /// Epochs that end before `offsets.start` are dropped, and the first remaining one starts there
+    /// at the earliest. A full disk is not an error: the next flush then writes the file.
     pub fn replace(&mut self, offsets: Range<i64>, starts: Vec<EpochStart>) -> Result<()> {
         let old = std::mem::take(&mut self.entries);
         let later = old.iter().filter(|entry| entry.start_offset >= offsets.end);
@@ -157,9 +164,11 @@ impl EpochCache {
     /// a file for each. The file is corrected when it is next written; until then, each load must
     /// call this again.
     ///
-    /// Returns the largest epoch that was removed from the end. The file must be written before
-    /// records of an earlier epoch are appended, because the next load would assign them to the
-    /// removed one.
+    /// Returns the largest epoch that was removed from the end. The caller must write the file
+    /// before it appends records of an earlier epoch. For example, the file says that epoch 7
+    /// starts at offset 100, but the log ends there. If a follower now appended records of epoch 6,
+    /// the next load would find the old entry inside the log, and attribute these records to epoch
+    /// 7.
     pub fn confine(&mut self, log_start: i64, log_end: i64) -> Option<i32> {
         let latest_epoch = self.latest().map(|entry| entry.epoch);
         let is_latest_removed = self.drop_from_end(log_end);
@@ -184,8 +193,9 @@ impl EpochCache {
             .iter()
             .filter(|entry| entry.start_offset > offsets.end);
 
-        // If the first record after the range has a greater epoch than those in the range, its
-        // epoch now starts at this record.
+        // `after` omits an entry that starts exactly at `offsets.end`, and the epoch of the record
+        // there may also have started inside the replaced range. If that epoch is greater than
+        // those in `starts`, it needs a new entry at `offsets.end`.
         let last_epoch = starts.last().map(|last| last.epoch);
         let at_end = epoch_of(&self.entries, offsets.end)
             .filter(|epoch| Some(*epoch) > last_epoch)
@@ -243,8 +253,9 @@ impl EpochCache {
         }
     }
 
-    /// Appends an entry after removing those that do not have both a lower epoch and a lower
-    /// offset. Ignores negative values, such as the epoch of messages of magic 0 and 1.
+    /// Appends an entry. First removes the conflicting entries, whose epoch or start offset is at
+    /// least as high as the new one. Ignores negative values, such as the epoch of messages of
+    /// magic 0 and 1.
     fn insert(&mut self, new: EpochStart) {
         if new.epoch < 0 || new.start_offset < 0 {
             return;
@@ -290,8 +301,14 @@ impl EpochCache {
 }
 
 /// Returns the largest known epoch that is not greater than `epoch`, and its end offset, as
-/// OffsetForLeaderEpoch does. An epoch before the first known one is returned unchanged and ends
-/// where that one starts. Returns `None` if `epoch` is greater than all known epochs.
+/// OffsetForLeaderEpoch does. For example, if epoch 2 starts at offset 10 and epoch 5 at offset 30:
+///
+/// ```text
+/// epoch 1        (1, 10)   unknown earlier epochs end where the first known one starts
+/// epochs 2 to 4  (2, 30)
+/// epoch 5        (5, log_end_offset)
+/// epoch 6        None
+/// ```
 pub(crate) fn end_offset_for(
     entries: &[EpochStart],
     epoch: i32,

@@ -191,8 +191,9 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         }
 
         match self.flush_buffer() {
-            // The entries stay in the buffer. Reverting the append could require a new copy of the
-            // other index, which fails on a full disk.
+            // On a full disk, the append succeeds, and the entries stay in the buffer. An error
+            // would make the caller revert the append. That can require rewriting the segment's
+            // other index file, for which there is no space either.
             Err(error) if error.is_disk_full() => Ok(()),
             flushed => flushed,
         }
@@ -411,6 +412,7 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
             self.count_of(&generation);
             let (written, buffered) = generation.snapshot();
 
+            // An index without written entries may have no file, so it is not opened or mapped.
             let source = match written {
                 0 => Some(Source::File),
                 _ => self.source(&generation, written * N, blocking)?,

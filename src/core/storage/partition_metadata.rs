@@ -46,7 +46,8 @@ pub(crate) fn resembles(dir: &Path, topic_id: Uuid) -> bool {
     let actual = std::fs::read(dir.join(FILE_NAME)).unwrap_or_default();
     let expected = text_of(topic_id);
 
-    // `A` does not count, because reserved ids consist mostly of it.
+    // Compare only the id, which is at the end of the text. `A` (zero in Base64) does not count,
+    // because reserved ids consist mostly of it and would resemble each other.
     let matching_chars = expected
         .bytes()
         .zip(actual)

@@ -99,8 +99,9 @@ impl AbortedTxn {
 pub struct TxnIndex {
     file: LazyFile,
     size_bytes: AtomicU64,
-    /// Checksum of each entry that this process has written or loaded. The file has none, and a
-    /// wrong entry exposes aborted records.
+    /// Checksum of each entry that this process has written or loaded, starting with the first
+    /// entry. Kafka's file format has no checksums, and a damaged entry could expose aborted
+    /// records to consumers, so each read is compared with this list.
     checksums: RwLock<Vec<u16>>,
     /// Whether the entries are known to differ from the markers.
     pub(crate) is_wrong: AtomicBool,
@@ -136,7 +137,7 @@ impl TxnIndex {
         self.file.dir.disk.write_at(&file, &path, size, parts)?;
 
         // Readers access the entry as soon as the size includes it, so store the size last.
-        self.remember(size / ENTRY_BYTES as u64, [txn]);
+        self.set_checksums_from(size / ENTRY_BYTES as u64, [txn]);
         self.size_bytes
             .store(size + ENTRY_BYTES as u64, Ordering::Release);
         Ok(())
@@ -185,8 +186,13 @@ impl TxnIndex {
             .collect()
     }
 
-    /// Replaces the checksums from index `first` on, if those before it are known.
-    fn remember<'a>(&self, first: u64, entries: impl IntoIterator<Item = &'a AbortedTxn>) {
+    /// Replaces the checksums from index `first` on by those of `entries`. Does nothing if an
+    /// earlier entry has no checksum, because the list cannot have gaps.
+    fn set_checksums_from<'a>(
+        &self,
+        first: u64,
+        entries: impl IntoIterator<Item = &'a AbortedTxn>,
+    ) {
         let mut checksums = self.checksums.write();
         if checksums.len() as u64 >= first {
             checksums.truncate(first as usize);
@@ -235,9 +241,11 @@ impl TxnIndex {
                 if txn.last_offset >= from && txn.first_offset < upper {
                     found.push(txn);
                 }
-                // Once the last stable offset has reached `upper`, no later entry can overlap the
-                // range. A value above the marker may be damaged, so it does not end the search.
-                if (upper..=txn.last_offset + 1).contains(&txn.last_stable_offset) {
+                // All transactions that started before an entry's last stable offset had ended by
+                // then. So once that offset reaches `upper`, no later entry can overlap the range.
+                // A value beyond the end of the marker may be damaged, and must not end the search.
+                let is_plausible = txn.last_stable_offset <= txn.last_offset + 1;
+                if is_plausible && txn.last_stable_offset >= upper {
                     return Ok(true);
                 }
             }
@@ -249,7 +257,7 @@ impl TxnIndex {
     /// marker offsets must increase and be within the segment.
     pub fn sanity_check(&self) -> Result<()> {
         let entries = self.entries()?;
-        self.remember(0, &entries);
+        self.set_checksums_from(0, &entries);
 
         let mut previous_marker = i64::MIN;
         for txn in entries {
@@ -291,16 +299,17 @@ impl TxnIndex {
         self.file.dir.disk.truncate(&file, &self.file.path(), size)
     }
 
-    /// Replaces the file atomically if it differs from the rebuilt entries. Recovery never empties
-    /// it, because an empty index is valid: after a crash, the aborted records would be served as
-    /// committed.
+    /// Replaces the file atomically if it differs from the rebuilt entries.
+    ///
+    /// Recovery must not empty the file and then append to it. An empty index is valid, so after a
+    /// crash between these steps, the aborted records would be served as committed.
     pub(crate) fn replace(&self, rebuilt: &[AbortedTxn], durability: Durability) -> Result<()> {
         if self.entries().is_ok_and(|entries| entries == rebuilt) {
             return Ok(());
         }
 
         // The old checksums do not apply to the new file.
-        self.remember(0, []);
+        self.set_checksums_from(0, []);
         let bytes: Vec<u8> = rebuilt.iter().flat_map(AbortedTxn::encode).collect();
         let disk = &self.file.dir.disk;
         disk.replace_with(&self.file.path(), &bytes, durability)?;
@@ -308,7 +317,7 @@ impl TxnIndex {
         // An open descriptor still refers to the replaced file.
         self.file.close();
         self.size_bytes.store(bytes.len() as u64, Ordering::Release);
-        self.remember(0, rebuilt);
+        self.set_checksums_from(0, rebuilt);
         Ok(())
     }
 }

@@ -1,4 +1,7 @@
-//! Limits the validation work on a reactor thread.
+//! Limits the validation work on a reactor thread, which also serves other connections.
+//!
+//! *Quick work* runs directly on that thread, until the request has used up its budget. Anything
+//! more expensive is *long work*, and goes through the caller's `LongWork`, which may refuse it.
 
 /// Budget for validating the batches of one request: the number of bytes that may be decompressed
 /// on the current thread. Further work is passed to `long_work`.

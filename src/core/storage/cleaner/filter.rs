@@ -65,7 +65,8 @@ pub(super) struct Filter<'a> {
 
     pub now_ms: i64,
     pub delete_retention_ms: i64,
-    /// Whether tombstones and markers are retained beyond their delete horizon.
+    /// Whether tombstones and markers are retained beyond their delete horizon, because a follower
+    /// that is catching up still needs them (decision 26).
     pub retains_expired: bool,
 
     /// A batch that ends at the high watermark is retained at least as an empty batch. Otherwise,
@@ -80,8 +81,8 @@ pub(super) struct Filter<'a> {
     pub segment_base: i64,
     /// First offset in the offset map.
     pub first_dirty: i64,
-    /// Lowered to the first tombstone that no compaction has applied although it is before
-    /// `first_dirty`. The checkpoint is then wrong.
+    /// The offset at which the next compaction starts. `filter_data` lowers it if it finds a
+    /// tombstone before `first_dirty` that no compaction has processed.
     pub cleaned_to: &'a Cell<i64>,
 }
 
@@ -136,9 +137,11 @@ impl Filter<'_> {
         let mut sets_horizon =
             selection.has_retained_tombstone && header.delete_horizon_ms().is_none();
         if sets_horizon && header.last_offset() < self.first_dirty {
-            // No compaction has seen this tombstone, and it is not in the offset map. Older records
-            // of its key may remain, so it must not expire before the next compaction has applied
-            // it.
+            // The batch is in the range that counts as compacted, but a compaction would have given
+            // its tombstone a horizon. So the cleaner checkpoint is too high, and older records of
+            // the key may remain. This compaction cannot remove them, because its offset map starts
+            // at `first_dirty`. If the tombstone expired, the deleted key would return. Leave it
+            // without a horizon, and make the next compaction start at this batch.
             self.cleaned_to
                 .update(|offset| offset.min(header.base_offset));
             sets_horizon = false;
@@ -215,8 +218,10 @@ impl Filter<'_> {
         self.is_last_of_producer(header) || header.next_offset() == self.high_watermark
     }
 
-    /// Returns whether the batch has the last sequence of an active producer. If the producer's
-    /// epoch has no data, its marker counts, because it preserves the epoch.
+    /// Returns whether the state of an active producer depends on this batch. That is the case for
+    /// its last data batch, which has its last sequence number. If the producer has written no data
+    /// in its current epoch, it is the case for the markers of that epoch, which preserve the
+    /// epoch.
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         if !header.has_producer_id() {
             return false;
@@ -304,10 +309,17 @@ pub(super) fn convert_legacy(
     let codec = legacy.codec()?;
     let base_offset = first.offset;
     let last_offset_delta = legacy.offset - base_offset;
+    let is_transactional = false;
+    let is_control = false;
     let as_current = BatchHeader {
         base_offset,
         magic: header::MAGIC,
-        attributes: header::attributes(codec, legacy.timestamp_type(), false, false),
+        attributes: header::attributes(
+            codec,
+            legacy.timestamp_type(),
+            is_transactional,
+            is_control,
+        ),
         last_offset_delta: i32::try_from(last_offset_delta).map_err(|_| BatchError::BadCount)?,
         ..legacy.as_batch_header()
     };

@@ -1,5 +1,10 @@
-//! Compaction of one log: the first pass builds an offset map of the dirty range, the second
-//! rewrites all segments up to its end.
+//! Compaction of one log, in two passes.
+//!
+//! 1. The first pass reads the *dirty range*, which no compaction has processed yet. It builds the
+//!    *offset map*: the last offset of each key. It stops early if the map is full.
+//! 2. The second pass rewrites the segments from the start of the log to the end of the map,
+//!    without the superseded records. Consecutive segments that fit into one form a *group*, and
+//!    each group becomes one new segment.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -121,31 +126,31 @@ impl<'a> LogCompaction<'a> {
         let mut transactions = TransactionTracker::default();
 
         for group in groups {
-            let outcome = self.clean_group(&group, &map, legacy_horizon_ms, &mut transactions);
-            if outcome.is_err() {
+            if let Err(error) = self.clean_group(&group, &map, legacy_horizon_ms, &mut transactions)
+            {
                 let base_offset = group.first().map_or(0, |first| first.base_offset());
                 Output::discard(self.log, base_offset);
+                return Err(self.classify_error(error, &group));
             }
-            self.abort_if_log_changed(outcome, &group)?;
 
-            // A replaced segment keeps its disk space until it is dropped.
+            // Release the finished segments now. A replaced segment keeps its disk space as long as
+            // it is referenced.
             self.segments = Arc::new(self.segments.iter().skip(group.len()).cloned().collect());
         }
 
         Ok(self.result)
     }
 
-    /// Turns an error into [`CleanError::Aborted`] if the log has been closed or truncated, or has
-    /// lost one of `segments`. Such an error must not exclude the log from compaction.
-    fn abort_if_log_changed<T>(
-        &self,
-        outcome: Result<T, CleanError>,
-        segments: &[Arc<Segment>],
-    ) -> Result<T, CleanError> {
-        if outcome.is_err() {
-            self.log.check_unchanged(segments, self.truncations)?;
+    /// Returns the error to report for a failure while `segments` were processed.
+    ///
+    /// A failure normally excludes the log from compaction. But if the log has been closed or
+    /// truncated meanwhile, or has lost one of `segments`, that change may be the cause. The result
+    /// is then [`CleanError::Aborted`], which does not exclude the log.
+    fn classify_error(&self, error: CleanError, segments: &[Arc<Segment>]) -> CleanError {
+        match self.log.check_unchanged(segments, self.truncations) {
+            Ok(()) => error,
+            Err(aborted) => aborted,
         }
-        outcome
     }
 
     /// Returns the segments from the one that contains `from` to the last one that starts before
@@ -195,9 +200,9 @@ impl<'a> LogCompaction<'a> {
         transactions.add_aborted(self.aborted_txns_in(self.dirty.clone())?);
 
         for segment in self.segments_in(self.dirty.start, self.dirty.end) {
-            let outcome = self.map_segment(&segment, &mut map, &mut transactions);
-            let has_capacity =
-                self.abort_if_log_changed(outcome, std::slice::from_ref(&segment))?;
+            let has_capacity = self
+                .map_segment(&segment, &mut map, &mut transactions)
+                .map_err(|error| self.classify_error(error, std::slice::from_ref(&segment)))?;
             if !has_capacity {
                 break;
             }
@@ -311,8 +316,9 @@ impl<'a> LogCompaction<'a> {
 
         self.result.bytes_written += output.finish(last)?;
         if !filter.retains_expired && self.log.retains_tombstones(self.now_ms) {
-            // A follower has started to copy the old segments, and needs the expired tombstones and
-            // markers that the output lacks.
+            // A follower has started to catch up while this group was compacted. It needs the
+            // expired tombstones and markers, which the output may lack, so the old segments must
+            // stay.
             return Err(CleanError::Aborted);
         }
 
@@ -356,7 +362,8 @@ impl<'a> LogCompaction<'a> {
             apply_throttle(self.throttle, read_bytes + written_bytes)?;
         }
 
-        // The transaction index can lose an entry although all batches remain.
+        // Even if all batches remain, the new transaction index may differ: it omits aborted
+        // transactions whose records an earlier compaction has removed.
         Ok(is_changed || segment.txn_index().entries()? != txn_index_entries)
     }
 }

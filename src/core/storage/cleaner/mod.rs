@@ -53,10 +53,15 @@ pub struct Found {
 /// excluded from compaction until the next start, unless its files have been removed in the
 /// meantime or the error is transient.
 ///
-/// Skips logs that are moving to another directory: the copy would miss tombstones and abort
-/// markers, but keep the records that they apply to. A compaction that is already running may
-/// finish, because it removes those only if an earlier one has removed their records. Also skips
-/// damaged logs until they are repaired.
+/// Skips damaged logs until they are repaired, and logs that are moving to another directory.
+/// During a move, this could happen otherwise:
+///
+/// 1. The move copies a record.
+/// 2. Compaction removes the record from the original, and later its tombstone or abort marker.
+/// 3. The copy replaces the original. It has the record, but not the tombstone or the marker.
+///
+/// A compaction that is already running when the move starts may finish. It only removes tombstones
+/// and markers whose records an earlier compaction has removed.
 pub fn next_log(dirs: &LogDirs, now_ms: i64) -> Found {
     let mut found = Found::default();
     for log in dirs.compacted_logs() {
@@ -162,7 +167,8 @@ impl Log {
         Ok(cleaned)
     }
 
-    /// Calls `rewrite`, which replaces the segments before `end`, unless they are damaged.
+    /// Checks and flushes the log, and then calls `rewrite`, which replaces the segments before
+    /// `end`. Fails without calling it if these segments are damaged.
     fn rewrite_before<T>(
         &self,
         end: i64,
@@ -183,13 +189,14 @@ impl Log {
         }
 
         // Flush first. Otherwise, a power failure could lose the new value of a key after
-        // compaction has removed the old one. The marker that commits the new value may be in the
-        // active segment.
+        // compaction has removed the old one. Flushing up to `end` is not enough, because the
+        // marker that commits the new value may be in the active segment.
         self.flush()?;
 
         let outcome = rewrite();
         if matches!(&outcome, Err(CleanError::Storage(error)) if error.is_damage()) {
-            // Records the damaged range, so that it is reported and not served.
+            // The rewrite has found new damage. Locate it, so that the range is reported and not
+            // served.
             self.recheck_segments_before(end)?;
         }
         outcome

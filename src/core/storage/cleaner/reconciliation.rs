@@ -1,4 +1,11 @@
 //! Removes the records that the leader no longer has from the log of a follower (decision 26).
+//!
+//! Suppose that a follower has a record, and is then offline for longer than `delete.retention.ms`.
+//! Meanwhile, the leader receives a tombstone for the key, and compacts away both the record and
+//! the tombstone. The follower never fetches the tombstone, so the deleted key would return when it
+//! becomes the leader. *Reconciliation* prevents this: the caller lists the offsets that the leader
+//! still has, and the follower removes all other data records.
+//!
 //! Nothing is added, so an interrupted reconciliation can be repeated with any leader.
 
 use std::collections::HashMap;
@@ -43,9 +50,11 @@ impl Log {
         Ok(Some(newest_ms.min(last.modified_ms()?)))
     }
 
-    /// Removes all data records whose offsets are not in `retained`, which must ascend and end with
-    /// `i64::MAX`. If it ends earlier, or the cleaner is compacting the log, the result is
-    /// [`CleanError::Aborted`]. Blocks.
+    /// Removes all data records whose offsets are not in `retained`. Blocks.
+    ///
+    /// `retained` must ascend. Its last value must be `i64::MAX`, which distinguishes a complete
+    /// list from an interrupted one. If it ends earlier, or the cleaner is compacting the log, the
+    /// result is [`CleanError::Aborted`].
     pub fn reconcile(
         &self,
         retained: impl Iterator<Item = i64>,
@@ -70,7 +79,8 @@ impl Log {
         self.rewrite_before(end, || {
             self.remove_snapshots_before(end)?;
 
-            // A replaced segment keeps its disk space until it is dropped.
+            // The loop consumes the list, so that each replaced segment frees its disk space
+            // immediately.
             let segments = self.segments().to_vec();
             for segment in segments
                 .into_iter()

@@ -1,9 +1,11 @@
 //! Finds aborted transactions, and transaction markers that are no longer needed, while a
 //! compaction reads the log.
 //!
-//! A marker can be removed if the compaction found no batch of its transaction. Records of aborted
-//! transactions are removed immediately. The transaction keeps its entry in the transaction index
-//! if such records were found.
+//! An aborted transaction disappears in steps. The first compaction removes its records, but keeps
+//! its marker and its entry in the transaction index. A later compaction finds no batch before the
+//! marker. It omits the index entry, and reports the marker as not needed, so that the marker gets
+//! a delete horizon. A commit marker is likewise needed until a compaction finds no batch of its
+//! transaction.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 
@@ -92,13 +94,14 @@ impl TransactionTracker {
         }
     }
 
-    /// Makes the aborted transactions current that start at or before `offset`.
+    /// Moves the transactions that start at or before `offset` from `upcoming` to `aborted`.
     fn begin_up_to(&mut self, offset: i64) {
         while let Some(&txn) = self.upcoming.front()
             && txn.first_offset <= offset
         {
             self.upcoming.pop_front();
-            // A transaction that spans segments is added once for each. It must keep its state.
+            // `add_aborted` receives a transaction once for each segment that it spans. Keep an
+            // existing entry, so that `has_batch` is not reset.
             let abort = OngoingAbort {
                 txn,
                 has_batch: false,

@@ -1,4 +1,8 @@
-//! One checkpoint file of a log directory, with the entries that it may have on disk.
+//! One checkpoint file of a log directory, such as the one for the recovery points.
+//!
+//! The entries of the file are also kept in memory, for two purposes. A write is skipped if no
+//! offset has changed. And a truncated log can find out whether the file has an entry above its new
+//! offsets, which it must lower (see `checkpointing.rs`).
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -14,7 +18,8 @@ use crate::log::Log;
 /// The logs in the order of the checkpoint files.
 pub(super) type Logs = RwLock<BTreeMap<TopicPartition, Arc<Log>>>;
 
-/// The future logs of a directory that are about to replace their originals.
+/// The copies in a directory that are about to replace a log in another directory (see
+/// `future.rs`). They need checkpoint entries, although they are not in `Logs` yet.
 pub(super) type Promoting = Mutex<HashMap<TopicPartition, Arc<Log>>>;
 
 /// A checkpoint file of a log directory.
@@ -22,7 +27,8 @@ pub(super) struct CheckpointFile {
     name: &'static str,
     /// Returns the value that this file stores for a log, or `None` if the log needs no entry.
     offset_of: fn(&Log) -> Option<i64>,
-    /// The highest entries that the file can contain after a power failure.
+    /// The entries of the file. After a failed write, the file may have its old or its new content,
+    /// and this has the higher offset of the two for each partition.
     entries: Offsets,
     /// Whether this process has written exactly `entries`.
     is_written: bool,
@@ -79,8 +85,9 @@ impl CheckpointFile {
         promoting: &Promoting,
         logs: &Logs,
     ) -> Result<()> {
-        // A promoted log is added to `logs` before it leaves `promoting`, so reading in this order
-        // cannot miss it.
+        // A promoted log is first added to `logs`, and then removed from `promoting`. If `logs`
+        // were read first, both steps could happen between the two reads, and the file would lack
+        // the log.
         let promoting: Vec<_> = promoting.lock().values().cloned().collect();
         let logs = logs.read();
         let current = logs

@@ -1,12 +1,16 @@
 //! Writes the checkpoints of log directories if their content has changed.
 //!
-//! An entry that is too low is safe. An entry that is too high describes records that no longer
-//! exist, and recovery would apply it to the records that replace them. Therefore a truncated log
-//! lowers its entries before its next append, and a new log removes the entries of an earlier log
-//! with the same name.
+//! An entry that is too low is safe, but one that is too high is not. For example:
 //!
-//! The lock of the directory's files is held from reading the offsets to the end of the write, so
-//! older offsets never replace newer ones. Its holder takes no lock of a log.
+//! 1. A log has the recovery point 100 in the checkpoint, and is truncated to offset 50.
+//! 2. It appends new records from offset 50 on, and the power fails before they are synced.
+//! 3. Recovery takes the records below offset 100 for synced, and does not check them.
+//!
+//! Therefore a truncated log lowers its entries before its next append, and a new log removes the
+//! entries of an earlier log with the same name.
+//!
+//! A thread holds `LogDir::checkpoints` from reading the offsets to the end of the write, so older
+//! offsets never replace newer ones. It takes no lock of a log meanwhile.
 
 use std::sync::Arc;
 
@@ -46,8 +50,9 @@ impl LogDir {
 }
 
 impl LogDirs {
-    /// Lets `log` write the files of `dir` whose entry for it is too high. This also lowers the
-    /// entries of all other truncated logs.
+    /// Gives `log` the callback with which it lowers its checkpoint entries after a truncation. The
+    /// callback rewrites each file of `dir` whose entry for `log` is too high. A file is always
+    /// written as a whole, so this also updates the entries of all other logs.
     pub(super) fn register_checkpoints(&self, dir: &Arc<LogDir>, log: &Arc<Log>) {
         // The log owns the callback, so strong references would form a cycle.
         let weak_dir = Arc::downgrade(dir);
@@ -71,8 +76,11 @@ impl LogDirs {
     }
 
     /// Writes the high watermarks. Called every `replica.high.watermark.checkpoint.interval.ms`,
-    /// because they change with every append. First writes the leader epochs of committed records,
-    /// until `is_time_up`. The next call writes the rest.
+    /// because they change with every append.
+    ///
+    /// Before that, writes the `leader-epoch-checkpoint` of each log whose file lacks the epoch of
+    /// a committed record. This step ends when `is_time_up` returns true, and the next call
+    /// continues it.
     pub fn checkpoint_high_watermarks(
         &self,
         dir: &LogDir,
@@ -102,8 +110,9 @@ impl LogDirs {
 
         let mut result = Ok(());
         for log in outdated {
-            // The next checkpoint continues after a failure or at the time limit, even if the logs
-            // are idle.
+            // This loop only runs if the flag is set, and the caller has cleared it. Set it again,
+            // so that the next checkpoint continues after a failure or the time limit, even if all
+            // logs are idle by then.
             dir.disk().log_changes.set_new_high_watermarks();
 
             match log.write_committed_epochs() {

@@ -1,11 +1,17 @@
 //! Moves a log to another log directory: a copy with the suffix `-future` replaces the log once it
 //! has caught up.
 //!
-//! The next start would fail if two directories contained the partition under its plain name. The
-//! old log is therefore renamed before the copy, and for a moment neither has the plain name. A
-//! file in the copy marks it as complete, so that the next start can finish an interrupted
-//! replacement. The log start offset of the copy is checkpointed before that file is written, so
-//! that a crash does not restore records that DeleteRecords has removed.
+//! The next start would fail if two directories contained the partition under its plain name, such
+//! as `orders-3`. The replacement (*promotion*) therefore has these steps:
+//!
+//! 1. Flush the copy and checkpoint its log start offset, so that a crash does not restore records
+//!    that DeleteRecords has removed.
+//! 2. Write a marker file into the copy, which shows that the copy is complete.
+//! 3. Rename the old log to `-delete`.
+//! 4. Rename the copy to the plain name, and remove the marker.
+//!
+//! After a crash before step 3, the next start finds the old log and deletes the copy. After a
+//! crash between steps 3 and 4, it finds only the marked copy, and performs step 4.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -12,9 +12,17 @@
 //! The end offsets reveal a log that another program has replaced or shortened. Apache Kafka
 //! ignores the content, and a clean shutdown removes the file.
 //!
-//! `chown` and `chmod` leave the same traces as a restore that overwrites the files in place: new
-//! change times. The file is then no proof, but the controller still elects the last leader without
-//! waiting for the other replicas.
+//! At startup, the content has one of three values as evidence:
+//!
+//! - The origin differs, for example because the machine has restarted or the directory is a copy.
+//!   The content is ignored.
+//! - The origin matches, and neither `.lock` nor `meta.properties` was touched. The content is a
+//!   *proof* that the page cache has all writes of the previous process.
+//! - The origin matches, but one of these files has a new change time. The cause may be a harmless
+//!   `chown` or `chmod`, or a *restore in place*: a backup was written over the existing files. The
+//!   broker cannot distinguish them, so it reports an unclean shutdown. It still compares the end
+//!   offsets, so that the controller can elect it as the last leader without waiting for the other
+//!   replicas.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -43,14 +51,16 @@ pub(super) struct LastRun {
 }
 
 impl LastRun {
-    /// Returns `None` unless the content was written to this file, in the same page cache.
+    /// Parses the content of `lock`. Returns `None` if it is invalid, or was written to another
+    /// file or in another page cache.
     pub fn read(lock: &File, dir: &Path) -> Option<Self> {
         let metadata = lock.metadata().ok()?;
         if metadata.len() == 0 {
             return None;
         }
 
-        // Closing another descriptor of the file would release the lock.
+        // Read through the locked descriptor. Opening the file again is not possible, because
+        // closing the second descriptor would release the lock.
         let mut bytes = Vec::new();
         Read::read_to_end(&mut &*lock, &mut bytes).ok()?;
 
@@ -62,20 +72,21 @@ impl LastRun {
             return None;
         }
 
-        // A restore sets the modification time to that of the original, so it differs from the
-        // change time.
+        // A write by the broker sets the change time and the modification time to the same value. A
+        // restore sets the modification time back to that of the backup, so the two differ.
         let changed_at = (metadata.ctime(), metadata.ctime_nsec());
         let modified_at = (metadata.mtime(), metadata.mtime_nsec());
         let is_proof = changed_at == modified_at && written_version == properties_version(dir)?;
 
-        // Without a birth time, a new file can have the same origin, because inode numbers are
+        // The change times suggest a restore, and only the birth time shows that this is still the
+        // same file. Without one, a new file can have the same origin, because inode numbers are
         // reused.
         if !is_proof && metadata.created().is_err() {
             return None;
         }
 
-        // A log that has returned to the directory has several entries, of which the last one is
-        // current.
+        // A log that was moved to another directory and back has several entries. The last one is
+        // current, and replaces the others in the map.
         let entries = parts.next()?.chunks(ENTRY_BYTES).map(decode_entry);
         Some(Self {
             broker_epoch: broker_epoch.parse().ok()?,

@@ -193,7 +193,8 @@ impl LogDirs {
         }
 
         // A checkpoint entry is above the log end if the process has crashed after a truncation, or
-        // a power failure has removed records.
+        // a power failure has removed records. It must be lowered before the log reuses these
+        // offsets.
         let highest_entry = checkpointed
             .recovery_point
             .max(checkpointed.high_watermark)
@@ -202,8 +203,8 @@ impl LogDirs {
             log.invalidate_checkpoints();
         }
 
-        // Without another replica, no repair can restore the records that a power failure has
-        // damaged.
+        // A replicated log keeps the ranges that a power failure has damaged, and repairs them from
+        // another replica. The only replica of a partition cannot be repaired, so it drops them.
         let is_only_replica = || {
             let assignment = (options.assignment)(partition, Some(topic_id));
             assignment.is_some_and(|assignment| assignment.is_only_replica)
@@ -284,7 +285,8 @@ impl DirCheckpoints {
 pub(super) enum Identified {
     /// A partition that exists in the cluster with this id.
     Replica(Uuid),
-    /// A replica whose file still has enough of this id to restore it.
+    /// A replica whose `partition.metadata` is damaged, but still resembles the file for this id.
+    /// The caller rewrites the file.
     Damaged(Uuid),
     /// The directory has no topic id, or one that does not belong to this partition.
     Stray(Option<Uuid>),
@@ -318,9 +320,12 @@ pub(super) fn identify(
         return Ok(Identified::Damaged(assigned.topic_id));
     }
 
-    // An empty log will replace a stray directory, which must not lose the only copy of durable
-    // records. The file is synced before any record, so if a power failure has emptied it, no
-    // record was promised to be durable.
+    // The partition is assigned to this node, but the directory has another topic id or none.
+    // Treating it as stray means that an empty log takes its place. If the directory may have the
+    // only copy of durable records, the start fails instead.
+    //
+    // `partition.metadata` is synced before any record. So if the file has never reached the disk,
+    // and the recovery point is 0, no record was promised to be durable.
     let may_be_synced = recovery_point > 0 || !partition_metadata::is_unwritten(path);
     if !assigned.is_replaceable && may_be_synced && has_records(path)? {
         return Err(lost_topic_id(path, assigned.topic_id));

@@ -227,22 +227,23 @@ impl LogDirs {
             .write()
             .insert(log.topic_partition().clone(), Arc::clone(log));
 
-        self.record_added_or_removed(log, 1);
+        self.adjust_log_count(log, 1);
         if let Some(replaced) = &replaced {
-            self.record_added_or_removed(replaced, -1);
+            self.adjust_log_count(replaced, -1);
         }
         replaced
     }
 
     fn unregister(&self, partition: &TopicPartition) {
         if let Some(log) = self.logs.write().remove(partition) {
-            self.record_added_or_removed(&log, -1);
+            self.adjust_log_count(&log, -1);
         }
     }
 
-    /// Adds `change` to the number of logs in the directory of `log`, and marks its subsets and its
-    /// high watermark checkpoint as outdated.
-    fn record_added_or_removed(&self, log: &Log, change: isize) {
+    /// Adds `change` to the number of logs in the directory of `log`. The cached lists of logs
+    /// (`Subset`) and the checkpoint of the high watermarks are then outdated, and are marked as
+    /// such.
+    fn adjust_log_count(&self, log: &Log, change: isize) {
         if let Some(dir) = self.dir(log.dir_id()) {
             dir.log_count.fetch_add(change, Ordering::Relaxed);
             dir.disk().log_changes.increment_revision();
@@ -293,8 +294,9 @@ impl LogDirs {
         release_idle(&self.logs)();
     }
 
-    /// Makes the disk of a separate `metadata.log.dir` close the idle files of these logs when it
-    /// lacks a file descriptor.
+    /// Makes `disk` close the idle files of these logs when it runs out of file descriptors. Used
+    /// for a separate `metadata.log.dir`, because the descriptor limit applies to the whole
+    /// process.
     pub fn share_descriptors_with(&self, disk: Disk) -> Disk {
         disk.on_exhausted(release_idle(&self.logs));
         disk
@@ -426,8 +428,8 @@ fn with_failed(opened: Vec<Opened>) -> Result<Vec<Arc<LogDir>>> {
         .collect()
 }
 
-/// Checks that the directory ids are unique, and that all directories have `identity`, or else that
-/// of the first one.
+/// Checks that the directory ids are unique, and that all directories belong to the node and the
+/// cluster in `identity`. Without `identity`, they must match the first directory.
 fn check_identities(dirs: &[Arc<LogDir>], identity: Option<&ClusterIdentity>) -> Result<()> {
     let mut ids = HashSet::new();
     for dir in dirs {

@@ -55,6 +55,8 @@ pub(crate) fn check_frame(blob: &[u8]) -> Result<(), &'static str> {
     let block_size_code = (block_descriptor >> 4) & 0x07;
     let block_bytes_max = 1 << (8 + 2 * block_size_code);
 
+    // The blocks start after the one-byte header checksum. `None` means that the frame is
+    // truncated.
     let mut blocks = blob.get(descriptor_end(flags) + 1..);
     while let Some((size, rest)) = blocks.and_then(<[u8]>::split_first_chunk) {
         let size = u32::from_le_bytes(*size);
@@ -95,10 +97,13 @@ fn check_block(block: &[u8], bytes_max: usize) -> Option<()> {
         at += literals;
         plain_bytes += literals;
         if at == block.len() {
-            // The decoder ends at an empty block, whereas Java continues with the next one.
+            // This was the last sequence. Reject a block without data: our decoder would stop
+            // there, whereas Java continues with the next block, so consumers would see records
+            // that were not validated.
             return (plain_bytes > 0).then_some(());
         }
 
+        // A match follows. It must not start too close to the maximum size of the block.
         if plain_bytes + LAST_MATCH_BYTES > bytes_max {
             return None;
         }

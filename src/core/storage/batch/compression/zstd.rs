@@ -50,8 +50,8 @@ pub(super) fn decoder(blob: &[u8]) -> io::Result<impl BufRead + '_> {
 }
 
 struct Decoder<'a> {
-    /// `None` after the last frame. Only then is it reused, so no state of an invalid batch
-    /// remains.
+    /// `None` after the last frame. The context returns to `DECODER` only at that point. After an
+    /// error it is dropped, so that the state of an invalid batch cannot affect the next one.
     context: Option<DCtx<'static>>,
     input: InBuffer<'a>,
     /// Number of bytes decompressed so far.
@@ -73,13 +73,15 @@ impl Read for Decoder<'_> {
                 continue;
             }
 
-            // The input has ended. Unless the frame is complete, the context must still have
-            // output.
+            // All input is consumed. If the frame is incomplete, the context may still have
+            // buffered output for the next read. If it has none, the input was truncated.
             if is_frame_complete {
-                // Only the used part of the window occupies memory.
+                // Keep the context for reuse only if it is small. The output size matters too,
+                // because only the used part of the window occupies memory.
                 let is_small =
                     self.output_bytes <= SHORT_BYTES_MAX && context.sizeof() <= CONTEXT_BYTES_MAX;
-                DECODER.set(self.context.take().filter(|_| is_small));
+                let finished = self.context.take();
+                DECODER.set(if is_small { finished } else { None });
             } else if output.pos() == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
@@ -119,8 +121,9 @@ pub(super) fn encode(level: Option<i32>, from: &mut dyn BufRead) -> io::Result<V
     let mut encoder = Encoder::with_context(Vec::new(), &mut context);
     encoder.set_parameter(CParameter::CompressionLevel(level.unwrap_or(LEVEL_DEFAULT)))?;
 
-    // For a stream of unknown size, the encoder clears tables for megabytes, which takes longer
-    // than compressing a typical batch.
+    // For a stream of unknown size, the encoder clears tables that are sized for megabytes of
+    // input, which takes longer than compressing a typical batch. So read ahead, and declare the
+    // size if the stream turns out to be short.
     let mut prefix = Vec::with_capacity(SHORT_BYTES_MAX);
     let prefix_bytes = Read::take(&mut *from, SHORT_BYTES_MAX as u64).read_to_end(&mut prefix)?;
     if prefix_bytes < SHORT_BYTES_MAX {
