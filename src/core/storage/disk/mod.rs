@@ -133,8 +133,9 @@ impl Disk {
         }
     }
 
-    /// Empties `.lock`, so that the next start does not rely on the record of this run or of the
-    /// previous one. The page cache may have dropped writes.
+    /// Empties `.lock`, in which a run of the broker records the state of its logs for the next
+    /// start (`dirs/last_run.rs`). After a disk error, the page cache may have dropped writes, so
+    /// the next start must not rely on that record.
     pub(crate) fn revoke_last_run(&self) {
         self.run_recorder.store(None);
         if let Some(lock) = self.lock_file.get().and_then(Weak::upgrade) {
@@ -420,6 +421,8 @@ impl Disk {
         };
 
         if missing_bytes() > 0 {
+            // Delete files only while space is missing and the rest of the quarantine can provide
+            // it.
             self.evict(|quarantined_bytes| (1..=quarantined_bytes).contains(&missing_bytes()))?;
         }
 

@@ -3,6 +3,10 @@
 //! An append holds the lock of the log only briefly and needs one `pwritev`. The order is: producer
 //! checks, roll, leader epoch, write, indexes, producer state, and finally the new log end offset,
 //! so readers never see an offset before its bytes are written.
+//!
+//! Leader epochs normally only increase along a log. They start again at 0 after the znodes of a
+//! partition were rebuilt, so a follower can fetch a batch with a lower epoch than the batch before
+//! it. This is an *epoch reset*: see `epochs.rs`.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -111,41 +115,42 @@ impl Log {
             return Err(error);
         }
 
-        // An earlier failed write takes precedence over the result of the producer checks.
-        let checked = writer.check_producer(&config, &batch.header, marker, origin);
-        if writer.follows_failed_write(&batch.header, &checked, now_ms) {
-            return Err(AppendError::AfterFailedWrite);
-        }
-        if let Some(original) = checked? {
+        let duplicate_of = check_producer(&writer, &config, &batch.header, marker, origin, now_ms)?;
+        if let Some(original) = duplicate_of {
             return Ok(self.duplicate_info(&config, &original, leader_epoch));
         }
 
         let end = self.offsets.end();
         batch.assign_offsets(end.offset, leader_epoch);
-        let segment = self.segment_for(
-            &mut writer,
-            &config,
-            size_bytes as u64,
-            &batch.header,
-            now_ms,
-        );
-
-        // The header is encoded again, because it has changed. The body is written as it was
-        // received.
-        let header_bytes = batch.header_bytes();
-        let mut parts = [IoSlice::new(&header_bytes), IoSlice::new(&batch.body)];
-        let limits = SegmentLimits::of(&config);
-        let headers = std::slice::from_ref(&batch.header);
-        let written = segment.and_then(|segment| {
-            self.write_batches(&mut writer, limits, &segment, headers, marker, &mut parts)
-        });
-        if let Err(error) = written {
+        if let Err(error) = self.write_leader_batch(&mut writer, &config, &batch, marker, now_ms) {
             writer.record_failed_write(&batch.header, now_ms);
             return Err(error.into());
         }
 
         writer.forget_failed_write(batch.header.producer_id);
         Ok(self.append_info(&config, &batch.header))
+    }
+
+    /// Writes a batch whose offsets are assigned. Rolls the log first if necessary.
+    #[inline]
+    fn write_leader_batch(
+        &self,
+        writer: &mut Writer,
+        config: &LogConfig,
+        batch: &ValidBatch,
+        marker: Option<Marker>,
+        now_ms: i64,
+    ) -> Result<()> {
+        let size_bytes = batch.size_bytes() as u64;
+        let segment = self.segment_for(writer, config, size_bytes, &batch.header, now_ms)?;
+
+        // The header is encoded again, because it has changed. The body is written as it was
+        // received.
+        let header_bytes = batch.header_bytes();
+        let mut parts = [IoSlice::new(&header_bytes), IoSlice::new(&batch.body)];
+        let limits = SegmentLimits::of(config);
+        let headers = std::slice::from_ref(&batch.header);
+        self.write_batches(writer, limits, &segment, headers, marker, &mut parts)
     }
 
     /// Appends batches fetched from the leader. They must start at the log end offset. Successive
@@ -163,8 +168,9 @@ impl Log {
         let mut headers = check_replicated(batches)?;
         self.check_first_message_set(&headers, batches)?;
 
-        // The checksum does not cover the offset. Appending a batch whose offset is too high would
-        // skip the next ones.
+        // The checksum does not cover the base offset of a batch. If damage has raised that offset,
+        // appending the batch would move the log end past the following batches, and this follower
+        // would never fetch them again.
         if !headers.is_sorted_by(|previous, next| previous.next_offset() <= next.base_offset) {
             return Err(BatchError::OffsetsOutOfOrder.into());
         }
@@ -173,51 +179,67 @@ impl Log {
         let mut writer = self.lock_writer();
         self.prepare_append(&mut writer)?;
 
-        // Later batches were written by a leader with a later epoch than the one that this follower
-        // knows. The follower must learn about that epoch first (KAFKA-20130).
+        // A batch with an epoch above `leader_epoch` is from a leader that this follower does not
+        // know yet. The follower must learn about that leader before it appends the batch
+        // (KAFKA-20130).
         let is_known = |header: &&BatchHeader| header.leader_epoch <= leader_epoch;
-        headers.truncate(headers.iter().take_while(is_known).count());
+        let known_count = headers.iter().take_while(is_known).count();
+        headers.truncate(known_count);
+
+        // An epoch reset syncs a file. The caller looks only at the first batch to decide whether
+        // the append needs a thread that may block, so a reset in a later batch must wait for the
+        // next fetch, which starts with that batch.
         headers.truncate(count_until_epoch_reset(&headers, self.latest_epoch()));
+
         let Some(first) = headers.first() else {
             return Ok(self.nothing_appended());
         };
+        self.prepare_epoch_checkpoint(first)?;
 
-        if self.is_epoch_reset(first.leader_epoch) && first.base_offset >= self.log_end_offset() {
-            self.reset_epochs(first.leader_epoch, first.base_offset)?;
-        }
-        if self.precedes_removed_epoch(first.leader_epoch) {
-            self.epochs.purge_removed()?;
-        }
-
+        // Only a failure of the first write is an error. After that write the log has grown, and
+        // the caller must learn how far.
         let mut remaining = Batches {
             headers: &headers,
             bytes: batches,
         };
+        let mut last_appended =
+            self.write_next_batches(&mut writer, &config, &mut remaining, now_ms)?;
         while !remaining.headers.is_empty() {
-            match self.append_with_offsets(&mut writer, &config, remaining, now_ms) {
-                Ok(unwritten) => {
-                    debug_assert!(
-                        unwritten.headers.len() < remaining.headers.len(),
-                        "each write must append at least one batch"
-                    );
-                    remaining = unwritten;
-                }
-                // An earlier write has succeeded, and the caller must learn about it.
-                Err(_) if remaining.headers.len() < headers.len() => break,
-                Err(error) => return Err(error),
+            match self.write_next_batches(&mut writer, &config, &mut remaining, now_ms) {
+                Ok(last) => last_appended = last,
+                Err(_) => break,
             }
         }
 
-        let last_appended = headers.iter().rev().nth(remaining.headers.len());
         Ok(AppendInfo {
             first_offset: first.base_offset,
-            ..self.append_info(&config, last_appended.unwrap_or(first))
+            ..self.append_info(&config, last_appended)
         })
     }
 
-    /// Fails if an empty log would start inside a compressed message set of magic 0 or 1, as it
-    /// does for a batch of magic 2. Like Apache Kafka, a follower checks only the last offset of
-    /// all other sets, so it need not decompress them.
+    /// Rewrites `leader-epoch-checkpoint` if it has a later epoch than `first`, the batch that a
+    /// follower is about to append. Blocks in that case.
+    fn prepare_epoch_checkpoint(&self, first: &BatchHeader) -> Result<()> {
+        // At an epoch reset, the cache starts again with this batch. A batch that starts below the
+        // log end is going to be rejected, so it must not clear the cache.
+        if self.is_epoch_reset(first.leader_epoch) && first.base_offset >= self.log_end_offset() {
+            self.reset_epochs(first.leader_epoch, first.base_offset)?;
+        }
+
+        // Startup removes the epochs beyond the log end from the cache, but not from the file.
+        // Suppose that the file still says "epoch 7 starts at offset 100", and records of epoch 6
+        // are now appended at that offset. The next start would assign them to epoch 7.
+        if self.precedes_removed_epoch(first.leader_epoch) {
+            self.epochs.purge_removed()?;
+        }
+        Ok(())
+    }
+
+    /// Fails if the log is empty, and the first batch is a message set of magic 0 or 1 that starts
+    /// below the log end.
+    ///
+    /// The header of a compressed message set has only its last offset, and finding the first one
+    /// requires decompression. Like Apache Kafka, a follower does that only for an empty log.
     fn check_first_message_set(
         &self,
         headers: &[BatchHeader],
@@ -234,14 +256,16 @@ impl Log {
         Ok(())
     }
 
-    /// Appends as many of the batches as one write can take, at least one. Returns the others.
-    fn append_with_offsets<'a>(
+    /// Appends as many of the `remaining` batches as one write can take, at least one, and removes
+    /// them from `remaining`. Returns the header of the last appended batch.
+    fn write_next_batches<'a>(
         &self,
         writer: &mut Writer,
         config: &LogConfig,
-        Batches { headers, bytes }: Batches<'a>,
+        remaining: &mut Batches<'a>,
         now_ms: i64,
-    ) -> Result<Batches<'a>, AppendError> {
+    ) -> Result<&'a BatchHeader, AppendError> {
+        let Batches { headers, bytes } = *remaining;
         let first = headers.first().ok_or(BatchError::Truncated)?;
         let end = self.offsets.end();
 
@@ -261,11 +285,12 @@ impl Log {
         let segment = self.segment_for(writer, config, first.size_bytes() as u64, first, now_ms)?;
 
         // Add the following batches to the write, as long as they fit into this segment.
+        let mut last = first;
         let mut count = 1;
         let mut size_bytes = first.size_bytes();
-        for (previous, next) in headers.iter().zip(headers.iter().skip(1)) {
+        for next in headers.iter().skip(1) {
             let total_bytes = size_bytes + next.size_bytes();
-            if !may_share_write(previous, next) {
+            if !may_share_write(last, next) {
                 break;
             }
             let fits = fits_without_roll(
@@ -281,6 +306,7 @@ impl Log {
                 break;
             }
 
+            last = next;
             count += 1;
             size_bytes = total_bytes;
         }
@@ -293,10 +319,11 @@ impl Log {
         let limits = SegmentLimits::of(config);
         self.write_batches(writer, limits, &segment, headers, marker, parts)?;
 
-        Ok(Batches {
+        *remaining = Batches {
             headers: other_headers,
             bytes: other_bytes,
-        })
+        };
+        Ok(last)
     }
 
     /// Writes batches of one leader epoch and updates indexes, producer state and offsets. A batch
@@ -368,8 +395,8 @@ impl Log {
             "the producer state must cover the log up to its new end"
         );
 
-        // Publish the log end last, so that readers find the bytes and the open transactions before
-        // it.
+        // Publish the log end last. A reader that sees the new end must also see the written bytes
+        // and the transactions that these batches have opened.
         let position = segment.size_bytes();
         self.offsets.set_end(End {
             offset: last.next_offset(),
@@ -392,9 +419,10 @@ impl Log {
             self.disk().go_offline(&error);
         }
 
-        // A follower may have rolled to the offset after a compaction gap. The log end must not
-        // stay below the active segment, because appends and rolls start there. The leader has no
-        // records in the gap, so none are skipped.
+        // Compaction on the leader leaves offset gaps. A follower whose log ends at 100 may thus
+        // have rolled to a segment at 150 for the batch that has just failed. Appends and rolls
+        // start at the log end, so it must move up to the active segment. This skips no records,
+        // because the leader has none in the gap.
         let base_offset = segment.base_offset();
         if base_offset > self.log_end_offset() {
             self.offsets
@@ -479,21 +507,45 @@ impl Log {
     }
 }
 
-/// Returns the number of batches before the next epoch reset. A reset must start an append, so that
-/// the caller can expect its sync.
+/// Checks the producer epoch and the sequence number of a batch on the leader. If the batch is a
+/// duplicate, returns the original.
+#[inline]
+fn check_producer(
+    writer: &Writer,
+    config: &LogConfig,
+    header: &BatchHeader,
+    marker: Option<Marker>,
+    origin: AppendOrigin,
+    now_ms: i64,
+) -> Result<Option<BatchMark>, AppendError> {
+    match writer.check_producer(config, header, marker, origin) {
+        // The producer's previous batch could not be written, so the sequence gap before this batch
+        // is the broker's fault. The producer gets a storage error for both batches.
+        outcome if writer.follows_failed_write(header, &outcome, now_ms) => {
+            Err(AppendError::AfterFailedWrite)
+        }
+        outcome => Ok(outcome?),
+    }
+}
+
+/// Returns the number of batches before the first epoch reset, not counting a reset in the very
+/// first batch. For the epochs `[5, 6, 0, 1]`, that is 2. `log_epoch` is the latest epoch of the
+/// log.
 fn count_until_epoch_reset(headers: &[BatchHeader], log_epoch: Option<i32>) -> usize {
     // Messages of magic 0 and 1 have no epoch.
-    let first_epoch = headers
-        .first()
-        .map(|first| first.leader_epoch)
-        .filter(|epoch| *epoch >= 0);
-    let mut latest = first_epoch.or(log_epoch).unwrap_or(0);
+    let has_epoch = |header: &BatchHeader| header.leader_epoch >= 0;
 
-    let reset = headers.iter().position(|header| {
-        latest = latest.max(header.leader_epoch);
-        (0..latest).contains(&header.leader_epoch)
-    });
-    reset.unwrap_or(headers.len())
+    let mut latest_epoch = match headers.first() {
+        Some(first) if has_epoch(first) => first.leader_epoch,
+        _ => log_epoch.unwrap_or(0),
+    };
+    for (index, header) in headers.iter().enumerate() {
+        if has_epoch(header) && header.leader_epoch < latest_epoch {
+            return index;
+        }
+        latest_epoch = latest_epoch.max(header.leader_epoch);
+    }
+    headers.len()
 }
 
 /// Returns whether `next` can be written together with the batch before it. Control batches and new

@@ -33,6 +33,12 @@ use crate::segment::{Segment, index_of};
 /// Position of the leader epoch in a batch.
 const EPOCH_AT: u64 = 12;
 
+/// An epoch before all others. Its end offset depends on every entry of the cache.
+const BEFORE_ALL_EPOCHS: i32 = i32::MIN;
+
+/// Stands for the epoch of the next batch at the end of the log, where no batch limits the epoch.
+const AFTER_ALL_EPOCHS: i32 = i32::MAX;
+
 /// Result of [`Log::compare_with_batch`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchComparison {
@@ -108,9 +114,12 @@ impl Log {
         Ok(is_reset.then_some(first.start_offset))
     }
 
-    /// Compares a log that ends at `end_offset` in `epoch` with the local batch there, unless the
-    /// cache has that epoch for it. A new replica needs this until it has copied the batches before
-    /// an epoch reset.
+    /// Checks whether another replica, whose log ends at `end_offset` with a batch of `epoch`,
+    /// agrees with the local batch at that offset.
+    ///
+    /// Normally the cache answers this, and the result is `Undecided`. But the cache says nothing
+    /// about the batches before an epoch reset. While a new replica copies those batches, only the
+    /// local batch itself shows whether the replica has diverged.
     pub fn compare_with_batch(
         &self,
         epoch: i32,
@@ -165,8 +174,9 @@ impl Log {
             let offset = positioned.first_offset();
             let epoch = positioned.batch.leader_epoch();
             if epoch != previous_epoch && self.has_wrong_epoch(offset, epoch) {
-                // The cache may be wrong instead. It is verified only once.
-                self.verify_epochs(i32::MIN, blocking)?;
+                // Either the batch or the cache is wrong, so verify the whole cache first. That
+                // reads the log only the first time.
+                self.verify_epochs(BEFORE_ALL_EPOCHS, blocking)?;
                 self.correct_from_neighbours(offset)?;
             }
             previous_epoch = epoch;
@@ -230,8 +240,11 @@ impl Log {
             .change(|epochs| epochs.replace(start_offset..i64::MAX, vec![first]))
     }
 
-    /// Starts the epoch of this leader at the log end. A later epoch in the last batch can only be
-    /// damage. The batch then gets `epoch`, so that followers replace their batch at this offset.
+    /// Starts the epoch of this leader at the log end.
+    ///
+    /// No batch can have a later epoch than the current leader. If only the last batch has a later
+    /// epoch, its epoch field is damaged. That batch is then rewritten with `epoch`, and the epoch
+    /// starts there. Followers see that they diverge at this batch, and fetch it again.
     pub fn start_leader_epoch(&self, epoch: i32) -> Result<()> {
         let mut start = self.log_end_offset();
         if self.latest_epoch() > Some(epoch)
@@ -267,8 +280,11 @@ impl Log {
             .persist_current(|| self.high_watermark(), Durability::Synced)
     }
 
-    /// Returns whether the cache must be rebuilt at startup. If no record follows an epoch reset,
-    /// it stays empty.
+    /// Returns whether the last batch has another epoch than the cache, which startup must then
+    /// rebuild.
+    ///
+    /// An epoch reset exactly at the log end is no contradiction: the batches all precede the
+    /// reset, so the cache is rightly empty.
     pub(super) fn contradicts_last_batch(&self, checkpointed: &[EpochStart]) -> Result<bool> {
         let end = self.log_end_offset();
         Ok(!self.has_cached_epoch(end - 1)? && self.epoch_reset(checkpointed)? != Some(end))
@@ -394,7 +410,7 @@ impl Log {
         }
 
         if let Some(last) = pending {
-            rebuild.add(last, i32::MAX);
+            rebuild.add(last, AFTER_ALL_EPOCHS);
         }
         Ok(rebuild)
     }
@@ -476,7 +492,7 @@ impl<'a> EpochRebuild<'a> {
         }
     }
 
-    /// Adds a batch. `next_epoch` is the epoch of the batch after it, or `i32::MAX`.
+    /// Adds a batch. `next_epoch` is the epoch of the batch after it, or `AFTER_ALL_EPOCHS`.
     fn add(&mut self, batch: LocatedBatch, next_epoch: i32) {
         let start_offset = batch.first_offset();
         let previous_epoch = self.entries.last().map_or(0, |last| last.epoch);
@@ -498,6 +514,16 @@ impl<'a> EpochRebuild<'a> {
 
     /// Returns the epoch of a batch, or the most likely one if it contradicts both neighbours.
     /// Records whether the batch needs a correction or a repair.
+    ///
+    /// An epoch normally lies between the epochs of the previous and the next batch. With the
+    /// batch in the middle:
+    ///
+    /// ```text
+    /// 3 4 5   plausible
+    /// 3 9 5   damaged, unless the checkpoint confirms epoch 9 or epoch 5 may be a reset
+    /// 3 9 3   intact if the checkpoint starts epoch 3 after the batch, which proves a reset
+    /// 5 9 0   the neighbours themselves decrease, so they prove nothing
+    /// ```
     fn checked_epoch(&mut self, batch: LocatedBatch, previous_epoch: i32, next_epoch: i32) -> i32 {
         let stored = EpochStart {
             epoch: batch.epoch(),
@@ -514,6 +540,8 @@ impl<'a> EpochRebuild<'a> {
         if !is_intact && contradicts_neighbours {
             let cached = self.log.epoch_of(stored.start_offset).unwrap_or(0);
             let epoch = cached.clamp(previous_epoch, next_epoch);
+            // The stored epoch may be right if a reset follows, so the segment then stays
+            // unchanged.
             if !is_ambiguous {
                 self.corrections.push((batch, epoch));
             }

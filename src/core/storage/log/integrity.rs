@@ -51,6 +51,13 @@ pub(super) struct MarkedDamage {
     pub unsynced: Vec<Range<i64>>,
 }
 
+/// Whether a check includes the batches that this process has written or already checked.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Unchecked,
+    All,
+}
+
 /// Result of checking the part of a read that is in one segment.
 enum Outcome {
     /// The read starts in this segment, and its batches are checked.
@@ -73,7 +80,7 @@ impl Log {
         if offset >= self.damage.unchecked_end() {
             return Ok(());
         }
-        self.check_read(offset, max_bytes, false, blocking)
+        self.check_read(offset, max_bytes, Scope::Unchecked, blocking)
     }
 
     /// Like [`Log::check_before_read`], also for batches that this process has written or already
@@ -85,28 +92,28 @@ impl Log {
         blocking: Blocking,
     ) -> Result<()> {
         blocking.check()?;
-        self.check_read(offset, max_bytes, true, blocking)
+        self.check_read(offset, max_bytes, Scope::All, blocking)
     }
 
-    /// Checks the batches of a read in the segment in which it starts. With `recheck`, also checks
-    /// those that were checked before.
+    /// Checks the batches of a read in the segment in which it starts.
     fn check_read(
         &self,
         offset: i64,
         max_bytes: usize,
-        mut recheck: bool,
+        mut scope: Scope,
         blocking: Blocking,
     ) -> Result<()> {
         'reload: loop {
             let segments = self.segments.load_full();
             // Compaction may have removed the end of a segment, so the batch may be in a later one.
             for segment in segments.iter().skip(index_of(&segments, offset)) {
-                match self.check_segment(segment, offset, max_bytes as u64, recheck, blocking)? {
+                match self.check_segment(segment, offset, max_bytes as u64, scope, blocking)? {
                     Outcome::Checked => break,
                     Outcome::NotInSegment => {}
                     Outcome::Retry => {
-                        // The segment has just been searched or replaced.
-                        recheck = false;
+                        // The segment has just been scanned or replaced, so the next attempt need
+                        // not repeat any checks.
+                        scope = Scope::Unchecked;
                         continue 'reload;
                     }
                 }
@@ -150,17 +157,17 @@ impl Log {
         segment: &Segment,
         offset: i64,
         max_bytes: u64,
-        recheck: bool,
+        scope: Scope,
         blocking: Blocking,
     ) -> Result<Outcome> {
-        if !recheck && !segment.integrity().has_unchecked_batches() {
+        if scope == Scope::Unchecked && !segment.integrity().has_unchecked_batches() {
             return self.outcome_without_check(segment, offset, blocking);
         }
 
-        match self.check_batches(segment, offset, max_bytes, recheck, blocking) {
+        match self.check_batches(segment, offset, max_bytes, scope, blocking) {
             Err(error) if error.is_damage() => {
                 blocking.check()?;
-                self.record_damaged_ranges(segment, recheck)?;
+                self.record_damaged_ranges(segment, scope == Scope::All)?;
                 Ok(Outcome::Retry)
             }
             outcome => outcome,
@@ -192,7 +199,7 @@ impl Log {
         segment: &Segment,
         offset: i64,
         max_bytes: u64,
-        recheck: bool,
+        scope: Scope,
         blocking: Blocking,
     ) -> Result<Outcome> {
         let Some((size, end_offset)) = self.extent_of(segment) else {
@@ -203,7 +210,9 @@ impl Log {
         let damaged_ranges = self.damage_in(segment);
         let headers = segment.batches_after(&file, offset - 1, size, &damaged_ranges, blocking)?;
         let start = headers.position();
-        if !recheck && let Some(outcome) = previous_outcome(segment, headers, offset, max_bytes)? {
+        if scope == Scope::Unchecked
+            && let Some(outcome) = previous_outcome(segment, headers, offset, max_bytes)?
+        {
             return Ok(outcome);
         }
 
@@ -220,8 +229,9 @@ impl Log {
             BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_damage(damaged_ranges);
 
         let corrupt = |what: &str| StorageError::corrupt(&segment.log().path(), what);
-        // Only a scan shows whether the batch after an offset gap is in order. One scan covers all
-        // gaps.
+        // In a log that was never compacted, an offset gap may mean that the base offset of the
+        // batch after it is damaged. Only a scan of the whole segment can tell, and one scan covers
+        // all its gaps.
         let suspects_gaps = || self.is_uncompacted() && segment.integrity().suspects_offset_gap();
 
         let mut next_offset = segment.base_offset();
@@ -254,7 +264,9 @@ impl Log {
             next_offset = positioned.batch.next_offset();
             // A follower rejects a batch with a wrong epoch, and would otherwise wait for the
             // scrubber.
-            if recheck && self.has_wrong_epoch(first_offset, positioned.batch.leader_epoch()) {
+            if scope == Scope::All
+                && self.has_wrong_epoch(first_offset, positioned.batch.leader_epoch())
+            {
                 self.request_rewrite(first_offset..next_offset);
             }
             if read_end.is_none() && next_offset > offset {
@@ -527,8 +539,9 @@ pub(super) fn marked_damage(partition_dir: &PartitionDir) -> Result<MarkedDamage
         } else if let Some(offsets) = parse_unsynced(line) {
             marked.unsynced.push(offsets);
         } else if let Some((base, marked_bytes)) = parse_size(line) {
-            // Apache Kafka keeps this file when it replaces the segment. An offset gap after the
-            // new one is no damage.
+            // Apache Kafka may have run in the meantime and replaced the segment, without updating
+            // this list. Another size shows that. The new segment must not stay marked, or recovery
+            // would take an offset gap after it for damage.
             let size_bytes = file_bytes(partition_dir, base);
             if size_bytes > 0 && size_bytes != marked_bytes {
                 marked.segments.remove(&base);

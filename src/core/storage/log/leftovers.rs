@@ -1,5 +1,9 @@
 //! Files that an interrupted deletion or [replacement](super::segment_swap) has left in the
 //! directory of a log.
+//!
+//! A replacement writes the new segment with the suffix `.cleaned`, renames its files to `.swap`,
+//! removes the old segments, and finally drops the suffix. It is committed as soon as no `.cleaned`
+//! file is left. Startup discards an uncommitted replacement and completes a committed one.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -68,11 +72,11 @@ fn base_of(name: &str, suffix: &str) -> Option<i64> {
     parse_suffixed(name, suffix).map(|(_, base)| base)
 }
 
-/// Removes the `.swap` files of a compaction that was interrupted before it had renamed all its
-/// `.cleaned` files. They have the same or a later base offset than these.
+/// Removes the `.swap` files of an uncommitted replacement. Segments are renamed from the last to
+/// the first, so these files start at or after the lowest base offset of a `.cleaned` file.
 ///
-/// They must be removed before the `.cleaned` files: after another crash, a `.swap` file without a
-/// `.cleaned` one would count as complete.
+/// This must run before the `.cleaned` files are removed. Otherwise, a crash between the two steps
+/// would leave only `.swap` files, and the next start would take them for a committed replacement.
 fn remove_incomplete_swaps(partition_dir: &PartitionDir, names: &[String]) -> Result<()> {
     let first_unfinished = names
         .iter()
@@ -96,8 +100,9 @@ fn remove_incomplete_swaps(partition_dir: &PartitionDir, names: &[String]) -> Re
 fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<()> {
     let disk = &partition_dir.disk;
     for name in names {
-        // If a deletion was interrupted after the `.log` file, the indexes must not remain, or that
-        // file would count as lost.
+        // A deletion may have been interrupted after renaming the `.log` file, but before renaming
+        // the offset index. Remove that index, because loading takes indexes without a `.log` file
+        // as evidence of lost records.
         if let Some((FileKind::Log, base)) = parse_suffixed(name, DELETED_SUFFIX)
             && !partition_dir.file(FileKind::Log, base).exists()
             && !names.contains(&(FileKind::OffsetIndex.file_name(base) + DELETED_SUFFIX))
@@ -115,9 +120,13 @@ fn remove_unfinished(partition_dir: &PartitionDir, names: &[String]) -> Result<(
     Ok(())
 }
 
-/// Removes the `.swap` files of a segment if its `.log` file has later batches. A copy of the
-/// directory may have brought them back after a later compaction. If they are from a crash instead,
-/// no old segment is removed yet, and the replacement is repeated.
+/// Removes the `.swap` files of a segment if the `.log` file with the same base offset ends later.
+/// There are two ways to get there:
+///
+/// - A copy of the directory has brought back the `.swap` files of an old compaction. Completing
+///   that replacement would lose the later batches of the `.log` file.
+/// - The broker crashed before it removed any old segment. Discarding the `.swap` files then loses
+///   nothing, and the replacement is repeated later.
 fn remove_outdated_swap(partition_dir: &PartitionDir, quarantine: Quarantine<'_>) -> Result<()> {
     let swap_logs: Vec<_> = file_names(&partition_dir.path())?
         .iter()
@@ -145,7 +154,8 @@ fn remove_outdated_swap(partition_dir: &PartitionDir, quarantine: Quarantine<'_>
     Ok(())
 }
 
-/// Removes the segments that the `.swap` files replace, and then gives these their final names.
+/// Completes a committed replacement: removes the old segments, and then gives the `.swap` files
+/// their final names.
 fn finish_swaps(partition_dir: &PartitionDir, quarantine: Quarantine<'_>) -> Result<()> {
     let dir = partition_dir.path();
     let swaps: Vec<(String, i64)> = file_names(&dir)?

@@ -4,6 +4,13 @@
 //! Loading can be interrupted and repeated at any point: it removes deleted and unfinished files,
 //! completes finished replacements (`.swap`), and removes indexes without a segment, unless they
 //! show that its `.log` file is lost.
+//!
+//! Segment files can disappear while the broker is stopped. Loading puts an empty segment in their
+//! place, so that their offsets count as damaged and are fetched from other replicas:
+//!
+//! - A *lost* segment still has its indexes, but no `.log` file.
+//! - A *placeholder* stands for the first segments of a log, of which no file is left. Only the
+//!   leader epoch checkpoint shows that the log started earlier.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -430,9 +437,12 @@ impl UnrecoveredLog {
         }
     }
 
-    /// Returns the lower of the checkpointed log start offset and the start of the first leader
-    /// epoch, because a damaged checkpoint would delete records on all replicas. DeleteRecords
-    /// writes the epochs, so an unsynced log without them starts at 0.
+    /// Returns the checkpointed log start offset, as far as the leader epochs confirm it.
+    ///
+    /// If damage had raised the checkpointed offset, this replica would delete records, and as a
+    /// leader make its followers delete them, too. DeleteRecords also moves the start of the first
+    /// leader epoch and writes the epoch file, so the lower of the two offsets is safe. A log that
+    /// has no epochs and was never synced starts at 0.
     fn confirmed_log_start(&self, checkpointed: &Checkpointed, epochs: &EpochCache) -> i64 {
         let confirmed = match epochs.entries().first() {
             Some(first) => checkpointed.log_start.min(first.start_offset),
@@ -543,8 +553,10 @@ impl Recovered {
             _ => checkpointed.recovery_point,
         };
 
-        // A backup of a running node can have copied the checkpoints after the segment.
-        // An earlier run has already classified the damage of a marked segment.
+        // A backup of a running node can copy the last segment first and the checkpoints later. The
+        // checkpoints then cover records that the copy of the segment never had, and these records
+        // count as unsynced. This does not apply to a marked segment, whose damage an earlier run
+        // has already classified.
         let missing_end = self.damaged_ranges.last().filter(|range| {
             range.next_offset == self.end_offset
                 && !self.marked_segments.contains(&range.segment_base)

@@ -287,8 +287,9 @@ impl Log {
     /// Returns the offset gaps between the segments from `offset` on, starting with the last one.
     /// Blocks.
     ///
-    /// Stops at the last segment that appears compacted. The records of earlier gaps could return
-    /// without their tombstones and transaction markers.
+    /// Stops at the last segment that appears compacted. Compaction may have removed tombstones
+    /// and transaction markers there. Filling an earlier gap would then bring back deleted or
+    /// aborted records.
     pub fn gaps_between_segments(&self, offset: i64) -> Result<Vec<Range<i64>>> {
         let segments = self.segments();
         let mut between = Vec::new();
@@ -343,8 +344,8 @@ impl Log {
     /// Returns the offset gaps of the last segment with any, among the segments that overlap
     /// `offsets`. Blocks.
     ///
-    /// Omits the gaps before a batch from which compaction has removed records, because these may
-    /// have been their tombstones.
+    /// Omits the gaps before a batch from which compaction has removed records. The removed
+    /// records may have been tombstones, so filling an earlier gap could bring back deleted keys.
     pub fn last_offset_gaps(&self, offsets: Range<i64>) -> Result<Vec<Range<i64>>, StorageError> {
         let segments = self.segments();
         let newest_first = segments

@@ -6,8 +6,16 @@
 //! and then the segment that contains the next offset. Startup arranges the files so that the log
 //! has exactly these batches, and moves the covered files to the quarantine.
 //!
+//! ```text
+//! segment 0     [0 ............ 150)              overlaps the next two
+//! segment 100           [100 120)                 covered
+//! segment 120                [120 ....... 200)    covered; 150..200 is its remainder
+//! ```
+//! A segment is *covered* if it starts before the end of an earlier one. The *remainder* of the
+//! last covered segment is copied to a new segment.
+//!
 //! The offset of a batch has no checksum, so one batch with a later offset does not prove an
-//! overlap.
+//! overlap. An index, the previous batch or a copy in a later segment must *confirm* it.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -157,8 +165,11 @@ impl Overlaps<'_> {
         let covered_count = later.partition_point(|later| later.base_offset() < end);
         let (covered, rest) = later.split_at(covered_count);
 
-        // The epochs of a log also decrease after a restore of older metadata, so a lower one alone
-        // proves nothing.
+        // If a covered segment has diverged from `segment`, a truncation had removed it, together
+        // with the segments after it. Those start in an epoch from the diverged one up to, but not
+        // including, the last epoch of `segment`. Without a divergence, the range is empty: a lower
+        // epoch alone proves nothing, because epochs also decrease after a restore of older
+        // metadata.
         let epoch = last_epoch(segment, end)?;
         let truncated_epochs = diverged_epoch(segment, covered)?.unwrap_or(epoch)..epoch;
         let (truncated, mut remaining) = partition_by_first_epoch(rest, &truncated_epochs)?;
@@ -175,7 +186,8 @@ impl Overlaps<'_> {
         let paths = removed().map(|removed| removed.log().path());
         self.quarantine.link(Reason::Overlap, paths)?;
 
-        // Remove the truncated segments first. After a crash, only the covered ones identify them.
+        // Remove the truncated segments before the covered ones. After a crash in between, the next
+        // start needs the covered segments to find the divergence again.
         self.remove(&truncated)?;
 
         let has_segment_at_end = remaining

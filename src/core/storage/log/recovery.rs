@@ -9,6 +9,10 @@
 //! complete batch, whose checksum or offset is wrong. Other invalid bytes become a
 //! [`DamagedRange`], which keeps its offsets until it is [repaired](super::repair) or
 //! [dropped](super::unsynced).
+//!
+//! A segment is *marked* if its damage was known before the recovery: an earlier run has listed it
+//! in `damaged-segments`, or loading has found its `.log` file missing. A marked segment is scanned
+//! even below the recovery point.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -150,8 +154,11 @@ impl<'a> Recovery<'a> {
         }
     }
 
-    /// Removes the last segments if they belong to the torn tail: they have no intact batch, and
-    /// the end of the unsynced segment before them is lost.
+    /// Removes the last segments if they belong to the torn tail.
+    ///
+    /// A power failure soon after a roll can lose both the end of the previous segment and all
+    /// batches of the new one. If the new segment stayed, its base offset would make the torn end
+    /// of the previous segment count as damage in the middle of the log.
     fn remove_torn_segments(&mut self, segments: &mut Segments) -> Result<()> {
         let mut count = segments.len();
         while let Some([previous, last]) = segments.get(..count).and_then(|rest| rest.last_chunk())
@@ -243,8 +250,10 @@ impl<'a> Recovery<'a> {
         let expected_end =
             known_end.or_else(|| self.end_of_synced_records(end.offset, has_invalid_end));
         if let Some(end_offset) = expected_end {
-            // A gap in the offsets proves nothing, unless a checkpoint shows that a crash could
-            // have removed the batches.
+            // If the file ends cleanly but before `end_offset`, compaction may have removed the
+            // last batches. The gap is damage only with further evidence: a crash can have torn the
+            // segment, it is marked, it is the last one, or its indexes refer to the missing
+            // offsets.
             let may_be_torn =
                 self.is_uncompacted && !is_synced && self.checkpointed.recovery_point > 0;
             let may_be_lost = may_be_torn || is_marked || next_base.is_none();
@@ -330,8 +339,8 @@ impl<'a> Recovery<'a> {
             return Some(checkpointed.recovery_point);
         }
 
-        // The checkpointed recovery point of an open log can be one offset too low, so the damage
-        // ends at the high watermark.
+        // The checkpointed recovery point of an open log can be one offset too low. It only shows
+        // that synced records are missing, and the high watermark gives the end of the damage.
         let synced_end = checkpointed
             .recovery_point
             .saturating_add(self.syncs_each_batch.into());

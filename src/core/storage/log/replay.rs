@@ -41,9 +41,12 @@ impl Source<'_> {
         let start = first_base.min(self.log_start);
         let mut producers = newest_snapshot(self.dir, self.snapshots, start, offset)?;
 
-        // A producer whose batches are deleted can still send a retry (KIP-360). Its transaction
-        // must not block the last stable offset, because compaction or damage may have removed the
-        // marker. Its next batch in the log opens it again.
+        // First replay the batches below the log start offset. They are deleted, but their
+        // producers can still send a retry (KIP-360), so the sequence numbers are needed.
+        //
+        // Transactions that are open at that point are then forgotten. Compaction or damage may
+        // have removed their markers, and they would block the last stable offset forever. A
+        // transaction that really continues is opened again by its next batch.
         if producers.end_offset() <= self.log_start {
             let deleted_end = self.log_start.min(offset);
             self.advance(&mut producers, deleted_end, offset, |_, _| Ok(()))?;
@@ -144,9 +147,11 @@ fn replay_rest(
 
 /// Returns the producer state at the start of the last of `segments`.
 ///
-/// If that segment `is_synced`, later snapshots are kept: unlike a replay, they include the effects
-/// of damaged batches. `tiered_start` is the log start offset of a log with remote segments, whose
-/// first snapshot has the producer state after them.
+/// The snapshots after that offset are removed, unless the segment `is_synced`. They are then worth
+/// keeping: unlike a replay, they include the effects of batches that were damaged later.
+///
+/// `tiered_start` is the log start offset of a log with remote segments. The snapshot at its first
+/// local segment has the producer state after the remote records.
 pub(super) fn at_last_segment(
     partition_dir: &PartitionDir,
     segments: &[Arc<Segment>],

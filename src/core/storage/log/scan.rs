@@ -51,7 +51,10 @@ struct Run {
 
 impl Run {
     /// Returns whether the damage before this run appears to have zeroed the high bytes of its
-    /// offset.
+    /// offset. `next_offset` is the first offset after the run.
+    ///
+    /// A batch starts with its big-endian base offset. Zeros that reach into this field turn
+    /// 0x012345 into 0x45 or 0x2345, and the checksum remains valid.
     fn has_zeroed_offset(&self, next_offset: Option<i64>) -> bool {
         let Some(next_offset) = next_offset else {
             return false;
@@ -114,8 +117,9 @@ impl Scan<'_> {
             let follows_damage = run.positions.start > end.position;
             let skipped_offsets = run.offsets.start.abs_diff(end.offset);
 
-            // No later batch confirms the offset of the last one. It cannot skip more offsets than
-            // the damage before it has bytes.
+            // No later batch confirms the offset of the last batch. In a log without compaction,
+            // each skipped offset needs at least one byte in the damage before the batch. If more
+            // offsets are skipped, the offset of the batch is itself damaged.
             let is_unconfirmed = next.is_none() && run.is_single_batch && self.end_offset.is_none();
             if is_unconfirmed
                 && self.is_uncompacted
@@ -129,8 +133,9 @@ impl Scan<'_> {
                 continue;
             }
 
-            // A misplaced write can leave valid batches with later offsets, so that only its end is
-            // invalid.
+            // A write to the wrong position can overwrite batches with valid ones that have later
+            // offsets. No invalid bytes then precede the run: the signs are an offset gap before it
+            // and invalid bytes after it. The skipped offsets are reported as damaged.
             let precedes_damage = match next {
                 Some(next) => next.positions.start > run.positions.end,
                 None => self.end_offset.is_some() && self.size > run.positions.end,
@@ -205,8 +210,9 @@ impl Scan<'_> {
             .nth_back(1)
             .map_or(self.segment.base_offset(), |run| run.offsets.end);
 
-        // The previous batch has a damaged offset if it follows an offset gap, and this batch
-        // starts before its end.
+        // Suppose that three adjacent batches have the offsets 10..20, 900..910 and 30..40. The
+        // middle one follows an offset gap, and the third starts before its end. The middle one has
+        // a damaged offset, so its run is dropped.
         runs.pop_if(|last| {
             let is_previous_batch =
                 last.is_single_batch && last.positions.end == positioned.position;
@@ -504,8 +510,11 @@ pub(super) fn find_damage(
 }
 
 /// Returns the start offset for an epoch that is not in the cache, and whose first intact batch is
-/// at `offset`. It includes the damaged batches before that one. With the previous epoch, they
-/// could be replaced by the records of a diverged replica.
+/// at `offset`.
+///
+/// Damaged batches directly before `offset` are assigned to the new epoch. If they were assigned to
+/// the previous epoch, a repair could replace them with the records that a diverged replica has in
+/// that epoch.
 pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
     let mut start = offset;
     for range in damaged_ranges.iter().rev() {
@@ -529,11 +538,13 @@ pub(super) fn merge(
             .iter_mut()
             .find(|new| new.position <= old.end && old.position <= new.end);
         match touching {
-            // A scan knows nothing about transactions, so the undecided ones are taken over.
+            // A scan knows nothing about transactions, so the new range inherits the first
+            // undecided offset of the old one.
             Some(new) => {
                 new.first_undecided_offset =
                     new.first_undecided_offset.min(old.first_undecided_offset);
             }
+            // A range without bytes stands for the lost end of the file.
             None if old.position == old.end => scanned.push(old),
             None => {}
         }

@@ -47,8 +47,12 @@ impl Log {
         // transaction index is valid.
         self.disk().sync_dir(&self.dir.path())?;
 
-        // Startup discards the `.swap` files after a `.cleaned` one, so the last rename commits all
-        // segments.
+        // Rename from the last segment to the first. Startup discards every `.swap` file at or
+        // after the base offset of a `.cleaned` file, so the final rename commits all segments at
+        // once.
+        //
+        // The renames run without the lock, so they can also fail because the partition was deleted
+        // meanwhile. `prepare_swap` therefore checks the log before it reports their error.
         let committed = bases
             .iter()
             .rev()
@@ -102,8 +106,9 @@ impl Log {
         self.disk().sync_dir(&self.dir.path())
     }
 
-    /// Like [`Log::exchange_segments`]. Deletes the files that the quarantine has `kept` of the old
-    /// segments if these stay in the log.
+    /// Like [`Log::exchange_segments`], for old segments that are already in the quarantine, at the
+    /// paths `kept`. If the exchange does not take place, the old segments stay in the log, so
+    /// their files in the quarantine are deleted again.
     pub(crate) fn exchange_kept_segments(
         &self,
         old: &[Arc<Segment>],

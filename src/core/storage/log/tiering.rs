@@ -107,7 +107,8 @@ impl Log {
                 "log has an offset gap between two segments; serving the offsets up to its end \
                  from remote storage"
             );
-            self.remove_oldest(&writer, true, before.len(), now_ms)?;
+            let has_copies = true;
+            self.remove_oldest(&writer, has_copies, before.len(), now_ms)?;
             self.offsets.raise_high_watermark(self.local_start_offset());
         }
 
@@ -120,7 +121,8 @@ impl Log {
     /// local batch.
     #[cold]
     pub(super) fn may_be_remote(&self, offsets: Range<i64>) -> bool {
-        // The comparison raises the local start offset before it clears the gaps.
+        // `compare_gaps_with_remote` may run concurrently. It raises the local start offset before
+        // it clears the gaps, so checking them in the opposite order always sees one of the two.
         self.config.load().remote.is_some()
             && (self.gaps.overlaps_uncompared(&offsets)
                 || offsets.start < self.local_start_offset())
@@ -157,11 +159,13 @@ impl Log {
             .get(..=index_of(&segments, offset))
             .unwrap_or_default();
         let mut damaged_ranges = self.damage.ranges().to_vec();
+        // The log is running, so its later snapshots are valid and must be kept.
+        let is_synced = true;
         let producers = at_last_segment(
             &self.dir,
             up_to_segment,
             &mut damaged_ranges,
-            true,
+            is_synced,
             self.offsets.tiered_start(),
         )?;
 

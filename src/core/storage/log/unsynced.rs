@@ -58,8 +58,9 @@ impl Log {
         let end_offset = self.log_end_offset();
         let dropped = self.droppable_ranges();
 
-        // Apache Kafka keeps the segments after one that only ends early. That is safe unless the
-        // gap may have had a marker.
+        // A range without invalid bytes is only a gap: its segment ends early. Like Apache Kafka,
+        // the log keeps the segments after a gap. But if a transaction was open there, the gap may
+        // have contained its marker, and so it counts as a hole, too.
         let is_hole = |range: &&DamagedRange| {
             range.position < range.end || range.first_undecided_offset < range.first_offset
         };
@@ -80,8 +81,10 @@ impl Log {
         if lost_from < lost_end {
             self.report_dropped(lost_from, lost_end);
 
-            // If each batch is synced, a power failure removes no acknowledged one. The coordinator
-            // sends such a marker again.
+            // The lost records may include transaction markers. If each batch is synced and only
+            // records above the high watermark are lost, no lost marker was acknowledged, and the
+            // coordinator sends it again. In all other cases, the open transactions must be
+            // aborted.
             let syncs_each_batch = self.config.load().flush_messages == 1;
             if !syncs_each_batch || lost_from < high_watermark {
                 self.abort_open_transactions(now_ms)?;
@@ -100,7 +103,8 @@ impl Log {
             // A range that starts with synced records differs from its recorded part.
             let is_unsynced = self.damage.is_unsynced_range(range)
                 && self.damage.unsynced_offsets().contains(&range.first_offset);
-            // The repair advances the log start offset over these.
+            // The missing start of a log is left to the repair, which advances the log start
+            // offset.
             let is_missing_start = missing_start
                 .as_ref()
                 .is_some_and(|start| start.end == range.next_offset);

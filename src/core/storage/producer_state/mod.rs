@@ -191,9 +191,11 @@ impl ProducerState {
         }
     }
 
-    /// Takes the producers from the `later` state that have written no data since this one, unless
-    /// it has their last batch. A replay cannot restore a producer whose batches are deleted, but
-    /// that producer can still send a retry (KIP-360).
+    /// Completes this replayed state with producers from `later`, the state at the log end.
+    ///
+    /// A replay cannot restore a producer whose batches are deleted, but that producer can still
+    /// send a retry (KIP-360). Its entry is copied if the replay has found no batch of it, and it
+    /// has written no data from `end_offset` on.
     pub(crate) fn add_idle_producers(&mut self, later: &Self) {
         for entry in later.entries() {
             let last_offset = entry.last_batch().map(|batch| batch.last_offset);

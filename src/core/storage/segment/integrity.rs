@@ -47,6 +47,8 @@ impl Integrity {
 
     /// Like [`Self::set_unchecked`], but the indexes remain trusted.
     pub fn set_unchecked_batches(&self, size: u64) {
+        // The range includes the position after the last batch, which stands for the end of the
+        // file.
         *self.unchecked.lock() = std::iter::once(0..size + 1).collect();
         self.has_unchecked_batches.store(true, Ordering::Release);
     }

@@ -243,12 +243,13 @@ impl Segment {
         first_offset: i64,
         damaged_ranges: &[DamagedRange],
     ) -> Result<()> {
-        // The append has not changed files that are closed. Opening them could fail for the same
-        // reason as the append: there may be no file descriptors.
+        // An append opens each file that it changes, so a closed file needs no undo. Opening it
+        // here could fail for the same reason as the append, such as a lack of file descriptors.
         if !self.log.is_open() {
             return Ok(());
         }
 
+        // The size has grown if the batches were appended, and only a later step has failed.
         let has_new_tail = self.size_bytes() > start;
         self.cut_at(start)?;
         if self.offset_index.is_open() {

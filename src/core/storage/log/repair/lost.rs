@@ -1,4 +1,8 @@
 //! Transaction markers that replace lost records (decision 4).
+//!
+//! Records are *lost* if they are damaged and no replica can supply them. They may have included
+//! the marker of a transaction. Without a replacement, that transaction would stay open, and the
+//! next marker of its producer would decide its outcome.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
@@ -73,8 +77,9 @@ impl Rewrite<'_> {
         }
         self.append_empty(next_offset..offsets.end)?;
 
-        // These batches can be larger than the lost ones. `finish` would then rebuild the producer
-        // state, which loses the outcomes of the transactions in other damaged segments.
+        // The replacements must not count towards the size. They can be larger than the lost
+        // batches, which `finish` would take for a filled offset gap. It would then rebuild the
+        // producer state, and lose the outcomes of the transactions in other damaged segments.
         self.size_bytes = size_bytes;
 
         Ok(has_room && !may_miss_transactions)
@@ -121,12 +126,17 @@ impl Rewrite<'_> {
                 .iter()
                 .find(|txn| txn.producer_id == entry.producer_id);
             let (kind, offset) = match abort {
+                // The transaction index has the lost abort marker.
                 Some(txn) if offsets.contains(&txn.last_offset) => {
                     (EndTxn::Abort, Some(txn.last_offset))
                 }
+                // The transaction has ended, and a complete index has no abort for it.
                 None if has_ended => (EndTxn::Commit, None),
+                // The transaction ends after the lost offsets, or the coordinator resends its
+                // marker.
                 _ if knows_outcomes || is_unacknowledged => continue,
                 _ if committed_later.contains(&entry.producer_id) => continue,
+                // The outcome is unknown.
                 _ => (EndTxn::Abort, None),
             };
 

@@ -2,6 +2,14 @@
 //! other replicas (`replica/repair`). The new segments get new indexes, and replace the old ones
 //! [atomically](super::segment_swap). The quarantine keeps the old files, unless the new ones have
 //! a copy of each byte.
+//!
+//! A [`Rewrite`] has three steps:
+//!
+//! 1. `Log::rewrite` selects the old segments, and loads the producer state at their start.
+//! 2. The caller adds intact local batches with `copy`, fetched ones with `append`, and
+//!    replacements for records that no replica has with `append_lost`.
+//! 3. `finish` corrects the state that was built without the damaged batches (producers,
+//!    transaction indexes, leader epochs), and then swaps the segments.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -112,18 +120,21 @@ impl Log {
         let mut damaged_ranges = self.damage.ranges().to_vec();
         let known_ranges = damaged_ranges.clone();
         let up_to_first = segments.get(..=first).unwrap_or_default();
+        // The log is running, so its later snapshots are valid and must be kept.
+        let is_synced = true;
         let mut producers = at_last_segment(
             &self.dir,
             up_to_first,
             &mut damaged_ranges,
-            true,
+            is_synced,
             self.offsets.tiered_start(),
         )?;
         let writer = self.lock_writer();
         producers.add_idle_producers(writer.producers());
         drop(writer);
 
-        // The replay adds the damage that it finds only to the copy of the ranges.
+        // The replay may have found new damage, but has added it only to the local copy of the
+        // ranges. Scanning those segments again publishes it.
         for range in &damaged_ranges {
             if !known_ranges.contains(range) {
                 self.rescan(range.segment_base)?;
@@ -355,9 +366,12 @@ impl Rewrite<'_> {
         Ok(())
     }
 
-    /// Returns whether a damaged range has received an abort marker that the old indexes lack. A
-    /// later transaction of its producer must then start after that marker, because consumers stop
-    /// skipping there.
+    /// Returns whether the repair has restored an abort marker that the old transaction indexes
+    /// lack.
+    ///
+    /// Without that marker, the aborted transaction and the next one of its producer were indexed
+    /// as a single transaction. The later index entry must be rebuilt to start after the marker,
+    /// because consumers stop skipping records there.
     fn has_new_abort(&self) -> bool {
         let indexed: HashSet<_> = self
             .old
@@ -451,7 +465,8 @@ impl Rewrite<'_> {
 
         let mut kept = Vec::new();
         if self.copied_bytes < old_bytes {
-            // The replacement for a missing file has no blocks.
+            // A file without blocks is the sparse stand-in for a missing `.log` file, and has
+            // nothing to keep.
             let has_content = |path: &PathBuf| {
                 path.metadata()
                     .is_ok_and(|file| file.blocks() > 0 || log.missing_segment().is_none())
@@ -531,8 +546,10 @@ impl Rewrite<'_> {
             replay_from(position, &mut producers)?;
 
             if replaces_state {
-                // The new state lacks the markers in the damaged ranges, so a later abort could
-                // include committed records.
+                // If this segment is damaged, the replay has missed any markers in its damaged
+                // ranges. A transaction that was committed there looks open, and a later abort of
+                // its producer would cover the committed records. So all transactions that were
+                // open at the start of the segment count as undecided.
                 let mut damaged_ranges = log.damaged_ranges().to_vec();
                 for range in &mut damaged_ranges {
                     if range.segment_base == base {
@@ -603,8 +620,8 @@ impl Rewrite<'_> {
 
 impl Drop for Rewrite<'_> {
     fn drop(&mut self) {
-        // Startup discards all `.swap` files after the first `.cleaned` one, so that is removed
-        // last.
+        // Remove the segments from the last to the first. As long as the first `.cleaned` file
+        // exists, a start after a crash also discards all `.swap` files after it.
         for base in self.bases.iter().rev() {
             Output::discard(self.log, *base);
         }
