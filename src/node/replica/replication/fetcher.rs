@@ -3,6 +3,11 @@
 //! The data of each partition is processed independently. A partition whose disk hangs, or whose
 //! records must be synced first, is left out of the next request and does not delay the others for
 //! long.
+//!
+//! A leader without new records holds a request for `replica.fetch.wait.max.ms`. If this node
+//! starts to follow another partition meanwhile, `acks=all` writes to that partition wait as well.
+//! The fetcher therefore cancels the request in flight by closing the connection, and sends a new
+//! one that includes the partition.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -71,8 +76,8 @@ pub(super) struct Fetcher {
     /// Notified when the schedule has changed, so that a sleeping fetcher examines it again.
     wake: Notify,
 
-    /// Notified when a partition is added that the request in flight lacks, or has with an older
-    /// leader epoch.
+    /// Notified when a partition is added that is missing from the request in flight, or whose
+    /// leader epoch in that request is outdated.
     added: Notify,
     /// When a request was last cancelled, for [`CANCEL_INTERVAL_MIN`].
     cancelled_at: Mutex<Option<Instant>>,
@@ -221,7 +226,8 @@ impl Fetcher {
         let throttled_until = self.cluster.throttles.fetched.closed_until();
         let mut schedule = self.schedule.lock();
 
-        // The next request contains all partitions that were added before.
+        // Discard a pending notification. The next request includes the partitions that were added
+        // so far, so they are no reason to cancel it.
         let _ = self.added.notified().now_or_never();
 
         let offline_dirs = self.dirs.dirs().iter().filter(|dir| dir.is_offline());
@@ -245,10 +251,12 @@ impl Fetcher {
                 continue;
             };
 
-            // Only a partition that has to wait, for example for its disk, gets a task of its own.
+            // Poll the work once in this task. Only a partition that has to wait, for example for
+            // its disk, gets a task of its own.
             let fetcher = self.clone();
             let mut work = Box::pin(fetcher.process_response(requested, response, leader.clone()));
-            if (&mut work).now_or_never().is_none() {
+            let is_finished = (&mut work).now_or_never().is_some();
+            if !is_finished {
                 busy.push(tokio::spawn(critical("replica fetcher", work)));
             }
         }
@@ -273,6 +281,7 @@ impl Fetcher {
             response = self.response_or_cancel(&*leader, in_flight) => response,
             () = self.registration_changed(&registration) => None,
         };
+        // The request was cancelled, or the leader has restarted. Neither calls for a backoff.
         let response = response.ok_or(NextFetch::Now)?;
 
         let now_ms = self.cluster.now_ms();
@@ -316,10 +325,17 @@ impl Fetcher {
                     if leader.disconnect() {
                         self.may_cancel.store(false, Ordering::Relaxed);
                         *self.cancelled_at.lock() = Some(Instant::now());
-                        return in_flight.await.ok().map(Ok);
+
+                        // Use the response if it has arrived before the disconnect. An error is
+                        // expected now, and must not count as a failure of the leader.
+                        return match in_flight.await {
+                            Ok(fetched) => Some(Ok(fetched)),
+                            Err(_) => None,
+                        };
                     }
 
-                    // The connection is still being opened.
+                    // The connection is still being opened, so there is nothing to close. Restore
+                    // the notification that `must_cancel` has consumed, in order to try again.
                     self.added.notify_one();
                 }
             }
@@ -340,8 +356,11 @@ impl Fetcher {
         sleep_until(due).await;
     }
 
-    /// Returns the client for the leader. Fails if its endpoint is unknown or its registration has
-    /// changed, because the session ends with the previous client.
+    /// Returns the client for the leader, or the time of the next attempt.
+    ///
+    /// A fetch session belongs to one client. If the leader has registered again, this drops the
+    /// client and fails once, so that the caller resets the session. The next call creates a new
+    /// client.
     fn leader(&self) -> Result<(Registration, Arc<dyn Leader>), NextFetch> {
         let mut client = self.leader_client.lock();
         let Some(current) = self.registration() else {
@@ -525,8 +544,8 @@ impl Fetcher {
         Ok(NextFetch::Now)
     }
 
-    /// Backs off if the follower has truncated to the same offset before, because it would fetch
-    /// the same records again.
+    /// Returns when to fetch after a truncation. If the follower truncates to the same offset
+    /// repeatedly, each fetch returns the same records, so the delay grows with the repetitions.
     fn after_truncation(&self, partition: &Partition) -> NextFetch {
         match partition.stall.repetitions() {
             0 => NextFetch::Now,

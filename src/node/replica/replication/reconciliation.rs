@@ -1,10 +1,19 @@
 //! Reconciliation of a follower with a leader that has compacted records which the follower has not
 //! fetched yet (decision 26).
 //!
-//! Such a follower receives batches with offset gaps. A gap may have contained a tombstone or a
-//! transaction marker for records that the follower already has. Before it appends across the gap,
-//! the follower therefore reads the leader's log up to its own log end, and removes the records
-//! that the leader no longer has. Nothing is stored: after a restart, it finds the same gap again.
+//! Apache Kafka has no such step. It prevents this failure:
+//!
+//! 1. A follower has a record with key `k`, and goes offline.
+//! 2. The leader appends a tombstone for `k`. Compaction removes the record and, after
+//!    `delete.retention.ms`, the tombstone.
+//! 3. The follower returns. It receives an offset gap in place of the tombstone, and keeps `k`.
+//! 4. The follower becomes the leader, and the deleted key is visible again.
+//!
+//! A missed abort marker similarly makes aborted records count as committed.
+//!
+//! Before it appends across a gap, the follower therefore *reconciles* its log: it reads the
+//! leader's log up to its own log end, and removes the records that the leader no longer has.
+//! Nothing is stored: after a restart, it finds the same gap again.
 //!
 //! This is not necessary in two cases:
 //!
@@ -74,8 +83,8 @@ type Batch = (AnyBatch, Bytes);
 type Chunk = Option<Vec<Batch>>;
 
 impl Fetcher {
-    /// Returns whether the records may be appended. If not, the log has been reconciled, and they
-    /// must be fetched again.
+    /// Reconciles the log if the fetched records require it. Returns true if they may be appended,
+    /// and false if the log has been reconciled and they must be fetched again.
     pub(super) async fn may_append(
         &self,
         fetch: &RequestedPartition,
@@ -94,6 +103,7 @@ impl Fetcher {
         let batches = split(&data.records);
         let progress = self.take_progress(fetch, now_ms);
         if position.offset == 0 || progress.is_some() {
+            // The entry in `catching_up` is renewed until the follower reaches the high watermark.
             // An outdated response is not appended, so it does not count as progress.
             let is_current = position.offset == log.log_end_offset();
             let stays_behind = batches
@@ -144,8 +154,12 @@ impl Fetcher {
         catching_up.insert(fetch.partition.id(), progress);
     }
 
-    /// Returns false if the controller may elect this replica. Fails for a member of the ISR:
-    /// either its metadata is outdated, or the leader is about to remove it.
+    /// Returns whether this replica may remove records, which it must not do while the controller
+    /// may elect it as the leader.
+    ///
+    /// Returns false for an eligible leader replica (ELR), which then appends without a
+    /// reconciliation. Fails for a member of the ISR, so that the fetch is retried: either the
+    /// metadata of this node is outdated, or the leader is about to remove it from the ISR.
     fn may_remove_records(&self, partition: &Partition) -> Result<bool, ReplicaError> {
         let image = self.cluster.image();
         let name = partition.name();
@@ -179,8 +193,8 @@ impl Fetcher {
         let partition = &fetch.partition;
         let position = &fetch.position;
 
-        // The first request precedes all disk work, which a leader with a damaged first batch would
-        // cause at every retry.
+        // Read from the leader before starting the removal. If the leader's first batch is damaged,
+        // every attempt fails here, without any work on the local disk.
         let start = leader_start.max(position.log_start_offset);
         let first_chunk = self.read_leader(connection, fetch, start).await?;
         tracing::info!(
@@ -194,20 +208,20 @@ impl Fetcher {
         let log = partition.log();
         let now_ms = self.cluster.wall_ms();
         let removal = spawn_blocking(move || log.reconcile(offsets(receiver), now_ms));
-        let read = self
+        let read_result = self
             .send_chunks(connection, fetch, first_chunk, sender)
             .await;
 
-        match removal.await.map_err(failed)? {
-            Ok(()) => Ok(()),
-            Err(CleanError::Storage(error)) => Err(error.into()),
-            Err(_) => {
-                // A failed read also aborts the removal, and is the more precise error.
-                read?;
-                Err(failed(
-                    "the log is being compacted, or the leader sent an invalid batch",
-                ))
-            }
+        // Wait for the blocking thread even after a failed read. The failure has closed the channel
+        // early, which aborts the removal.
+        let removal_result = removal.await.map_err(failed)?;
+        match (removal_result, read_result) {
+            (Ok(()), _) => Ok(()),
+            (Err(CleanError::Storage(error)), _) => Err(error.into()),
+            (Err(_), Err(read_error)) => Err(read_error),
+            (Err(_), Ok(())) => Err(failed(
+                "the log is being compacted, or the leader sent an invalid batch",
+            )),
         }
     }
 
@@ -353,9 +367,12 @@ fn has_gap(mut offset: i64, batches: &[Batch]) -> bool {
     false
 }
 
-/// Checks the order of the batches. The checksum does not cover their offsets, and one that is too
-/// high would make the following records appear to be removed. The last batch of several is left
-/// for the next response, which also has its successor.
+/// Checks that the offsets of the batches ascend, and returns the batches that can be trusted.
+///
+/// The checksum of a batch does not cover its base offset. If damage has raised that offset, the
+/// records in between appear to be compacted, and the follower would remove them. Only the
+/// following batch reveals this. The last of several batches is therefore dropped here; the next
+/// request reads it again, together with its successor.
 fn in_order(mut batches: Vec<Batch>, offset: i64) -> Result<Vec<Batch>, ReplicaError> {
     let starts_at_offset = batches
         .first()

@@ -44,7 +44,7 @@ struct PartitionState {
     /// Position in the session, or `None` if the partition is not in it.
     position: Option<FetchPosition>,
     next_fetch: NextFetch,
-    /// Number of successive responses that delayed the next fetch.
+    /// Number of consecutive responses that were followed by a backoff.
     delays: u32,
 }
 
@@ -64,7 +64,7 @@ pub(super) enum NextFetch {
 pub(super) struct RequestedPartition {
     pub partition: Arc<Partition>,
     pub position: FetchPosition,
-    /// Number of successive responses that delayed this fetch.
+    /// Number of consecutive responses before this one that were followed by a backoff.
     pub delays: u32,
 }
 
@@ -99,8 +99,8 @@ enum Decision {
 }
 
 impl FetchSchedule {
-    /// Adds a partition that has a new leader or leader epoch. Returns whether it waits for the
-    /// next request, and not for the processing of its previous response.
+    /// Adds a partition that has a new leader or leader epoch. Returns true if it can be fetched at
+    /// once, and false if its previous response is still being processed.
     pub fn add(&mut self, partition: Arc<Partition>) -> bool {
         let id = partition.id();
         let previous = self.partitions.get(&id);
@@ -108,7 +108,8 @@ impl FetchSchedule {
             previous.is_some_and(|state| state.next_fetch == NextFetch::AfterResponse);
 
         let state = PartitionState {
-            // A replica that was removed from this node and assigned to it again is a new object.
+            // Replace the stored `Partition`: if the replica was removed from this node and
+            // assigned to it again, the old object is obsolete.
             partition,
             position: previous.and_then(|state| state.position),
             next_fetch: if is_processing {
@@ -185,6 +186,8 @@ impl FetchSchedule {
             return Step::Sleep(changes.until);
         }
 
+        // A partition that is still processing its response is missing from this request. Limit the
+        // leader's wait, so that the partition can rejoin the session soon.
         if has_busy {
             changes.until = earliest(changes.until, Some(now + BUSY_WAIT_MAX));
         }

@@ -1,9 +1,14 @@
 //! Verifies the transaction index before a `read_committed` fetch relies on old entries, such as
 //! those from before the start of the process.
 //!
-//! The index has no checksum, and a missing file is valid. Until the scrubber has reached it,
-//! damage would make aborted records visible. The first fetch of such records therefore follows
-//! their transactions to the markers, and compares them with the index.
+//! The transaction index (`.txnindex`) lists the aborted transactions, which consumers use to skip
+//! their records. It has no checksum, and a missing file is valid. If an entry is lost, aborted
+//! records look committed, and the background scrub may take days to notice.
+//!
+//! Records below `Log::unchecked_end` may come from files that this process has not written. The
+//! first fetch of such records reads on to the markers of their transactions, and compares the
+//! markers with the index. A wrong index is *rejected*: lookups in it fail until the repair has
+//! rebuilt it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -49,8 +54,9 @@ impl VerifiedAborts {
                 read => read?,
             };
 
-            // If a segment was replaced meanwhile, the read may have used a wrong index, and the
-            // verification its replacement.
+            // The repair may have replaced a segment between the read and its verification. The
+            // read has then used the old, wrong index, while the verification has approved the new
+            // one. Read again in that case.
             let is_outdated =
                 segments_before.is_some_and(|before| !Arc::ptr_eq(&before, &log.segments()));
             if !is_outdated {
@@ -77,7 +83,7 @@ impl VerifiedAborts {
     pub fn verify_range(&self, log: &Log, offsets: Range<i64>) -> Result<(), ReadError> {
         let start = self.verified_end(offsets.start);
         let end = offsets.end.min(log.unchecked_end());
-        self.follow(log, start..end)
+        self.verify_transactions(log, start..end)
     }
 
     fn read_and_verify(
@@ -86,13 +92,18 @@ impl VerifiedAborts {
         options: &ReadOptions<'_>,
     ) -> Result<ReadResult, ReadError> {
         let read = log.read(options)?;
-        self.verify(log, &read, options.blocking)?;
+        self.verify_read(log, &read, options.blocking)?;
         Ok(read)
     }
 
     /// Verifies the transactions with records in the result of a read, unless they are verified
     /// already.
-    fn verify(&self, log: &Log, read: &ReadResult, blocking: Blocking) -> Result<(), ReadError> {
+    fn verify_read(
+        &self,
+        log: &Log,
+        read: &ReadResult,
+        blocking: Blocking,
+    ) -> Result<(), ReadError> {
         let Some(slice) = &read.slice else {
             return Ok(());
         };
@@ -120,18 +131,21 @@ impl VerifiedAborts {
         let mut headers = headers_of(slice);
         let last = std::iter::from_fn(|| headers.next_header()?.ok()).last();
         let end = last.map_or(start, |last| last.batch.next_offset());
-        self.follow(log, start..end)
+        self.verify_transactions(log, start..end)
     }
 
     /// Verifies the transactions with records at `offsets`. It reads beyond them until these
     /// transactions have ended.
-    fn follow(&self, log: &Log, offsets: Range<i64>) -> Result<(), ReadError> {
+    fn verify_transactions(&self, log: &Log, offsets: Range<i64>) -> Result<(), ReadError> {
         if offsets.is_empty() {
             return Ok(());
         }
 
         let mut transactions = Transactions::default();
         transactions.log_start_offset = log.local_start_offset();
+
+        // `offset` is the position of the next read. `verified_end` stays behind it, at the start
+        // of the oldest transaction whose marker has not been read yet.
         let mut offset = offsets.start;
         let mut verified_end = offsets.start;
 
@@ -161,7 +175,8 @@ impl VerifiedAborts {
         Ok(())
     }
 
-    /// Requests a new index for a segment. Fails unless it is already rebuilt.
+    /// Rejects the index of the segment with base offset `base`, once per process. Fails with
+    /// `WrongTxnIndex` until the repair has rebuilt the index.
     fn reject(&self, log: &Log, base: i64) -> Result<(), StorageError> {
         let mut rejected = self.rejected.lock();
         if rejected.insert(base) {
@@ -174,7 +189,7 @@ impl VerifiedAborts {
         }
         drop(rejected);
 
-        // The lookup fails as long as the rejected index is in place.
+        // This lookup only tests whether the rejected index is still in place.
         log.aborted_transactions(base, base)?;
         Ok(())
     }
@@ -288,10 +303,11 @@ fn wrong_indexes(
         }
     }
 
-    // The remaining entries must belong to later markers, and must not cover transactions that have
-    // ended.
+    // An entry without a marker among the batches is valid only if its marker comes later in the
+    // log, and its transaction starts after the producer's previous marker.
     for (base, entry) in entries {
-        if entry.last_offset < offsets.end || !transactions.follows_last_marker(&entry) {
+        let lacks_marker = entry.last_offset < offsets.end;
+        if lacks_marker || !transactions.follows_last_marker(&entry) {
             wrong.push(base);
         }
     }

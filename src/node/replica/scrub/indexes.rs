@@ -132,9 +132,11 @@ impl<'a> Indexes<'a> {
         }
     }
 
-    /// An entry points to the start of a batch. Its offset is in that batch, or in a later one
-    /// before the next entry: older releases of Apache Kafka write one entry for all batches of an
-    /// append.
+    /// Checks the entries of the offset index whose position is within this batch.
+    ///
+    /// The position must be the start of the batch. The offset may belong to this batch or to a
+    /// later one before the next entry, because older releases of Apache Kafka write one entry for
+    /// all batches of an append.
     fn check_offset_entry(&mut self, positioned: &PositionedBatch) -> io::Result<()> {
         while let Some((offset, position)) = self.next_offset_entry()
             && position < positioned.end()
@@ -155,8 +157,8 @@ impl<'a> Indexes<'a> {
         Ok(())
     }
 
-    /// An entry refers to the first batch with its timestamp, and no earlier batch has a larger
-    /// one.
+    /// Checks the entries of the time index up to this batch. The timestamp of an entry must be the
+    /// maximum timestamp of its batch, and larger than all earlier timestamps in the segment.
     fn check_time_entry(&mut self, batch: &AnyBatch) -> io::Result<()> {
         while let Some((timestamp, offset)) = self.next_time_entry()
             && offset <= batch.last_offset()
@@ -172,7 +174,8 @@ impl<'a> Indexes<'a> {
         Ok(())
     }
 
-    /// An entry refers to an abort marker of its producer.
+    /// Checks the entries of the transaction index up to this batch. Each entry must refer to an
+    /// abort marker of its producer.
     fn check_abort_entry(
         &mut self,
         header: &BatchHeader,
@@ -193,8 +196,10 @@ impl<'a> Indexes<'a> {
         Ok(())
     }
 
-    /// Returns the indexes that are wrong. The batches end before `end_offset`. If the segment was
-    /// active, the files may have further entries below `appended_to`.
+    /// Returns the indexes that are wrong, after all batches before `end_offset` were checked.
+    ///
+    /// An active segment may have grown to `appended_to` during the scrub, so a remaining entry
+    /// between these two offsets is valid. Any other remaining entry is *stray*: it has no batch.
     pub fn finish(self, end_offset: i64, appended_to: i64, is_closed: bool) -> Vec<FileKind> {
         let is_stray = |offset: i64| !(end_offset..appended_to).contains(&offset);
         let is_stray_abort =
@@ -272,10 +277,11 @@ pub(super) struct Transactions {
     /// Offset of the latest marker, by producer id.
     last_markers: HashMap<i64, i64>,
 
-    /// Highest last stable offset of an entry, and the base offset of its segment.
+    /// The highest last stable offset among the entries so far, and the base offset of the segment
+    /// with that entry.
     stable: Option<(i64, i64)>,
-    /// Base offset of a segment with an entry whose last stable offset hides a later entry from
-    /// fetches.
+    /// Base offset of a segment with an entry whose last stable offset is too high, so that it
+    /// hides a later entry from fetches. See the example in `check`.
     pub hiding_segment: Option<i64>,
 }
 
@@ -285,8 +291,8 @@ impl Transactions {
         self.open.values().min().copied()
     }
 
-    /// Returns whether an entry for a later marker excludes the transactions that have ended so
-    /// far.
+    /// Returns whether the transaction of `entry` starts after the latest marker of its producer.
+    /// Otherwise, the entry would also abort records of a transaction that has already ended.
     pub fn follows_last_marker(&self, entry: &AbortedTxn) -> bool {
         self.last_markers
             .get(&entry.producer_id)
@@ -320,8 +326,10 @@ impl Transactions {
             return marker != Some(EndTxn::Abort) || first_record.is_none();
         };
 
-        // A fetch stops searching at an entry whose last stable offset is beyond its records, so no
-        // later transaction may start below that offset.
+        // The last stable offset of an entry promises that all transactions below it have ended,
+        // and a fetch ends its search there. Suppose that an earlier entry claims 100, but this
+        // transaction started at 90. A fetch of the offsets 90 to 95 stops at the earlier entry,
+        // misses this one, and returns aborted records. The earlier entry is the wrong one.
         if let Some((stable, segment)) = self.stable
             && first_record.is_some_and(|first| first < stable)
         {

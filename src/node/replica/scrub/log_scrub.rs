@@ -64,21 +64,27 @@ impl LogScrub {
 
     /// Scrubs the next segment. After an error, which means that the scrub was cancelled or
     /// resources are exhausted, the next call repeats the segment. Blocks.
+    ///
+    /// The log is not locked during the read. Retention may delete the segment meanwhile, and
+    /// compaction, truncation or a repair may change it. The findings in a deleted segment are
+    /// discarded. A changed segment with findings is read again.
     pub fn scrub_segment(&mut self, throttle: Throttle<'_>) -> io::Result<Vec<Finding>> {
         let log = &*self.log;
         let extent = log.extent_at(self.next_offset);
         let is_current =
             |extent: &SegmentExtent| log.extent_at(extent.offsets.start).continues(extent);
 
-        // The transactions carry over only from an unchanged segment: compaction removes the
-        // records of an aborted transaction, and later its index entry.
+        // Keep the open transactions of the previous segment only if it is unchanged. Compaction
+        // removes the records of an aborted transaction, and later its index entry. If the scrub
+        // still remembered the records, it would report that entry as missing.
         let previous = self.previous.take();
         if !previous.is_some_and(|previous| is_current(&previous)) {
             self.transactions = Transactions::default();
         }
         self.transactions.log_start_offset = log.local_start_offset();
 
-        // The open file keeps the disk space of a deleted segment in use.
+        // Cancel the read when the segment is deleted, because the open file keeps its disk space
+        // in use.
         let while_needed = |bytes| {
             throttle(bytes) && !log.is_closed() && log.local_start_offset() < extent.offsets.end
         };
@@ -121,7 +127,8 @@ impl LogScrub {
             }
         }
 
-        // The outcome of transactions with missing records or markers is unknown.
+        // A segment with findings may lack records or markers, so its open transactions are
+        // unreliable. Without `previous`, the next call discards them.
         if !is_obsolete && findings.is_empty() {
             self.previous = Some(extent.clone());
         }
@@ -151,11 +158,17 @@ impl LogScrub {
     }
 }
 
-/// A follower of Apache Kafka can keep entries from before an epoch reset in its cache. The
-/// verification removes them.
+/// Returns whether a leader epoch finding is a false alarm.
+///
+/// In an epoch reset, the leader epochs in the log start again from a lower value. The leader epoch
+/// cache says nothing about the batches before a reset, but a follower of Apache Kafka can keep
+/// entries for them. `verify_epochs` removes these entries. If the offset has no entry afterwards,
+/// nothing contradicts its batch.
 fn precedes_epoch_reset(log: &Log, finding: &Finding) -> bool {
+    const ALL_EPOCHS: i32 = i32::MIN;
+
     finding.kind == FindingKind::LeaderEpoch
-        && log.verify_epochs(i32::MIN, Blocking::Allowed).is_ok()
+        && log.verify_epochs(ALL_EPOCHS, Blocking::Allowed).is_ok()
         && log.epoch_of(finding.offsets.start).is_none()
 }
 
@@ -177,6 +190,8 @@ fn request_repair(log: &Log, extent: &SegmentExtent, findings: &mut Vec<Finding>
         );
     }
 
+    // The log has already reported the damaged ranges from its scan to the repair. Replace the
+    // findings with a single one that spans these ranges.
     let damaged_ranges = log.damaged_ranges();
     let mut damaged = damaged_ranges
         .iter()
@@ -198,7 +213,9 @@ fn request_repair(log: &Log, extent: &SegmentExtent, findings: &mut Vec<Finding>
             FindingKind::OffsetGap => {}
             FindingKind::LeaderEpoch => log.request_rewrite(finding.offsets.clone()),
             FindingKind::TransactionIndex => log.reject_txn_index(finding.offsets.start),
-            // After a damaged batch or a read error, the page cache still has the intact batches.
+            // The empty range rewrites the segment and its indexes from the local batches. This
+            // also repairs damage on the disk: the scan has found none, so the page cache still has
+            // the intact batches.
             _ => log.request_rewrite(base..base),
         }
     }

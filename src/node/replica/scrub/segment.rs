@@ -59,7 +59,8 @@ pub(super) fn verify(
     };
 
     if let Some(kind) = damage {
-        // The offset of the previous batch may be the damaged part.
+        // The checksum does not cover the base offset. If damage has raised it, the batch passes as
+        // intact behind a gap, and only its successor fails. So the damaged range includes the gap.
         let gap = scan.findings.get(&FindingKind::OffsetGap);
         let first_offset = gap.map_or(scan.next_offset, |gap| gap.start);
         return Ok(Findings::from([(kind, first_offset..extent.offsets.end)]));
@@ -143,8 +144,9 @@ impl Scan<'_> {
         }
     }
 
-    /// The leader epoch cache starts at the log start offset, or later if the log has batches of
-    /// old releases. A repair of deleted records can add incomplete entries before it.
+    /// Reports a batch whose leader epoch differs from the leader epoch cache. Batches below the
+    /// log start offset are exempt: a repair of deleted records can add incomplete entries for
+    /// them.
     fn check_epoch(&mut self, epoch: i32, offsets: Range<i64>) {
         if self.log.has_wrong_epoch(offsets.start, epoch)
             && offsets.start >= self.log.log_start_offset()

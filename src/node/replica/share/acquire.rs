@@ -5,6 +5,14 @@
 //! requested, unless the member requires a strict limit (KIP-1206). A record that was released
 //! repeatedly is delivered with fewer and fewer other records, and alone in the last attempt. A
 //! record that crashes its consumers therefore does not prevent the delivery of others.
+//!
+//! Terms:
+//!
+//! - A *log batch* is a record batch in the log.
+//! - An *acquired batch* is a range of offsets that was first delivered as a unit. It may span
+//!   several log batches, and keeps its bounds when its records are delivered again.
+//! - A *run* is a range of offsets with the same delivery state, within one acquired batch.
+//! - A record is *suspect* once it has used half of its delivery attempts.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -262,8 +270,9 @@ impl Acquisition<'_> {
         let last_needed = last.min(first + self.remaining - 1);
         let last = end_of_batch(self.batches, last_needed).min(last);
 
+        // With a strict limit, the member acquires only the start of the batch.
         if self.request.counts_records {
-            self.add((first, last), last_needed);
+            self.acquire_new_batch((first, last), last_needed);
             self.remaining -= last_needed - first + 1;
             return;
         }
@@ -277,18 +286,20 @@ impl Acquisition<'_> {
             let following = self.batches.iter().skip(started);
             for batch in following.take_while(|batch| batch.first <= last) {
                 if batch.first - begin >= batch_size {
-                    self.add((begin, batch.first - 1), batch.first - 1);
+                    let end = batch.first - 1;
+                    self.acquire_new_batch((begin, end), end);
                     begin = batch.first;
                 }
             }
         }
 
-        self.add((begin, last), last);
+        self.acquire_new_batch((begin, last), last);
         self.remaining -= last - first + 1;
     }
 
-    /// Acquires a batch up to `last_taken`. The rest remains available and stays part of the batch.
-    fn add(&mut self, batch: (i64, i64), last_taken: i64) {
+    /// Creates an acquired batch with the first and last offset in `batch`. The member acquires its
+    /// records up to `last_taken`; the rest remains available.
+    fn acquire_new_batch(&mut self, batch: (i64, i64), last_taken: i64) {
         let (first, last) = batch;
         debug_assert!(
             (first..=last).contains(&last_taken),
@@ -363,10 +374,12 @@ impl Acquisition<'_> {
         };
         let mut has_shrunk = false;
         let mut taken = 0;
-        let begin = self.acquired.len();
+        let batch_index = self.acquired.len();
 
         for (first, last, delivery_count) in available {
-            // The first suspect record halves the size of the batch for each suspect delivery.
+            // The first suspect record lowers the limit to half of the batch, and to half of that
+            // with each further attempt. With a delivery limit of 5, a batch of 100 records is
+            // delivered whole three times, then 50 records at a time, and finally one by one.
             if delivery_count >= suspect_from && !has_shrunk {
                 has_shrunk = true;
                 let batch_size = batch_last - batch_first + 1;
@@ -383,7 +396,12 @@ impl Acquisition<'_> {
 
             let allowed = if is_last_attempt { 1 } else { limit - taken };
             let last_taken = last.min(first.saturating_add(allowed - 1));
-            self.acquire_range(first, last_taken, delivery_count.saturating_add(1), begin);
+            self.acquire_range(
+                first,
+                last_taken,
+                delivery_count.saturating_add(1),
+                batch_index,
+            );
             taken += last_taken - first + 1;
             if is_last_attempt || last_taken < last {
                 break;
@@ -398,10 +416,11 @@ impl Acquisition<'_> {
         }
     }
 
-    /// Acquires the offsets from `first` to `last`. They are merged with the preceding acquired
-    /// range if both belong to the same batch; the acquired ranges of that batch start at index
-    /// `begin`.
-    fn acquire_range(&mut self, first: i64, last: i64, delivery_count: i16, begin: usize) {
+    /// Acquires the offsets from `first` to `last`, and adds them to the response.
+    ///
+    /// The entries of `self.acquired` from `batch_index` on belong to the current batch. Only such
+    /// an entry is extended, so that no range in the response spans two batches.
+    fn acquire_range(&mut self, first: i64, last: i64, delivery_count: i16, batch_index: usize) {
         let state = self.acquired_state();
         self.records.runs.change(first, last, |run| {
             debug_assert!(run.is_available(), "only available records may be acquired");
@@ -413,7 +432,7 @@ impl Acquisition<'_> {
             run.delivery_count = delivery_count;
         });
 
-        if let Some(previous) = self.acquired[begin..].last_mut()
+        if let Some(previous) = self.acquired[batch_index..].last_mut()
             && previous.last_offset + 1 == first
             && previous.delivery_count == delivery_count
         {

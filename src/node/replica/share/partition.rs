@@ -158,8 +158,8 @@ impl SharePartition {
 
         match &mut *self.lock_state() {
             State::Loading => Ok(None),
-            // The next fetch loads the state again. Share consumers would treat this error as
-            // fatal.
+            // Return no records instead of this error, which share consumers treat as fatal. The
+            // next fetch creates a new share partition, which loads the state again.
             State::Ended(ErrorCode::CoordinatorNotAvailable) => Ok(None),
             State::Ended(error) => Err(*error),
             State::Active(active) => {
@@ -288,6 +288,7 @@ impl SharePartition {
             if !active.is_abandoned {
                 return;
             }
+            // A write to the coordinator is always awaited; only the queue is given up.
             if active.records.is_writing_dead_letters() {
                 break;
             }
@@ -397,7 +398,8 @@ impl SharePartition {
         })
     }
 
-    /// Starts a task that releases records when their locks expire, unless one is due early enough.
+    /// Starts a task that releases records when their acquisition locks expire, unless a running
+    /// task wakes up in time for the earliest lock.
     fn watch_locks(self: &Arc<Self>, active: &mut Active) {
         let Some(next_ms) = active.records.next_expiry_ms() else {
             return;
@@ -423,9 +425,12 @@ impl SharePartition {
         }
     }
 
-    /// Releases records with expired locks. Returns the expiry time of the next lock, or `None` if
-    /// there is none or another task handles it. The latter happens if the group's lock duration
-    /// was reduced.
+    /// Releases records with expired locks, for the task that was scheduled for `check_ms`. Returns
+    /// the time of its next check, or `None` if the task must end.
+    ///
+    /// The task ends if no locks are left, or if another task has replaced it. That happens when
+    /// the group's lock duration is reduced: a new lock then expires before `check_ms`, and
+    /// `watch_locks` starts a task for the earlier time.
     fn expire(self: &Arc<Self>, check_ms: i64) -> Option<i64> {
         let mut state = self.lock_state();
         let State::Active(active) = &mut *state else {
@@ -506,14 +511,15 @@ impl SharePartition {
         }
 
         if let Err(error) = written
-            && is_final(error)
+            && means_outdated_state(error)
         {
             *state = State::Ended(error);
             return true;
         }
 
-        // Start the work that has waited for this write. After a failed one, members hold their
-        // locks again.
+        // Start the work that has waited for this write. If the write has failed, its
+        // acknowledgements are void and the members still hold the records, so these locks must be
+        // watched again.
         self.write(active);
         self.write_dead_letters(active);
         self.watch_locks(active);
@@ -602,7 +608,7 @@ fn member_error(error: ErrorCode) -> ErrorCode {
 }
 
 /// Whether the error means that the state on this node is outdated.
-fn is_final(error: ErrorCode) -> bool {
+fn means_outdated_state(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::NotLeaderOrFollower

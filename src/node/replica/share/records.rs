@@ -6,12 +6,16 @@
 //!    | acquired by a | finished | available | acquired by b | ... |  not delivered yet
 //! ```
 //! `start` advances past finished records; the state before it is dropped. `next` follows the last
-//! offset that was ever delivered. Each offset between them is in a run, or in a gap that a
-//! previous leader delivered and no member acknowledged. Gaps are read and delivered again.
+//! offset that was ever delivered. Each offset between them is in a *run*, a range of offsets with
+//! the same state, or in a gap that a previous leader delivered and no member acknowledged. Gaps
+//! are read and delivered again.
 //!
-//! An acknowledgement takes effect when it is written. Until then the member keeps the record, and
-//! no other member can acquire it. One write is in flight at a time; acknowledgements that arrive
-//! meanwhile go into the next one.
+//! A *write* persists changes in the share coordinator. Writes are numbered, and one is in flight
+//! at a time; changes that arrive meanwhile go into the next one. There are two kinds of change:
+//!
+//! - An acknowledgement takes effect when its write succeeds. Until then the member keeps the
+//!   record, and no other member can acquire it.
+//! - An expired lock takes effect at once. The run is marked `is_unsaved` until a write takes it.
 //!
 //! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`], and
 //! archiving with a dead-letter queue in [`super::dead_letters`].
@@ -375,7 +379,8 @@ fn unwritten_change(run: &OffsetRange, write: u64) -> Option<(Outcome, i16)> {
         (_, Some((number, outcome))) if number == write => Some((outcome, count)),
         _ if !run.is_unsaved => None,
         (DeliveryState::Available, _) => Some((Outcome::Available, count)),
-        // The record was released and delivered again before the first delivery was written.
+        // The lock expired, and a member acquired the record again before the expiry was written.
+        // Acquisitions are not persisted, so write the state from before the new one.
         (DeliveryState::Acquired { .. }, _) => Some((Outcome::Available, count - 1)),
         (DeliveryState::Archived, _) => Some((Outcome::Archived, count)),
         (DeliveryState::Acknowledged | DeliveryState::Archiving(_) | DeliveryState::Absent, _) => {
