@@ -94,13 +94,18 @@ impl MarkerWriter {
 
     /// Returns the kind of the last marker of a producer, if its timestamp is at least `since_ms`.
     /// Returns `None` if the log cannot be read, or if this node has lost no writes.
+    ///
+    /// After a power failure, `__transaction_state` may lack records although the markers that
+    /// followed them have survived. The marker then shows how the transaction has ended.
     pub async fn last_marker_after_loss(
         &self,
         name: &TopicPartition,
         producer_id: i64,
         since_ms: i64,
     ) -> Option<EndTxn> {
-        // Timestamps are weaker evidence than the proof that the previous process has lost nothing.
+        // A directory knows the previous broker epoch only if it has all writes of the previous
+        // process. If all directories do, nothing was lost, and a comparison of timestamps could
+        // only mislead.
         let dirs = self.replicas.log_dirs().dirs();
         if dirs.iter().all(|dir| dir.previous_broker_epoch().is_some()) {
             return None;
@@ -111,8 +116,10 @@ impl MarkerWriter {
         lookup.await?.ok()?
     }
 
-    /// Syncs an abort marker in a partition without another replica. If a power failure removed it,
-    /// the next commit of the producer would also commit the aborted records.
+    /// Waits for `written`, and then syncs an abort marker if the partition has no other replica.
+    ///
+    /// A power failure could otherwise remove the marker and keep the aborted records. The
+    /// transaction would be open again, and the producer's next commit marker would commit them.
     async fn synced_if_abort(
         &self,
         marker: TxnMarker,

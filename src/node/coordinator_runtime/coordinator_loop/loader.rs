@@ -118,8 +118,10 @@ pub(super) fn load<M: Machine>(
     let superseded = range.find_superseded::<M>()?;
     let mut loader = replay(superseded)?;
     if loader.summary.ignored_latest_value {
-        // A valid record may have been skipped in favor of an undecodable one, so replay all
-        // records. The first machine is dropped before the second one takes memory.
+        // The first pass does not decode values. If the latest value of a key turns out to be
+        // undecodable, the second pass has already skipped the earlier, valid one, and the key
+        // would be lost. Start again and skip nothing. The first machine is dropped before the
+        // second one takes memory.
         drop(loader);
         loader = replay(SupersededRecords::none())?;
     }
@@ -340,8 +342,8 @@ impl BatchToReplay<'_> {
     }
 }
 
-/// Takes the next batch from `bytes`, or returns `None` if it is incomplete. `offset` is its
-/// position for errors, and `from` the first offset to replay.
+/// Takes the next batch from `bytes`, or returns `None` if it is incomplete. `offset` is the log
+/// offset that an error reports. Records before the offset `from` are not replayed.
 fn next_batch<'a>(
     bytes: &mut &'a [u8],
     offset: i64,

@@ -7,6 +7,8 @@
 //! commits ──┘                       └─► records ─► batch ─► append ─► commit ─► replay, responses
 //! ```
 //!
+//! A *shard* is the machine of one partition, together with the task that runs it.
+//!
 //! Each loaded partition has its own task, so a partition that loads or writes slowly does not
 //! delay the members of others. Before it writes, the task yields to the other tasks of its thread,
 //! so that their commands go into the same batch. There is no polling: the task sleeps until a
@@ -366,6 +368,7 @@ async fn load_and_serve<M: Machine>(
         }
     };
 
+    // `offer_committed` never returns. It only serves list requests while the wait lasts.
     tokio::select! {
         () = wait_committed(&*log, end, &phase) => {}
         () = offer_committed(new_machine, &log, &options, &committed) => {}
@@ -441,8 +444,12 @@ impl<M: Machine> CommittedState<M> {
     }
 }
 
-/// After the commit timeout, loads the committed records into `state`. The high watermark does not
-/// advance while the partition is below `min.insync.replicas`, which may last long. Never returns.
+/// Lets the shard serve list requests if its load is stuck. Never returns.
+///
+/// A shard becomes active only when its whole log is committed. Below `min.insync.replicas`, the
+/// high watermark does not advance, so that may take long. Meanwhile, this one partition would make
+/// list requests fail for the whole node. After the commit timeout, this function therefore loads a
+/// second machine from the committed records only, and stores it in `state`.
 async fn offer_committed<M: Machine>(
     new_machine: Arc<impl Fn() -> M + Send + Sync + 'static>,
     log: &Arc<impl CoordinatorLog>,

@@ -111,8 +111,9 @@ impl CoordinatorLog for PartitionLog {
     }
 
     fn committed_end(&self) -> Result<i64, ErrorCode> {
-        // Check the role afterwards: the high watermark of a follower may cover other records at
-        // the same offsets.
+        // Read the high watermark first, and check the role afterwards. In the other order, this
+        // node could become a follower in between, and replace its uncommitted records with those
+        // of the new leader. The high watermark would then confirm records that no longer exist.
         let high_watermark = self.partition.log().high_watermark();
         self.partition
             .check_leader(NO_EPOCH)

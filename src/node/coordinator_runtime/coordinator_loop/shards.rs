@@ -187,13 +187,13 @@ impl<M: Machine> Shards<M> {
     ) {
         let mut shards = self.shards.write();
         if let Some(shard) = shards.get_mut(&index) {
+            // The loaded state is valid as long as no other node has written to the partition. That
+            // is certain if the epoch is the same or the next one. If an epoch was skipped, another
+            // node may have led the partition in it. An older epoch is ignored.
             let is_stale = leader_epoch < shard.leader_epoch;
-            // If an epoch was skipped, another node may have led the partition in it.
-            let is_next = leader_epoch <= shard.leader_epoch + 1;
-            let is_still_valid = is_stale || (is_next && !shard.handle.is_closed());
+            let skips_no_epoch = leader_epoch <= shard.leader_epoch + 1;
+            let is_still_valid = is_stale || (skips_no_epoch && !shard.handle.is_closed());
             if shard.topic_id == topic_id && is_still_valid {
-                // No other node has led the partition since then, so the loaded state is still
-                // valid.
                 shard.leader_epoch = shard.leader_epoch.max(leader_epoch);
                 return;
             }

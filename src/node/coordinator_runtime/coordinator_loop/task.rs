@@ -4,11 +4,14 @@
 //! A command passes through these queues of the [`Task`]:
 //!
 //! 1. `commands`, or `held` if it cannot be processed at once.
-//! 2. `units`: the machine has handled it, and its records wait for the append of this round.
+//! 2. `units`: the machine has handled it, and its records wait for the append of this round. A
+//!    *unit* is a group of records that must go into the same batch.
 //! 3. `uncommitted`: the records are in the log and wait for the high watermark.
 //!
-//! An exclusive command runs alone: it waits until the last two queues are empty, and later
-//! commands wait until its own records are committed.
+//! An *exclusive* command deletes state, so it must see the effects of all earlier commands, and
+//! runs alone. It waits until the last two queues are empty, and later commands wait until its own
+//! records are committed. During both waits, the loop is *blocked*: it processes no commands and
+//! expires no timers.
 
 use std::collections::{HashMap, VecDeque};
 use std::panic::AssertUnwindSafe;
@@ -213,7 +216,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.process_commands().await;
         }
 
-        if self.has_processed_earlier_commands() {
+        if self.update_timer_backlog() {
             self.expire_timers();
         }
 
@@ -228,8 +231,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Adds a command to `held`. While the loop is blocked, all later commands move there too,
-    /// where they have a deadline.
+    /// Adds a command to `held`. If the loop is blocked, this also moves the rest of the channel
+    /// there: only commands in `held` have a deadline, and their callers must get a timeout error
+    /// if the block lasts.
     fn queue_command(&mut self, queued: Queued<M>) {
         let was_blocked = self.is_blocked();
         let deadline = Instant::now() + self.options.commit_timeout;
@@ -242,11 +246,16 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Returns whether all commands that arrived before the timers were due have been processed.
-    /// Timers expire the sessions of members without heartbeats. If the log has blocked the
-    /// commands, the missing heartbeats may be among them, so the queued commands are processed
-    /// first.
-    fn has_processed_earlier_commands(&mut self) -> bool {
+    /// Updates `commands_before_timers`, and returns whether the timers may expire now. This
+    /// prevents the following:
+    ///
+    /// 1. The loop is blocked for longer than a session timeout, and heartbeats queue up.
+    /// 2. The block ends, and the session timers are overdue.
+    /// 3. The timers expire first, and remove members whose heartbeats are in the queue.
+    ///
+    /// So the queued commands are counted once, and the timers wait until that many are processed.
+    /// Later commands do not count, because a steady load would then postpone the timers forever.
+    fn update_timer_backlog(&mut self) -> bool {
         if self.is_blocked() {
             self.commands_before_timers = None;
             return false;
@@ -329,6 +338,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             }
             Queued::End { marker, sender } => self.end_transaction(marker, sender).await,
             Queued::AdvanceTimers(by) => {
+                // An earlier start increases the uptime, by which the machine measures its timers.
                 self.started = self.started.checked_sub(by).unwrap_or(self.started);
                 self.expire_timers();
             }
@@ -458,8 +468,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         let Ok(committed_end) = self.log.committed_end() else {
             return;
         };
-        // Since the shard was closed, this node may have truncated the records and become the
-        // leader again.
+        // A closed shard must not trust the high watermark. This node may have become a follower,
+        // truncated the records, and become the leader again. The high watermark would then cover
+        // other records at the same offsets.
         if self.phase.get() != ACTIVE {
             return;
         }
@@ -611,8 +622,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             .find(|write| write.has_waiting_callers())
             .map(|write| write.deadline);
 
-        // Commands that wait behind an overdue record arrived later and so time out later. It is
-        // enough to check them periodically.
+        // The machine may have deferred commands until an overdue write is committed. Their
+        // deadlines are not known here, so wake up periodically for `time_out_queued`.
         let deferred_check = match self.uncommitted.front() {
             Some(oldest) if oldest.deadline <= Instant::now() => {
                 Some(Instant::now() + self.options.commit_timeout / 8)

@@ -133,7 +133,8 @@ impl<'a> Originals<'a> {
     /// Reads the batch that contains `offset`, or the next one if compaction has removed it.
     fn read_batch(&mut self, offset: i64) -> Result<(), Box<dyn Error>> {
         self.records = None;
-        // A failed read is not repeated for every further offset.
+        // Assume a failure, after which `get` reads nothing more instead of failing again for each
+        // offset. The paths below lower `next_offset` if reading can continue.
         self.next_offset = i64::MAX;
 
         while let Some(first) = self.first_downloaded() {
@@ -143,9 +144,11 @@ impl<'a> Originals<'a> {
             }
         }
 
+        // A read returns at least one whole batch, so this limit selects exactly one.
+        let max_bytes = 1;
         let read = self
             .log
-            .read(&ReadOptions::new(offset, 1, ReadBound::LogEnd));
+            .read(&ReadOptions::new(offset, max_bytes, ReadBound::LogEnd));
 
         // The records after a damaged or a remote range are readable.
         match read {

@@ -34,8 +34,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// Maximum time that a read-only query waits for a response.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Limit for the number of concurrent operations times the length of the group id, which each
-/// record contains.
+/// Maximum total size of the group ids in the concurrent operations of one call. Each record
+/// repeats the group id, so a long id allows fewer operations at a time.
 const GROUP_ID_BYTES_MAX: usize = 1 << 20;
 
 /// Sends operations on share state to the responsible coordinator, and retries them.
@@ -165,7 +165,7 @@ impl SharePersister {
         let local = self.local.clone();
         let others = others.clone();
         let group_id = key.group_id.to_string();
-        let send = move |operations| {
+        let send_request = move |operations| {
             send(
                 local.clone(),
                 others.clone(),
@@ -181,7 +181,7 @@ impl SharePersister {
             partition: key.partition,
         };
         self.batcher
-            .submit(destination, (partition, operation.clone()), send)
+            .submit(destination, (partition, operation.clone()), send_request)
             .await
     }
 

@@ -66,6 +66,9 @@ fn marker(markers: &Markers) -> TxnMarker {
 
 /// Returns false if the partition is deleted, or if it already has a marker of the producer that
 /// was written since `written_since_ms`.
+///
+/// That time is set if the coordinator may have lost later transactions of the producer. A repeated
+/// marker could then end one of those, with the outcome of the earlier transaction.
 async fn needs_marker(
     writer: &MarkerWriter,
     image: &Image,

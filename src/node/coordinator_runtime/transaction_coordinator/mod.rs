@@ -228,8 +228,12 @@ impl TransactionCoordinator {
         Ok(described)
     }
 
-    /// Fences each producer that has used a later epoch than its coordinator has stored, and skips
-    /// the epochs up to that one. `used` has these epochs by producer id.
+    /// Raises the stored producer epochs above those that the partitions have seen. `used` contains
+    /// the latest epoch in the partitions, by producer id.
+    ///
+    /// If `__transaction_state` has lost its last records, the coordinator would assign epochs that
+    /// are already used, and partitions reject writes with an older epoch than their latest. Each
+    /// affected producer is therefore fenced repeatedly, until its epoch is a new one.
     pub async fn skip_epochs(&self, used: &BTreeMap<i64, i16>) -> Result<(), ErrorCode> {
         let producer_ids = used.keys().copied().collect();
         for stored in self.describe_producers(producer_ids).await? {
