@@ -434,7 +434,8 @@ impl ControllerLink {
             ControllerRoute::Remote(controllers) => {
                 let epoch = controllers.broker_epoch().await;
 
-                // Only the connection for heartbeats is always open.
+                // Without spare file descriptors, no connection can be opened. The request then
+                // uses the heartbeat connection, which is the only one that is always open.
                 let connection = if has_spare_descriptors() {
                     &controllers.broker_requests
                 } else {
@@ -462,7 +463,8 @@ impl ControllerLink {
         match self.route() {
             ControllerRoute::Local(controller) => {
                 let create = move |controller: &mut Controller, image: &Image, _| {
-                    controller.create_topics(image, &topics, false, &mut permit)
+                    let validate_only = false;
+                    controller.create_topics(image, &topics, validate_only, &mut permit)
                 };
                 controller.admin_write(create).await
             }

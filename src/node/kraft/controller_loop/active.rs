@@ -1,6 +1,10 @@
 //! The active controller: turns queued commands and its own periodic tasks into records. The
 //! records of several commands are proposed together. They take effect, and the callers get their
 //! responses, once the quorum has committed them.
+//!
+//! The work is done in *rounds*. A round runs the queued operations of brokers, then the periodic
+//! tasks that are due, and then the operations of clients. All its records form one *proposal* and
+//! share one fsync. The proposal holds the responses until the high watermark has passed it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -171,14 +175,17 @@ impl Active {
         Ok(())
     }
 
-    /// Appends the records that the first leader after a restore needs.
+    /// Appends records that skip the leader epochs and producer ids that the cluster may have used
+    /// after its backup was taken. Called by the first leader after a restore.
     pub(super) fn skip_used_ids(&mut self, now_ms: i64) -> Result<(), MetadataLogError> {
         let records = Controller::skip_used_ids(self.replay.image());
         self.append_in_batches(&records, now_ms)
     }
 
-    /// Ends any maintenance and holds the requests to the balancer, if one of the `predecessors` of
-    /// this leader may have been Apache Kafka.
+    /// Ends any maintenance of a node, and makes the requests to the balancer wait for a
+    /// confirmation, if the previous leader may have been Apache Kafka. Apache Kafka does not apply
+    /// Ottla's authorization to these requests. `predecessors` are the ids of all nodes that can
+    /// have been the previous leader.
     pub(super) fn hold_unchecked_requests(
         &mut self,
         predecessors: &[i32],
@@ -293,15 +300,18 @@ impl Active {
             next = commands.try_recv().ok();
         }
 
-        // The commands that are still queued were submitted after the last one that was taken.
+        // If the round is full, heartbeats may still be queued, and their brokers must not be
+        // fenced. All queued commands were submitted after the last command that was taken, so none
+        // has waited longer than `queue_time`.
         let queue_time = match last_submitted {
             Some(submitted) if !commands.is_empty() => submitted.elapsed(),
             _ => Duration::ZERO,
         };
         self.run_periodic_tasks(queue_time)?;
 
-        // Admin operations run after the check for expired sessions, which would miss the
-        // heartbeats that arrive during them. Each round runs at least one.
+        // Admin operations can be slow, and heartbeats queue up while they run. They come after the
+        // check for expired sessions, which would otherwise fence the brokers of these heartbeats.
+        // Each round runs at least one admin operation, so that they cannot starve.
         while let Some(job) = self.admin_jobs.pop_front() {
             let response = self.write(job)?;
             responses.push(response);

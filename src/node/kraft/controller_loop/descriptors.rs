@@ -1,9 +1,12 @@
 //! Hands over the leadership of the quorum if this node has no file descriptors, and therefore
 //! cannot accept the connections of brokers (decision 25).
 //!
-//! The leader does not resign, because a voter without file descriptors cannot store a vote: if the
-//! other voters lack them too, the quorum would have no leader at all. It offers the leadership,
-//! and only healthy voters act on that.
+//! The leader does not resign, because a voter without file descriptors cannot store a vote. If the
+//! other voters were at their limit too, the quorum would have no leader at all.
+//!
+//! Instead, the leader *offers* the leadership: it sends EndQuorumEpoch, but continues to lead.
+//! Only voters with spare file descriptors then start or grant a pre-vote, so the leader changes
+//! only if they are a majority.
 
 use std::time::{Duration, Instant};
 
@@ -50,7 +53,8 @@ impl QuorumMember {
             return self.perform(actions);
         }
 
-        // The offer needs connections to the voters, which cannot be opened when it is due.
+        // An offer is sent when no file descriptor is left for a new connection, so the connections
+        // to the voters must be open in advance.
         for address in self.other_voter_addresses() {
             self.connections.keep_open(&self.options, &address);
         }

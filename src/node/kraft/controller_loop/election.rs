@@ -63,7 +63,8 @@ pub(super) fn become_active(
         active.skip_used_ids(now_ms)?;
     }
 
-    // The previous leader may have removed itself from the voters.
+    // Any voter can have been the previous leader. The recent leaders are added, because the
+    // previous leader may have removed itself from the voters.
     let predecessors: Vec<i32> = start
         .voters
         .iter()
@@ -92,8 +93,8 @@ fn bootstrap_records_to_append(
 
     match log.missing_bootstrap_records() {
         Ok(records) => Ok(records),
-        // Damage in old records or in the first snapshot must not stop a leader, which has them
-        // in its image.
+        // This check reads the oldest records and the first snapshot. Damage there must not stop
+        // the leader, which already has that metadata in its image.
         Err(error) => {
             warn!(%error, "failed to check the bootstrap records of the metadata log");
             Ok(Vec::new())

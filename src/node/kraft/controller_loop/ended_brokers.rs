@@ -31,8 +31,7 @@ use tracing::{debug, warn};
 
 use super::ControllerHandle;
 
-/// Delays before each attempt to connect. A process that is ending may accept connections a moment
-/// longer. When it closes one of them, another attempt follows at once.
+/// Delays before each attempt to connect to a broker that may have ended.
 const DELAYS_MS: [u64; 5] = [0, 5, 20, 100, 500];
 const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Delay after the first failed attempt to reach a broker that was unfenced. It doubles with each
@@ -209,20 +208,30 @@ impl ControllerHandle {
     }
 
     /// Moves partitions away from the broker if it refuses connections.
+    ///
+    /// One attempt is not enough, because a process that is ending closes its sockets one by one:
+    ///
+    /// 1. The heartbeat connection closes, which starts this check.
+    /// 2. The listener is still open, and accepts the first attempt.
+    /// 3. The listener closes, and with it the accepted connection.
+    /// 4. The next attempt is refused.
+    ///
+    /// The accepted connection is watched during the delay, so that step 4 follows step 3 at once.
     pub(super) async fn fail_over_if_ended(&self, broker_id: i32, broker_epoch: i64) {
         // The connection that the previous attempt has opened.
         let mut accepted = None;
         let mut has_closed_one = false;
         let mut delays_ms = DELAYS_MS.into_iter().peekable();
+
         while let Some(&delay_ms) = delays_ms.peek() {
-            // If the broker closes the connection, the next attempt starts at once and uses up no
-            // delay.
             let closing = closed(accepted.take());
-            match timeout(Duration::from_millis(delay_ms), closing).await {
-                Ok(()) => has_closed_one = true,
-                Err(_) => {
-                    delays_ms.next();
-                }
+            let delay = Duration::from_millis(delay_ms);
+            let was_closed = timeout(delay, closing).await.is_ok();
+            if was_closed {
+                // This attempt is an additional one, so the delay is not used up.
+                has_closed_one = true;
+            } else {
+                delays_ms.next();
             }
 
             let connections = &self.broker_connections;
@@ -235,8 +244,8 @@ impl ControllerHandle {
             };
 
             match connect(broker, self.inter_broker_listener.as_deref()).await {
-                // Only the first close skips a delay, because a broker with too many connections
-                // also closes new ones.
+                // After the first close, connections are no longer watched. A running broker with
+                // too many connections closes each new one, and this loop would never end.
                 Connection::Accepted(stream) if !has_closed_one => accepted = Some(stream),
                 Connection::Accepted(_) | Connection::Failed => {}
                 Connection::Refused => return self.suspect(broker_id, broker_epoch).await,

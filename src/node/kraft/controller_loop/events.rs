@@ -123,8 +123,10 @@ impl QuorumMember {
         preferred: &[ReplicaKey],
     ) -> Result<PartitionResponse, OpenError> {
         if !has_spare_descriptors() && preferred.is_empty() {
-            // The leader may only be offering its leadership. This node may be unable to store a
-            // vote, so it keeps rejecting pre-votes until its fetch timeout.
+            // A leader without file descriptors sends this request without resigning (see
+            // `descriptors`). This node has none either, so it could not store a vote. It ignores
+            // the request, and keeps rejecting pre-votes. If the leader has really resigned, the
+            // fetch timeout starts an election.
             return Ok(self.quorum.partition_response(ErrorCode::None));
         }
 
@@ -132,7 +134,9 @@ impl QuorumMember {
             .quorum
             .end_quorum_epoch(self.now(), announcement, preferred);
         if self.quorum.fetch_from() == FetchFrom::Nowhere {
-            // The response to the fetch in flight would end the pre-vote.
+            // This node has stopped following, to elect a new leader. A leader that only offers its
+            // leadership still answers the fetch in flight. That response would make this node
+            // follow it again and end the pre-vote, so it must be ignored.
             self.following.restart();
         }
         self.perform(actions)?;

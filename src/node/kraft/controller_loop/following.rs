@@ -2,6 +2,10 @@
 //!
 //! The offset of a Fetch request confirms that everything before it is durable on this node. So the
 //! next request is sent only after the records of the last response have been synced.
+//!
+//! Requests run in tasks, and their results return to the controller thread as a `FetchOutcome`.
+//! They are not cancelled when the leader changes. Instead, each carries the *generation* in which
+//! it was sent, a counter of leader changes, and results of earlier generations are ignored.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -97,8 +101,8 @@ impl Following {
         self.is_fetching = false;
         self.is_leader_silent = false;
 
-        // Without this reset, the deadline would expire if this node becomes leader, because a
-        // leader sends no fetches, and would wake this thread again and again.
+        // If this node becomes the leader, it sends no further fetch, which would clear the
+        // backoff. `wait` would then return zero forever, and the thread would spin.
         self.not_before = None;
     }
 
@@ -218,8 +222,9 @@ impl QuorumMember {
     /// Returns the address for the next Fetch request: that of the leader, or of the next
     /// controller that may know the leader.
     fn fetch_target(&self) -> Option<Address> {
-        // A voter stays with a silent leader until its fetch timeout starts an election. Other
-        // nodes have to look for a new leader.
+        // A voter keeps fetching from a silent leader, because its fetch timeout starts an
+        // election. An observer cannot be a candidate, and neither can a voter that has lost
+        // records to damage (`lost_end`). They ask the other controllers for the new leader.
         let starts_elections = self.quorum.is_voter() && self.quorum.lost_end().is_none();
         let stays_with_leader = starts_elections || !self.following.is_leader_silent;
         match self.quorum.fetch_from() {
@@ -409,12 +414,13 @@ impl QuorumMember {
         let log = &self.metadata.log;
 
         let previous_end = log.log().log_end_offset();
-        let appended = log.append_fetched(records, epoch, now_ms);
-        let is_unchanged = log.log().log_end_offset() == previous_end;
-        match appended {
-            Ok(()) if is_unchanged => return Ok(true),
+        let is_unchanged = || log.log().log_end_offset() == previous_end;
+
+        match log.append_fetched(records, epoch, now_ms) {
+            // The response had no records, so there is nothing to sync.
+            Ok(()) if is_unchanged() => return Ok(true),
             Ok(()) => {}
-            Err(error) if error.is_bad_response() && is_unchanged => {
+            Err(error) if error.is_bad_response() && is_unchanged() => {
                 self.following.switch_controller(&error);
                 return Ok(false);
             }

@@ -51,9 +51,11 @@ pub(super) struct QuorumMember {
     started: Instant,
     /// The committed metadata.
     pub(super) metadata: CommittedMetadata,
-    /// Whether the log directory still records a loss of records.
+    /// Whether the file `lost-offset` exists: damaged records were removed from the log and must be
+    /// fetched again (see `metadata_log::repair`).
     is_repairing: bool,
-    /// Whether the log directory is still marked as restored.
+    /// Whether the file `restored` exists: the log comes from a backup, and an election needs all
+    /// voters (see `metadata_log::restore`).
     is_restoring: bool,
 
     /// `Some` while this node leads.
@@ -191,8 +193,9 @@ impl QuorumMember {
         let now_ms = self.options.clock.monotonic_ms();
         let image = self.metadata.image();
 
-        // The controller listener is already open, so permissions that were revoked during the
-        // recovery must not apply.
+        // The subscribers start with the image from the startup, but with the current ACLs. The
+        // controller listener already serves requests, and the old ACLs would briefly restore
+        // permissions that were revoked while this node recovered its logs.
         let initial = Arc::new(Image {
             acls: image.acls.clone(),
             ..Image::clone(&self.initial_image)
@@ -388,8 +391,9 @@ impl QuorumMember {
         while let Some(action) = actions.pop_front() {
             match action {
                 Action::Save(saved) => {
-                    // The write may wait for disk space or a file descriptor. Brokers must look for
-                    // the new leader meanwhile.
+                    // A deposed leader steps down before it writes the file. The write may wait for
+                    // disk space or a file descriptor, and brokers must look for the new leader
+                    // meanwhile.
                     if self.active.is_some() && !self.quorum.is_leader() {
                         self.step_down();
                     }
@@ -490,8 +494,9 @@ impl QuorumMember {
         active.serve(self.quorum.high_watermark());
         self.publish_committed();
 
-        // The records of earlier epochs are applied with the first proposal, of which only
-        // a part may be committed.
+        // A new leader applies the records of earlier epochs together with its first proposal. The
+        // high watermark may be in the middle of that proposal, and nothing is applied then. The
+        // image is complete only once it has reached the current epoch.
         if self.metadata.loaded.replay.image().epoch == self.leader_epoch() {
             self.signal_caught_up();
         }
@@ -602,8 +607,8 @@ impl QuorumMember {
         });
     }
 
-    /// Returns whether this node is the only voter, as far as it knows. Lost records may have added
-    /// other voters.
+    /// Returns whether this node is certain to be the only voter. It is not certain while its log
+    /// lacks records that were removed as damaged, because they may have added other voters.
     pub(super) fn is_only_voter(&self) -> bool {
         self.quorum.voters().len() == 1
             && self.quorum.is_voter()

@@ -16,6 +16,13 @@ use super::snapshot_file::{self, SnapshotError, SnapshotId};
 use super::snapshots::{CLEANING_INTERVAL_MS, Snapshots};
 use super::store::{Loaded, MetadataLog, MetadataLogError};
 
+/// Whether a write is followed by an fsync.
+#[derive(PartialEq, Eq)]
+enum Durability {
+    PageCache,
+    Synced,
+}
+
 /// The metadata log together with the state that its committed records produce.
 pub(crate) struct CommittedMetadata {
     pub log: MetadataLog,
@@ -96,7 +103,7 @@ impl CommittedMetadata {
         }
 
         self.log.meters.applied(self.loaded.last_timestamp_ms);
-        self.store_committed_end(false);
+        self.store_committed_end(Durability::PageCache);
         Ok(Some(self.loaded.replay.take_delta()))
     }
 
@@ -110,14 +117,15 @@ impl CommittedMetadata {
         self.loaded.replay = replay;
         self.snapshots.record_commit(size_bytes, written_ms);
         self.log.meters.applied(written_ms);
-        self.store_committed_end(false);
+        self.store_committed_end(Durability::PageCache);
     }
 
-    /// Writes the file `committed-offset`, and syncs it if `is_durable` is set. A failure is not
-    /// fatal, and the next commit repeats the write.
-    fn store_committed_end(&self, is_durable: bool) {
-        // This omits the NoOpRecords at the end, so that the node can follow a quorum that was
-        // restored from a slightly older backup.
+    /// Writes the file `committed-offset`. A failure is not fatal, and the next commit repeats the
+    /// write.
+    fn store_committed_end(&self, durability: Durability) {
+        // A node stops if the leader lacks records before this offset. An idle log keeps growing by
+        // NoOpRecords, so a quorum that was restored from a slightly older backup would always lack
+        // some. The offset therefore excludes the NoOpRecords at the end.
         let end = self.loaded.replay.changes_end();
         if end.end_offset < self.committed_at_start {
             // The node is still applying the records of its previous run.
@@ -125,7 +133,7 @@ impl CommittedMetadata {
         }
 
         let stored = match self.log.write_committed_end(end.end_offset, end.epoch) {
-            Ok(file) if is_durable => file.sync_data(),
+            Ok(file) if durability == Durability::Synced => file.sync_data(),
             Ok(_) => Ok(()),
             Err(error) => Err(error),
         };
@@ -207,7 +215,7 @@ impl CommittedMetadata {
     pub fn close(&mut self) {
         self.log.set_waits_for_resources(false);
         self.snapshots.wait();
-        self.store_committed_end(true);
+        self.store_committed_end(Durability::Synced);
 
         match self.log.sync().and_then(|_| self.log.close()) {
             Ok(()) => info!(offset = self.offset(), "metadata log closed"),

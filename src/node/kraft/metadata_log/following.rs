@@ -1,7 +1,8 @@
 //! Follower side of the metadata log on a node: appends the batches of the quorum leader unchanged
 //! and applies them once the leader reports them as committed.
 //!
-//! This module never syncs the log, as in Kafka: records lost in a crash are fetched again.
+//! Appends are not synced here. A voter syncs the log itself before its next Fetch request. An
+//! observer does not, as in Kafka: it fetches the records that it loses in a crash again.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -5,6 +5,13 @@
 //! log starts again at offset 0. A node that followed it would lose its metadata, and then its
 //! partitions. The new log reuses epochs and offsets, so the divergence check of the Fetch request
 //! is not sufficient.
+//!
+//! A node therefore stores the end of its committed records in the file `committed-offset`. It
+//! stops with `MetadataLogError::OtherHistory` in three cases:
+//!
+//! - The leader has a different batch in place of the last committed one (`LeaderCheck`).
+//! - The leader requests a truncation of committed records.
+//! - The leader sends a snapshot that ends too early or is from another log (`is_unrelated`).
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -122,13 +129,15 @@ impl LeaderCheck {
     ) -> Result<bool, MetadataLogError> {
         let local = match self {
             Self::Passed => return Ok(true),
-            // The leader has changed since the request.
+            // The check was reset while the request was in flight. The response is usable only if
+            // there is no committed batch to compare.
             Self::Due => return Ok(self.next_batch(metadata).is_none()),
             Self::InFlight(local) => local,
         };
 
-        // The checksum covers the records and their timestamps. If the leader has replaced the
-        // batch with a snapshot, the response has no records.
+        // The checksum covers the records and their timestamps, so a batch of another history has
+        // another checksum. If the leader has replaced the batch with a snapshot, the response has
+        // no records. The check then passes, and the snapshot is checked before it is installed.
         let differs = |fetched: BatchHeader| {
             fetched.base_offset <= local.base_offset && fetched.crc != local.crc
         };

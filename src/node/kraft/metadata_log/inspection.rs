@@ -189,9 +189,13 @@ impl IntactBatches {
     pub fn next_batch(&mut self) -> io::Result<Option<BatchHeader>> {
         let mut skipped_bytes = 0;
         while self.remaining_bytes >= HEADER_BYTES as u64 {
-            // Each lost record had at least one byte, which bounds the next base offset. The bound
-            // rejects most false headers without computing a checksum. Skipped bytes had at least
-            // one record; the damage may also have zeroed the next base offset.
+            // The search tries every byte position, so the base offset is used to reject most false
+            // headers without computing a checksum:
+            // - If no bytes were skipped, the batch must begin exactly at `next_offset`.
+            // - Otherwise the skipped bytes held at least one record, and at most one record per
+            //   byte.
+            //
+            // The lower bound also rejects a batch whose base offset the damage has zeroed.
             let offset_min = self.next_offset.saturating_add(skipped_bytes.min(1));
             let offset_max = self.next_offset.saturating_add(skipped_bytes);
             if let Some(header) = self.read_candidate(offset_min..=offset_max)? {

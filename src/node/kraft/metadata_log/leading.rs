@@ -5,6 +5,11 @@
 //! follower confirms that it has all earlier records, which can then be committed. So no follower
 //! has records that this node could lose in a power failure, and no follower ever has to truncate
 //! records that it considers committed: Apache Kafka nodes stop when that happens.
+//!
+//! Unlike Apache Kafka, the leader verifies the batches and snapshots that it serves. It records
+//! the offset of any damage in `MetadataLog::served_damage`. The controller thread then writes a
+//! new snapshot from its image and advances the log start offset past the damage, so that the
+//! follower fetches that snapshot instead (decision 27).
 
 use std::cmp;
 use std::fs::File;
@@ -366,7 +371,10 @@ impl LeaderLog {
         // The snapshot with end offset 0 only has the bootstrap records.
         snapshots.retain(|(id, _)| id.end_offset > 0);
 
-        // After the installation of a snapshot, the older ones end before the log start offset.
+        // A follower can continue at the log start only if its epoch there is right. The record
+        // before the log start is deleted, so only a snapshot that ends there can confirm the
+        // epoch. That need not be the oldest snapshot: after this node has installed a fetched
+        // snapshot, its older snapshots end before the log start.
         let position = SnapshotId {
             end_offset: offset,
             epoch: last_epoch,
@@ -426,8 +434,9 @@ impl LeaderLog {
         while offset < offsets.end
             && let Some(header) = bytes.get(intact_bytes..).and_then(first_intact_batch)
         {
-            // The checksum covers neither the base offset nor the leader epoch. Only a client that
-            // reads can ask for an offset inside a batch.
+            // The checksum covers neither the base offset nor the leader epoch, so both are
+            // compared with the expected values. The first batch may begin before `offset`, because
+            // a client that only reads the log can fetch from the middle of a batch.
             let is_first = intact_bytes == 0;
             let has_valid_base =
                 header.base_offset == offset || (is_first && header.base_offset < offset);

@@ -85,7 +85,8 @@ impl QuorumState {
         }
     }
 
-    /// Returns the state of a node that may have voted in `epoch`, or may have been its leader.
+    /// Returns the state of a node that may have voted in `epoch`, or may have been its leader. The
+    /// stored vote matches no candidate, so the node grants no further vote in that epoch.
     pub(super) fn abstaining(epoch: i32, static_voters: Option<Vec<i32>>) -> Self {
         Self {
             leader_epoch: epoch,
@@ -101,12 +102,17 @@ impl QuorumState {
         log_epoch: i32,
         may_vote: bool,
     ) -> Result<Option<Self>, QuorumStateError> {
-        // Apache Kafka does not update the copy.
+        // Apache Kafka does not update the copy. If it has run on this directory, the log may have
+        // a later epoch than the copy, which is then outdated.
         let copy = Self::read_copy(dir).filter(|copy| copy.leader_epoch >= log_epoch);
-        let (file, copy) = match (Self::read(dir), copy) {
-            (Err(error @ QuorumStateError::Io { .. }), _) => return Err(error),
-            (file, None) => return file,
-            (file, Some(copy)) => (file, copy),
+
+        // The copy can replace damaged contents, but does not hide an I/O error.
+        let file = match Self::read(dir) {
+            Err(error @ QuorumStateError::Io { .. }) => return Err(error),
+            file => file,
+        };
+        let Some(copy) = copy else {
+            return file;
         };
 
         // If a valid file differs from its copy, either it is damaged, or Apache Kafka has written

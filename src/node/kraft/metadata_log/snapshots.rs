@@ -3,6 +3,13 @@
 //!
 //! A snapshot is written on its own thread. The image is immutable and cheap to clone, and neither
 //! a leader nor a follower of the log may be blocked by a disk that writes gigabytes of metadata.
+//!
+//! Snapshots also repair the log of a leader (decision 27):
+//!
+//! 1. The fetch of a follower hits a damaged batch, whose offset is stored in `served_damage`.
+//! 2. Once that offset is committed, a snapshot is written from the image in memory.
+//! 3. The log start offset advances to the end of the snapshot.
+//! 4. The next fetch of the follower is before the log start, so it receives the snapshot.
 
 use std::fs;
 use std::io;
@@ -107,6 +114,8 @@ impl Snapshots {
 
         let image = replay.image();
         let damaged_offset = log.served_damage.load(Ordering::Acquire);
+        // The offset is -1 without damage. A snapshot cannot replace records that are not committed
+        // yet.
         let has_damage = (0..=image.offset).contains(&damaged_offset);
         if !self.is_due(image, has_damage, now_ms) {
             return;

@@ -256,8 +256,9 @@ impl Follower {
 
     /// Adds the voters in the metadata log to the controllers that this node tries.
     fn update_voters(&mut self) {
-        // After a restart, the latest voters may be in records that are not known to be committed.
-        // They are read only once.
+        // Until this node has caught up after a restart, its image may lack the latest voters,
+        // because their records are not known to be committed. `stored_image` includes them, but
+        // replays the log, so it is called only for the first of several consecutive failures.
         let image = if self.is_caught_up {
             self.metadata.image()
         } else if self.last_error.is_empty() {

@@ -86,8 +86,8 @@ impl Quorum {
         self.target = None;
         self.next = self.next.wrapping_add(1);
         if Some(failed) == self.fetch_target() {
-            // Another attempt could take the whole request timeout, while the session of this
-            // broker runs out.
+            // The next address is the one that has just failed, so skip it. Another attempt there
+            // could take the whole request timeout, while the session of this broker runs out.
             self.next = self.next.wrapping_add(1);
         }
     }
@@ -114,8 +114,9 @@ impl Quorum {
             && leader.id == id
             && let Some(address) = leader_address
         {
-            // The leader did not respond. The first controller that named it may have had an
-            // outdated address.
+            // The leader is already known, but the last request failed. The controller that first
+            // named the leader may have had an outdated address, so use the address in this
+            // response.
             leader.address = address;
         }
 

@@ -19,15 +19,15 @@ use super::super::snapshot_file::{self, SnapshotId};
 use super::super::snapshots::head;
 use super::super::store::{Loaded, MetadataLogError, apply, apply_entry, io_error};
 use super::scan::Segment;
-use super::{RepairPlan, command, log_dir, remove_from};
+use super::{Disposal, RepairPlan, command, log_dir, remove_file};
 
 /// Highest epoch that the operator may set. The quorum adopts the epoch of any voter, and cannot
 /// elect a leader after `i32::MAX`. The remaining epochs last for 34 years at one election per
 /// second.
 const EPOCH_MAX: i32 = 1 << 30;
 
-/// Replaces `quorum-state` with a state that has no vote left in `epoch`. Safe if no other
-/// controller has a higher epoch.
+/// Replaces `quorum-state` with a state in which this controller does not vote in `epoch`, because
+/// it may have done so already. Safe if no other controller has a higher epoch.
 pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, MetadataLogError> {
     let (plan, disk, _lock) = prepare(config)?;
 
@@ -113,17 +113,22 @@ pub fn accept_loss(config: &BrokerConfig) -> Result<String, MetadataLogError> {
     plan.apply(config, &disk)?;
 
     let end = plan.scan.end();
-    let next = LogPosition {
+    let one_past_end = LogPosition {
         end_offset: end.end_offset + 1,
         ..end
     };
     let voters = StoredMetadata::read(config)?.image.voters;
     let is_only_voter = matches!(voters.as_slice(), [voter] if voter.id == config.node_id);
 
-    // The only voter elects itself, while the voters of the lost records may elect another leader.
-    // With `next`, this controller votes for any longer log, and is no candidate.
-    if is_only_voter && lost_end > next {
-        positions::replace(&disk, &plan.dir, LOST, next)?;
+    // The records that were given up may have added the other voters. The truncated log then lists
+    // this controller as the only voter, and it would elect itself while the others elect a second
+    // leader.
+    //
+    // To prevent this, `lost-offset` stays, but only one record past the end of the log. This
+    // controller is then no candidate, and votes for any longer log. When the command is repeated,
+    // `lost_end` equals that position, and the file is removed below.
+    if is_only_voter && lost_end > one_past_end {
+        positions::replace(&disk, &plan.dir, LOST, one_past_end)?;
         return Ok(format!(
             "The log of this controller ends at offset {}, where it was the only voter. It now \
              votes for any controller with a longer log, but is no candidate. If there is no such \
@@ -209,12 +214,12 @@ fn salvage(
     // The damaged snapshots are renamed first, because the new one may have the name of one of
     // them. The segments follow when the new snapshot is durable.
     for (_, path) in &plan.scan.damaged_snapshots {
-        remove_from(disk, path, 0, true)?;
+        remove_file(disk, path, Disposal::KeepCopy)?;
     }
     let path = plan.dir.join(id.file_name());
     snapshot_file::write(&path, &head(image, now_ms, now_ms), image.records())?;
     for segment in &plan.scan.segments {
-        remove_from(disk, &segment.path, 0, true)?;
+        remove_file(disk, &segment.path, Disposal::KeepCopy)?;
     }
     disk.remove(&plan.dir.join(SYNCED))?;
 

@@ -4,6 +4,23 @@
 //! node fetches the rest from the quorum leader. A controller first stores where its log ended,
 //! because it may have acknowledged the removed records. Each step can be interrupted and repeated.
 //!
+//! Apache Kafka only truncates a damaged log, which can lose committed records:
+//!
+//! 1. Voters A and B store a record, which commits it. Voter C lags behind.
+//! 2. A stops. B restarts, finds the record damaged, and truncates it.
+//! 3. B votes for C, which becomes the leader without the record.
+//!
+//! Here, B votes as if its log still had its old length, and so rejects C. The terms:
+//!
+//! - The *intact part* is the newest intact snapshot and the *run* of batches that continues it.
+//! - The *lost end* is where the log ended before the damage. A controller keeps it in the file
+//!   `lost-offset` until it has fetched the records again.
+//! - A log *ends early* if its last records are missing, but nothing else is damaged. A backup of a
+//!   running node looks like this. All voters may come from such backups, so the records are given
+//!   up if no voter has them.
+//! - A *change* is a record other than a NoOpRecord. The file `committed-offset` has the end of the
+//!   last committed change, and `synced-offset` has the end of the log at the last fsync.
+//!
 //! Reading order: `scan`, this file, `manual` (the repairs that need a decision of the operator).
 
 pub mod manual;
@@ -66,7 +83,8 @@ pub(super) fn log_dir(config: &BrokerConfig) -> PathBuf {
 pub struct RepairPlan {
     dir: PathBuf,
     scan: Scan,
-    /// The state that `quorum-state` and its copy must contain. An error if it is lost.
+    /// The state that `quorum-state` and its copy must contain. An error if the file is damaged and
+    /// has no current copy; `check` and `restore_quorum_state` handle that case.
     quorum_state: Result<Option<QuorumState>, QuorumStateError>,
     /// End of the records that the log has contained, if its intact part ends earlier.
     lost_end: Option<LogPosition>,
@@ -86,8 +104,9 @@ impl RepairPlan {
         let synced = positions::read(&dir, SYNCED);
         let mut scan = Scan::of(&dir, synced)?;
 
-        // A broker rarely syncs its log. With a damaged epoch in its last batch, it would reject
-        // each leader.
+        // Damage may have raised the epoch of the last batch, and a broker would then reject every
+        // leader as outdated. A broker rarely syncs its log, so `synced-offset` does not reveal
+        // this. An epoch above the one in `quorum-state` does.
         if !config.is_controller
             && let Ok(Some(state)) = QuorumState::read(&dir)
             && state.leader_epoch < scan.end().epoch
@@ -122,15 +141,18 @@ impl RepairPlan {
         let earlier_repair_end = stored_lost_end(&self.dir).map(|end| self.limit_epoch(end));
         let certain_end = snapshot_end.max(earlier_repair_end);
 
-        // Weaker evidence: records that were synced, or that follow the damage. The only voter can
-        // do without them if they contain no committed change.
+        // Weaker evidence: records that were synced, or intact batches that follow the damage.
         let synced_end = if self.may_be_backup(config) {
             None
         } else {
             synced
         };
         let after_run_end = self.scan.after_run.map(|end| self.limit_epoch(end));
-        if certain_end <= Some(intact_end) && self.has_lost_no_change(config, synced_end) {
+
+        // The only voter cannot fetch records from anywhere. It ignores the weaker evidence if the
+        // missing records contain no committed change.
+        let has_certain_loss = certain_end > Some(intact_end);
+        if !has_certain_loss && self.is_only_voter_with_all_changes(config, synced_end) {
             return;
         }
 
@@ -140,7 +162,8 @@ impl RepairPlan {
         }
         self.lost_end = highest_end;
 
-        // An earlier repair is no evidence of damage if it only found an early end itself.
+        // Distinguish damage from an early end. The `lost-offset` file of an earlier repair counts
+        // as damage, unless that repair has noted an early end in it.
         let damaged_end = if positions::has_early_end(&self.dir) {
             snapshot_end
         } else {
@@ -172,8 +195,11 @@ impl RepairPlan {
         missing_end.max(damaged_end)
     }
 
-    /// Limits the epoch of a position after the run. It may be damaged, but a controller appends no
-    /// records of a later epoch than its own.
+    /// Caps the epoch of `position` at the highest epoch that this node can have seen.
+    ///
+    /// The position comes from a batch after the run, whose epoch may be damaged. With an epoch
+    /// that is too high, this controller would reject every candidate. No valid batch has a later
+    /// epoch than `quorum-state`.
     fn limit_epoch(&self, position: LogPosition) -> LogPosition {
         let Ok(Some(state)) = &self.quorum_state else {
             return position;
@@ -186,27 +212,37 @@ impl RepairPlan {
         }
     }
 
-    /// Returns whether `synced-offset` can be ignored, because a backup of a running node may have
-    /// copied it after the log. Damage rarely ends a file with a whole batch.
+    /// Returns whether the log looks like a backup of a running node, so that `synced-offset` is no
+    /// evidence of a loss.
+    ///
+    /// A backup copies the segment first and `synced-offset` later. If the node appends records in
+    /// between, the copied offset is beyond the end of the copied log. Such a log ends with a whole
+    /// batch, which a damaged log rarely does.
     fn may_be_backup(&self, config: &BrokerConfig) -> bool {
-        // A voter that lacks a committed change could elect a leader without it.
+        // One of several voters must also have all changes that it knows as committed. Otherwise it
+        // could help to elect a leader that lacks them.
         let shares_quorum = config.is_controller && self.has_other_voters(config);
         let committed = positions::read(&self.dir, COMMITTED);
-        let has_committed_changes = committed.is_some_and(|committed| committed <= self.scan.end());
+        let has_all_changes = committed.is_some_and(|committed| committed <= self.scan.end());
 
-        self.scan.ends_with_whole_batch() && (has_committed_changes || !shares_quorum)
+        self.scan.ends_with_whole_batch() && (has_all_changes || !shares_quorum)
     }
 
     /// Returns whether this is the only voter, and its intact records include all changes that it
-    /// is known to have committed. The later ones are NoOpRecords, or were not synced before a
+    /// is known to have committed. Any later records are NoOpRecords, or were not synced before a
     /// power failure.
-    fn has_lost_no_change(&self, config: &BrokerConfig, synced: Option<LogPosition>) -> bool {
+    fn is_only_voter_with_all_changes(
+        &self,
+        config: &BrokerConfig,
+        synced: Option<LogPosition>,
+    ) -> bool {
         if !config.is_controller || self.has_other_voters(config) {
             return false;
         }
 
-        // Apache Kafka updates none of these files, so they count only if Ottla has written the
-        // last epoch.
+        // If Apache Kafka has run on this directory, `committed-offset` and `synced-offset` are
+        // outdated. Only Ottla writes the copy of `quorum-state`, so a current copy shows that
+        // Ottla has written the last epoch.
         let end = self.scan.end();
         let last_epoch = self.scan.after_run.unwrap_or(end).epoch;
         if !QuorumState::has_current_copy(&self.dir, last_epoch) {
@@ -262,8 +298,8 @@ impl RepairPlan {
         }
     }
 
-    /// Returns whether there is evidence of another voter. The voters in the log are missing only
-    /// if their records are lost.
+    /// Returns whether there is evidence of another voter. If no record that lists the voters is
+    /// readable, several addresses in `controller.quorum.bootstrap.servers` count as evidence.
     fn has_other_voters(&self, config: &BrokerConfig) -> bool {
         let is_other = |id: i32| id >= 0 && id != config.node_id;
         let in_log = match &self.scan.voters {
@@ -274,8 +310,8 @@ impl RepairPlan {
         let knows_other_leader =
             matches!(&self.quorum_state, Ok(Some(state)) if is_other(state.leader_id));
 
-        // Only a controller with other voters writes `lost-offset`. After the truncation, its log
-        // may end before they were added.
+        // An earlier repair may have truncated the records that added the other voters. Its
+        // `lost-offset` file still proves that they exist, because the only voter never writes it.
         in_log || in_config || knows_other_leader || self.dir.join(LOST).exists()
     }
 
@@ -311,10 +347,14 @@ impl RepairPlan {
         self.remove_outdated_synced_offset(disk)?;
 
         let removes_records = self.lost_end.is_some() || self.scan.after_run.is_some();
-        let keeps_copies = config.is_controller && removes_records;
+        let disposal = if config.is_controller && removes_records {
+            Disposal::KeepCopy
+        } else {
+            Disposal::Delete
+        };
         for (_, path) in &self.scan.damaged_snapshots {
             warn!(file = %path.display(), "removing damaged metadata snapshot");
-            remove_from(disk, path, 0, keeps_copies)?;
+            remove_file(disk, path, disposal)?;
         }
         for (segment, position) in self.scan.rest().rev() {
             warn!(
@@ -322,7 +362,7 @@ impl RepairPlan {
                 position,
                 "truncating the metadata log after its last intact batch"
             );
-            remove_from(disk, &segment.path, position, keeps_copies)?;
+            remove_from(disk, &segment.path, position, disposal)?;
         }
         if self.scan.has_old_damage {
             self.remove_old_damage(disk)?;
@@ -395,7 +435,8 @@ impl RepairPlan {
                 state.write(disk, &self.dir)?;
             }
             Ok(_) => {}
-            // Neither a broker nor the only voter competes with other candidates.
+            // `check` has refused this case for a controller with other voters. A broker does not
+            // vote, and the only voter has no rival for its vote, so both can do without the file.
             Err(error) => {
                 warn!(
                     %error,
@@ -407,8 +448,8 @@ impl RepairPlan {
         Ok(())
     }
 
-    /// Removes the batches that the snapshot contains, because a leader would serve them to its
-    /// followers.
+    /// Removes the start of the log up to the first batch that the snapshot lacks. That part is
+    /// damaged, and as leader this node would serve it to its followers.
     fn remove_old_damage(&self, disk: &Disk) -> Result<(), MetadataLogError> {
         warn!(
             "metadata log is damaged before its latest snapshot; removing the records that the \
@@ -418,8 +459,9 @@ impl RepairPlan {
             return Ok(());
         };
 
-        // The first segment that remains begins with the first needed batch, and is named after its
-        // offset.
+        // If the snapshot contains the whole run, all segments of the run are removed. Otherwise
+        // the first needed batch must begin a segment that is named after its offset. Unless it
+        // already does, it is copied to such a segment together with the batches that follow it.
         let mut old_segment_count = run.end.segment + 1;
         if let Some(start) = run.needed_from
             && let Some(segment) = self.scan.segments.get(start.segment)
@@ -437,7 +479,7 @@ impl RepairPlan {
         }
 
         for segment in self.scan.segments.iter().take(old_segment_count) {
-            remove_from(disk, &segment.path, 0, false)?;
+            remove_file(disk, &segment.path, Disposal::Delete)?;
         }
         Ok(())
     }
@@ -494,15 +536,29 @@ fn stored_lost_end(dir: &Path) -> Option<LogPosition> {
     Some(positions::read(dir, LOST).unwrap_or(highest))
 }
 
-/// Durably removes the bytes of a file from `position` on, and the file itself if none remain. With
-/// `keeps_copy`, the bytes move to a file with [`DAMAGED_SUFFIX`].
+/// What happens to the bytes that the repair removes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Disposal {
+    Delete,
+    /// The bytes move to a file with [`DAMAGED_SUFFIX`].
+    KeepCopy,
+}
+
+/// Durably removes a whole file.
+fn remove_file(disk: &Disk, path: &Path, disposal: Disposal) -> Result<(), MetadataLogError> {
+    remove_from(disk, path, 0, disposal)
+}
+
+/// Durably removes the bytes of a file from `position` on, and the file itself if none remain.
 fn remove_from(
     disk: &Disk,
     path: &Path,
     position: u64,
-    keeps_copy: bool,
+    disposal: Disposal,
 ) -> Result<(), MetadataLogError> {
+    let keeps_copy = disposal == Disposal::KeepCopy;
     let copy = path.with_added_extension(DAMAGED_SUFFIX);
+
     if position > 0 {
         if keeps_copy {
             copy_from(disk, path, position, &copy)?;

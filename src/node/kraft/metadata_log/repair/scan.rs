@@ -1,10 +1,27 @@
 //! Finds the intact part of a metadata log: the newest intact snapshot, and the batches that
 //! continue it without a gap.
 //!
-//! The checksum of a batch covers neither its offset nor its leader epoch. Both are verified
-//! nevertheless, because the metadata log has no offset gaps, and the epoch increases exactly at
-//! the LeaderChange records. In Apache Kafka 3, the first batches of an epoch can overtake that
-//! record, which then has the earlier timestamp.
+//! A *run* is a sequence of batches with valid checksums, consecutive offsets and plausible leader
+//! epochs. A batch is *needed* if it has records that the snapshot lacks. Damage divides the log
+//! into up to three parts:
+//!
+//! ```text
+//! |------------ snapshot ------------|
+//! | batches | XXX | batches          | needed batches | XXX | batches |
+//! |  old damage   |                run                |   after run   |
+//! ```
+//!
+//! *Old damage* loses nothing, because the snapshot has those records. The batches *after the run*
+//! are removed, but they show how long the log was.
+//!
+//! The checksum of a batch covers neither its offset nor its leader epoch, so both are compared
+//! with the neighboring batches. The metadata log has no offset gaps, and each epoch normally
+//! begins with a LeaderChange record. In Apache Kafka 3, the first batches of an epoch can overtake
+//! that record, which then follows them with an earlier timestamp.
+//!
+//! The first batch of an epoch is *unconfirmed* until a second batch has the same epoch, because a
+//! damaged epoch field can look like a new epoch. If other evidence contradicts an unconfirmed
+//! batch, it is removed from the run.
 
 use std::cmp::Ordering;
 use std::fs::{self, File};
@@ -64,6 +81,8 @@ impl Run {
                 .unannounced_since_ms
                 .is_some_and(|since_ms| header.max_timestamp <= since_ms),
             Ordering::Equal => true,
+            // A new epoch without a LeaderChange record may be the overtaking of Apache Kafka 3.
+            // This is not accepted directly after an unconfirmed batch.
             Ordering::Greater => starts_epoch || self.is_confirmed,
         }
     }
@@ -86,7 +105,8 @@ pub(super) struct Scan {
     pub after_run: Option<LogPosition>,
     /// Ids of the voters in the last readable control record that lists them.
     pub voters: Option<Vec<i32>>,
-    /// The run without its last batch.
+    /// The run without its last batch, which `drop_unconfirmed` goes back to. `None` if the run has
+    /// only one batch.
     previous: Option<Run>,
 }
 
@@ -108,7 +128,8 @@ impl Scan {
             scan.read_segment(index)?;
         }
 
-        // No later batch can confirm the epoch of the last one, but `synced-offset` can refute it.
+        // No later batch can confirm the epoch of the last batch. But if `synced-offset` has the
+        // same end offset and another epoch, the epoch of the batch may be damaged.
         if let (Some(run), Some(synced)) = (scan.run, synced)
             && run.end.offset == synced.end_offset
             && run.epoch != synced.epoch
@@ -127,7 +148,9 @@ impl Scan {
         let mut reader =
             IntactBatches::open(&path, segment.base_offset).map_err(io_error(&path))?;
 
-        // Segments overlap after a crash during the removal of old damage.
+        // The removal of old damage copies the end of a segment to a new segment, and then deletes
+        // the original. After a crash in between, both contain the same batches. They are read only
+        // from the later segment.
         let next_segment = self.segments.get(index + 1);
         let end_offset = next_segment.map_or(i64::MAX, |next| next.base_offset);
 
@@ -272,8 +295,12 @@ impl Scan {
             return;
         }
 
-        // If only the epochs conflict, either batch may have the damaged one. And the damage before
-        // a single batch may reach into its offset.
+        // This batch is the first one after the run. In two cases, the last batch of the run may be
+        // the damaged one instead:
+        // - The two batches are adjacent, and only their epochs conflict. Either epoch may be
+        //   wrong.
+        // - The run is a single batch that follows old damage. The damage may extend into the base
+        //   offset of that batch, which the checksum does not cover.
         let is_single_batch_after_damage = self.has_old_damage && self.previous.is_none();
         if adjacent.is_some() || is_single_batch_after_damage {
             self.drop_unconfirmed();
@@ -290,8 +317,9 @@ impl Scan {
             return false;
         }
 
-        // The epoch of an adjacent batch conflicts with that of the run. If the batch is needed,
-        // the snapshot has to confirm its epoch.
+        // An adjacent batch gets here only if the run has rejected its epoch, so that epoch may be
+        // damaged. This does not matter if the snapshot contains the batch. Otherwise the batch
+        // must have the epoch of the snapshot.
         let is_needed = header.next_offset() > snapshot.end_offset;
         !is_adjacent || !is_needed || header.leader_epoch == snapshot.epoch
     }
@@ -310,11 +338,13 @@ impl Scan {
             needed_from = Some(start);
         }
 
-        let same_epoch = previous.filter(|run| run.epoch == header.leader_epoch);
-        let unannounced_since_ms = match same_epoch {
-            _ if starts_epoch => None,
-            Some(run) => run.unannounced_since_ms,
-            None => Some(header.max_timestamp),
+        let run_in_same_epoch = previous.filter(|run| run.epoch == header.leader_epoch);
+        let unannounced_since_ms = if starts_epoch {
+            None
+        } else if let Some(run) = run_in_same_epoch {
+            run.unannounced_since_ms
+        } else {
+            Some(header.max_timestamp)
         };
 
         self.previous = previous;
@@ -326,7 +356,7 @@ impl Scan {
                 offset: header.next_offset(),
             },
             epoch: header.leader_epoch,
-            is_confirmed: same_epoch.is_some(),
+            is_confirmed: run_in_same_epoch.is_some(),
             unannounced_since_ms,
         });
     }
@@ -361,7 +391,8 @@ impl Scan {
             && self.segments.get(start.segment).is_some_and(starts_segment)
     }
 
-    /// Removes the last batch from the run if its header may be the damaged one.
+    /// Moves the last batch out of the run if it is needed and unconfirmed. Called when other
+    /// evidence contradicts its epoch or its offset. The batch then counts as one after the run.
     pub fn drop_unconfirmed(&mut self) {
         if let Some(run) = self.run
             && !run.is_confirmed
@@ -372,6 +403,7 @@ impl Scan {
         }
     }
 
+    /// Raises `after_run` to at least this epoch and this end offset.
     fn record_after_run(&mut self, epoch: i32, end_offset: i64) {
         let highest = self.after_run.unwrap_or(self.end());
         self.after_run = Some(LogPosition {
