@@ -129,8 +129,9 @@ impl Controller {
             .entry(broker.id)
             .or_insert_with(|| Session::new(SessionEvent::Heartbeat, now_ms));
         if current == State::ControlledShutdown {
-            // The records that elect other leaders for the partitions of this broker are not after
-            // this offset.
+            // An earlier heartbeat has started the shutdown, so the image already has the new
+            // leaders of this broker's partitions. The other brokers know them once they have
+            // applied the log up to here.
             session.shutdown_offset.get_or_insert(image.offset);
         }
         let elapsed_ms = now_ms - session.last_contact_ms;
@@ -267,8 +268,8 @@ impl Controller {
             State::Unfenced => State::Unfenced,
 
             State::ControlledShutdown => {
-                // The search for its partitions comes last, because the broker repeats its
-                // heartbeat at short intervals.
+                // `leads_anything` scans the partitions of the broker, which repeats its heartbeat
+                // at short intervals during a shutdown. The cheaper check therefore comes first.
                 let is_complete = self.others_applied_shutdown(image, broker.id)
                     && !leads_anything(image, broker.id);
                 if is_complete {

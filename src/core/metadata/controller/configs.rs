@@ -98,20 +98,24 @@ impl Controller {
         to_updates: impl Fn(&ConfigResource, &C) -> Result<Vec<Update>, ConfigError>,
     ) -> Outcome<AlterConfigsResult> {
         let defaults = self.effective(image);
-        let mut records = Vec::new();
-        let mut alter_resource = |resource: &ConfigResource, requested: &C| {
+        let resource_records = |resource: &ConfigResource, requested: &C| -> Result<_, Problem> {
             let updates = to_updates(resource, requested)?;
             let updates = authorize_balancer_keys(image, resource, updates, options)?;
-            let mut new_records = validated_records(image, &defaults, resource, updates)?;
+            let new_records = validated_records(image, &defaults, resource, updates)?;
             self.check_maintenance(image, &new_records, options)?;
-            records.append(&mut new_records);
-            Ok(())
+            Ok(new_records)
         };
 
+        let mut records = Vec::new();
         let mut response = Vec::with_capacity(resources.len());
         for (resource, requested) in resources {
-            let result = alter_resource(resource, requested);
-            response.push((resource.clone(), result));
+            match resource_records(resource, requested) {
+                Ok(new_records) => {
+                    records.extend(new_records);
+                    response.push((resource.clone(), Ok(())));
+                }
+                Err(problem) => response.push((resource.clone(), Err(problem))),
+            }
         }
 
         let mut outcome = limit_records(Outcome { records, response });
@@ -259,7 +263,8 @@ fn check_name(resource: &ConfigResource) -> Result<(), Problem> {
             Some(problem) => Err(Problem::new(ErrorCode::InvalidTopicException, problem)),
             None => Ok(()),
         },
-        // An id may have leading zeros, and the record of each key repeats them.
+        // Leading zeros can make a valid broker id arbitrarily long. The name is copied into the
+        // record of each key, so its length is limited.
         ConfigKind::Broker if name.len() > BROKER_NAME_BYTES_MAX => {
             invalid(&format!("Invalid broker name '{}'", quote::name(name)))
         }

@@ -1,8 +1,12 @@
 //! Eligible leaders of offline partitions during a change of `min.insync.replicas` (decision 31).
 //!
-//! The change clears the ELRs, because a lower minimum commits records without their members. It
-//! also clears the last known leaders, so in Kafka, an offline partition stays offline when its
-//! brokers return. Such a partition commits nothing, so its ELR is still valid.
+//! A change of `min.insync.replicas` writes a ClearElrRecord. With a lower minimum, a leader could
+//! commit records that the members of the ELR lack, so they must no longer be eligible.
+//!
+//! That record also clears the ELR and the last known leader of offline partitions. In Apache
+//! Kafka, such a partition then stays offline when its brokers return, until an unclean election.
+//! But a partition without a leader commits nothing, so its ELR is still valid. This controller
+//! therefore writes both fields back after the ClearElrRecord.
 
 use super::{Controller, Draft};
 use crate::image::{Image, Partition};
@@ -52,12 +56,13 @@ impl Controller {
 
 /// Returns the ELR of an offline partition under the new `min_isr`.
 ///
-/// With a minimum of 1, the next leader commits records alone, but its election leaves the other
-/// members in the ELR, also in Apache Kafka. Only one member is therefore restored, preferably the
-/// last known leader.
+/// With a minimum of 1, the next leader commits records alone. Its election does not remove the
+/// other members from the ELR, also in Apache Kafka, so they would stay eligible without these
+/// records. Only one member is therefore restored, preferably the last known leader.
 fn restored_elr(partition: &Partition, min_isr: usize) -> Vec<i32> {
     let mut elr = partition.elr.clone();
     if min_isr <= 1 {
+        // `false` sorts first, so this moves the last known leader to the front.
         elr.sort_by_key(|id| !partition.last_known_elr.contains(id));
         elr.truncate(1);
     }

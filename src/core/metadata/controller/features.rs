@@ -111,9 +111,12 @@ impl Controller {
     }
 }
 
-/// Returns the records that clear stale ELRs. While ELR was disabled, a leader may have committed
-/// records with a lower `min.insync.replicas`. A ClearElrRecord applies to a whole topic, so a
-/// topic is skipped if one of its partitions needs its ELR to elect a leader.
+/// Returns the records that clear stale ELRs when the feature is enabled again. While it was
+/// disabled, a leader with a lower `min.insync.replicas` may have committed records that the
+/// members of an old ELR lack.
+///
+/// A ClearElrRecord applies to a whole topic. A topic is therefore skipped if one of its partitions
+/// has an empty ISR, and so needs its ELR to elect a leader.
 fn clear_outdated_elrs(image: &Image) -> impl Iterator<Item = Record> {
     let outdated = image.topics.iter().filter(|topic| {
         let partitions = || topic.partitions.values();

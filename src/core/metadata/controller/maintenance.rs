@@ -4,6 +4,10 @@
 //! the cluster stays available without all nodes that have one. The leaders move off these nodes,
 //! and return gradually after the directive has been deleted or has expired. The order of the
 //! replicas does not change.
+//!
+//! A broker is *displaced* from the start of its maintenance until its leaders have returned.
+//! `Controller::displaced` maps each such broker to the number of *passes*, that is calls of
+//! `run_maintenance`, in which it was running again but still missing from an ISR.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -172,6 +176,7 @@ impl Controller {
         if begun.is_empty() {
             return;
         }
+        // These nodes have not waited for any pass yet.
         self.displaced.extend(begun.iter().map(|(id, _)| (*id, 0)));
 
         // The caller rejects records that contradict the image.
@@ -283,6 +288,8 @@ impl Controller {
             .filter(is_running)
             .collect();
 
+        // Remove the brokers that are missing from an ISR. Each is removed only once, so its count
+        // of waiting passes grows by at most one.
         let online_partitions = image
             .topics
             .iter()

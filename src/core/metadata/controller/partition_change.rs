@@ -229,9 +229,11 @@ impl<'a> PartitionChange<'a> {
         self.adding.clear();
     }
 
-    /// Returns whether one of the `remaining` replicas may need the removed ones for its repair.
-    /// The state of an offline replica is unknown. Unregistering the brokers of all removed
-    /// replicas ends the wait.
+    /// Returns whether the reassignment must wait for the repair of a replica.
+    ///
+    /// If one of the `remaining` replicas is damaged, the removed replicas may have the last intact
+    /// copy of its records. An offline replica counts as damaged, because its state is unknown.
+    /// Unregistering the brokers of all removed replicas ends the wait.
     fn awaits_repair(&self, remaining: &[i32]) -> bool {
         let Some(states) = &self.states else {
             return false;
@@ -243,8 +245,11 @@ impl<'a> PartitionChange<'a> {
         self.removing.iter().any(is_registered) && remaining.iter().any(may_be_damaged)
     }
 
-    /// Returns whether the partition needs the removed replicas while `remaining` ones are in
-    /// maintenance. The controller has counted the removed replicas when it granted these locks.
+    /// Returns whether the reassignment must wait for the end of a maintenance.
+    ///
+    /// The controller allows the maintenance of a broker if enough other replicas are in sync, and
+    /// counts the replicas that a reassignment is about to remove. If the reassignment then
+    /// completed, too few of the `remaining` replicas might be left when that broker stops.
     fn awaits_maintenance(&self, remaining: &[i32]) -> bool {
         let count_outside_maintenance = |isr: &[i32]| {
             isr.iter()

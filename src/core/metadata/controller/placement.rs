@@ -43,8 +43,10 @@ struct Rank {
 }
 
 impl Controller {
-    /// Returns the replicas of `count` new partitions, with the preferred leader first. A broker
-    /// gets an even share or, if that exceeds its limit and enough other brokers remain, none.
+    /// Returns the replicas of `count` new partitions, with the preferred leader first.
+    ///
+    /// The replicas are spread evenly. If its share would take a broker over its replica limit, the
+    /// broker gets no replicas at all, provided that enough other brokers remain.
     pub(super) fn place(
         &mut self,
         image: &Image,
@@ -147,8 +149,9 @@ fn accepts_replicas(broker: &Broker) -> bool {
 
 /// Returns each broker with its rank.
 ///
-/// If any broker is to be avoided, fenced ones rank like those with a full disk. They may never
-/// return, so they must not replace a broker in maintenance.
+/// If any broker has a worse rank than the default, fenced brokers are ranked down too, to the
+/// level of a full disk. A fenced broker may never return. With the best rank, it would get the
+/// replicas that a broker in maintenance does not get, although that broker is the better choice.
 fn ranked(brokers: Vec<&Arc<Broker>>, rank: impl Fn(i32) -> Rank) -> Vec<(Rank, &Arc<Broker>)> {
     let mut ranked: Vec<_> = brokers
         .into_iter()
@@ -164,8 +167,10 @@ fn ranked(brokers: Vec<&Arc<Broker>>, rank: impl Fn(i32) -> Rank) -> Vec<(Rank, 
     ranked
 }
 
-/// Returns the rank up to which brokers are needed for the replication factor, and for as many
-/// racks as all brokers would offer.
+/// Returns the worst rank that the placement has to accept.
+///
+/// The brokers up to that rank must be enough for the replication factor. They must also cover as
+/// many racks as a partition would span if no broker were avoided.
 fn worst_needed(brokers: &[(Rank, &Arc<Broker>)], replication_factor: usize) -> Rank {
     let mut best_of_rack = BTreeMap::new();
     for (rank, broker) in brokers {
@@ -173,12 +178,12 @@ fn worst_needed(brokers: &[(Rank, &Arc<Broker>)], replication_factor: usize) -> 
         *best = (*best).min(*rank);
     }
 
-    let worst_of_best = |mut ranks: Vec<Rank>| {
+    let worst_chosen = |mut ranks: Vec<Rank>| {
         ranks.sort_unstable();
         ranks.into_iter().take(replication_factor).max()
     };
-    let for_factor = worst_of_best(brokers.iter().map(|(rank, _)| *rank).collect());
-    let for_racks = worst_of_best(best_of_rack.into_values().collect());
+    let for_factor = worst_chosen(brokers.iter().map(|(rank, _)| *rank).collect());
+    let for_racks = worst_chosen(best_of_rack.into_values().collect());
     for_factor.max(for_racks).unwrap_or_default()
 }
 

@@ -43,9 +43,13 @@ impl Controller {
         let mut records = Vec::new();
         let mut response = Vec::with_capacity(requests.len());
         for request in requests {
-            let result = reassign(image, &rules, request, allow_factor_change);
-            let result = result.map(|record| records.extend(record));
-            response.push((request.partition.clone(), result));
+            match reassign(image, &rules, request, allow_factor_change) {
+                Ok(record) => {
+                    records.extend(record);
+                    response.push((request.partition.clone(), Ok(())));
+                }
+                Err(problem) => response.push((request.partition.clone(), Err(problem))),
+            }
         }
 
         limit_records(Outcome { records, response })

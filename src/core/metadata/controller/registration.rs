@@ -100,9 +100,9 @@ impl Controller {
             ..registration_record(image, request, broker.epoch)
         };
 
-        // The broker registers again after an upgrade that adds log directories to
-        // registrations. A directory that failed before this is missing, but its replicas may
-        // have been assigned to it.
+        // A broker registers again after an upgrade of `metadata.version` that adds log directories
+        // to registrations. It omits the directories that have already failed, but replicas may
+        // still be assigned to them. These replicas are offline, and must leave their ISRs.
         let mut records = Vec::new();
         if !record.log_dirs.is_empty() {
             let is_missing =
@@ -191,9 +191,10 @@ impl Controller {
     }
 }
 
-/// Deletes the `Owns…` directives of a broker, and the throttles and cordons that they own. After
-/// the unregistration, no request can change them, and a new broker with the same id would inherit
-/// them.
+/// Deletes the replication throttles and cordons that the balancer has set for a broker, and the
+/// directives that mark them as the balancer's (`OwnsRate`, `OwnsCordon`). After the
+/// unregistration, no request can change these configs, and a new broker with the same id would
+/// inherit them.
 fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
     let resource = ConfigResource::broker(broker_id);
     let value = |key: &str| image.configs.value(&resource, key);

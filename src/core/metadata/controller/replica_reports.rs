@@ -89,8 +89,9 @@ impl ReportedLog {
         entry.map(|entry| entry.epoch)
     }
 
-    /// Returns whether this log has all records of `other` that it has not deleted, and later ones.
-    /// Two logs with the same leader epoch at an offset are equal up to that offset (KIP-101).
+    /// Returns whether this log is a longer version of `other`: it ends later, and has not diverged
+    /// from `other`. Two logs with the same leader epoch at an offset are equal up to that offset
+    /// (KIP-101).
     ///
     /// A later epoch alone proves nothing: its records may be uncommitted, and may replace records
     /// that were committed afterwards.
@@ -102,7 +103,8 @@ impl ReportedLog {
     fn continues(&self, other: &Self) -> bool {
         let other_end = other.end_offset;
 
-        // The other log is empty. With an earlier epoch, this one has diverged before it.
+        // The other log is empty, so only the epoch in which it ends can be compared. If this log
+        // ends in an earlier epoch, it has diverged before the other log's end.
         if other.start_offset >= other_end {
             let other_epoch = other.epochs.last().map(|entry| entry.epoch);
             return self.last_epoch() >= other_epoch;
@@ -112,8 +114,9 @@ impl ReportedLog {
             return false;
         };
 
-        // This log has deleted these offsets. With an earlier epoch, it has missed an unclean
-        // election of the shorter log.
+        // This log starts after the other log ends, so they have no offset in common to compare. If
+        // this log ends in an earlier epoch although it is longer, it has missed an unclean
+        // election of the other replica, and has diverged.
         if self.start_offset >= other_end {
             return self.last_epoch() >= Some(other_epoch);
         }

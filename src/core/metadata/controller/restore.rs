@@ -1,15 +1,16 @@
 //! Epochs and ids after a restore of the controllers from a backup (decision 14).
 //!
-//! The logs of the brokers can be later than the metadata. Followers reject a leader whose epoch is
-//! lower than that of its records, and a leader drops the batches of a new producer as duplicates
-//! if its log knows that producer id.
+//! The brokers keep their logs, which can contain leader epochs and producer ids that the cluster
+//! assigned after the backup. The restored controller must not assign these again:
+//! - A follower rejects a leader whose epoch is lower than the epoch of the follower's records.
+//! - A leader drops the batches of a new producer as duplicates if its log has that producer id.
 
 use super::Controller;
 use crate::image::Image;
 use crate::records::{PartitionRecord, ProducerIdsRecord, Record};
 
-/// More than a cluster uses between a backup and its restore. The epochs of a partition last for
-/// 20,000 restores.
+/// More leader epochs than a partition uses between a backup and its restore. An `i32` has room for
+/// 20,000 such skips.
 const SKIPPED_EPOCHS: i32 = 100_000;
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
 
@@ -33,6 +34,7 @@ impl Controller {
 
         let next_producer_id = image.next_producer_id.unwrap_or(0);
         records.push(Record::from(ProducerIdsRecord {
+            // No broker owns the skipped ids.
             broker_id: -1,
             broker_epoch: -1,
             next_producer_id: next_producer_id.saturating_add(SKIPPED_PRODUCER_IDS),

@@ -135,8 +135,8 @@ impl StopCheck {
         let can_serve = |id: i32| match impairments(partition, id) {
             Some(Impairment::Suspected) => false,
             Some(fault) if fault.is_fault() => self
-                .lost_replicas(partition)
-                .all(|lost| impairments(partition, lost) == Some(fault)),
+                .needed_stopping_replicas(partition)
+                .all(|stopping| impairments(partition, stopping) == Some(fault)),
             _ => true,
         };
 
@@ -150,7 +150,10 @@ impl StopCheck {
     /// Returns the stopping brokers that the partition may need. That includes a running member of
     /// the ELR: it can replace the leader, and may lose that status in a restart. A fenced broker
     /// is never needed, so that a restart can bring it back.
-    fn lost_replicas(&self, partition: &PartitionState<'_>) -> impl Iterator<Item = i32> {
+    fn needed_stopping_replicas(
+        &self,
+        partition: &PartitionState<'_>,
+    ) -> impl Iterator<Item = i32> {
         let eligible = partition.isr.iter().chain(partition.elr).copied();
         eligible.filter(|id| self.stopping.contains(id) && !self.fenced.contains(id))
     }
@@ -185,7 +188,7 @@ impl StopCheck {
         partition: &PartitionState<'_>,
         impairments: Impairments<'_>,
     ) -> Verdict {
-        if self.lost_replicas(partition).next().is_none() {
+        if self.needed_stopping_replicas(partition).next().is_none() {
             return Verdict::Safe;
         }
 

@@ -26,9 +26,10 @@ impl Controller {
     /// other members, and fences it if no partition needs it afterwards. The broker is suspected
     /// until its next heartbeat.
     ///
-    /// Topics that allow unclean elections keep their ISRs. An unclean election of this broker
-    /// would lose the records that the smaller ISR has acknowledged, which Kafka does not
-    /// acknowledge before the session expires.
+    /// Topics that allow unclean elections keep their ISRs. Otherwise, the smaller ISR could
+    /// acknowledge records without this broker, then fail, and an unclean election of this broker
+    /// would lose these records. Apache Kafka would not have acknowledged them before the session
+    /// expired.
     pub fn suspect_broker(
         &mut self,
         image: &Image,

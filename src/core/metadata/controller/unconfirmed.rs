@@ -1,7 +1,9 @@
 //! Requests to the balancer that Apache Kafka's controller may have stored (decision 30).
 //!
-//! That controller accepts them from principals without Alter on the cluster, and a config does not
-//! name its author. A controller that succeeds it therefore holds them until an operator confirms
+//! Requests to the balancer are stored as cluster configs. Apache Kafka's controller accepts these
+//! configs from principals without Alter on the cluster, and a config does not name its author.
+//! When an Ottla controller takes over from Apache Kafka, it cannot tell which requests were
+//! authorized. It therefore marks them as unconfirmed, and they wait until an operator confirms
 //! them.
 
 use ottla_base::ids::is_ottla_incarnation;

@@ -32,8 +32,9 @@ impl ReplicaIndex {
             .map(|replica| replica.partition)
     }
 
-    /// Replaces the entries of a partition. A change of their number moves the later entries: up to
-    /// 240 KB with 10,000 partitions.
+    /// Replaces the entries of a partition, and updates `counts`. If the number of its entries
+    /// changes, all later entries are moved, which copies up to 240 KB in a topic with 10,000
+    /// partitions.
     pub fn update(&mut self, partition: i32, state: &Partition, counts: &mut ReplicaCounts) {
         // The records do not guarantee that the members of the ISR and the ELR are replicas.
         let brokers = state.replicas.iter().chain(&state.isr).chain(&state.elr);

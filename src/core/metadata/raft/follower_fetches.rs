@@ -55,7 +55,7 @@ impl Quorum {
             leading.record_fetch(voter.unwrap_or(key), voter.is_some(), offset, &self.now);
         }
 
-        self.record_voter(voter);
+        self.mark_voter_alive(voter);
         self.raise_high_watermark();
         self.report()
     }
@@ -63,7 +63,7 @@ impl Quorum {
     /// Handles a FetchSnapshot request. The replica is alive, but acknowledges nothing.
     pub fn follower_fetched_snapshot(&mut self, now: Now, key: ReplicaKey) -> Vec<Action> {
         self.set_now(now);
-        self.record_voter(self.voter_key(&key));
+        self.mark_voter_alive(self.voter_key(&key));
         self.report()
     }
 
@@ -159,14 +159,14 @@ impl Quorum {
     }
 
     /// Records that a voter is alive. The leader resigns if a majority of the voters does not fetch
-    /// in time.
-    pub(super) fn record_voter(&mut self, voter: Option<ReplicaKey>) {
+    /// in time. `voter` is `None` for an observer, which does not count.
+    pub(super) fn mark_voter_alive(&mut self, voter: Option<ReplicaKey>) {
         let majority_by_ms = self.after_ms(self.majority_timeout_ms());
         if let State::Leader(leading) = &mut self.state
             && let Some(voter) = voter
             && !voter.matches(&self.me)
         {
-            leading.record_voter(voter.id, &self.history, &self.me, majority_by_ms);
+            leading.mark_voter_alive(voter.id, &self.history, &self.me, majority_by_ms);
         }
     }
 

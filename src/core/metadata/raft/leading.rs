@@ -104,7 +104,7 @@ impl Leading {
 
     /// Records that a voter is alive. Extends the leader's deadline when a majority of the voters
     /// has been recorded.
-    pub fn record_voter(
+    pub fn mark_voter_alive(
         &mut self,
         id: i32,
         history: &QuorumHistory,
@@ -125,9 +125,12 @@ impl Leading {
         }
     }
 
-    /// Raises the high watermark to the offset that a majority of the voters has synced, once that
-    /// includes a record of this epoch. Only then can no replica that lacks one of these records be
-    /// elected. Returns the high watermark if it has changed.
+    /// Raises the high watermark to the offset that a majority of the voters has synced. Returns
+    /// the high watermark if it has changed.
+    ///
+    /// The majority must have a record of this epoch. Records of older epochs are not safe even on
+    /// a majority: a replica that lacks them, but whose log ends in a later epoch than theirs,
+    /// could still be elected and overwrite them (section 5.4.2 of the Raft paper).
     pub fn raise_high_watermark(
         &mut self,
         history: &QuorumHistory,

@@ -23,8 +23,9 @@
 //! - A voter's Fetch acknowledges all records before its offset, so they must be synced before it
 //!   is sent. The leader counts its own log only up to [`Quorum::synced`].
 //! - Records of older epochs are not committed before a record of the leader's own epoch is.
-//! - A node that has lost acknowledged records votes as if it still had them, and is no candidate:
-//!   [`Quorum::lost_end`]. If its log may come from a backup, it gives up those that no voter has.
+//! - A node that has lost acknowledged records to disk damage votes as if it still had them, and is
+//!   no candidate: [`Quorum::lost_end`]. If its log may come from a backup, it stops waiting for
+//!   the records that no voter has. The header of `states` explains both cases.
 //! - Voters change one at a time, after the previous change is committed.
 //!
 //! Differences from Apache Kafka, with which it can share a quorum:

@@ -143,7 +143,7 @@ impl Quorum {
         }
         self.check_recipient(request.voter)?;
 
-        self.limit_lost_end(request);
+        self.give_up_unrecoverable_records(request);
         let is_granted = self.would_grant(request);
         if request.pre_vote {
             self.resolve_competing_pre_votes(&request.candidate, is_granted);
@@ -171,9 +171,14 @@ impl Quorum {
         Ok(is_granted)
     }
 
-    /// Records the log end of a candidate. Once all other voters have sent theirs, this node stops
-    /// waiting for the records that none of them has (decision 27).
-    fn limit_lost_end(&mut self, request: &VoteRequest) {
+    /// Stops waiting for the lost records that no voter has (decision 27). The header of `states`
+    /// introduces these terms.
+    ///
+    /// Each vote request contains the log end of its sender, which this function stores. Once there
+    /// is a recent log end from every other voter, the longest of these logs shows what can be
+    /// recovered. `lost_end` is lowered to the end of that log, so that this node can vote for its
+    /// owner.
+    fn give_up_unrecoverable_records(&mut self, request: &VoteRequest) {
         let Some(lost_end) = self.lost_end() else {
             return;
         };
@@ -195,8 +200,8 @@ impl Quorum {
         let expires_ms = self.after_ms(self.log_end_lifetime_ms());
         self.log_ends.insert(*sender, (log_end, expires_ms));
 
-        // A voter that has stopped sending requests may follow a leader, and have a longer log by
-        // now.
+        // Forget old log ends. A voter that has stopped sending vote requests may have found a
+        // leader, and have a longer log by now.
         let now_ms = self.now.ms;
         self.log_ends.retain(|_, (_, until_ms)| now_ms <= *until_ms);
 
@@ -204,6 +209,7 @@ impl Quorum {
         let mut longest = local_end;
         for voter in &others {
             let Some((end, _)) = self.log_ends.get(voter) else {
+                // This voter may have all of the lost records.
                 return;
             };
             longest = longest.max(*end);
@@ -217,9 +223,12 @@ impl Quorum {
         };
     }
 
-    /// Returns a time above the longest interval between the vote requests of a voter without a
-    /// leader, also in Apache Kafka. An election lasts up to two election timeouts. The voter then
-    /// waits for as long again, for its previous leader, or for a backoff.
+    /// Returns how long the log end from a vote request stays valid.
+    ///
+    /// This exceeds the longest interval between two vote requests of a voter without a leader,
+    /// also in Apache Kafka. Its election lasts up to two election timeouts. Before the next one,
+    /// it waits for up to two more election timeouts, for a fetch from its previous leader, or for
+    /// a backoff.
     fn log_end_lifetime_ms(&self) -> i64 {
         let elections_ms = self.settings.election_timeout_ms.saturating_mul(4);
         elections_ms
@@ -230,6 +239,7 @@ impl Quorum {
     /// A candidate gets a vote only if its log is at least as complete as this node's, whose
     /// records may be committed.
     fn would_grant(&self, request: &VoteRequest) -> bool {
+        // A node with lost records votes as if it still had them.
         let local = self.lost_end().unwrap_or(self.now.log_end());
         let has_complete_log =
             (request.last_epoch, request.end_offset) >= (local.epoch, local.end_offset);

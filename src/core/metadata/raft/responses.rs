@@ -72,9 +72,10 @@ impl Quorum {
         self.finish()
     }
 
-    /// Extends the fetch timeout, because a part of a response or of a snapshot has arrived. The
-    /// leader may have sent it before an EndQuorumEpoch, so it does not delay the election that
-    /// follows one.
+    /// Extends the fetch timeout, because a part of a response or of a snapshot has arrived.
+    ///
+    /// After an EndQuorumEpoch request, the timeout is not extended. The leader may have sent the
+    /// data before it resigned, and the election of its successor must not be delayed.
     pub fn fetch_progressed(&mut self, now: Now) -> Vec<Action> {
         self.set_now(now);
 
@@ -118,7 +119,10 @@ impl Quorum {
                 votes.record(&call.to, response.vote_granted);
                 self.count_votes();
             }
-            State::Resigned { notifications, .. } => notifications.record(&call.to, true),
+            State::Resigned { notifications, .. } => {
+                let is_acknowledged = true;
+                notifications.record(&call.to, is_acknowledged);
+            }
             _ => {}
         }
     }

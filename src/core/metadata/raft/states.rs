@@ -1,4 +1,25 @@
-//! States of a replica, and the transitions caused by timeouts and votes.
+//! States of a replica, and the transitions caused by timeouts and votes. The parent module has the
+//! state diagram.
+//!
+//! # Lost records
+//!
+//! Raft assumes that a voter keeps every record that it has acknowledged. Here, a node may find at
+//! startup that the end of its log is damaged or missing (decision 27). The records that it no
+//! longer has are its *lost records*, and `lost_end` is the position at which they ended. A leader
+//! may have committed them with the acknowledgement of this node. Until the node has fetched them
+//! again, it therefore votes as if it still had them, and does not run for leader.
+//!
+//! If all voters were started from backups, possibly none of them has these records, and the quorum
+//! would wait forever. A node whose log may come from a backup can therefore *give up* its lost
+//! records (`may_give_up_lost`): it stops waiting for the records that no voter has. To be sure of
+//! that, it needs an answer from every voter, not just from a majority.
+//!
+//! # Early elections
+//!
+//! A follower normally starts a pre-vote when its fetch timeout expires. It starts an *early
+//! election* before that if the leader refuses connections (`leader_refused`), or if the leader
+//! asks the voters to replace it (`offer_leadership`). All followers see these events at about the
+//! same time, so their pre-votes may overlap (`resolve_competing_pre_votes`).
 
 use super::leading::Leading;
 use super::voter_requests::VoterRequests;
@@ -61,7 +82,10 @@ pub(super) struct Following {
 impl Quorum {
     /// Restores the state of the previous run.
     pub(super) fn resume(&mut self, saved: Option<PersistedState>) {
-        // The lost records may have added a voter, which would have them.
+        // The saved state may name a voter that the log does not list. The record that added this
+        // voter may then be among the lost records, and the new voter would still have them. This
+        // node asks only the voters in its log, so it could wrongly conclude that no voter has the
+        // records.
         if let Some(saved) = &saved
             && self.names_unknown_voter(saved)
         {
@@ -240,13 +264,14 @@ impl Quorum {
         }
     }
 
-    /// Keeps the current election timeout, because otherwise a candidate that cannot win could keep
-    /// resetting the timeouts of all other nodes. After a pre-vote without any response, the node
-    /// waits and looks for the leader at all nodes that it can reach, because the voters may have
-    /// changed.
+    /// Stops following a leader or running for election. An unattached node looks for the leader at
+    /// all nodes that it can reach, and starts a pre-vote when its election timeout expires.
     pub(super) fn become_unattached(&mut self) {
         let now_ms = self.now.ms;
         let election_ms = match &self.state {
+            // A running election timeout continues. Each vote request with a higher epoch leads
+            // here. If that restarted the timeout, a candidate that cannot win could keep all other
+            // nodes from running.
             State::Unattached { election_ms }
             | State::Candidate { election_ms, .. }
             | State::Resigned { election_ms, .. } => *election_ms,
@@ -255,6 +280,11 @@ impl Quorum {
             {
                 *election_ms
             }
+
+            // Followers and leaders have no election timeout yet. A node whose pre-vote was
+            // rejected or has timed out gets a new one, so that it has time to look for the leader
+            // before the next pre-vote. The voters may have changed, so the leader may be a node
+            // that the pre-vote did not ask.
             _ => self.random_election_ms(),
         };
         self.state = State::Unattached { election_ms };
@@ -299,8 +329,10 @@ impl Quorum {
         self.enter_epoch(epoch);
         self.term.voted = Some(self.me);
 
-        // If a voter does not support pre-votes, the election itself must show that all logs are
-        // empty.
+        // A node that needs the consent of all voters normally gets it in the pre-vote, and a
+        // majority is then enough in the election. But the pre-vote is cut short if a voter does
+        // not support pre-votes. In that case, all voters must grant their votes in the election
+        // itself.
         let has_won_pre_vote =
             matches!(&self.state, State::Prospective { votes, .. } if votes.is_won());
         let mut votes = VoterRequests::new(self.history.keys(), &self.me);
@@ -406,23 +438,32 @@ impl Quorum {
         rank * (REFUSED_WAIT_MS << doublings)
     }
 
-    /// Handles the pre-vote of another voter during this node's own, after the leader has refused
-    /// connections or has asked all voters to start an election.
+    /// Handles a pre-vote request from `candidate` that arrives while this node runs its own
+    /// pre-vote in an early election. `is_granted` is the response of this node. The aim is that
+    /// one of the two nodes proceeds without waiting for an election timeout.
     pub(super) fn resolve_competing_pre_votes(&mut self, candidate: &ReplicaKey, is_granted: bool) {
-        // A node that lacks records also rejects longer logs, so both nodes would repeat their
-        // pre-votes without a pause.
+        let is_in_pre_vote = matches!(self.state, State::Prospective { .. });
         let is_early_election = self.term.refusals > 0 || self.term.is_offered;
-        let may_compete = is_early_election && self.lost_end().is_none();
-        if !matches!(self.state, State::Prospective { .. }) || !may_compete {
+        if !is_in_pre_vote || !is_early_election {
+            return;
+        }
+
+        // A node with lost records may reject a candidate whose log is longer than its own, and
+        // that candidate rejects the node in turn. If both restarted their pre-votes after each
+        // rejection, as below, they would exchange requests without a pause.
+        if self.lost_end().is_some() {
             return;
         }
 
         if !is_granted {
-            // The other voter cannot win. It may have rejected this node before it lost the leader,
-            // and would grant the pre-vote now.
+            // The candidate's log is behind, so this node is the better successor. The candidate
+            // may have rejected this node's pre-vote earlier, while it still considered the leader
+            // alive. Its request shows that it no longer does, so restart the pre-vote to ask it
+            // again.
             self.become_prospective();
         } else if candidate.id < self.me.id {
-            // On a slow network, both could become candidates and split the vote.
+            // On a slow network, both nodes could win their pre-votes, become candidates and split
+            // the vote. The node with the higher id therefore withdraws.
             self.end_pre_vote();
         }
     }
@@ -451,8 +492,10 @@ impl Quorum {
         });
 
         if fetching.len() > self.history.voters().len() / 2 {
-            // Without preferred successors, all voters start at once. One that waited would get
-            // another Fetch response from this node, and then reject the pre-votes.
+            // Name no preferred successors, so that all voters start their pre-votes at once. A
+            // voter that waited for its turn would meanwhile get another Fetch response from this
+            // node. It would then consider the leader alive, and reject the pre-votes of the other
+            // voters.
             let request = Request::EndQuorumEpoch {
                 epoch: self.term.epoch,
                 preferred: Vec::new(),
@@ -505,8 +548,9 @@ impl Quorum {
     /// longer than theirs, so it cannot vote for them. It does not count itself towards the
     /// majority, and resigns once the record is committed.
     fn can_be_candidate(&self) -> bool {
-        // A node that has lost records can run only if it may give them up. It then needs all
-        // voters.
+        // A node with lost records must not lead while another voter may have them, because they
+        // may be committed. If it may give them up, it can run, but needs the pre-votes of all
+        // voters (see `needs_all_voters`). A voter with a longer log then prevents its election.
         let can_ask_all_voters =
             self.settings.may_give_up_lost && self.is_voter() && self.has_other_voters();
         let has_sufficient_log = self.lost_end().is_none() || can_ask_all_voters;

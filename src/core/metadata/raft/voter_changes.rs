@@ -24,8 +24,9 @@ impl Quorum {
     /// AddRaftVoter (80): validates the new voter before its supported levels of `kraft.version`
     /// are requested from it.
     pub fn check_new_voter(&self, voter: &Voter) -> Result<(), Problem> {
-        self.check_reachable(voter, "Add")?;
-        self.check_change("adding")?;
+        self.check_is_leader()?;
+        self.check_key_and_endpoint(voter, "Add")?;
+        self.check_voters_may_change("adding")?;
 
         if self.voters().iter().any(|other| other.id == voter.id) {
             let key = ReplicaKey::of(voter);
@@ -57,13 +58,11 @@ impl Quorum {
     /// RemoveRaftVoter (81): returns the voters without this one. A leader that removes itself
     /// remains leader until the change is committed, and then resigns.
     pub fn remove_voter(&self, key: ReplicaKey) -> Result<Vec<Voter>, Problem> {
-        if !self.is_leader() {
-            return Err(not_leader());
-        }
+        self.check_is_leader()?;
         if !is_valid_key(&key) {
             return Err(invalid_voter("Remove"));
         }
-        self.check_change("removing")?;
+        self.check_voters_may_change("removing")?;
 
         let mut voters = self.voters().to_vec();
         voters.retain(|voter| ReplicaKey::of(voter) != key);
@@ -80,11 +79,12 @@ impl Quorum {
         Ok(voters)
     }
 
-    /// UpdateRaftVoter (82): changes the addresses or supported levels of a voter. Returns `None`
-    /// if there is nothing to append.
+    /// UpdateRaftVoter (82): changes the addresses or supported levels of a voter. Returns the new
+    /// voters to append to the log, or `None` if there is nothing to append, and the actions for
+    /// the caller.
     ///
-    /// With `kraft.version` 0, every voter sends UpdateRaftVoter to the leader, which keeps the
-    /// data for [`Quorum::upgrade`].
+    /// Static voters (`kraft.version` 0) are not stored in the log. Each of them sends
+    /// UpdateRaftVoter to the leader, which keeps the data in memory for [`Quorum::upgrade`].
     pub fn update_voter(
         &mut self,
         now: Now,
@@ -92,31 +92,40 @@ impl Quorum {
     ) -> Result<(Option<Vec<Voter>>, Vec<Action>), Problem> {
         self.set_now(now);
 
-        self.check_reachable(&voter, "Update")?;
-        let is_static = self.kraft_version() < VOTERS_IN_LOG;
-        if is_static {
+        let current = self.check_update(&voter)?.clone();
+
+        // Like a fetch, the request shows that the voter is alive and follows this leader.
+        self.mark_voter_alive(Some(ReplicaKey::of(&current)));
+
+        let has_static_voters = self.kraft_version() < VOTERS_IN_LOG;
+        if has_static_voters && let State::Leader(leading) = &mut self.state {
+            replace(&mut leading.announced_voters, &voter);
+            return Ok((None, self.report()));
+        }
+
+        let has_changed = !is_same(&current, &voter);
+        let voters_to_append = has_changed.then(|| self.voters_with(&voter));
+        Ok((voters_to_append, self.report()))
+    }
+
+    /// Validates an UpdateRaftVoter request, and returns the current entry of the voter.
+    fn check_update(&self, voter: &Voter) -> Result<&Voter, Problem> {
+        self.check_is_leader()?;
+        self.check_key_and_endpoint(voter, "Update")?;
+
+        if self.kraft_version() < VOTERS_IN_LOG {
+            // Static voters have no previous change to wait for. The leader only must have
+            // committed a record of its epoch.
             self.established_high_watermark()?;
         } else {
-            self.check_change("updating")?;
+            self.check_voters_may_change("updating")?;
         }
-        self.check_levels(&voter)?;
+        self.check_levels(voter)?;
 
-        let key = ReplicaKey::of(&voter);
-        let Some(current) = self.history.voter(&key).cloned() else {
+        self.history.voter(&ReplicaKey::of(voter)).ok_or_else(|| {
             let message = format!("Node {} with this directory is not a voter.", voter.id);
-            return Err(Problem::new(ErrorCode::VoterNotFound, message));
-        };
-        self.record_voter(Some(ReplicaKey::of(&current)));
-
-        let changed = match &mut self.state {
-            State::Leader(leading) if is_static => {
-                replace(&mut leading.announced_voters, &voter);
-                None
-            }
-            _ if is_same(&current, &voter) => None,
-            _ => Some(self.voters_with(&voter)),
-        };
-        Ok((changed, self.report()))
+            Problem::new(ErrorCode::VoterNotFound, message)
+        })
     }
 
     /// Upgrades `kraft.version` from 0 to 1: returns the voters to write after the KRaftVersion
@@ -173,7 +182,7 @@ impl Quorum {
 
     /// Checks that the voters are in the log, and that their previous change is committed. `doing`
     /// is the verb for the error message.
-    fn check_change(&self, doing: &str) -> Result<(), Problem> {
+    fn check_voters_may_change(&self, doing: &str) -> Result<(), Problem> {
         let high_watermark = self.established_high_watermark()?;
 
         let kraft_version = self.kraft_version();
@@ -204,12 +213,16 @@ impl Quorum {
         leading.high_watermark.ok_or_else(|| retriable(message))
     }
 
-    /// Checks that this node is the leader, and that the request identifies the voter and has its
-    /// address. `request` is the name for the error message.
-    fn check_reachable(&self, voter: &Voter, request: &str) -> Result<(), Problem> {
+    fn check_is_leader(&self) -> Result<(), Problem> {
         if !self.is_leader() {
             return Err(not_leader());
         }
+        Ok(())
+    }
+
+    /// Checks that the voter has a node id, a directory id, and an endpoint for the listener that
+    /// the controllers use. `request` is the name for the error message.
+    fn check_key_and_endpoint(&self, voter: &Voter, request: &str) -> Result<(), Problem> {
         if !is_valid_key(&ReplicaKey::of(voter)) {
             return Err(invalid_voter(request));
         }

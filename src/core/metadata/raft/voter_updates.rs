@@ -88,7 +88,8 @@ impl Quorum {
         }
     }
 
-    /// Records that this node is a voter. The log must contain all committed records.
+    /// If this node is a voter, notes that it has joined the quorum, so that it does not join again
+    /// automatically after a removal (decision 37). The log must contain all committed records.
     pub(super) fn record_membership(&mut self) {
         if self.kraft_version() >= VOTERS_IN_LOG && self.is_voter() {
             self.has_joined = true;
@@ -114,6 +115,8 @@ impl Quorum {
         match entry {
             Some(entry) if is_same(entry, me) => None,
             Some(entry) if entry.directory_id == me.directory_id => Some(VoterUpdate::Update),
+            // The entry has this node's id, but another directory id. It must be removed before
+            // this node can be added.
             Some(entry) if may_join => Some(VoterUpdate::Remove(ReplicaKey::of(entry))),
             None if may_join => Some(VoterUpdate::Add),
             _ => None,
