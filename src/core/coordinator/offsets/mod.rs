@@ -85,7 +85,7 @@ impl GroupShard {
     /// Checks whether the group accepts commits from this client.
     fn accept_commit(&mut self, request: &CommitOffsets, now: Now) -> Result<(), ErrorCode> {
         if let Some(group) = self.consumer.groups.get(request.group_id.as_str()) {
-            return self.accept_commit_of_consumer(group, request);
+            return self.check_consumer_group_commit(group, request);
         }
         if let Some(group) = self.streams.groups.get(request.group_id.as_str()) {
             return group.check_commit(request);
@@ -94,6 +94,8 @@ impl GroupShard {
             return Err(ErrorCode::GroupIdNotFound);
         }
 
+        // A classic group checks the commit in a step of its own state machine. `with_group` runs
+        // that step, and returns `None` if there is no classic group with this id.
         let mut accepted = Ok(());
         let classic_outcome = self.with_group(&request.group_id, now, |transition| {
             accepted = transition.accept_commit(request)
@@ -114,7 +116,7 @@ impl GroupShard {
 
     /// Checks a commit to a consumer group. The whole request fails if the member may no longer
     /// commit one of the partitions.
-    fn accept_commit_of_consumer(
+    fn check_consumer_group_commit(
         &self,
         group: &ConsumerGroup,
         request: &CommitOffsets,
@@ -179,7 +181,7 @@ impl GroupShard {
 
     /// Returns committed offsets. An unknown group has none, which is not an error.
     pub(crate) fn fetch_offsets(&self, request: FetchOffsets) -> Response {
-        if let Err(error) = self.accept_fetch(&request) {
+        if let Err(error) = self.check_offset_fetch(&request) {
             return Response::Failed(error);
         }
 
@@ -211,7 +213,7 @@ impl GroupShard {
     }
 
     /// Checks the member id and the member epoch of a fetch from a consumer or streams group.
-    fn accept_fetch(&self, request: &FetchOffsets) -> Result<(), ErrorCode> {
+    fn check_offset_fetch(&self, request: &FetchOffsets) -> Result<(), ErrorCode> {
         let id = request.group_id.as_str();
         let member_id = request.member_id.as_deref();
 
@@ -233,7 +235,8 @@ impl GroupShard {
             return fail(ErrorCode::GroupIdNotFound);
         }
 
-        let classic = self.groups.get(id);
+        let classic_groups = &self.groups;
+        let classic = classic_groups.get(id);
         if let Some(group) = classic
             && !group.is_in(State::Empty)
             && !group.uses_consumer_protocol()
@@ -323,6 +326,7 @@ impl GroupShard {
             return self.offsets.remove(&key);
         };
 
+        // A simple group has no record of its own, so its first offset creates it.
         self.create_simple_group(&key.group, now);
 
         let committed = Committed::from_record(offset, value);

@@ -76,8 +76,9 @@ impl Unstable<'_> {
             return false;
         };
 
-        // The lookup copies the name for each partition of a request. Only existing topics have
-        // offsets, so an overlong name needs no lookup.
+        // The lookup below copies the topic name, once for each partition of a request. A request
+        // with a very long name and many partitions would make that expensive. No topic can have
+        // such a name, so it has no offsets either.
         if topic.len() > TOPIC_NAME_LENGTH_MAX {
             return false;
         }
@@ -158,8 +159,11 @@ impl OffsetStore {
         }
     }
 
-    /// Ends a transaction. If it was committed, the pending offsets replace the committed ones
-    /// unless those are newer.
+    /// Ends a transaction. If it was committed, its pending offsets take effect.
+    ///
+    /// The order of the offset records in the log decides, and not the position of the marker. If a
+    /// regular commit was written between a transactional commit and its marker, the regular commit
+    /// is newer and stays.
     pub fn end_transaction(&mut self, producer_id: i64, committed: bool) {
         let pending = self.pending.remove(&producer_id).unwrap_or_default();
 

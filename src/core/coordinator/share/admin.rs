@@ -53,6 +53,8 @@ pub(crate) fn removal(group: &ShareGroup, member: &Member, topics: &Topics) -> V
 
     let mut records = group.member_tombstones(&member.id).to_vec();
     records.push(group.epoch_record(epoch, hash));
-    records.extend(group.empty_assignment_record(1, epoch));
+
+    let removed_count = 1;
+    records.extend(group.empty_assignment_record(removed_count, epoch));
     records
 }

@@ -114,8 +114,10 @@ impl<'a> Distribution<'a> {
     fn new(members: &[(&'a Arc<str>, &'a MemberSpec)], partitions: Vec<TopicPartition>) -> Self {
         debug_assert!(!members.is_empty() && !partitions.is_empty());
 
-        // A share is the assignment of one partition to one member. If the shares cannot be divided
-        // evenly, some members receive one more than others.
+        // A share is the assignment of one partition to one member. The shares are numbered, and
+        // each member has the capacity for a consecutive range of them. Rounding the boundaries of
+        // the ranges spreads the remainder: 7 shares for 3 members have the boundaries 0, 3, 5 and
+        // 7, so the capacities are 3, 2 and 2.
         let readers_per_partition = members.len().div_ceil(partitions.len());
         let shares = readers_per_partition * partitions.len();
         let shares_before = |index: usize| (shares * index).div_ceil(members.len());

@@ -3,6 +3,13 @@
 //! The subscriptions and the initialized partitions determine the group epoch, and the group epoch
 //! determines the target assignment. The member takes its new assignment immediately. The state
 //! only changes when the resulting records are replayed.
+//!
+//! A partition can only be assigned after the share coordinator has initialized its *state*: the
+//! start offset and the delivery state of its records for this group. A heartbeat that finds
+//! subscribed partitions without a state requests their initialization.
+//!
+//! A group is *settled* if its last heartbeat wrote no records, and neither a target assignment nor
+//! an initialization is pending.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -249,14 +256,14 @@ impl MemberUpdate<'_> {
     /// for longer than the retry interval counts as failed and is repeated.
     fn partitions_without_state(&self, states: &States, member: &Member) -> Partitions {
         let age_ms = self.now_ms.saturating_sub(states.replayed_at_ms);
-        let counts_initializing = age_ms < i64::from(self.config.initialize_retry_interval_ms);
+        let is_initialization_recent = age_ms < i64::from(self.config.initialize_retry_interval_ms);
         let subscribed = self.group.subscribed_names(&member.id, Some(member));
 
         let mut missing = Partitions::new();
         for topic in self.topics.ids(subscribed) {
             let mut partitions = all_partitions(topic, self.topics);
             partitions
-                .retain(|partition| !states.has_state(topic, *partition, counts_initializing));
+                .retain(|partition| !states.has_state(topic, *partition, is_initialization_recent));
             if !partitions.is_empty() {
                 missing.insert(topic, partitions);
             }
@@ -268,9 +275,11 @@ impl MemberUpdate<'_> {
 /// Returns the start offset for the partitions of a topic that have no state yet.
 ///
 /// New partitions of a topic that the group already reads start at 0, so that no record is skipped.
-/// For other topics, the partition leader applies `share.auto.offset.reset`. Kafka also uses 0 when
-/// it repeats the first initialization of a topic, so that a group with `latest` would read the
-/// whole topic.
+/// Other topics receive no start offset, and the partition leader applies
+/// `share.auto.offset.reset`.
+///
+/// This differs from Kafka if the first initialization of a topic fails and is repeated. Kafka then
+/// uses 0, so a group with `share.auto.offset.reset=latest` reads the whole topic.
 fn start_offset(states: &States, topic: Uuid) -> i64 {
     if states.initialized.contains_key(&topic) {
         0

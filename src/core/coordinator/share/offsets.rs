@@ -97,6 +97,7 @@ impl GroupShard {
     ) -> Result<RecordsAndResponse, ErrorCode> {
         let topics = &*self.topics;
 
+        // `has_group` covers classic, consumer and streams groups, but not share groups.
         let has_other_type = self.has_group(id);
         if has_other_type {
             return Err(ErrorCode::GroupIdNotFound);
@@ -263,8 +264,9 @@ fn start_group_deletion(group: &ShareGroup, topics: &Topics) -> RecordsAndRespon
         to_delete.entry(topic).or_default().extend(partitions);
     }
 
-    // The group misses a topic deletion that happens while the coordinator partition has no leader.
-    // The states were deleted with the topic, so deleting them again would fail.
+    // If a topic is deleted while this partition of `__consumer_offsets` has no leader, the group
+    // still lists the topic. The share coordinator has deleted the states with the topic, and a
+    // request to delete them again would fail.
     to_delete.retain(|topic, _| topics.by_id(*topic).is_some());
 
     let all_deleting = States {

@@ -87,7 +87,8 @@ impl GroupShard {
         let managed_config = self.managed_config(id);
         let config = &managed_config.share;
 
-        // A join creates the group. Groups of other types are not replaced, even if they are empty.
+        // A join (member epoch 0) creates the group, unless `has_group` finds a classic, consumer
+        // or streams group with this id. Such a group is not replaced, even if it is empty.
         let group = match self.share.groups.get(id) {
             Some(group) => group,
             None if request.member_epoch == 0 && !self.has_group(id) => {
@@ -106,6 +107,8 @@ impl GroupShard {
         };
         let result = update.heartbeat(request)?;
 
+        // If nothing is pending, later heartbeats skip the checks of all members and partitions
+        // until a subscription or the version of the topic metadata changes.
         if let Some(group) = self.share.groups.get_mut(id) {
             group.details.settled_topics_version =
                 result.is_settled.then_some(self.topics.version());

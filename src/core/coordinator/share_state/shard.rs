@@ -1,8 +1,15 @@
 //! Share coordinator for one partition of `__share_group_state`.
 //!
-//! Each state executes one step at a time: while its record is being written, further requests for
-//! it are queued. Each step is therefore based on the committed state, and a failed write has no
+//! A *share partition* is a topic partition as read by one share group. Its *state* is the start
+//! offset and the delivery state of the records after it. The log stores each state as a snapshot,
+//! followed by updates.
+//!
+//! Only one record per share partition is written at a time, and further requests for that share
+//! partition are queued. Each request therefore sees the committed state, and a failed write has no
 //! effect.
+//!
+//! The log can only be deleted up to the oldest snapshot in use. An idle share partition would hold
+//! back the deletion, so old snapshots are *refreshed*: written again at the end of the log.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -18,7 +25,7 @@ use crate::records::{Encoded, RecordError};
 use crate::transaction::state::NO_PRODUCER_ID;
 
 /// A deadline in the past, so queued requests are due immediately.
-const NOW_MS: i64 = 0;
+const DUE_IMMEDIATELY_MS: i64 = 0;
 
 /// Summary for a partition without a state.
 const NO_SUMMARY: StateSummary = StateSummary {
@@ -189,7 +196,7 @@ impl ShareStateShard {
 
     /// Returns new snapshots of the states whose last snapshot is older than the refresh interval.
     /// An old snapshot prevents the deletion of all later records in the log.
-    fn refresh_old(&self, now: Now) -> Vec<ShareStateRecord> {
+    fn refresh_records(&self, now: Now) -> Vec<ShareStateRecord> {
         // If no state has been updated since its last refresh, the log does not grow and needs no
         // new snapshots.
         if self.states.values().all(PartitionState::is_refreshed) {
@@ -265,7 +272,7 @@ fn check_epochs(
 
 /// Returns the outcome of an internal command that writes records. The records may be split into
 /// several batches.
-fn splittable(records: Vec<ShareStateRecord>, token: Token) -> Outcome<ShareStateShard> {
+fn splittable_outcome(records: Vec<ShareStateRecord>, token: Token) -> Outcome<ShareStateShard> {
     Outcome {
         splittable: true,
         ..Outcome::write(records, token, Response::Done)
@@ -299,9 +306,9 @@ impl Machine for ShareStateShard {
         match command {
             Command::OfPartition(command) => self.handle_partition(command, token, now),
             Command::TopicsDeleted(topic_ids) => {
-                splittable(self.tombstones_of_topics(&topic_ids), token)
+                splittable_outcome(self.tombstones_of_topics(&topic_ids), token)
             }
-            Command::RefreshOld => splittable(self.refresh_old(now), token),
+            Command::RefreshOld => splittable_outcome(self.refresh_records(now), token),
             Command::FindFirstNeeded => {
                 Outcome::respond(token, Response::FirstNeeded(self.first_needed_offset()))
             }
@@ -309,7 +316,7 @@ impl Machine for ShareStateShard {
     }
 
     fn next_deadline_ms(&self) -> Option<i64> {
-        (!self.ready.is_empty()).then_some(NOW_MS)
+        (!self.ready.is_empty()).then_some(DUE_IMMEDIATELY_MS)
     }
 
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>> {
@@ -317,8 +324,8 @@ impl Machine for ShareStateShard {
         Some(self.handle_partition(command, token, now))
     }
 
-    /// Updates follow the snapshot that they change and have a different key, so the snapshot must
-    /// be replayed as well.
+    /// No record may be skipped in favor of a later one with the same key. An update contains only
+    /// a change, so it depends on the snapshot and on all updates before it.
     fn replaces_earlier(_key: &[u8], _value: &[u8]) -> bool {
         false
     }
@@ -345,7 +352,8 @@ impl Machine for ShareStateShard {
     /// This topic is never part of a transaction.
     fn end_transaction(&mut self, _producer_id: i64, _committed: bool) {}
 
-    /// The next step of a state depends on its record, so it must wait for the result of the write.
+    /// A write whose request has timed out may still be committed. The queued requests of the share
+    /// partition therefore wait until the result of the write is known.
     fn continues_after_timeout(_: &Self::Resume) -> bool {
         false
     }

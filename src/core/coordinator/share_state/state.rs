@@ -123,7 +123,8 @@ impl PartitionState {
         self.change_record(key, &no_change, leader_epoch, context)
     }
 
-    /// Returns whether the last snapshot only repeats an earlier one: see [`Self::refresh_record`].
+    /// Returns whether the last snapshot was written by [`Self::refresh_record`]. A refresh keeps
+    /// the creation time and advances the write time. In all other snapshots, the two are equal.
     pub fn is_refreshed(&self) -> bool {
         self.current.create_timestamp != self.current.write_timestamp
     }

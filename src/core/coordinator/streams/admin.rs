@@ -121,6 +121,8 @@ pub(crate) fn removal(group: &StreamsGroup, member: &Member) -> Vec<Record> {
 
     let mut records = group.member_tombstones(&member.id).to_vec();
     records.push(epoch_record);
-    records.extend(group.empty_assignment_record(1, epoch));
+
+    let removed_count = 1;
+    records.extend(group.empty_assignment_record(removed_count, epoch));
     records
 }

@@ -2,6 +2,10 @@
 //! distribution is fair. Otherwise, they move to a member with a standby or with local state, or to
 //! the process with the lowest load.
 //!
+//! A *process* is one instance of the application, and each of its stream threads is a member. The
+//! *load* of a process is its number of tasks per member. The *quota* is the number of tasks up to
+//! which a member is given the tasks that it already runs or has state of.
+//!
 //! If several processes or members are equally suitable, Kafka selects the first in the iteration
 //! order of its hash maps. Here, the one with the smallest id is selected.
 
@@ -163,7 +167,8 @@ impl ProcessLoad {
         }
     }
 
-    /// Returns the number of tasks per member, with 64 fractional bits.
+    /// Returns the number of tasks per member as a fixed-point number with 64 fractional bits.
+    /// Unlike a float, it can be a key in `Assignment::by_load`.
     fn load(&self) -> u128 {
         ((self.task_count as u128) << 64) / self.members.len() as u128
     }

@@ -11,8 +11,11 @@ use crate::consumer::has_no_member;
 use crate::records::Subtopology;
 
 impl StreamsGroup {
-    /// Checks an offset commit. A member that has not received its latest epoch yet may commit for
-    /// tasks that it has owned since the epoch in the request.
+    /// Checks an offset commit.
+    ///
+    /// A commit can be in flight while a heartbeat advances the member epoch, and then arrives with
+    /// an older epoch. It is accepted if the member has owned all tasks of the commit since that
+    /// epoch, because no other member can have processed these tasks in the meantime.
     pub fn check_commit(&self, request: &CommitOffsets) -> Result<(), ErrorCode> {
         let epoch = request.generation_id;
 

@@ -189,9 +189,13 @@ impl<'a> Configurator<'a> {
     /// input may be a repartition topic itself, so each computed count is propagated to the readers
     /// of the topic.
     ///
-    /// Kafka iterates over all subtopologies in rounds and uses the largest input known at that
-    /// time. To obtain the same result, each subtopology is processed at its round and position,
-    /// but only if one of its inputs has changed: a topology can be as large as a request.
+    /// The result depends on the order of the computation. Kafka visits all subtopologies in order,
+    /// in repeated rounds. A topic receives its count at the first visit at which any input of its
+    /// writer has a count, even if a larger input receives one later.
+    ///
+    /// Such rounds take quadratic time, and a topology can be as large as a request. This function
+    /// keeps Kafka's order of visits, but after the first round it only visits a subtopology if one
+    /// of its inputs has received a count.
     fn count_repartition_topics(&self) -> Result<PartitionCounts, HeartbeatError> {
         let subtopologies: Vec<&Subtopology> = self.topology.subtopologies.values().collect();
 
@@ -267,9 +271,12 @@ impl<'a> Configurator<'a> {
         Ok(())
     }
 
-    /// Copartitioned topics must have equal partition counts. The source topics determine the
-    /// count. Without any, the counts that the application sets do, and otherwise the largest
-    /// repartition topic.
+    /// Gives the repartition topics among the copartitioned topics `names` a common partition
+    /// count. The first rule that applies determines the count:
+    ///
+    /// 1. If `names` contains source topics, their count is used.
+    /// 2. If the application has fixed the count of any repartition topic, that count is used.
+    /// 3. The largest count of the repartition topics in `names` is used.
     fn copartition(
         &mut self,
         names: &BTreeSet<&str>,

@@ -3,6 +3,10 @@
 //! The request and the topic metadata determine the group epoch, the group epoch determines the
 //! target assignment, and the member then moves towards its target. Apart from [`VolatileState`],
 //! the state only changes when the resulting records are replayed.
+//!
+//! The *configured* topology is the topology applied to the existing topics, which yields the
+//! tasks. An *endpoint* is the address at which a member answers interactive queries. A member
+//! receives the endpoints of all members when its endpoint epoch differs from the group's.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +36,9 @@ const RACK_AWARE_TAGS: &str = "rack.aware.assignment.tags";
 
 /// Validated topology epoch of a group whose topology does not match the existing topics.
 const NO_VALIDATED_EPOCH: i32 = -1;
+
+/// Rebalance timeout in a request that leaves the timeout unchanged.
+const UNCHANGED_TIMEOUT_MS: i32 = -1;
 
 /// The inputs of one heartbeat, and the results that it has produced so far.
 pub(super) struct MemberUpdate<'a> {
@@ -178,13 +185,13 @@ impl MemberUpdate<'_> {
             return self.joining_member(request);
         }
 
-        let member = sender(self.group, request)?;
+        let member = find_sender(self.group, request)?;
         let owned = request.owned.as_ref();
         let owns_only_assigned = || owned.is_some_and(|owned| owned.is_part_of(&member.assigned));
         if member.accepts_epoch(request.member_epoch, owns_only_assigned) {
             Ok(member.clone())
         } else {
-            Err(wrong_epoch(member, request.member_epoch))
+            Err(wrong_epoch_error(member, request.member_epoch))
         }
     }
 
@@ -252,8 +259,8 @@ impl MemberUpdate<'_> {
             return self.initialize_topology(request);
         };
 
-        // A topology with an older epoch is no attempt to update; that member only receives a
-        // status.
+        // A member with an older topology epoch runs an earlier version of the application and does
+        // not try to change the topology. It is accepted, and receives STALE_TOPOLOGY below.
         if let Some(requested) = &request.topology
             && requested.epoch >= topology.epoch
             && Topology::from_record(requested.clone()) != **topology
@@ -305,8 +312,10 @@ impl MemberUpdate<'_> {
             return Ok((stored_hash, cached.clone()));
         }
 
-        // If the hash differs, the group epoch is incremented. The hash is checked again after the
-        // record with the new epoch and hash is replayed.
+        // A new hash only reaches the group when the record of the next group epoch is replayed,
+        // and the write of that record may fail. The topics version therefore counts as checked
+        // only if the group already has this hash. Otherwise, the shortcut above would return the
+        // old hash to later heartbeats, and the change of the topics would be missed.
         let hash = metadata_hash::of_topics(topology.required_topics(), self.topics);
         volatile.checked_topics_version = (hash == stored_hash).then_some(topics_version);
         if let Some(cached) = &volatile.configured
@@ -335,8 +344,9 @@ impl MemberUpdate<'_> {
             return updated != stored;
         }
 
-        // The successor of a static member is not in the group yet either, but it has inherited the
-        // instance id.
+        // A static member that joins for the first time needs tasks. A static member that restarts
+        // also has a member id that the group does not know. The two differ in `stored`: after a
+        // restart, it already has the instance id of the member that it replaces.
         let is_new = stored.instance_id.is_none() && self.group.member(&stored.id).is_none();
         is_new || updated.differs_for_assignor(stored)
     }
@@ -506,7 +516,9 @@ impl MemberUpdate<'_> {
             target: &target.tasks,
             owned: request.owned.as_ref(),
         };
-        reconciliation.apply(member).map_err(|_| fenced(&before))?;
+        reconciliation
+            .apply(member)
+            .map_err(|_| unknown_state_error(&before))?;
 
         let has_changed = *member != before;
         if has_changed {
@@ -533,9 +545,10 @@ fn subtopology_specs<'a>(
         .collect()
 }
 
-/// Returns whether the member reports other tasks than it was assigned. They are then sent again,
-/// unless a new target assignment is pending. In Kafka, such a member runs the wrong tasks until
-/// its assignment changes.
+/// Returns whether the member reports other tasks than it was assigned, as it does if the response
+/// with its last assignment was lost. The caller then sends the tasks again, unless a new target
+/// assignment is pending. In Kafka, such a member runs the wrong tasks until its assignment
+/// changes.
 fn has_missed_response(request: &StreamsHeartbeat, member: &Member) -> bool {
     request
         .owned
@@ -595,7 +608,7 @@ fn apply_request(member: &mut Member, request: &StreamsHeartbeat) {
     if request.rack_id.is_some() {
         member.rack_id.clone_from(&request.rack_id);
     }
-    if request.rebalance_timeout_ms != -1 {
+    if request.rebalance_timeout_ms != UNCHANGED_TIMEOUT_MS {
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
     }
     member.client_id.clone_from(&request.client_id);
@@ -628,7 +641,7 @@ fn check_tasks(request: &StreamsHeartbeat, configured: &Configured) -> Result<()
 }
 
 /// Returns the member that sent a heartbeat other than a join.
-pub(super) fn sender<'a>(
+pub(super) fn find_sender<'a>(
     group: &'a StreamsGroup,
     request: &StreamsHeartbeat,
 ) -> Result<&'a Member, HeartbeatError> {
@@ -647,7 +660,7 @@ pub(super) fn sender<'a>(
 }
 
 /// Returns the error for a heartbeat whose epoch does not match that of the member.
-fn wrong_epoch(member: &Member, received: i32) -> HeartbeatError {
+fn wrong_epoch_error(member: &Member, received: i32) -> HeartbeatError {
     let known = member.epoch;
     let relation = if received > known {
         "greater"
@@ -664,7 +677,7 @@ fn wrong_epoch(member: &Member, received: i32) -> HeartbeatError {
 }
 
 /// Returns the error for a member that cannot be reconciled, because its state is unknown.
-fn fenced(member: &Member) -> HeartbeatError {
+fn unknown_state_error(member: &Member) -> HeartbeatError {
     let message = format!(
         "The epoch of the member is fenced: member {} is in epoch {}. It must abandon all its \
          tasks and rejoin.",

@@ -8,6 +8,9 @@
 //! A task that only changes its role within a member is not revoked first, because the member would
 //! have to close and reopen its state. An active task becomes a standby in the response that
 //! revokes it. A standby stays assigned until the member receives the active task.
+//!
+//! A *replica* in this file is a standby or warm-up task: a copy of the task's state that follows
+//! the changelog topics, but processes no input.
 
 use super::group::StreamsGroup;
 use super::member::Member;
@@ -52,8 +55,8 @@ impl Reconciliation<'_> {
             // The member has not confirmed the revocation yet.
             MemberState::UnrevokedPartitions if self.may_own(&member.pending_revocation) => {}
 
-            // Increment the member epoch, as Kafka does: members see the epoch in the heartbeat
-            // response.
+            // The member has confirmed the revocation. If a newer target requires another one, that
+            // revocation takes place in the next member epoch, as in Kafka.
             MemberState::UnrevokedPartitions => {
                 self.advance(member, member.epoch.saturating_add(1))
             }

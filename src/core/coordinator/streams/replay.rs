@@ -60,7 +60,8 @@ impl ModernGroups<Streams> {
         let Some(value) = value else {
             return;
         };
-        self.change(&key.group, false, |group| {
+        let may_create = false;
+        self.change(&key.group, may_create, |group| {
             let configs = value.last_assignment_configs.unwrap_or_default();
             group.details.validated_topology_epoch = value.validated_topology_epoch;
             group.details.assignment_configs = member::from_key_values(configs);
@@ -89,7 +90,8 @@ impl ModernGroups<Streams> {
         let update = value.map(|value| |member: &mut Member| member.replay_metadata(value));
         self.replay_member(key, update);
 
-        self.change(&key.group, false, |group| {
+        let may_create = false;
+        self.change(&key.group, may_create, |group| {
             // Reported offsets have no record of their own, so they are removed with the member.
             if group.member(&key.member).is_none() {
                 group.details.task_offsets.remove(key.member.as_str());

@@ -1,4 +1,11 @@
 //! StreamsGroupHeartbeat in the state machine of a `__consumer_offsets` partition.
+//!
+//! `MemberUpdate` computes the records and the response of a heartbeat without changing anything.
+//! This file finds or creates the group for that computation, and applies the effects that have no
+//! records: the timers and the in-memory state.
+//!
+//! All group types share one namespace of group ids. A join can replace an empty classic group by a
+//! streams group, and the reverse.
 
 use std::sync::Arc;
 
@@ -6,11 +13,12 @@ use ottla_base::ErrorCode;
 
 use super::admin;
 use super::group::StreamsGroup;
-use super::heartbeat::{MemberUpdate, sender};
+use super::heartbeat::{HeartbeatResult, MemberUpdate, find_sender};
 use crate::classic::State;
 use crate::command::{
     HeartbeatError, JoinGroup, Joined, Response, StreamsHeartbeat, StreamsHeartbeatResponse,
 };
+use crate::config::StreamsGroupConfig;
 use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::{GroupOutcome, LEAVE_STATIC_EPOCH, Wait};
 use crate::records::{GroupKey, Record};
@@ -18,6 +26,18 @@ use crate::shard::GroupShard;
 
 /// The outcome of a heartbeat, and the response to send after its records are written.
 type OutcomeAndResponse = (GroupOutcome, StreamsHeartbeatResponse);
+
+/// State of the initial rebalance delay when a heartbeat arrives. The first member of an empty
+/// group starts the delay, so that the members of a starting application receive their tasks in one
+/// assignment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum InitialDelay {
+    /// This heartbeat starts the delay.
+    Starting,
+    Running,
+    /// The delay is over or disabled.
+    Inactive,
+}
 
 impl GroupShard {
     /// Handles StreamsGroupHeartbeat.
@@ -28,7 +48,8 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
-        let result = if request.member_epoch < 0 {
+        let is_leaving = request.member_epoch < 0;
+        let result = if is_leaving {
             self.streams_leave(&id, request)
         } else {
             self.update_streams_member(&id, request, now)
@@ -43,7 +64,8 @@ impl GroupShard {
         self.write_outcome(id, outcome)
     }
 
-    fn no_streams_group(&self, request: &StreamsHeartbeat) -> HeartbeatError {
+    /// Returns the error for a group id that is unknown or belongs to a group of another type.
+    fn no_streams_group_error(&self, request: &StreamsHeartbeat) -> HeartbeatError {
         self.no_group_for_heartbeat("Streams", &request.group_id, request.member_epoch)
     }
 
@@ -55,9 +77,9 @@ impl GroupShard {
         request: &StreamsHeartbeat,
     ) -> Result<OutcomeAndResponse, HeartbeatError> {
         let Some(group) = self.streams.groups.get_mut(id) else {
-            return Err(self.no_streams_group(request));
+            return Err(self.no_streams_group_error(request));
         };
-        let member = sender(group, request)?;
+        let member = find_sender(group, request)?;
 
         let records = match request.member_epoch {
             LEAVE_STATIC_EPOCH => vec![member.after_static_leave().current_assignment_record(id)],
@@ -69,17 +91,7 @@ impl GroupShard {
             group.details.volatile.request_shutdown(&member_id);
         }
 
-        let response = StreamsHeartbeatResponse {
-            member_epoch: request.member_epoch,
-            heartbeat_interval_ms: 0,
-            task_offset_interval_ms: 0,
-            acceptable_recovery_lag: -1,
-            status: Vec::new(),
-            tasks: None,
-            endpoint_epoch: 0,
-            endpoints: None,
-            missing_topics: Vec::new(),
-        };
+        let response = leave_response(request.member_epoch);
         Ok((GroupOutcome::records(records), response))
     }
 
@@ -99,50 +111,102 @@ impl GroupShard {
             None => &self.new_streams_group(id, request, &mut records)?,
         };
 
-        // The first member starts the initial rebalance delay, so that the members of a starting
-        // application receive their tasks in one assignment.
-        let needs_delay = group.is_empty() && config.initial_rebalance_delay_ms > 0;
-        let is_delay_running = self.member_timers.is_running(Wait::FirstAssignment, id, id);
+        let delay = self.initial_rebalance_delay(group, config);
+        let classic_groups = &self.groups;
+        let is_new_group = !self.streams.contains(id) && !classic_groups.contains_key(id);
 
         let update = MemberUpdate {
             group,
-            is_new_group: !self.streams.contains(id) && !self.groups.contains_key(id),
+            is_new_group,
             topics: &self.topics,
             config,
             executor: self.config.executor,
             now_ms: now.wall_ms,
-            is_delayed: needs_delay || is_delay_running,
+            is_delayed: delay != InitialDelay::Inactive,
             is_oversized: self.is_oversized(id, now),
             records,
             status: Vec::new(),
             offsets: None,
         };
         let result = update.heartbeat(request)?;
+
+        // Only an accepted heartbeat changes the timers and the in-memory state.
+        if delay == InitialDelay::Starting {
+            self.start_initial_rebalance_delay(id, config, now);
+        }
+        self.update_streams_member_timers(id, &result, config, now);
+        Ok(self.accept_streams_heartbeat(id, result))
+    }
+
+    /// Returns the state of the group's initial rebalance delay for a heartbeat that arrives now.
+    fn initial_rebalance_delay(
+        &self,
+        group: &StreamsGroup,
+        config: &StreamsGroupConfig,
+    ) -> InitialDelay {
+        let owner = initial_delay_owner(&group.id);
+
+        if self
+            .member_timers
+            .is_running(Wait::FirstAssignment, &group.id, owner)
+        {
+            InitialDelay::Running
+        } else if group.is_empty() && config.initial_rebalance_delay_ms > 0 {
+            InitialDelay::Starting
+        } else {
+            InitialDelay::Inactive
+        }
+    }
+
+    /// Starts the timer that calls `first_assignment`.
+    fn start_initial_rebalance_delay(
+        &mut self,
+        id: &Arc<str>,
+        config: &StreamsGroupConfig,
+        now: Now,
+    ) {
+        let owner = initial_delay_owner(id);
+        let delay_ms = config.initial_rebalance_delay_ms;
+        self.member_timers
+            .start(Wait::FirstAssignment, id, owner, delay_ms, now);
+    }
+
+    /// Extends the member's session. A new assignment also starts the revocation timeout if the
+    /// member has tasks to revoke, and cancels that timeout otherwise.
+    fn update_streams_member_timers(
+        &mut self,
+        id: &Arc<str>,
+        result: &HeartbeatResult,
+        config: &StreamsGroupConfig,
+        now: Now,
+    ) {
         let member = &result.member;
-
-        if needs_delay && !is_delay_running {
-            let delay_ms = config.initial_rebalance_delay_ms;
-            self.member_timers
-                .start(Wait::FirstAssignment, id, id, delay_ms, now);
-        }
-
-        // State without records takes effect immediately. A new group only exists after its records
-        // are replayed.
-        if let Some(group) = self.streams.groups.get_mut(id) {
-            group.details.volatile = result.volatile;
-            if let Some(offsets) = result.offsets {
-                group.store_offsets(member.id.clone(), offsets);
-            }
-        }
-
         let timeout_ms = config.session_timeout_ms;
         self.member_timers
             .start(Wait::Session, id, &member.id, timeout_ms, now);
+
         if result.has_new_assignment {
             self.member_timers.revocation(id, member, now);
         }
+    }
 
-        Ok((GroupOutcome::records(result.records), result.response))
+    /// Stores the parts of a heartbeat's result that have no records and therefore take effect
+    /// immediately. Returns the rest: the records to write, and the response.
+    fn accept_streams_heartbeat(
+        &mut self,
+        id: &Arc<str>,
+        result: HeartbeatResult,
+    ) -> OutcomeAndResponse {
+        // A group that this heartbeat creates only exists after its records are replayed, so the
+        // in-memory state of its first heartbeat is dropped.
+        if let Some(group) = self.streams.groups.get_mut(id) {
+            group.details.volatile = result.volatile;
+            if let Some(offsets) = result.offsets {
+                group.store_offsets(result.member.id.clone(), offsets);
+            }
+        }
+
+        (GroupOutcome::records(result.records), result.response)
     }
 
     /// Returns the group that a join creates. An empty classic group with the same id is replaced:
@@ -156,12 +220,13 @@ impl GroupShard {
         let is_join = request.member_epoch == 0;
         let has_other_type = self.consumer.contains(id) || self.share.contains(id);
         if !is_join || has_other_type {
-            return Err(self.no_streams_group(request));
+            return Err(self.no_streams_group_error(request));
         }
 
-        if let Some(classic) = self.groups.get(id) {
+        let classic_groups = &self.groups;
+        if let Some(classic) = classic_groups.get(id) {
             if !classic.is_in(State::Empty) {
-                return Err(self.no_streams_group(request));
+                return Err(self.no_streams_group_error(request));
             }
             let key = GroupKey {
                 group: id.to_string(),
@@ -183,23 +248,27 @@ impl GroupShard {
         let id: Arc<str> = request.group_id.as_str().into();
         match self.streams.groups.get(&id) {
             Some(group) if group.is_empty() => {
-                let records = group.tombstones(None);
+                let replaced_member = None;
+                let records = group.tombstones(replaced_member);
                 self.make_classic(id, records, request, token, now)
             }
             _ => {
-                let joined = Joined::error("", ErrorCode::InconsistentGroupProtocol);
+                let no_member_id = "";
+                let joined = Joined::error(no_member_id, ErrorCode::InconsistentGroupProtocol);
                 Outcome::respond(token, Response::Joined(joined))
             }
         }
     }
 
-    /// Computes the first assignment after the initial rebalance delay. If the tasks are not known
-    /// yet, the next heartbeat computes it.
+    /// Computes the first assignment after the initial rebalance delay. The tasks are only known
+    /// after a heartbeat has configured the topology of the stored group. If none has, the next
+    /// heartbeat computes the assignment instead.
     pub(crate) fn first_assignment(&mut self, id: Arc<str>, now: Now) -> Outcome<Self> {
         let Some(group) = self.streams.groups.get(&id) else {
             return Outcome::default();
         };
-        if group.is_empty() || group.assignment_epoch >= group.epoch {
+        let is_target_current = group.assignment_epoch >= group.epoch;
+        if group.is_empty() || is_target_current {
             return Outcome::default();
         }
         let Some(configured) = &group.details.volatile.configured else {
@@ -223,5 +292,26 @@ impl GroupShard {
         let records = update.first_assignment(configured);
 
         self.write_outcome(id, GroupOutcome::records(records))
+    }
+}
+
+/// Returns the member id in the key of the initial rebalance delay's timer. Each timer is keyed by
+/// a group and a member, but this one belongs to no member, so the group id stands in.
+fn initial_delay_owner(group_id: &Arc<str>) -> &Arc<str> {
+    group_id
+}
+
+/// Returns the response to a member that leaves. Only the member epoch has a meaning.
+fn leave_response(member_epoch: i32) -> StreamsHeartbeatResponse {
+    StreamsHeartbeatResponse {
+        member_epoch,
+        heartbeat_interval_ms: 0,
+        task_offset_interval_ms: 0,
+        acceptable_recovery_lag: -1,
+        status: Vec::new(),
+        tasks: None,
+        endpoint_epoch: 0,
+        endpoints: None,
+        missing_topics: Vec::new(),
     }
 }

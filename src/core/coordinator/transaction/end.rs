@@ -1,5 +1,10 @@
 //! End of a transaction: by its producer, by a new producer with the same transactional id, or by
 //! timeout.
+//!
+//! A *bump* is an increment of the producer epoch. With `transaction.version` 2, the end of each
+//! transaction bumps the epoch. When a producer id has no epochs left, it is *rotated*: the
+//! producer continues with a new id and epoch 0. The state machine cannot allocate ids, so it
+//! responds with `NeedsProducerId`, and the command is repeated with a `fresh_producer_id`.
 
 use std::sync::Arc;
 
@@ -31,7 +36,7 @@ enum End {
 impl TransactionShard {
     /// Handles EndTxn. The response is sent when the Prepare record is committed; the markers are
     /// written afterwards.
-    pub(super) fn end_transaction_of(
+    pub(super) fn handle_end_transaction(
         &mut self,
         request: &EndTransaction,
         token: Token,
@@ -60,11 +65,17 @@ impl TransactionShard {
         }
     }
 
-    /// Responds with INVALID_TXN_STATE. The error is fatal for the producer, so an outdated
-    /// coordinator must not send it: partition leaders may already have added partitions to the
-    /// transaction through a newer coordinator. The unchanged state is therefore written first.
-    /// This write succeeds only on the current coordinator; on any other broker it fails, and the
-    /// client looks up the new coordinator.
+    /// Responds with INVALID_TXN_STATE, after confirming that this broker is still the coordinator.
+    ///
+    /// The error is fatal for the producer, and an outdated coordinator could send it wrongly:
+    ///
+    /// 1. Another broker becomes the coordinator, and this broker has not learned that yet.
+    /// 2. Partition leaders add partitions to a transaction through the new coordinator.
+    /// 3. The producer sends EndTxn to this broker, which knows of no open transaction.
+    ///
+    /// The unchanged state is therefore written before the response. This write succeeds only on
+    /// the current coordinator. On any other broker it fails, and the client looks up the new
+    /// coordinator.
     fn reject_as_invalid(&self, request: &EndTransaction, token: Token) -> Outcome<Self> {
         let rejection = Response::Failed(ErrorCode::InvalidTxnState);
         let id = request.transactional_id.as_str();
@@ -102,11 +113,12 @@ impl TransactionShard {
         now: Now,
     ) -> Option<Transaction> {
         let current = &self.entries.get(id)?.current;
+        let committed = false;
 
         if self.version >= EPOCH_BUMP_VERSION {
             let next_producer_id = next_producer_id(current, fresh_producer_id)?;
             let next =
-                current.prepared_with_bump(false, next_producer_id, self.version, now.wall_ms);
+                current.prepared_with_bump(committed, next_producer_id, self.version, now.wall_ms);
             return Some(next);
         }
 
@@ -115,7 +127,7 @@ impl TransactionShard {
         Some(Transaction {
             producer_epoch: current.producer_epoch.saturating_add(1),
             last_producer_epoch: NO_PRODUCER_EPOCH,
-            ..current.prepared(false, now.wall_ms)
+            ..current.prepared(committed, now.wall_ms)
         })
     }
 
@@ -229,8 +241,11 @@ fn prepare_with_bump(current: &Transaction, request: &EndTransaction, now: Now) 
     End::To(next, response)
 }
 
-/// Returns whether this is a retry of the request that ended the current transaction: its epoch is
-/// the previous one, or it was the last epoch of the previous producer id.
+/// Returns whether this is a retry of the request that ended the current transaction.
+///
+/// The original request has moved the producer to its next epoch, so a retry is exactly one step
+/// behind. Usually, it has the same producer id and the previous epoch. If the original request has
+/// rotated the producer id, the retry has the previous id and the last epoch of that id.
 fn is_retry(current: &Transaction, request: &EndTransaction) -> bool {
     let bumped = current.producer_id == request.producer_id
         && i32::from(current.producer_epoch) == i32::from(request.producer_epoch) + 1;
@@ -247,8 +262,9 @@ fn completed_response(transaction: &Transaction) -> Response {
     }
 }
 
-/// Returns the next producer id, or -1 if the current one has epochs left. Returns `None` if a new
-/// id is required and none was passed.
+/// Returns the value for `Transaction::next_producer_id`: the fresh id if the epochs of the current
+/// id are exhausted, and `NO_PRODUCER_ID` otherwise. Returns `None` if a fresh id is required and
+/// none was passed.
 fn next_producer_id(current: &Transaction, fresh_producer_id: Option<i64>) -> Option<i64> {
     if current.is_epoch_exhausted() {
         fresh_producer_id

@@ -1,5 +1,10 @@
 //! InitProducerId: starts a producer session and fences earlier producers with the same
 //! transactional id.
+//!
+//! A *session* starts when a producer receives a producer id and an epoch from this request. A
+//! producer that has just started sends neither. A running producer that recovers from an error
+//! sends both as `expected`, and only receives the next epoch if no other producer has taken over
+//! the transactional id (KIP-360).
 
 use std::sync::Arc;
 
@@ -60,8 +65,9 @@ impl TransactionShard {
         }
     }
 
-    /// Aborts the open transaction of the previous session. The producer retries and then gets its
-    /// epoch. The epoch of the abort is never returned to a producer.
+    /// Aborts the open transaction of the previous session, and responds with
+    /// CONCURRENT_TRANSACTIONS. The new producer retries, and its session starts when the abort is
+    /// complete. The abort uses an epoch of its own, which fences the previous producer.
     fn abort_before_init(
         &mut self,
         request: &InitProducerId,
@@ -126,7 +132,9 @@ fn next_session(
     let expected_epoch = request.expected.map(|(_, epoch)| epoch);
     let is_up_to_date = expected_epoch.is_none_or(|expected| expected == epoch);
 
-    // If the producer has sent an epoch, the current one is kept to recognize a retry (KIP-360).
+    // The response with the new epoch may be lost, and the producer then sends its old epoch again.
+    // That epoch is stored as `last_producer_epoch`, so that the retry is not fenced (KIP-360). A
+    // producer that has sent no epoch needs no such protection: its retry starts another session.
     let last_epoch = match expected_epoch {
         Some(_) => epoch,
         None => NO_PRODUCER_EPOCH,
@@ -136,6 +144,8 @@ fn next_session(
         let producer_id = request.fresh_producer_id.ok_or(Response::NeedsProducerId)?;
         return Ok(current.rotated(producer_id, last_epoch, timeout_ms, now_ms));
     }
+
+    // A new transactional id has no epoch yet, and starts at 0 whatever the producer expects.
     if is_up_to_date || epoch == NO_PRODUCER_EPOCH {
         return Ok(current.initialized(epoch + 1, last_epoch, timeout_ms, now_ms));
     }

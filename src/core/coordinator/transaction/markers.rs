@@ -56,23 +56,29 @@ impl TransactionShard {
         Outcome::default()
     }
 
-    /// Returns [`Markers::written_since_ms`].
+    /// Returns [`Markers::written_since_ms`], which protects against this sequence (decision 4):
     ///
-    /// A power failure can cut the only replica of this log back to an earlier commit. Without an
-    /// epoch bump, the marker of that commit would also commit the open transaction of the producer
-    /// (decision 4).
+    /// 1. A producer commits transaction A and starts transaction B. Before `transaction.version`
+    ///    2, both have the same producer epoch.
+    /// 2. A power failure removes the end of the only replica of this log. The last remaining
+    ///    record of the producer is the PrepareCommit of A.
+    /// 3. The coordinator loads that record and sends the commit markers of A again. A partition
+    ///    cannot tell A from B, so the marker would commit B.
+    ///
+    /// A partition that has a marker of the producer with at least the returned timestamp has
+    /// already ended A, and is skipped. Returns `None` if the sequence is impossible.
     fn written_since_ms(&self, entry: &Entry) -> Option<i64> {
         let current = &entry.current;
         let may_be_outdated = entry.is_loaded && !self.is_replicated;
-        let commits_any_transaction =
+        let marker_fits_later_transactions =
             current.state == State::PrepareCommit && current.client_version < EPOCH_BUMP_VERSION;
 
-        // The marker of the previous transaction can have the same timestamp as the start of this
-        // one.
+        // The marker of the transaction before A can have the same timestamp as the start of A. It
+        // must not be taken for the marker of A, so the result is later than that start.
         let since_ms = current
             .last_update_ms
             .max(current.start_ms.saturating_add(1));
-        (may_be_outdated && commits_any_transaction).then_some(since_ms)
+        (may_be_outdated && marker_fits_later_transactions).then_some(since_ms)
     }
 
     /// Removes the partitions that have received their marker from the transaction. Completes it if
@@ -92,6 +98,7 @@ impl TransactionShard {
             return Outcome::default();
         }
 
+        // Log the first attempt, and after that only some of the retries.
         if entry.retries.is_multiple_of(RETRIES_PER_LINE) {
             log_failures(written);
         }

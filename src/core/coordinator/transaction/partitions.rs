@@ -11,9 +11,12 @@ use super::state::State;
 use crate::machine::{Now, Outcome, Token};
 
 impl TransactionShard {
-    /// Adds partitions to a transaction. The previous transaction is often still being completed,
-    /// which takes a short time. Kafka rejects such requests, and the client retries. Here, the
-    /// requests wait, for as long as Kafka's partition leaders would retry.
+    /// Adds partitions to a transaction.
+    ///
+    /// EndTxn is answered before the markers are written, so the producer often starts its next
+    /// transaction while the previous one is still being completed. Kafka rejects such a request
+    /// with CONCURRENT_TRANSACTIONS, and the sender retries. Here, the request waits instead, for
+    /// as long as Kafka's partition leaders would retry.
     pub(super) fn add_partitions(
         &mut self,
         request: AddPartitions,
@@ -65,6 +68,8 @@ impl TransactionShard {
 
             let mut outcome = self.add_now(&request, token, now);
             responses.append(&mut outcome.responses);
+
+            // The remaining requests wait for the transition that this request has started.
             if !outcome.records.is_empty() {
                 return Outcome {
                     responses,

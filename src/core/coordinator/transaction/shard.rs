@@ -5,6 +5,9 @@
 //!
 //! The state machine cannot send markers or allocate producer ids itself. It queues such [`Work`]
 //! for a worker in the runtime, which passes the results back as commands.
+//!
+//! A transaction is *prepared* when its PrepareCommit or PrepareAbort record is committed, and
+//! *complete* when all its partitions have the marker and the Complete record is committed.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -376,7 +379,7 @@ impl TransactionShard {
             Command::VerifyPartitions(request) => {
                 Outcome::respond(token, self.verify_partitions(&request))
             }
-            Command::EndTransaction(request) => self.end_transaction_of(&request, token, now),
+            Command::EndTransaction(request) => self.handle_end_transaction(&request, token, now),
 
             Command::Describe(id) => Outcome::respond(token, self.describe(id)),
             Command::List(filters) => Outcome::respond(token, self.list(&filters, now)),
@@ -502,7 +505,8 @@ impl Machine for TransactionShard {
     /// `__transaction_state` is never part of a transaction.
     fn end_transaction(&mut self, _producer_id: i64, _committed: bool) {}
 
-    /// No other transition can start before the result of the write is known.
+    /// A write whose request has timed out may still be committed. The transactional id therefore
+    /// stays blocked until the result of the write is known.
     fn continues_after_timeout(_: &Transition) -> bool {
         false
     }
@@ -528,8 +532,9 @@ impl Machine for TransactionShard {
 
         for (id, state) in states {
             if state.is_prepared() {
-                // Each transaction needs its own record, and the write may fail. Prepared
-                // transactions are therefore scheduled as retries.
+                // Completing a transaction can write a record, and an outcome carries only one
+                // transition. A retry that is due immediately gives each transaction its own
+                // outcome.
                 self.retries.schedule(id, now.uptime_ms, ());
             } else {
                 self.watch_timeout(&id, now);
