@@ -385,7 +385,10 @@ impl Move {
         }
 
         let now_ms = self.manager.clock.now_ms();
-        self.future.append_as_follower(&batches, i32::MAX, now_ms)?;
+        // The copy takes all batches of the original, whatever their leader epoch.
+        let leader_epoch_max = i32::MAX;
+        self.future
+            .append_as_follower(&batches, leader_epoch_max, now_ms)?;
         self.manager.cluster.throttles.moved.record(batches.len());
 
         Ok(self.future.log_end_offset() > copied_to)

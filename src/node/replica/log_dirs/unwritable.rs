@@ -7,9 +7,11 @@
 //! another leader. When the replica can write again, the broker assigns it to its actual directory,
 //! and it catches up as a follower. See decision 19.
 //!
-//! A broker without file descriptors does the same with all its replicas. See decision 25. A
-//! replica that lacks a segment does it until the repair ends, and continues to fetch. See decision
-//! 41.
+//! Two other cases use the directory LOST in the same way:
+//!
+//! - A broker that has run out of file descriptors assigns all its replicas to it (decision 25).
+//! - A replica that lacks a segment is assigned to it until the repair ends. Unlike an unwritable
+//!   replica, it continues to fetch (decision 41).
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -64,7 +66,9 @@ impl Partition {
         tracing::info!(partition = %self.name(), "replica can write again");
         self.unwritable.0.store(false, Ordering::Release);
 
-        // A coordinator may append nothing more until the records of a failed sync are committed.
+        // Repeat a sync that may have failed. Its records are not committed until a sync succeeds,
+        // and the next append may never request one: a coordinator can wait for that commit before
+        // it appends again.
         if log.config().flush_messages < i64::MAX {
             self.sync();
         }
@@ -146,8 +150,8 @@ pub(crate) fn has_successor(broker_id: i32, state: &image::Partition) -> bool {
     state.leader >= 0 && state.isr.iter().any(|id| *id != broker_id)
 }
 
-/// Returns the assignment that keeps a replica out of the ISR although it fetches, or `None` if the
-/// metadata has it.
+/// Returns the directory LOST for a replica that must stay out of the ISR although it fetches.
+/// Returns `None` if it is already assigned to LOST and outside the ISR.
 pub(crate) fn as_lost(broker_id: i32, state: &image::Partition) -> Option<Uuid> {
     let assigned = state.directory_of(broker_id)?;
     if assigned == DIRECTORY_LOST && !state.isr.contains(&broker_id) {

@@ -479,7 +479,8 @@ impl ReplicaManager {
             Ok(None) => Ok(None),
             Err(error) => {
                 // Wake all waiting requests, because they can no longer succeed.
-                partition.retire(false);
+                let is_topic_deleted = false;
+                partition.retire(is_topic_deleted);
                 Err(error)
             }
         }
@@ -530,8 +531,8 @@ impl ReplicaManager {
         Ok(partition)
     }
 
-    /// Adds or replaces a partition. The traffic of a partition whose disk has failed stays in the
-    /// totals.
+    /// Adds or replaces a partition. The traffic of a replaced partition moves to `deleted`, so
+    /// that the totals do not decrease when a partition goes offline.
     fn host(&self, id: TopicIdPartition, name: &Arc<str>, entry: Entry) {
         let mut deleted = self.deleted.lock();
         let replaced = self.hosted.write().put(id, name, entry);
@@ -581,9 +582,11 @@ impl ReplicaManager {
                 self.cancel_move(partition.name());
                 Some(partition.log())
             }
-            // An offline partition has a log if only its truncation failed. A partition without an
-            // entry has one if it was deleted after the log was loaded at startup, but before this
-            // node registered.
+            // A log can exist without an online partition in two cases:
+            //
+            // - The partition went offline after its log was opened, because a truncation failed.
+            // - The log was loaded at startup, and the partition was deleted before this node
+            //   registered, so it never got an entry.
             Some(Entry::Offline) | None => {
                 let name = TopicPartition::new(topic.name.clone(), index);
                 self.dirs

@@ -112,9 +112,9 @@ pub fn incomplete_eligible_replica(
     None
 }
 
-/// Returns the replicas in an ISR or ELR that appear to have lost nothing in the crash of the
-/// previous process (decision 31). Any other replica may have lost records before that process
-/// started.
+/// Returns the replicas that appear to have lost nothing in the crash of the previous process
+/// (decision 31). Only members of the ISR or ELR qualify: any other replica may already have lacked
+/// records before the crash.
 pub(super) fn intact_replicas(
     dirs: &LogDirs,
     image: &Image,
@@ -141,8 +141,9 @@ pub(super) fn intact_replicas(
     intact.collect()
 }
 
-/// Returns whether another replica would be elected if this one lost its log. The last leader is
-/// elected if all eligible replicas return from an unclean shutdown.
+/// Returns whether another replica would be elected if this one lost its log. That is never certain
+/// for the last leader: if all eligible replicas return from an unclean shutdown, the controller
+/// elects the last leader again.
 fn is_replaceable(state: &Partition, node_id: i32) -> bool {
     let is_last_leader = state.leader == node_id || state.last_known_elr == [node_id];
     !is_last_leader && eligible_replicas(state).any(|id| id != node_id)

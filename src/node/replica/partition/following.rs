@@ -158,8 +158,10 @@ impl Partition {
             log.truncate_to(position.offset)?;
         }
 
-        // The whole log is fetched again, because the dropped range can start with transaction
-        // markers, and the log may contain other dropped ranges.
+        // The leader has replaced lost records by an empty batch, the dropped range, and this log
+        // ends in the middle of that batch. Truncating to the start of the batch would not be
+        // enough: the dropped range can begin with transaction markers before it, and this log may
+        // contain other dropped ranges. So the whole log is fetched again.
         if ends_in_dropped_range(position, data) && !self.is_in_isr() {
             tracing::warn!(
                 partition = %self.name,
@@ -210,7 +212,8 @@ impl Partition {
             let (diverging_epoch, _) = diverging;
             let was_rebuilt = log.verify_epochs(diverging_epoch, Blocking::Allowed)?;
             if was_rebuilt {
-                // The leader may have responded to a wrong epoch.
+                // The request had its last epoch from the faulty cache, so the response may be
+                // wrong. Fetch again.
                 return Ok(());
             }
 
@@ -223,7 +226,9 @@ impl Partition {
                 "log diverged from the leader; truncating"
             );
 
-            // After the first truncation, the records come from this leader, which still has them.
+            // A truncation first copies records that may be committed to the quarantine. If the
+            // same truncation repeats, the records were fetched from this leader since the first
+            // one. The leader still has them, so another copy is not needed.
             let cause = StallCause::Truncation { offset: to };
             let removes_records = to < log.log_end_offset();
             if removes_records && self.stall.is_repeated(position, cause) {
@@ -232,7 +237,8 @@ impl Partition {
                 log.truncate_to(to)?;
             }
 
-            // A failed attempt may have left no copy, so it must not count.
+            // Record the truncation only after it has succeeded. A failed attempt may have left no
+            // copy, and its retry must not skip the copy as a repetition.
             if removes_records {
                 self.stall.record(position, cause);
             }
@@ -362,9 +368,12 @@ impl Partition {
     }
 }
 
-/// Returns the last leader epoch and the end offset of the log. A follower never appends batches of
-/// a later epoch than `leader_epoch`, so such an epoch is damaged: the checksum does not cover it.
-/// That batch is fetched again, and stays until its replacement arrives.
+/// Returns the last leader epoch and the end offset from which the follower continues to fetch.
+///
+/// Usually these are the latest epoch and the end of the log. But the checksum of a batch does not
+/// cover its epoch, so damage can raise the epoch unnoticed. A follower never appends batches of a
+/// later epoch than `leader_epoch`, so it treats such a batch as damaged and fetches from before
+/// it. The batch stays in the log until its replacement arrives.
 fn fetched_end(log: &Log, leader_epoch: i32) -> (i32, i64) {
     let latest = log.latest_epoch().unwrap_or(NO_EPOCH);
     if latest > leader_epoch

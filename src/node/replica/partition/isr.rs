@@ -76,7 +76,7 @@ struct Follower {
     last_caught_up_ms: i64,
 }
 
-/// Offsets of a follower that changed with its latest fetch.
+/// Which offsets of a follower have changed with its latest fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerProgress {
     pub log_end: bool,
@@ -128,10 +128,13 @@ impl Follower {
         self.log_end == leader_end || cluster.now_ms - self.last_caught_up_ms <= cluster.lag_max_ms
     }
 
-    /// Whether the broker is active and the process that fetched is the registered one. A different
-    /// process may have lost records. A fetch can also be older than the failure of the follower's
-    /// log directory, and if the partition is idle, nothing would remove that replica from the ISR
-    /// again.
+    /// Whether the follower's last fetch may be used to add it to the ISR. That requires:
+    ///
+    /// - The broker is active.
+    /// - The fetch came from the registered process of the broker. After a restart, the broker may
+    ///   have lost records that its previous process had reported.
+    /// - The follower's log directory is online. It may have failed after the fetch, and if the
+    ///   partition is idle, the replica would never lag and never leave the ISR again.
     fn may_join(&self, cluster: &ClusterSnapshot) -> bool {
         let Some(broker) = cluster.image.active_broker(self.id) else {
             return false;
@@ -198,9 +201,10 @@ impl Isr {
         self.partition_epoch = state.partition_epoch;
         let before = std::mem::replace(&mut self.members, state.isr.clone());
 
-        // A follower that the controller has removed, or that cannot write, is not about to join
-        // the ISR, so the high watermark must not wait for it. Its broker may be unfenced (decision
-        // 13).
+        // The high watermark also waits for followers that have caught up and are about to join the
+        // ISR. A follower that the controller has just removed, or that cannot write, still looks
+        // like that: its last fetch is recent, and its broker may be unfenced (decision 13). Forget
+        // its fetches, so that it does not hold back the high watermark.
         for follower in &mut self.followers {
             if state.isr.contains(&follower.id) {
                 continue;

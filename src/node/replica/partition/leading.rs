@@ -70,8 +70,9 @@ impl Partition {
         let moved = isr.fetched(fetch, leader_end, &cluster)?;
         let high_watermark = self.log.load().high_watermark();
 
-        // A follower that is catching up must receive the tombstones and markers of the records
-        // that it has copied.
+        // A follower that is catching up may have copied a value, but not yet its tombstone or
+        // abort marker. If the cleaner removed these now, the follower would keep the value
+        // forever.
         let is_catching_up = moved.log_end
             && fetch.offset < high_watermark
             && !isr.members().contains(&fetch.replica_id);
@@ -275,7 +276,9 @@ impl Partition {
         let _registration = self.register(&waiter);
 
         loop {
-            // The fencing of a follower that is not in the ISR does not change the partition.
+            // Also wait for metadata changes. A fenced follower no longer counts for the low
+            // watermark, but if it is not in the ISR, its fencing does not wake the waiters of the
+            // partition.
             let image_changed = self.cluster.image_changed.notified();
             let low_watermark = self.low_watermark()?;
             if low_watermark >= offset {

@@ -76,8 +76,8 @@ pub struct Partition {
     /// Replaced when the replica moves to another log directory.
     log: ArcSwap<Log>,
     role: RwLock<Role>,
-    /// Held while a response of the leader is applied, after `role`. Two fetchers may have one if
-    /// the partition has changed fetchers.
+    /// Held while a follower applies a Fetch response, and taken after `role`. When the partition
+    /// moves to another fetcher, both fetchers may have a response for the same offset.
     fetched_changes: Mutex<()>,
 
     /// Requests that wait for a change of this partition.
@@ -239,6 +239,7 @@ impl Partition {
             && state.replicas.len() > 1
             && !state.elr.contains(&self.cluster.node_id);
         if may_be_compared {
+            // `i32::MIN` covers all epochs.
             self.log.load().verify_epochs(i32::MIN, Blocking::Allowed)?;
         }
         Ok(())
@@ -331,7 +332,8 @@ impl Partition {
         self.waiters.wake();
     }
 
-    /// Replaces the log with `to` if `exchange` returns true. No append or read runs meanwhile.
+    /// Calls `exchange` while no append or read runs. If it returns true, `to` becomes the log of
+    /// this partition.
     pub(super) fn replace_log(
         &self,
         to: &Arc<Log>,
@@ -379,8 +381,8 @@ impl Partition {
         self.run_in_dir_queue(move || partition.append_blocking(batch, origin, acks, now_ms))
     }
 
-    /// Like [`Self::append`], but never runs on the current thread. For tasks that other tasks wait
-    /// for.
+    /// Like [`Self::append`], but never runs on the current thread. For callers that other tasks
+    /// wait for, so that a hanging disk does not block those tasks too.
     pub fn append_queued(
         self: &Arc<Self>,
         batch: ValidBatch,

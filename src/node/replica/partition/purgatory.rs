@@ -15,9 +15,10 @@
 //! take longer than the rest of the fetch. This is only an optimization. A reader that receives no
 //! batch, or not the one it needs, reads from the log.
 //!
-//! After a small append, the fetches of the followers wake each other in a chain. If the append
-//! woke them all at once, the runtime would wake other threads for them, which takes more CPU time
-//! than sending the responses in sequence.
+//! After a small append, the fetches of the followers wake each other in a *chain*. The append
+//! links the waiting fetches into a list and wakes only its head. Each fetch wakes the next one
+//! when its own wait ends. If the append woke them all at once, the runtime would wake other
+//! threads for them, which takes more CPU time than sending the responses in sequence.
 
 use std::collections::HashSet;
 use std::sync::atomic::Ordering;
@@ -87,8 +88,8 @@ pub struct WaitingReader {
 struct ReaderState {
     /// The batch that was appended last, until the reader takes it.
     batch: Option<NewBatch>,
-    /// Whether [`WaitingReader::woken`] is in progress. Otherwise, the reader may be waiting for a
-    /// disk.
+    /// Whether [`WaitingReader::woken`] is in progress. Only then may the reader join a chain. At
+    /// other times it may be waiting for a disk, and would delay the readers after it.
     is_waiting: bool,
     /// The reader that this one wakes when its wait ends.
     next: Option<Arc<WaitingReader>>,
@@ -142,8 +143,8 @@ impl WaitingReader {
         self.state.lock().batch.take()
     }
 
-    /// Wakes the reader, or adds it to the chain, if the change makes records readable for it.
-    /// Returns whether it does.
+    /// Wakes the reader or adds it to the chain. Returns false, and does neither, if the change
+    /// makes no records readable for this reader.
     fn notify(self: &Arc<Self>, change: Change<'_>, head: &mut ChainHead) -> bool {
         let is_readable = match self.bound {
             ReadBound::LogEnd => change.is_append,
@@ -168,7 +169,10 @@ impl WaitingReader {
         let mut state = self.state.lock();
         state.batch = Some(new.clone());
 
-        // The previous append of the same request may have built the same chain.
+        // A reader has only one successor, and replacing it would leave that successor asleep. An
+        // existing link is harmless only if it already points to the head. That happens when a
+        // Produce request appends to several partitions, and its previous append has built the same
+        // chain.
         let is_head = |next| head.as_ref().is_some_and(|head| Arc::ptr_eq(head, next));
         let joins_chain = self.bound == ReadBound::LogEnd
             && new.batch.size_bytes() <= CHAINED_BYTES_MAX
@@ -237,8 +241,8 @@ impl Purgatory {
         self.add(Waiter::Reader(reader.clone()))
     }
 
-    /// Reports changes to `watcher` with the id `partition`, up to the first one that wakes
-    /// followers.
+    /// Reports changes to `watcher` with the id `partition`. The registration ends by itself after
+    /// the first append or call of `wake`.
     pub(crate) fn register_watcher(
         self: &Arc<Self>,
         watcher: &Arc<PartitionWatcher>,
@@ -301,7 +305,8 @@ impl Purgatory {
                 }
             };
 
-            // A watcher needs no further reports, and its session may have been abandoned.
+            // The watcher has now marked this partition as changed, so further reports would add
+            // nothing. Remove it, because its fetch session may have been abandoned.
             let has_ended = change.is_append && matches!(waiter, Waiter::Watcher(..));
             if has_ended {
                 self.uncount_reader();

@@ -96,10 +96,10 @@ impl Partition {
             _ => log.read(&options)?,
         };
 
-        // Verify committed batches before a follower copies them: the follower cannot detect a
-        // corrupt offset, and may be replacing an intact replica. In-sync followers read above the
-        // high watermark and skip this. The first read avoids verifying a batch that does not fit
-        // into the response.
+        // Before a follower copies committed batches, read them again with verification. The
+        // follower cannot detect a corrupt offset, and may be replacing an intact replica. In-sync
+        // followers read above the high watermark, so they never pay for this. The first read has
+        // shown whether the batch fits into the response; otherwise, verifying it would be wasted.
         let copies_committed_batches = options.bound == ReadBound::LogEnd
             && options.offset < result.high_watermark
             && !result.first_batch_too_large;
@@ -107,7 +107,8 @@ impl Partition {
             options.verify = true;
             result = log.read(&options)?;
 
-            // The repair of another replica compares the epochs itself.
+            // Only followers need corrected epochs. The other reader of this kind is the repair of
+            // another replica, which does not set `leader_only` and compares the epochs itself.
             if request.leader_only
                 && let Some(slice) = &result.slice
             {
@@ -126,7 +127,9 @@ impl Partition {
     /// empty, so the request waits.
     pub fn read_or_wait(&self, request: &ReadRequest<'_>) -> Result<ReadResult, ReplicaError> {
         match self.read(request) {
-            // The log cannot replace its files without its directory.
+            // A file of the log was removed. The log can write its files again, unless its whole
+            // directory is gone. In that case, the replica is marked as unwritable, so that another
+            // one takes over.
             Err(ReplicaError::Read(ReadError::Storage(cause))) if cause.is_not_found() => {
                 let error = ReplicaError::Storage(cause);
                 let log = self.log.load();
@@ -171,8 +174,9 @@ impl Partition {
 /// Returns the diverging epoch and its end offset if the reader's last epoch conflicts with this
 /// log (KIP-595).
 ///
-/// Fails if a follower would truncate at damaged records. Their epoch may be a guess, so the
-/// follower may have their only copy.
+/// Fails if a follower would truncate at an offset that is damaged in this log. Recovery may have
+/// guessed the epoch of damaged records, so the divergence may not be real, and the follower would
+/// delete the only intact copy.
 fn diverging_epoch(
     log: &Log,
     request: &ReadRequest<'_>,
@@ -187,8 +191,8 @@ fn diverging_epoch(
 
     match log.compare_with_batch(last_epoch, offset, request.options.blocking)? {
         BatchComparison::Agrees => return Ok(None),
-        // The point of divergence is unknown, so the follower removes its last epoch. That of a
-        // former leader may have no records.
+        // The logs differ, but the point of divergence is unknown. Responding with the previous
+        // epoch makes the follower remove its whole last epoch.
         BatchComparison::Differs { .. } if last_epoch > 0 => {
             return Ok(Some((last_epoch - 1, offset)));
         }
@@ -224,9 +228,9 @@ fn check_truncation_point(
     fetch_offset: i64,
     is_unknown_epoch: bool,
 ) -> Result<(), ReplicaError> {
-    // The follower's epoch may have started in the last batches before `end`. In a compacted
-    // log, the follower must still truncate, because the repair can need a source that has
-    // caught up.
+    // This log may only seem to lack the follower's epoch: the epoch may have started in damaged
+    // batches just before `end`. The follower of a compacted log must truncate anyway, because the
+    // repair of such a log can need a source that has caught up.
     let may_hide_epoch = is_unknown_epoch && log.is_uncompacted();
 
     for range in log.damaged_ranges().iter() {

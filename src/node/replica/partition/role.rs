@@ -40,8 +40,8 @@ pub(super) struct Leadership {
 }
 
 impl Role {
-    /// Returns the leader epoch. That of a removed replica is the maximum, so that no metadata can
-    /// give it a role again.
+    /// Returns the leader epoch. A removed replica returns `i32::MAX`, so that all later metadata
+    /// counts as outdated and cannot give it a role again.
     pub fn epoch(&self) -> i32 {
         match self {
             Self::Idle { epoch } | Self::Follower { epoch, .. } => *epoch,

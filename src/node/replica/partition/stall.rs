@@ -1,4 +1,8 @@
 //! Detects a follower that repeats the same step without getting closer to its leader.
+//!
+//! A *setback* is a Fetch response that makes the follower truncate, or that has a batch with a
+//! later leader epoch than the partition. A single setback is normal after a leader change. If the
+//! same setback repeats within one leader epoch, the follower is *stalled*.
 
 use parking_lot::Mutex;
 
@@ -58,7 +62,9 @@ impl Stall {
         }));
     }
 
-    /// Ends the stall if the leader has accepted a fetch from beyond its cause.
+    /// Records that the leader has accepted a fetch from `position`. Forgets the setback if the
+    /// follower has got past it: it has reached the offset from which it had to truncate, or has
+    /// appended the batch with the later epoch.
     pub fn record_accepted(&self, position: &FetchPosition) {
         let mut latest = self.latest.lock();
         latest.take_if(|setback| match setback.cause {

@@ -212,7 +212,9 @@ impl Partition {
                 .await
                 .ok_or(ReplicaError::Offline)?;
 
-            // Local retention may have deleted segments that neither lookup has covered.
+            // During the two lookups, local retention may have deleted segments that neither has
+            // covered. The local result, even an error, counts only if that has not happened.
+            // Otherwise, search those segments in remote storage.
             if self.log().local_start_offset() <= searched_end {
                 return Ok(local?);
             }
@@ -229,9 +231,12 @@ impl Partition {
             .verify_range(&log, offsets.clone())?;
         log.aborted_transactions(offsets.start, offsets.end)?;
 
-        // After the copy of an offset gap, the other replicas would delete their records at these
-        // offsets. The repair records damage before it clears a suspicion, so read them in the
-        // opposite order.
+        // The segment must not be uploaded with a gap, because the other replicas would then delete
+        // their records at these offsets.
+        //
+        // The order of the next two reads matters. A concurrent repair first records a suspected
+        // gap as damage, and then clears the suspicion. If the damage were read first, both steps
+        // could happen between the reads, and neither read would show the gap.
         let suspected_gaps = log.suspected_gaps();
         let first_damaged = log.first_damaged_offset();
 

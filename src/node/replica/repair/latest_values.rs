@@ -1,8 +1,10 @@
 //! Proof that another replica can replace a compacted log: it has the latest local value of each
 //! key, or a later record of that key.
 //!
-//! Records that a replica has lost look like compacted ones. Without this check, a repair would
-//! spread such a loss.
+//! Records that the other replica has lost look the same as records that it has compacted away, so
+//! copying its log could spread the loss. The repair therefore first collects the latest local
+//! value of each key. Each fetched record then *confirms* the value that it equals or replaces. If
+//! a value is still unconfirmed at the end, the other replica is not used.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -38,9 +40,14 @@ struct KeyedRecord {
 }
 
 impl LatestValues {
-    /// Reads the log, and returns the latest values that are before `end`. Omits those that the
-    /// other replica may have removed for a reason: transactional records, and records that a
-    /// tombstone in a damaged range may have deleted before it expired. Blocks.
+    /// Reads the log, and returns the latest values that are before `end`. Blocks.
+    ///
+    /// Omits the values that the other replica may have removed correctly:
+    ///
+    /// - Transactional records, which may have been aborted.
+    /// - Values before a damaged range that are older than `delete.retention.ms`. The range may
+    ///   have had their tombstone, and the other replica may have removed both the value and the
+    ///   tombstone.
     pub fn read(log: &Log, end: i64, now_ms: i64) -> Result<Self, ReadError> {
         let mut latest = Self::default();
         let mut offset = log.local_start_offset();
@@ -72,7 +79,8 @@ impl LatestValues {
             }
 
             if offset <= read_from {
-                // The batch was damaged after its last check.
+                // The read returned a batch that cannot be iterated, so it was damaged after its
+                // last check.
                 log.rescan(offset)?;
                 return Err(ReadError::Corrupt {
                     first_offset: offset,

@@ -1,5 +1,7 @@
-//! Offsets that a log lacks without a sign of damage. Only the records of another replica prove
-//! that they were lost (decision 41).
+//! Offsets that a log lacks without a sign of damage: missing first segments, and offset gaps.
+//!
+//! Both can be harmless. An operator may have removed the first segments on purpose, and compaction
+//! leaves gaps. Only the records of another replica prove that the offsets were lost (decision 41).
 
 use std::ops::Range;
 
@@ -8,10 +10,13 @@ use ottla_storage::cleaner::CleanError;
 use super::round::{Plan, Round, Stop};
 use super::sources::{Found, Local};
 
+/// The `floor` for `Sources::find` with which a batch may start at any offset.
+const NO_FLOOR: i64 = i64::MIN;
+
 impl Round<'_> {
-    /// Advances the log start offset past the [missing first
-    /// records](ottla_storage::Log::missing_start) that no replica has. The remaining ones are
-    /// ordinary damage.
+    /// Advances the log start offset to the first of the [missing first
+    /// records](ottla_storage::Log::missing_start) that another replica has. The missing records
+    /// from there on are then repaired like other damage.
     pub(super) fn confirm_start(&mut self) -> Result<(), Stop> {
         let Some(missing) = self.log.missing_start() else {
             return Ok(());
@@ -32,16 +37,19 @@ impl Round<'_> {
     }
 
     /// Fills the [suspected offset gaps](ottla_storage::Log::suspect_offset_gap) from the log end
-    /// backwards, as long as other replicas have every record of them. The log may be compacted,
-    /// and the records of an earlier gap would otherwise return without their tombstones and
-    /// transaction markers.
+    /// backwards, and stops at a gap for which the other replicas do not have every record.
+    ///
+    /// The order matters if the log is compacted. A gap that cannot be filled may have contained
+    /// the tombstones or abort markers for the records of an earlier gap. Filling the earlier gap
+    /// would then bring back deleted or aborted records.
     pub(super) fn fill_offset_gaps(&mut self) -> Result<(), Stop> {
         let Some(suspected) = self.log.suspected_gaps() else {
             return Ok(());
         };
         let first_suspected = *suspected.start();
 
-        // The search for gaps reads the log, so first check a known one.
+        // The search for gaps reads the log, so skip it if no replica returns a batch for the last
+        // known gap. `end` is the offset below which gaps are still to be filled.
         let last_suspected = (*suspected.end()).max(self.log.local_start_offset());
         let is_worth_searching = self.has_first_batch(last_suspected..i64::MAX)?;
         let mut end = if is_worth_searching {
@@ -79,8 +87,9 @@ impl Round<'_> {
             self.rewrite(preferred, &plan)?;
         }
 
-        // The copy of a tiered segment replaces its offsets on all replicas, so even a part of a
-        // gap must be fetched first.
+        // Once a segment is uploaded to remote storage, all replicas delete their records at its
+        // offsets. If another replica has even a part of a gap, that part must be fetched before
+        // the upload.
         if self.log.config().remote.is_some() && self.log.is_uncompacted() {
             self.record_gaps_as_damage(first_suspected)?;
         }
@@ -111,7 +120,7 @@ impl Round<'_> {
         offsets.start = offsets.start.max(self.log.local_start_offset());
 
         while !offsets.is_empty() {
-            offsets.start = match self.sources.find(offsets.clone(), i64::MIN, Local::Damaged) {
+            offsets.start = match self.sources.find(offsets.clone(), NO_FLOOR, Local::Damaged) {
                 Found::Batches(copy) if copy.batches.is_empty() => copy.next_offset,
                 Found::Batches(_) => return Ok(true),
                 Found::Missing { next_offset } => self.first_available(next_offset..offsets.end)?,
@@ -137,13 +146,14 @@ impl Round<'_> {
             return Ok(true);
         }
 
-        match self.sources.find(offsets, i64::MIN, Local::Damaged) {
+        match self.sources.find(offsets, NO_FLOOR, Local::Damaged) {
             Found::Batches(copy) => Ok(!copy.batches.is_empty()),
             Found::Missing { .. } => Ok(false),
             Found::Unavailable => Err(Stop::Waiting),
         }
     }
 
+    /// Returns whether other replicas have a record at each offset of `gaps`.
     fn has_all_records(&mut self, gaps: &[Range<i64>]) -> Result<bool, Stop> {
         for gap in gaps {
             if !self.has_records(gap.clone())? {
@@ -156,7 +166,7 @@ impl Round<'_> {
     /// Returns whether other replicas have a record at each of `offsets`.
     fn has_records(&mut self, mut offsets: Range<i64>) -> Result<bool, Stop> {
         while !offsets.is_empty() {
-            match self.sources.find(offsets.clone(), i64::MIN, Local::Damaged) {
+            match self.sources.find(offsets.clone(), NO_FLOOR, Local::Damaged) {
                 Found::Batches(copy) if !copy.is_compacted => offsets.start = copy.next_offset,
                 Found::Batches(_) | Found::Missing { .. } => return Ok(false),
                 Found::Unavailable => return Err(Stop::Waiting),

@@ -129,7 +129,7 @@ impl RepairCounts {
 pub(crate) struct RepairState {
     /// Whether a task repairs the partition.
     is_running: AtomicBool,
-    /// Result of [`Partition::is_incomplete`] when it was last reported.
+    /// Result of [`Partition::is_incomplete`] at the last call of `report_completeness`.
     was_incomplete: AtomicBool,
     /// Whether another replica has returned the first batch of a missing segment to the current
     /// round, or to the previous one.
@@ -144,15 +144,15 @@ pub(crate) struct RepairState {
 
     /// See [`Round::accepted`].
     accepted: Mutex<Vec<Range<i64>>>,
-    /// See [`Round::confirmed`].
-    confirmed: Mutex<Vec<Range<i64>>>,
+    /// See [`Round::accepted_by_operator`].
+    accepted_by_operator: Mutex<Vec<Range<i64>>>,
 
     pub verified_aborts: VerifiedAborts,
 }
 
 impl Partition {
-    /// Returns the damaged offsets from the log start offset on. Of a range that is partly lost,
-    /// only the lost parts.
+    /// Returns the damaged offsets from the log start offset on. If parts of a damaged range are
+    /// lost, the result has only these parts instead of the range.
     pub fn damage(&self) -> Vec<Damage> {
         let log = self.log();
         let last_round = self.repair.last_round.lock();
@@ -171,20 +171,20 @@ impl Partition {
 
             // Records with a remote copy are readable again once local retention has deleted the
             // segment.
-            let lost = last_round
+            let lost_parts: Vec<_> = last_round
                 .lost
                 .iter()
-                .filter(|lost| overlaps(lost, &offsets) && lost.end > log.tiered_end());
+                .filter(|lost| overlaps(lost, &offsets) && lost.end > log.tiered_end())
+                .collect();
 
-            let count_before = damage.len();
-            damage.extend(lost.map(|lost| Damage {
-                offsets: lost.clone(),
-                state: DamageState::Lost,
-            }));
-
-            let has_lost_parts = damage.len() > count_before;
-            if !has_lost_parts && !offsets.is_empty() {
+            if lost_parts.is_empty() && !offsets.is_empty() {
                 damage.push(Damage { offsets, state });
+            }
+            for lost in lost_parts {
+                damage.push(Damage {
+                    offsets: lost.clone(),
+                    state: DamageState::Lost,
+                });
             }
         }
 
@@ -204,7 +204,10 @@ impl Partition {
     /// rewritten when all of its lost offsets are accepted. The permission ends with the damage, or
     /// with the process.
     pub fn accept_loss(&self, offsets: Range<i64>) {
-        self.repair.confirmed.lock().push(offsets.clone());
+        self.repair
+            .accepted_by_operator
+            .lock()
+            .push(offsets.clone());
         self.repair.accepted.lock().push(offsets);
         self.repair_if_damaged();
     }
@@ -241,10 +244,12 @@ impl Partition {
         has_work && !log.is_closed() && !log.is_offline()
     }
 
-    /// Returns whether this replica must stay out of the ISR, because it lacks a whole segment. A
-    /// member leaves only after another replica has returned the first missing batch, and returns
-    /// if no available replica has the records. Another leader would be no better, and a smaller
-    /// ISR could stop the producers.
+    /// Returns whether this replica must stay out of the ISR, because it lacks a whole segment.
+    ///
+    /// Leaving the ISR helps only if another replica can serve the missing records. Otherwise,
+    /// another leader would be no better, and the smaller ISR could stop the producers. Therefore a
+    /// member of the ISR leaves only after another replica has sent the first missing batch. It may
+    /// join again if a round finds that no available replica has the records.
     pub(crate) fn is_incomplete(&self, state: &image::Partition) -> bool {
         if self.lacks_uncopied_records() {
             return true;
@@ -308,6 +313,9 @@ impl Partition {
     ) {
         let log = self.log();
         let replicas = self.other_replicas(state);
+
+        // The leader's log is authoritative, and an in-sync follower agrees with it below the high
+        // watermark. Any other replica may have diverged anywhere.
         let consistent_end = if state.leader == self.cluster.node_id {
             i64::MAX
         } else if state.isr.contains(&self.cluster.node_id) {
@@ -316,6 +324,8 @@ impl Partition {
             i64::MIN
         };
 
+        // The results of earlier rounds no longer apply after a change of the partition or of the
+        // accepted losses.
         let accepted = self.repair.accepted.lock().clone();
         let version = (state.partition_epoch, accepted.len());
         let mut progress = std::mem::take(&mut *self.repair.progress.lock());
@@ -323,7 +333,7 @@ impl Partition {
             progress = Progress::default();
         }
 
-        let confirmed = self.repair.confirmed.lock().clone();
+        let accepted_by_operator = self.repair.accepted_by_operator.lock().clone();
         let mut round = Round {
             log: &log,
             sources: Sources {
@@ -334,7 +344,7 @@ impl Partition {
                 fetch,
             },
             accepted: &accepted,
-            confirmed,
+            accepted_by_operator,
             counts: &self.cluster.repair_counts,
             now_ms: self.cluster.wall_ms(),
             progress,
@@ -355,6 +365,8 @@ impl Partition {
                 ..round.progress
             };
         }
+
+        // Clear `has_source` if the segment is restored, so that it does not apply to a later one.
         let lacks_segment = log.missing_segment().is_some();
         self.repair
             .has_source
@@ -367,7 +379,7 @@ impl Partition {
                 .any(|range| overlaps(&offsets_of(range), offsets))
         };
         self.repair.accepted.lock().retain(is_damaged);
-        self.repair.confirmed.lock().retain(is_damaged);
+        self.repair.accepted_by_operator.lock().retain(is_damaged);
         outcome.lost.retain(is_damaged);
 
         self.accept_unsynced_losses(state, &mut round.sources, &mut outcome);
@@ -415,8 +427,8 @@ impl Partition {
         self.wake_waiters();
     }
 
-    /// Accepts the loss of the records that no replica has, and that this one had not synced before
-    /// it crashed.
+    /// Accepts the loss of records that no replica has, if this replica had not synced them before
+    /// it crashed. Their durability was not promised, so no operator is needed.
     fn accept_unsynced_losses(
         &self,
         state: &image::Partition,
@@ -430,8 +442,9 @@ impl Partition {
             return;
         }
 
-        // Replicas could choose different markers for the range, so the followers copy those of the
-        // leader.
+        // A rewrite puts markers for the open transactions into a dropped range. Each replica could
+        // choose different markers, so only the leader drops the range, and the followers copy the
+        // result.
         let is_follower = state.leader != self.cluster.node_id;
         let has_transactions = || {
             log.active_producers()
@@ -442,8 +455,9 @@ impl Partition {
             return;
         }
 
-        // A loss that is accepted already stays in the outcome: other damage in its segment, or a
-        // failure, prevents the rewrite.
+        // A newly accepted loss leaves the outcome, because the next round drops it. A loss that
+        // was accepted before this round stays and is reported: other damage in its segment, or a
+        // failure, has prevented the rewrite.
         let accepted = self.repair.accepted.lock().clone();
         let is_new = |lost: &mut Range<i64>| {
             is_unsynced(lost) && !accepted.contains(lost) && !sources.may_have_rejected_copy(lost)
@@ -552,8 +566,8 @@ impl Repairs {
         }
     }
 
-    /// Runs a round on a blocking thread, and sends its requests. If this future is dropped, they
-    /// fail, and the round ends.
+    /// Runs a round on a blocking thread. The round passes its Fetch requests to this task, which
+    /// sends them. If this future is dropped, the remaining requests fail, and the round ends.
     async fn round(&self, partition: &Arc<Partition>, state: Arc<image::Partition>) {
         let _permit = self.rounds.acquire().await;
 
@@ -694,7 +708,8 @@ async fn fetch(
             high_watermark: fetched.high_watermark,
         },
 
-        // Apache Kafka does not report on which side of its log the offset is.
+        // The offset is either below the log start or beyond the log end of that replica. Apache
+        // Kafka does not report which, so ask for its log start offset.
         ErrorCode::OffsetOutOfRange if fetched.log_start_offset <= offset => {
             let query = OffsetQuery {
                 replica_id: DEBUGGING_REPLICA_ID,

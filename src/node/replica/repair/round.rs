@@ -1,15 +1,27 @@
 //! One attempt to repair all damaged segments of a log. It blocks, and the caller sends its Fetch
 //! requests.
 //!
-//! A round first fetches the damaged offsets without writing them. If all are available, it
-//! rewrites the segment: intact batches come from the local file, the others from another replica.
+//! A round first *surveys* a segment: it fetches the damaged offsets without writing them. If all
+//! are available, it rewrites the segment: intact batches come from the local file, the others from
+//! another replica. Offsets that no replica has are *lost*. They block the rewrite until their loss
+//! is *accepted*, by an operator or because the records had not been synced before a crash.
 //!
-//! Replicas compact at different times. A batch from another replica could therefore lack the
-//! tombstone or the abort marker for a local record, or the reverse. Unless the fetched batches are
-//! the ones that were lost, the round takes all committed records from one other replica, which
-//! must have the latest value of each local key. If there is none, it combines the replicas,
-//! provided that no tombstone or marker can have expired. Otherwise, the range counts as lost until
-//! an operator accepts that.
+//! Compacted logs need more care, because replicas compact at different times:
+//!
+//! 1. This replica has a value at offset 10, and its tombstone at offset 20 is damaged.
+//! 2. Another replica has compacted the value away, and later removed the expired tombstone.
+//! 3. A repair that takes only offset 20 from that replica finds nothing there and keeps offset 10,
+//!    so the deleted key returns.
+//!
+//! A missing abort marker exposes aborted records in the same way. For a compacted log, the round
+//! therefore uses the first of these plans that is safe:
+//!
+//! - `Plan::Segment`, if the fetched batches have the size of the damaged bytes. Compaction has
+//!   then removed nothing that this replica had.
+//! - `Plan::OneReplica`, which takes all committed records from one other replica. That replica
+//!   must have the latest value of each local key.
+//! - `Plan::Combination`, which mixes the replicas, if no tombstone or marker can have expired.
+//!   Otherwise, the range counts as lost until an operator accepts the risk.
 
 use std::ops::Range;
 
@@ -27,13 +39,15 @@ use super::sources::{Batches, Found, Local, Sources, offsets_of};
 /// report the end of its damage needs one for each offset. The next round continues the search.
 pub(super) const SEARCH_STEPS_MAX: usize = 10_000;
 
+const NO_OFFSETS: Range<i64> = 0..0;
+
 /// Results of earlier rounds that would be expensive to get again.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// Partition epoch and number of accepted losses. A change of either discards the results.
+    /// The partition epoch and the number of accepted losses for which these results are valid.
     pub version: (i32, usize),
-    /// Offsets that all replicas have reported as missing to searches that have reached
-    /// [`SEARCH_STEPS_MAX`].
+    /// Offsets that an unfinished search has found missing on all replicas. The search stopped
+    /// after [`SEARCH_STEPS_MAX`] steps, and the next round continues at the end of the range.
     pub excluded: Vec<Range<i64>>,
     /// Damaged offsets whose batches did not fit on the disk, with the size of these batches.
     pub oversized: Vec<(Range<i64>, u64)>,
@@ -67,13 +81,14 @@ pub(super) struct Round<'a> {
     pub sources: Sources<'a>,
     /// Offsets whose loss the operator has accepted, or that were not synced.
     pub accepted: &'a [Range<i64>],
-    /// The part of `accepted` that comes from the operator. It is dropped even if that may expose
-    /// aborted records.
-    pub confirmed: Vec<Range<i64>>,
+    /// The part of `accepted` that comes from the operator. These offsets are dropped even if that
+    /// may expose aborted records.
+    pub accepted_by_operator: Vec<Range<i64>>,
     pub counts: &'a RepairCounts,
     pub now_ms: i64,
     pub progress: Progress,
-    /// Empty except during a rewrite with [`Plan::OneReplica`].
+    /// The latest local values of the keys that the source has not sent yet. Empty except during a
+    /// rewrite with [`Plan::OneReplica`].
     pub unconfirmed: LatestValues,
 }
 
@@ -101,9 +116,12 @@ impl Survey {
         self.is_compacted |= copy.is_compacted;
     }
 
-    /// Returns whether the batches can replace `range` without a difference in compaction.
+    /// Returns whether the batches can replace `range` without a difference in compaction, which
+    /// is the case if they have the size of the damaged bytes.
     fn fits(&self, range: &DamagedRange) -> bool {
         if self.bytes == 0 {
+            // No batches are expected if the offsets are lost or below the log start offset.
+            // Otherwise, the other replicas have compacted the whole range away.
             !self.lost.is_empty() || !self.has_offsets
         } else {
             self.bytes == range.end - range.position
@@ -111,19 +129,26 @@ impl Survey {
     }
 }
 
-/// Origin of the batches that are not damaged.
+/// How the batches of other replicas compare with the damaged batches of a segment.
+enum Copies {
+    /// They are the batches that this replica had.
+    Exact,
+    /// They differ, usually because the replicas have compacted at different times.
+    Different,
+}
+
+/// Where a rewrite takes the batches that are not damaged. Damaged batches always come from other
+/// replicas. `damaged_ranges` is the damage for which the plan was made.
 #[derive(Clone, PartialEq)]
 pub(super) enum Plan {
-    /// The local segment, which has these damaged ranges, except for the `preferred` offsets if
-    /// another replica has them.
+    /// From the local segment. The `preferred` offsets come from another replica if it has them.
     Segment {
         damaged_ranges: Vec<DamagedRange>,
         preferred: Range<i64>,
     },
-    /// The local segment, which has these damaged ranges, although the other replicas are compacted
-    /// differently.
+    /// From the local segment, although the other replicas are compacted differently.
     Combination { damaged_ranges: Vec<DamagedRange> },
-    /// The only replica of the sources.
+    /// From one other replica, which is the only entry of `Sources::replicas` meanwhile.
     OneReplica,
 }
 
@@ -143,7 +168,7 @@ impl Plan {
     fn preferred(&self, rewritten: &Range<i64>) -> Range<i64> {
         match self {
             Self::Segment { preferred, .. } => preferred.clone(),
-            Self::Combination { .. } => 0..0,
+            Self::Combination { .. } => NO_OFFSETS,
             Self::OneReplica => rewritten.clone(),
         }
     }
@@ -170,8 +195,9 @@ impl Round<'_> {
     pub fn run(&mut self) -> Outcome {
         let mut outcome = Outcome::default();
 
-        // The damage may have been a read error that has ended. If the scan fails, so does the
-        // rewrite.
+        // Scan the accepted losses once more before they are dropped: the damage may have been a
+        // read error that has ended. A failed scan can be ignored, because the rewrite then fails
+        // too.
         for offsets in self.accepted {
             if !self.needs_operator(offsets) {
                 drop(self.log.rescan(offsets.start));
@@ -184,13 +210,15 @@ impl Round<'_> {
         if let Err(stop) = self.confirm_start() {
             blocked_from = self.log.local_start_offset();
             unconfirmed_start = self.log.missing_start();
-            self.record(Err(stop), &mut outcome);
+            self.add_to_outcome(Err(stop), &mut outcome);
         }
 
         // The end of the last segment that the other replicas have compacted differently. All
         // segments up to there are replaced together.
         let mut prefix_end = None;
         for (segment, requested) in self.log.segments_to_repair() {
+            // This segment stands for the missing first records, for which `confirm_start` has just
+            // failed.
             if let Some(start) = &unconfirmed_start
                 && start.end == segment.end
             {
@@ -199,20 +227,24 @@ impl Round<'_> {
 
             let damaged_ranges = self.damage_in(&segment);
             let requested = requested.unwrap_or_default();
-            let is_exact = self.is_exact(&segment, &damaged_ranges, &requested, &mut outcome.lost);
-            let preferred = match is_exact {
+            let copies =
+                self.survey_segment(&segment, &damaged_ranges, &requested, &mut outcome.lost);
+
+            // The intact offsets that are fetched as well.
+            let preferred = match copies {
                 Ok(_) if self.is_refused(&segment, &outcome.lost) => continue,
-                Ok(true) if self.log.is_uncompacted() => requested,
-                Ok(true) => 0..0,
-                // The batches that surround the damage may not be the original ones either.
-                Ok(false) if self.log.is_uncompacted() => segment.clone(),
-                Ok(false) => {
+                Ok(Copies::Exact) if self.log.is_uncompacted() => requested,
+                Ok(Copies::Exact) => NO_OFFSETS,
+                // Compaction cannot explain the difference, so the batches that surround the damage
+                // may not be the original ones either.
+                Ok(Copies::Different) if self.log.is_uncompacted() => segment.clone(),
+                Ok(Copies::Different) => {
                     prefix_end = Some(segment.end);
                     continue;
                 }
                 Err(stop) => {
                     blocked_from = blocked_from.min(segment.start);
-                    self.record(Err(stop), &mut outcome);
+                    self.add_to_outcome(Err(stop), &mut outcome);
                     continue;
                 }
             };
@@ -222,7 +254,7 @@ impl Round<'_> {
                 preferred,
             };
             let repaired = self.rewrite(segment, &plan);
-            self.record(repaired, &mut outcome);
+            self.add_to_outcome(repaired, &mut outcome);
         }
 
         if let Some(end) = prefix_end {
@@ -231,20 +263,20 @@ impl Round<'_> {
             let prefix = i64::MIN..end.max(self.log.high_watermark());
             if prefix.end <= blocked_from {
                 let repaired = self.rewrite_compacted(prefix, &mut outcome.lost);
-                self.record(repaired, &mut outcome);
+                self.add_to_outcome(repaired, &mut outcome);
             }
         }
 
         if self.log.damaged_ranges().is_empty() {
             let filled = self.fill_offset_gaps();
-            self.record(filled, &mut outcome);
+            self.add_to_outcome(filled, &mut outcome);
         }
 
         outcome
     }
 
     /// Adds the result of one step to the outcome. Lost offsets are already in it.
-    fn record(&self, repaired: Result<(), Stop>, outcome: &mut Outcome) {
+    fn add_to_outcome(&self, repaired: Result<(), Stop>, outcome: &mut Outcome) {
         match repaired {
             Ok(()) | Err(Stop::Lost | Stop::Local(CleanError::Aborted)) => {}
             Err(Stop::Waiting) => outcome.is_waiting = true,
@@ -263,15 +295,16 @@ impl Round<'_> {
         }
     }
 
-    /// Returns whether the other replicas have the damaged batches of a segment as this replica had
-    /// them. Adds the offsets that none of them has to `lost`.
-    fn is_exact(
+    /// Fetches the damaged batches of a segment without writing them, and compares their size with
+    /// the damage. Adds the offsets that no replica has to `lost`. Fails if such a loss is not
+    /// accepted, or if the disk has no space for the batches.
+    fn survey_segment(
         &mut self,
         segment: &Range<i64>,
         damaged_ranges: &[DamagedRange],
         preferred: &Range<i64>,
         lost: &mut Vec<Range<i64>>,
-    ) -> Result<bool, Stop> {
+    ) -> Result<Copies, Stop> {
         let offsets = segment.start.max(self.log.local_start_offset())..segment.end;
 
         // If the batches did not fit in an earlier round, do not fetch them again until there is
@@ -289,7 +322,7 @@ impl Round<'_> {
         let mut is_accepted = true;
         let mut fetched_bytes = 0;
         for range in damaged_ranges {
-            let survey = self.fetch(offsets_of(range), None)?;
+            let survey = self.survey(offsets_of(range))?;
             fetched_bytes += survey.bytes;
 
             // The size of damage at the end of a segment may differ from that of its batches.
@@ -303,8 +336,10 @@ impl Round<'_> {
             lost.extend(survey.lost);
         }
 
+        // In a compacted log, any batch at the preferred offsets would mix two states of
+        // compaction.
         if !preferred.is_empty() && !self.log.is_uncompacted() {
-            let survey = self.fetch(preferred.start..preferred.end.min(segment.end), None)?;
+            let survey = self.survey(preferred.start..preferred.end.min(segment.end))?;
             is_exact &= survey.bytes == 0;
         }
 
@@ -312,13 +347,18 @@ impl Round<'_> {
             return Err(Stop::Lost);
         }
 
-        // The size of a segment whose file is lost says nothing about the space that it needs.
+        // Check the space for the fetched batches. The local size of the segment is no estimate,
+        // because its file may be missing.
         if let Err(error) = self.log.disk().check_free_space(fetched_bytes) {
             self.progress.oversized.push((offsets, fetched_bytes));
             return Err(Stop::Local(error.into()));
         }
 
-        Ok(is_exact)
+        Ok(if is_exact {
+            Copies::Exact
+        } else {
+            Copies::Different
+        })
     }
 
     /// Returns whether all of `lost` may be dropped.
@@ -329,8 +369,10 @@ impl Round<'_> {
     }
 
     /// Returns whether the operator has accepted any part of `lost`.
-    fn is_confirmed(&self, lost: &Range<i64>) -> bool {
-        self.confirmed.iter().any(|offsets| overlaps(offsets, lost))
+    fn is_accepted_by_operator(&self, lost: &Range<i64>) -> bool {
+        self.accepted_by_operator
+            .iter()
+            .any(|offsets| overlaps(offsets, lost))
     }
 
     /// Returns whether a rewrite has refused to drop `lost`, and the damage of the log has not
@@ -340,7 +382,7 @@ impl Round<'_> {
         let is_unchanged = |(offsets, damage): &(Range<i64>, Vec<DamagedRange>)| {
             offsets == lost && *damage == *current
         };
-        !self.is_confirmed(lost) && self.progress.refused.iter().any(is_unchanged)
+        !self.is_accepted_by_operator(lost) && self.progress.refused.iter().any(is_unchanged)
     }
 
     /// Returns whether a rewrite of `segment` would stop at one of the `lost` ranges again.
@@ -369,8 +411,12 @@ impl Round<'_> {
             .collect()
     }
 
-    /// Replaces the segments of `prefix` by those of another replica. Adds the offsets to `lost`
-    /// that only outdated replicas have, or all damaged ones if no replica can replace this one.
+    /// Repairs the segments of `prefix`, which the other replicas have compacted differently. Tries
+    /// `Plan::OneReplica`, and then `Plan::Combination`.
+    ///
+    /// A replica is outdated if it is outside the ISR and its high watermark is below the end of
+    /// `prefix`: it may have values whose tombstones it has not received. Adds to `lost` the
+    /// offsets that only outdated replicas have, or all damaged offsets if neither plan is safe.
     fn rewrite_compacted(
         &mut self,
         prefix: Range<i64>,
@@ -384,7 +430,7 @@ impl Round<'_> {
         if !may_combine {
             let lost_before = lost.len();
             for range in self.damage_in(&prefix) {
-                let survey = self.fetch(offsets_of(&range), None)?;
+                let survey = self.survey(offsets_of(&range))?;
                 lost.extend(
                     survey
                         .lost
@@ -423,7 +469,7 @@ impl Round<'_> {
     fn oldest_timestamp_ms(&mut self, prefix: &Range<i64>) -> Result<i64, Stop> {
         let mut oldest_ms = first_timestamp_ms(self.log);
         for range in self.damage_in(prefix) {
-            let survey = self.fetch(offsets_of(&range), None)?;
+            let survey = self.survey(offsets_of(&range))?;
             if let Some(first_ms) = survey.first_ms {
                 oldest_ms = oldest_ms.min(first_ms);
             }
@@ -496,12 +542,15 @@ impl Round<'_> {
         let is_compacted_differently = !matches!(plan, Plan::Segment { .. })
             || (!preferred.is_empty() && !self.log.is_uncompacted());
 
-        // Each step appends the intact batches before a damaged range, and then that range. The
-        // final `None` stands for the batches after the last one.
+        // Each step appends the intact batches before a damaged range, and then that range.
         let mut offset = offsets.start;
         let mut dropped = Vec::new();
         for damaged in damaged_ranges.iter().map(Some).chain([None]) {
-            let range = damaged.map_or(offsets.end..offsets.end, offsets_of);
+            let range = match damaged {
+                Some(damaged) => offsets_of(damaged),
+                // The last step has only the intact batches after the last damaged range.
+                None => offsets.end..offsets.end,
+            };
             while offset < range.start {
                 offset = self.append_intact(&mut rewrite, offset..range.start, &preferred, plan)?;
             }
@@ -513,7 +562,9 @@ impl Round<'_> {
                 return Err(CleanError::Aborted.into());
             }
 
-            // An outdated replica may have answered in place of the one that the survey has found.
+            // Outdated replicas were admitted because the surveyed batches were too recent for an
+            // expired tombstone. This fetch may have been served by another replica than the
+            // survey, with older batches, so check their age again.
             let uses_any_replica = matches!(plan, Plan::Combination { .. })
                 && self.sources.high_watermark_min == i64::MIN;
             if uses_any_replica
@@ -584,7 +635,8 @@ impl Round<'_> {
             } else {
                 intact.end
             };
-            return Ok(rewrite.copy(offset..end, false)?);
+            let is_single_batch = false;
+            return Ok(rewrite.copy(offset..end, is_single_batch)?);
         }
 
         let is_replaced = *plan == Plan::OneReplica;
@@ -598,8 +650,16 @@ impl Round<'_> {
             Found::Unavailable => Err(Stop::Waiting),
             _ if is_replaced => Err(Stop::Lost),
             // Keep one local batch. The other replicas may have the next one.
-            _ => Ok(rewrite.copy(intact, true)?),
+            _ => {
+                let is_single_batch = true;
+                Ok(rewrite.copy(intact, is_single_batch)?)
+            }
         }
+    }
+
+    /// Finds out which of `offsets` the other replicas have. Writes nothing.
+    fn survey(&mut self, offsets: Range<i64>) -> Result<Survey, Stop> {
+        self.fetch(offsets, None)
     }
 
     /// Fetches damaged offsets, and appends them if there is a `rewrite`.
@@ -608,7 +668,8 @@ impl Round<'_> {
         offsets: Range<i64>,
         mut rewrite: Option<&mut Rewrite<'_>>,
     ) -> Result<Survey, Stop> {
-        // The batch that contains the log start offset may start before it.
+        // `floor` is the lowest offset at which the next batch may start. At first it can be below
+        // `offset`, because the batch that contains the log start offset may start before it.
         let mut floor = offsets.start;
         let mut offset = offsets.start.max(self.log.local_start_offset());
         let mut survey = Survey {
@@ -652,7 +713,7 @@ impl Round<'_> {
         }
 
         let hides_aborted = rewrite.append_lost(lost.clone())?;
-        if !hides_aborted && !self.is_confirmed(lost) {
+        if !hides_aborted && !self.is_accepted_by_operator(lost) {
             let damage = self.log.damaged_ranges().to_vec();
             self.progress.refused.push((lost.clone(), damage));
             return Err(Stop::Lost);
@@ -706,7 +767,8 @@ impl Round<'_> {
             self.unconfirmed.confirm(batch, bytes);
 
             match batch {
-                // The replacement for a lost range may exceed the segment.
+                // The source has replaced lost records by an empty batch, which can reach beyond
+                // the offsets that are repaired here. Append only the part within `bounds`.
                 AnyBatch::Current(header)
                     if header.record_count == 0
                         && (header.base_offset < bounds.start

@@ -1,10 +1,16 @@
 //! Decides which batches of other replicas belong to the local log.
 //!
-//! A leader epoch and an offset identify a batch (KIP-101), so a batch of any replica is accepted
-//! if its epoch matches the local leader epoch cache. That cache can be damaged or incomplete, too.
-//! A batch is therefore also accepted if it is committed on an in-sync replica, at an offset where
-//! the local log cannot have diverged, if a later batch of that replica matches, or if the damaged
-//! bytes still contain its header.
+//! Another replica may have diverged, and then has different records at the same offsets. A leader
+//! epoch and an offset identify a batch (KIP-101), so a batch of any replica is accepted if its
+//! epoch matches the local leader epoch cache.
+//!
+//! That cache can be damaged or incomplete, too. A batch with an unexpected epoch is therefore
+//! accepted with one of three other proofs:
+//!
+//! - It is committed on an in-sync replica, at an offset where the local log cannot have diverged.
+//! - A later batch of the same replica has the expected epoch. Two logs are equal before such a
+//!   *shared* batch.
+//! - The damaged local bytes still contain its header.
 
 use std::fs::File;
 use std::ops::Range;
@@ -48,7 +54,8 @@ pub(super) struct Sources<'a> {
     pub log: &'a Log,
     /// In the order of preference.
     pub replicas: Vec<Source>,
-    /// Offset below which the local log is the same as the leader's.
+    /// Offset below which the local log is the same as the leader's: `i64::MAX` on the leader, the
+    /// high watermark on an in-sync follower, and `i64::MIN` outside the ISR.
     pub consistent_end: i64,
     /// A replica outside the ISR is used only if its high watermark has reached this offset.
     /// Otherwise, it may have records whose tombstones it has not received.
@@ -61,7 +68,8 @@ pub(super) struct Sources<'a> {
 #[derive(Default)]
 pub(super) struct Batches {
     pub batches: Vec<(AnyBatch, Bytes)>,
-    /// Offset up to which the replica has no other batches.
+    /// Offset at which the search continues. `batches` has all batches of the replica between the
+    /// requested offset and this one. It is empty if the replica has only an offset gap there.
     pub next_offset: i64,
     /// Whether offsets or records are missing.
     pub is_compacted: bool,
@@ -83,12 +91,13 @@ pub(super) enum Found {
     Missing {
         next_offset: i64,
     },
+    /// A replica that may have the offset has not responded, or has not committed its batch yet.
     Unavailable,
 }
 
 impl Sources<'_> {
-    /// Returns whether a replica may have a batch at the start of `lost`, although it does not fit
-    /// the local leader epochs.
+    /// Returns whether a replica may have a batch at the start of `lost` that `find` has rejected
+    /// because of its leader epoch. A replica that does not respond may have one.
     pub fn may_have_rejected_copy(&mut self, lost: &Range<i64>) -> bool {
         let is_copy = |batch: AnyBatch| batch.last_offset() < lost.end;
 
@@ -120,14 +129,15 @@ impl Sources<'_> {
         }
     }
 
-    /// Returns the next batches of `offsets` from the first replica that has them. No batch with
-    /// records starts before `floor`.
+    /// Returns the next batches of `offsets` from the first replica that has them. A batch with
+    /// records is rejected if it starts before `floor`; `i64::MIN` accepts any start.
     pub fn find(&mut self, offsets: Range<i64>, floor: i64, local: Local) -> Found {
         // The first copy with an unexpected epoch. It is used only if no replica has a matching
         // one.
         let mut other_epoch = None;
         // The ends of the offset gaps that replicas have at the start of `offsets`.
         let mut gap_ends = Vec::new();
+        // The first offset that may exist on one of the replicas that lack the start of `offsets`.
         let mut missing_end = offsets.end;
         let mut is_unavailable = false;
 
@@ -142,6 +152,8 @@ impl Sources<'_> {
                 Found::Batches(copy) => return Found::Batches(copy),
                 Found::Missing { next_offset } => missing_end = missing_end.min(next_offset),
                 Found::Unavailable => {
+                    // If the local batches are readable, only an in-sync replica is worth waiting
+                    // for.
                     is_unavailable |= source.is_in_sync || local == Local::Damaged;
                 }
             }
@@ -188,7 +200,7 @@ impl Sources<'_> {
                     };
                 }
 
-                self.check(source, records, high_watermark, offsets, floor)
+                self.accept_batches(source, records, high_watermark, offsets, floor)
             }
             Response::Missing { next_offset } => Found::Missing {
                 next_offset: next_offset.unwrap_or(offsets.start),
@@ -219,10 +231,13 @@ impl Sources<'_> {
         Some(shared_offset.max(committed_end))
     }
 
-    /// Returns the offset of a batch of `source` that the local log also has; the two logs are
-    /// equal before it. Searches only if `records` start with an unexpected epoch: recovery may
-    /// have had to guess where an epoch starts in a damaged range. Returns `i64::MIN` without such
-    /// a batch, and `None` if the replica stops responding.
+    /// Returns the offset of the first batch of `source` that has the locally expected epoch. The
+    /// two logs are equal before it. Returns `i64::MIN` without such a batch, and `None` if the
+    /// replica stops responding.
+    ///
+    /// Usually this is the first batch of `records`. But recovery may have had to guess where an
+    /// epoch starts in a damaged range. The right batches then have an unexpected epoch, and the
+    /// search fetches further ones, up to the first batch after `range_end`.
     fn find_shared_batch(
         &mut self,
         source: Source,
@@ -266,9 +281,9 @@ impl Sources<'_> {
         }
     }
 
-    /// Returns the acceptable batches at the start of a response. Apache Kafka sends damaged
-    /// batches as they are.
-    fn check(
+    /// Returns the batches at the start of a response that belong to the local log. Each batch is
+    /// validated here, because Apache Kafka sends damaged batches as they are.
+    fn accept_batches(
         &mut self,
         source: Source,
         mut records: Bytes,
@@ -305,8 +320,9 @@ impl Sources<'_> {
                 break;
             }
 
-            // A batch after the range only shows that the range is empty. Its epoch may be one that
-            // a follower cannot fetch before this repair.
+            // A committed batch after the range is not copied. It only shows that the range is an
+            // offset gap, so its epoch is not compared: a follower may be unable to fetch that
+            // epoch before this repair ends, and would then wait forever.
             let ends_committed_gap =
                 source.is_in_sync && offsets.end <= first_offset.min(high_watermark);
             let is_other_epoch = !ends_committed_gap
@@ -353,7 +369,7 @@ impl Sources<'_> {
             copy.batches.push((batch, bytes));
         }
 
-        finished(copy, offsets)
+        found_or_missing(copy, offsets)
     }
 }
 
@@ -397,7 +413,7 @@ fn record_count(batch: &AnyBatch, first_offset: i64) -> i64 {
 }
 
 /// Returns `copy` as the result for `offsets`, unless it covers none of them.
-fn finished(copy: Batches, offsets: &Range<i64>) -> Found {
+fn found_or_missing(copy: Batches, offsets: &Range<i64>) -> Found {
     if copy.next_offset > offsets.start {
         Found::Batches(copy)
     } else {

@@ -15,9 +15,11 @@
 //!   partitions bypass the queue while it makes progress, so a request with hundreds of queued
 //!   appends rarely delays other requests. Transaction markers always use the queue.
 //!
-//! A runtime thread that hangs may have been the one that polls the sockets, and it may have woken
-//! a task that it was going to run next. The watchdog wakes another thread for the sockets;
-//! [`DirIo::release_woken`] handles the task.
+//! A runtime thread that hangs in a write can also block unrelated work, in two ways:
+//!
+//! - It may have been the thread that polls the sockets. The watchdog then wakes another thread.
+//! - It may have woken a task before the write. Tokio keeps that task in the thread's LIFO slot,
+//!   from which other threads cannot steal it. [`DirIo::release_woken`] frees the task first.
 
 mod queue;
 mod queued_jobs;
@@ -146,8 +148,8 @@ impl DirIo {
         }
     }
 
-    /// Like [`Self::run`], but always queues the work. For tasks that have woken other tasks and
-    /// would block them.
+    /// Like [`Self::run`], but always queues the work. For callers that have woken other tasks,
+    /// which could not run while a write blocks this thread.
     pub fn queue<T: Send + 'static>(
         &self,
         dir: Uuid,
@@ -238,8 +240,9 @@ impl DirIo {
         Some(guard)
     }
 
-    /// Lets another thread run the task that this thread has woken. If it was woken by work in
-    /// another directory, it must not wait for this directory's disk.
+    /// Called before a write to the directory `number`. If the current task has woken another task
+    /// during work in a different directory, lets other threads run that task. Otherwise, a request
+    /// for a healthy disk would wait for this write.
     fn release_woken(&self, number: usize) {
         if let Some((task, woken_in)) = WOKEN.take()
             && woken_in != number

@@ -46,8 +46,9 @@ pub(super) struct WriteId {
 
 /// State that the writing threads share with the watchdog thread.
 pub(super) struct Watch {
-    /// Usage count of the slot (high bits) and directory of the thread that occupies it (low bits),
-    /// 0 if the slot is free.
+    /// One slot for each thread that may write at the same time. The low `DIR_BITS` bits have the
+    /// directory of the current write, or 0 if the slot is free. The high bits count the writes, so
+    /// that the watchdog can distinguish one long write from a series of short ones.
     slots: Vec<CachePadded<AtomicU64>>,
     /// For each directory, whether a thread hangs while writing to it.
     stuck: Vec<AtomicBool>,
