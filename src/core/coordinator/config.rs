@@ -30,8 +30,8 @@ pub struct GroupConfig {
 
     /// `group.consumer.migration.policy`
     pub consumer_migration: MigrationPolicy,
-    /// Settings for groups without their own settings. Heartbeats write the reference count, so
-    /// each shard has its own copy.
+    /// Settings for groups without their own settings. Every heartbeat clones this `Arc`. Each
+    /// shard has its own allocation, so that shards do not contend for one reference count.
     pub managed: Arc<ManagedConfig>,
     /// Runs the assignors of large groups.
     pub executor: AssignorExecutor,

@@ -1,9 +1,12 @@
 //! Common interface of the coordinators: a state machine on top of a log.
 //!
-//! A machine receives a command and the time, and returns the records to append, the responses that
-//! are ready, and the action after the records are committed. It performs no I/O, does not block
-//! and does not read the clock: the coordinator loop, which exists once per partition, does all of
-//! that. To load a partition, the loop calls [`Machine::replay`] for the whole log.
+//! A machine works in *steps*. A step handles one command, one expired timer or one completed
+//! write, and returns an `Outcome`: the records to append, the responses that are ready, and the
+//! action after the records are committed.
+//!
+//! The machine performs no I/O, does not block and does not read the clock. The *loop* does all of
+//! that: the task in `coordinator_runtime` that drives the machine of one partition. To load a
+//! partition, the loop calls [`Machine::replay`] for the whole log.
 //!
 //! ```text
 //! command ─► handle ─► Outcome ─┬─ responses ─► sent at once
@@ -81,9 +84,10 @@ pub trait Machine: Sized + Send + 'static {
     /// because they must see the complete state.
     fn is_exclusive(command: &Self::Command) -> bool;
 
-    /// Returns whether the command only lists the stored keys, and needs no cluster metadata. It
-    /// can then be answered from the committed records while the end of a newly loaded log is not
-    /// committed.
+    /// Returns whether the command only lists the stored keys, and needs no cluster metadata.
+    ///
+    /// A new coordinator may load a log whose last records are not committed yet. Other commands
+    /// wait for these records, but a listing can be answered from the committed part of the log.
     fn is_listing(_command: &Self::Command) -> bool {
         false
     }
@@ -113,9 +117,12 @@ pub trait Machine: Sized + Send + 'static {
     /// Applies a committed transaction marker of the producer.
     fn end_transaction(&mut self, producer_id: i64, committed: bool);
 
-    /// Returns whether a commit timeout counts as a failed write for this step. The records may
-    /// still be committed later, so this is only valid for steps that do not depend on the result.
-    /// All other steps wait for the result.
+    /// Returns whether the loop resumes this step with an error when its records are not committed
+    /// within the commit timeout.
+    ///
+    /// After a timeout, the records are still in the log and may be committed later. The machine
+    /// has then treated a write as failed that succeeded, so only a step that tolerates this may
+    /// return true. All other steps are resumed only once the result of the write is known.
     fn continues_after_timeout(resume: &Self::Resume) -> bool;
 
     /// Continues after an append. `appended` is the offset of the first record, or the error.
@@ -131,8 +138,8 @@ pub trait Machine: Sized + Send + 'static {
         false
     }
 
-    /// Returns the requests with a time limit that have been queued behind the record of another
-    /// request since before this uptime.
+    /// Returns the deferred requests that were queued at or before this uptime, so that the loop
+    /// can time them out. Requests that may wait indefinitely are omitted.
     fn deferred_before(&self, _uptime_ms: i64) -> Vec<Token> {
         Vec::new()
     }

@@ -4,6 +4,11 @@
 //! This file implements [`Machine`], and routes each command, timer and record to the type of group
 //! that it belongs to. The other methods of [`GroupShard`] are next to the state that they change:
 //! in `admin`, `offsets`, `modern_group`, `consumer`, `streams` and `share`.
+//!
+//! A *modern* group is a consumer, streams or share group. It executes one step at a time: while
+//! its records are being written, the requests of its members wait in `writing`. When the write
+//! completes, the requests move to `ready`. The shard then reports a deadline in the past, so that
+//! the loop calls `expire`, which executes one request per call.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -196,21 +201,18 @@ impl GroupShard {
 
     /// Handles Heartbeat for a classic group, or for a classic member of a consumer group.
     fn heartbeat(&mut self, request: &Heartbeat, token: Token, now: Now) -> Outcome<Self> {
-        let mut result = Err(ErrorCode::UnknownMemberId);
-        let mut outcome = Outcome::default();
         if self.consumer.contains(&request.group_id) {
-            result = self.heartbeat_consumer_group(request, now);
-        } else {
-            let step =
-                |transition: &mut GroupTransition<'_>| result = transition.heartbeat(request);
-            outcome = self
-                .with_group(&request.group_id, now, step)
-                .unwrap_or_default();
+            let result = self.heartbeat_consumer_group(request, now);
+            return Outcome::respond(token, heartbeat_response(result));
         }
 
-        let error = result.err().unwrap_or(ErrorCode::None);
-        outcome.responses.push((token, Response::Heartbeat(error)));
-        outcome
+        let outcome = self.with_group(&request.group_id, now, |transition| {
+            let result = transition.heartbeat(request);
+            transition.respond(token, heartbeat_response(result));
+        });
+        outcome.unwrap_or_else(|| {
+            Outcome::respond(token, Response::Heartbeat(ErrorCode::UnknownMemberId))
+        })
     }
 
     /// Handles LeaveGroup. If the removal must be persisted, the response is sent after the write.
@@ -308,8 +310,8 @@ impl GroupShard {
         }
     }
 
-    /// Removes a group whose first record could not be written. Only the clients that are waiting
-    /// to join know about it.
+    /// Removes a group whose first record could not be written, and fails its pending JoinGroup
+    /// requests.
     fn undo_creation(&mut self, id: &str, error: ErrorCode) -> Outcome<Self> {
         let mut outcome = Outcome::default();
         let Some(mut group) = self.groups.remove(id) else {
@@ -502,8 +504,11 @@ impl Machine for GroupShard {
         }
     }
 
-    /// Queued joins must not time out: they would still be executed and create members without a
-    /// client. The runtime waits for regex resolutions without a time limit.
+    /// A timeout answers a request but does not remove it from its queue. A JoinGroup request that
+    /// timed out would still be executed, and would create a member whose client has given up.
+    ///
+    /// `NextResolutions` is answered only when a regular expression must be resolved, which may
+    /// never happen.
     fn may_wait_indefinitely(command: &Command) -> bool {
         matches!(
             command,
@@ -582,6 +587,10 @@ fn remove_duplicate_protocols(protocols: &mut Vec<Protocol>) {
         let mut seen = HashSet::new();
         protocols.retain(|protocol| seen.insert(protocol.name.clone()));
     }
+}
+
+fn heartbeat_response(result: Result<(), ErrorCode>) -> Response {
+    Response::Heartbeat(result.err().unwrap_or(ErrorCode::None))
 }
 
 /// Returns the LeaveGroup result for a member of a group that does not exist.

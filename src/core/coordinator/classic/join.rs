@@ -17,6 +17,8 @@ impl GroupTransition<'_> {
     /// of the join phase.
     pub fn join(&mut self, request: JoinGroup, token: Token) {
         if !self.has_capacity_for(&request.member_id) || !self.has_memory_for(&request) {
+            // If the sender is already a member, it loses its membership. The empty member id in
+            // the response reflects that.
             self.remove_member(&request.member_id);
             return self.respond_joined(token, Joined::error("", ErrorCode::GroupMaxSizeReached));
         }
@@ -36,9 +38,11 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// Checks `group.max.size`. During the join phase, only members with a pending JoinGroup
-    /// request count, so an oversized group shrinks. Afterwards, existing members are always
-    /// accepted.
+    /// Checks `group.max.size`.
+    ///
+    /// A group can exceed the limit if the setting was lowered. During the join phase, only the
+    /// members that have rejoined count, so the first `max_size` members stay and the later ones
+    /// are rejected. In the other states, existing members are always accepted.
     fn has_capacity_for(&self, member_id: &str) -> bool {
         let max_size = self.config.max_size;
         match self.group.state() {
@@ -125,8 +129,9 @@ impl GroupTransition<'_> {
                 self.respond_joined(token, joined);
             }
 
-            // If the leader joins again, it has detected a change that only it can see, such as new
-            // partitions of a topic. This requires a rebalance.
+            // A follower with unchanged metadata receives the current generation. The leader does
+            // not take this shortcut: it rejoins when it detects a change that the coordinator
+            // cannot see, such as new partitions of a topic, and that requires a rebalance.
             State::Stable if is_unchanged && !self.group.is_leader(&id) => {
                 let joined = self.join_response(&id, Vec::new());
                 self.respond_joined(token, joined);

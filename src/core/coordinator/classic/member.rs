@@ -48,9 +48,12 @@ impl Member {
         self.awaiting_join.is_some()
     }
 
-    /// Returns whether a pending request replaces heartbeats. This does not apply to new members:
-    /// their client may have disconnected unnoticed, and their JoinGroup request has a separate
-    /// timeout.
+    /// Returns whether the member stays in the group although its session timer has expired.
+    ///
+    /// A client sends no heartbeats while it waits for a JoinGroup or SyncGroup response, so a
+    /// pending request counts as a sign of life. New members are the exception: their timer is the
+    /// time limit for the first join, which removes members whose client has disconnected
+    /// unnoticed.
     pub fn has_satisfied_heartbeat(&self) -> bool {
         !self.is_new && (self.awaiting_join.is_some() || self.awaiting_sync.is_some())
     }

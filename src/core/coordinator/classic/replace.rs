@@ -105,8 +105,10 @@ impl GroupTransition<'_> {
             };
         }
 
-        // Clients without `skip_assignment` (KIP-814) must not see themselves as the leader, so
-        // they receive the previous leader id.
+        // An older client does not know `skip_assignment` (KIP-814). If it found its own id as the
+        // leader, it would compute an assignment that a stable group never distributes. The
+        // response therefore names the leader from before the replacement, which is never the new
+        // id.
         let old_leader = replacement.old_leader.as_deref().unwrap_or_default();
         Joined {
             leader: old_leader.to_owned(),

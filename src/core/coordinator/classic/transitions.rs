@@ -1,7 +1,13 @@
-//! One step of a classic group: the group, and the state that the step may change.
+//! State transitions of a classic group that several requests share: start of a rebalance, end of
+//! the join phase, failure of a member.
 //!
-//! Contains the transitions that several requests share: start of a rebalance, end of the join
-//! phase, failure of a member.
+//! The *join phase* is the state `PreparingRebalance`, in which the group collects the JoinGroup
+//! requests of its members and answers none of them. Three kinds of timers limit the waiting:
+//!
+//! - The join timer ends the join phase even if some members have not rejoined.
+//! - The sync timer removes the members that do not send SyncGroup after the join phase.
+//! - A session timer removes one member that has stopped sending heartbeats. It also expires a
+//!   *pending member*: an id that was returned with MEMBER_ID_REQUIRED and not used to join yet.
 
 use std::sync::Arc;
 
@@ -113,6 +119,7 @@ impl GroupTransition<'_> {
         }
 
         match action {
+            // `EndSession` only makes the match exhaustive: session timers have returned above.
             TimerAction::CompleteJoin | TimerAction::EndSession => self.complete_join(),
             TimerAction::CompleteInitialJoin {
                 delay_ms,
@@ -208,11 +215,11 @@ impl GroupTransition<'_> {
         }
     }
 
-    /// Fails the pending requests of a member that was removed or replaced. `member_id` is the id
-    /// in the JoinGroup response.
-    pub fn fail_requests(&mut self, member: &Member, member_id: &str, error: ErrorCode) {
+    /// Fails the pending requests of a member that was removed or replaced. The JoinGroup response
+    /// contains `response_member_id`, which is empty for a removed member.
+    pub fn fail_requests(&mut self, member: &Member, response_member_id: &str, error: ErrorCode) {
         if let Some(token) = member.awaiting_join {
-            self.respond_joined(token, Joined::error(member_id, error));
+            self.respond_joined(token, Joined::error(response_member_id, error));
         }
         if let Some(token) = member.awaiting_sync {
             self.fail_sync(token, error);
@@ -289,7 +296,8 @@ impl GroupTransition<'_> {
         self.propagate_assignment(error);
     }
 
-    /// Responds to all pending SyncGroup requests.
+    /// Responds to all pending SyncGroup requests with `error` and the stored assignment of the
+    /// member. `ErrorCode::None` makes these the successful responses that end a rebalance.
     pub fn propagate_assignment(&mut self, error: ErrorCode) {
         let mut protocol_type = None;
         let mut protocol_name = None;
@@ -331,6 +339,8 @@ impl GroupTransition<'_> {
             return;
         }
 
+        // A member sends no heartbeats while it waits for a JoinGroup or SyncGroup response. Such a
+        // member stays in the group, and its session timer starts again with the response.
         let member = self.group.member(member_id);
         if member.is_some_and(|member| !member.has_satisfied_heartbeat()) {
             self.fail_member(member_id);
@@ -355,8 +365,9 @@ impl GroupTransition<'_> {
         let has_members = self.group.members().len() > 0;
         let has_leader = self.group.elect_joined_leader();
         if has_members && !has_leader {
-            // Only static members are left and none of them has joined. The group waits until their
-            // sessions expire.
+            // Only static members are left and none of them has rejoined, so no member can compute
+            // an assignment. The join phase continues until one of them rejoins or their sessions
+            // expire.
             self.schedule_join(self.group.rebalance_timeout_ms(), TimerAction::CompleteJoin);
             return;
         }
@@ -416,8 +427,12 @@ impl GroupTransition<'_> {
         self.schedule(key, timeout_ms, TimerAction::ExpireSync { generation });
     }
 
-    /// Ends the initial rebalance delay, or extends it if another member has joined during
-    /// `delay_ms`.
+    /// Ends the initial rebalance delay, or extends it if another member has joined in the
+    /// meantime.
+    ///
+    /// `delay_ms` is the duration of the timer that has just expired. `remaining_ms` is the part of
+    /// the rebalance timeout that is left for extensions, so a stream of new members cannot delay
+    /// the first generation forever.
     fn complete_initial_join(&mut self, delay_ms: i32, remaining_ms: i32) {
         if !self.group.new_member_added || remaining_ms == 0 {
             return self.complete_join();

@@ -16,8 +16,12 @@ const NO_GENERATION: i32 = -1;
 pub(crate) enum CommitCheck<'a> {
     /// The commit is valid for all partitions.
     Passed,
-    /// The commit has an older member epoch. It is valid for partitions that the member has owned
-    /// since that epoch.
+    /// The commit has an older member epoch. This happens when a heartbeat advances the epoch while
+    /// the commit is in flight.
+    ///
+    /// The commit is valid for each partition that the member has owned without interruption since
+    /// that epoch. A partition that was assigned later may have had another owner in between, whose
+    /// offset the commit must not overwrite.
     OlderEpoch { member: &'a Member, epoch: i32 },
 }
 
@@ -55,8 +59,8 @@ impl ConsumerGroup {
             .member(&request.member_id)
             .ok_or(ErrorCode::UnknownMemberId)?;
 
-        // Member epochs require version 9 of OffsetCommit, which also introduced
-        // GROUP_ID_NOT_FOUND.
+        // A member of the consumer protocol must use at least version 9 of OffsetCommit, because
+        // older versions cannot report STALE_MEMBER_EPOCH.
         let is_too_old = !request.is_transactional && !request.supports_epoch_errors;
         if member.details.classic.is_none() && is_too_old {
             return Err(ErrorCode::UnsupportedVersion);

@@ -31,8 +31,9 @@ pub struct ConsumerGroupDetails {
     /// The log contains a `ConsumerGroupPartitionMetadata` record of the group. This record type is
     /// obsolete, so the record must be deleted with a tombstone.
     pub has_partition_metadata: bool,
-    /// Version of the topic metadata for which the metadata hash was last confirmed. Kept in memory
-    /// only.
+    /// Version of the topic metadata for which `metadata_hash` was last computed and found
+    /// unchanged. While this is the current version, heartbeats need not compute the hash. Kept in
+    /// memory only.
     pub hash_checked_at: Option<i64>,
 
     /// Topics of each resolved regular expression.
@@ -56,7 +57,8 @@ pub struct ConsumerGroupDetails {
 
 impl GroupType for Consumer {
     const NAME: &'static str = PROTOCOL_TYPE;
-    /// The first subscription increments the group epoch to 2; no record is written before that.
+    /// Lower than the initial group epoch 1, so the first heartbeat computes a target assignment
+    /// even if it subscribes to nothing and does not increment the group epoch.
     const FIRST_ASSIGNMENT_EPOCH: i32 = 0;
 
     type GroupDetails = ConsumerGroupDetails;
@@ -246,8 +248,8 @@ impl ConsumerGroupDetails {
         }
     }
 
-    /// Registers the owner of partitions. If two members own a partition during replay, the higher
-    /// epoch wins.
+    /// Registers a member with this epoch as the owner of the partitions. If a partition already
+    /// has an owner, the higher epoch wins; `release` describes how that happens.
     fn claim(&mut self, owned: &Owned, epoch: i32) {
         for (topic, partition, _) in assignment::iter(owned) {
             let owner_epoch = self
@@ -258,9 +260,16 @@ impl ConsumerGroupDetails {
         }
     }
 
-    /// Removes partition owners. After compaction, the record of the new owner can precede the
-    /// record in which the previous owner releases the partition. The partition then stays with the
-    /// new owner.
+    /// Releases the partitions of a member with this epoch, unless they have a newer owner.
+    ///
+    /// While a compacted log is loaded, a partition can have two owners:
+    ///
+    /// 1. Member A owns the partition.
+    /// 2. A releases it. Compaction has removed this record, because A has a later one.
+    /// 3. Member B receives the partition in a higher epoch.
+    /// 4. The later record of A is replayed, and A's old partitions are released.
+    ///
+    /// Without the comparison of the epochs, step 4 would mark B's partition as free.
     fn release(&mut self, owned: &Owned, epoch: i32) {
         for (topic, partition, _) in assignment::iter(owned) {
             if self.partition_epochs.get(&(topic, partition)) == Some(&epoch) {

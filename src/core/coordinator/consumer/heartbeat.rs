@@ -116,8 +116,9 @@ impl MemberUpdate<'_> {
             return Ok(stored.unwrap_or_else(|| Member::new(member_id.into())));
         };
 
-        // The coordinator cannot determine whether a member of the classic protocol is still
-        // running, so the new instance replaces it.
+        // The previous instance must have released the instance id by leaving temporarily. The
+        // classic protocol has no temporary leave, so a previous instance with that protocol is
+        // always replaced.
         let is_replaceable =
             previous.epoch == LEAVE_STATIC_EPOCH || previous.details.classic.is_some();
         if !is_replaceable {

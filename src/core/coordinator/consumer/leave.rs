@@ -33,8 +33,11 @@ pub(super) fn leaving<'a>(
     }
 }
 
-/// Returns the member as it is stored during a temporary absence. Its partitions have epoch 0, as
-/// if they had always been assigned to it.
+/// Returns the member as it is stored during a temporary absence.
+///
+/// The instance that replaces the member starts at epoch 0 and inherits the partitions. Their
+/// assignment epochs are reset to 0, so that the check of offset commits treats them as owned by
+/// the new instance from its start.
 pub(super) fn after_static_leave(member: &Member) -> Member {
     Member {
         epoch: LEAVE_STATIC_EPOCH,

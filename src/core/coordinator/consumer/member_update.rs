@@ -1,8 +1,15 @@
 //! One step of a consumer group on behalf of one member.
 //!
-//! The member's new subscription determines the group epoch, the group epoch determines the target
-//! assignment, and the member then moves towards its target. The state only changes when the
-//! resulting records are replayed.
+//! A heartbeat, or the JoinGroup request of a classic member, passes through three stages:
+//!
+//! 1. `subscribe` applies the member's new subscription, and increments the group epoch if the
+//!    group needs a new assignment.
+//! 2. `update_target` computes a new target assignment if the group epoch is ahead of it.
+//! 3. `reconcile` moves the member towards its part of the target assignment.
+//!
+//! The stages only collect records; the group changes when these are committed and replayed. The
+//! group therefore still contains the old version of the member. Functions that must see the new
+//! version take it as the parameter `updated`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -58,11 +65,12 @@ impl MemberUpdate<'_> {
         let has_new_regex = old.regex() != member.regex();
 
         // A new regular expression does not change the assignment until its matching topics are
-        // known.
-        let mut has_new_regex_topics = false;
-        if has_new_regex {
-            has_new_regex_topics = self.change_regex(old, &member)?;
-        }
+        // known. If they are not, `regex_refresh` increments the group epoch later.
+        let has_new_regex_topics = if has_new_regex {
+            self.change_regex(old, &member)?
+        } else {
+            false
+        };
 
         // The member's preference only matters if it changes the majority.
         let has_new_assignor = old.details.assignor != member.details.assignor
@@ -95,8 +103,8 @@ impl MemberUpdate<'_> {
         self.reconcile(subscribed, target_epoch, &target, owned)
     }
 
-    /// Moves the member towards the existing target assignment.
-    pub fn assign_as_is(
+    /// Moves the member towards the existing target assignment, even if that is outdated.
+    pub fn assign_existing_target(
         &mut self,
         subscribed: &mut Subscribed,
         owned: Option<&Partitions>,
@@ -148,9 +156,10 @@ impl MemberUpdate<'_> {
         Ok(())
     }
 
-    /// Handles a changed regular expression: deletes the old one if no other member uses it, and
-    /// validates the new one if the group does not have it yet. Returns whether the matching topics
-    /// of the new one are already known.
+    /// Handles a changed regular expression. Deletes the old expression if no other member uses it,
+    /// and validates the new expression if the group does not have it yet.
+    ///
+    /// Returns whether the member's new topics are known at once, without a resolution.
     fn change_regex(&mut self, old: &Member, new: &Member) -> Result<bool, ErrorCode> {
         if let Some(old_regex) = old.regex()
             && self.group.regex_subscriber_count(old_regex) == 1
@@ -209,6 +218,9 @@ impl MemberUpdate<'_> {
         let updated = &subscribed.member;
         let epoch = subscribed.epoch;
 
+        // The previous target stays in use in three cases: it is up to date, it is younger than
+        // `group.consumer.assignment.interval.ms`, or its successor did not fit into a batch. In
+        // the last two cases, a later heartbeat computes the new target.
         let is_current = group.assignment_epoch >= epoch;
         let is_too_early =
             group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms);
@@ -249,8 +261,8 @@ impl MemberUpdate<'_> {
         assignment.get(&updated.id).cloned().unwrap_or_default()
     }
 
-    /// Estimates the number of members plus partitions, without reading the subscriptions of all
-    /// members.
+    /// Estimates the number of members plus partitions, from which the executor decides whether the
+    /// assignor runs inline. The estimate avoids reading the subscriptions of all members.
     fn assignment_size(&self, updated: &Member) -> usize {
         let group = self.group;
         let subscribed_partitions: usize = group

@@ -1,5 +1,15 @@
-//! Next step of a member from its current to its target assignment: it first revokes partitions,
-//! then takes partitions that no other member owns.
+//! Reconciliation: the next step of a member from its current to its target assignment.
+//!
+//! A partition must never have two owners, so it moves from member A to member B in stages:
+//!
+//! 1. A new target assignment gives the partition to B.
+//! 2. A receives an assignment without the partition. A keeps its member epoch and is in the state
+//!    `UnrevokedPartitions`.
+//! 3. B advances to the target epoch but does not receive the partition yet. B is in the state
+//!    `UnreleasedPartitions`.
+//! 4. A reports owned partitions that no longer include the partition. This confirms the
+//!    revocation, and A advances to the target epoch.
+//! 5. B receives the partition with its next heartbeat and becomes `Stable`.
 
 use std::collections::BTreeSet;
 
@@ -44,11 +54,15 @@ impl Reconciliation<'_> {
                 self.drop_unsubscribed(member);
             }
 
+            // The member has confirmed its revocation, or other members may have released
+            // partitions.
             MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
                 self.advance(member, member.epoch);
             }
 
-            // The state cannot be interpreted, so the member starts again once it owns nothing.
+            // A newer release wrote a state that this one cannot interpret. The member is fenced,
+            // gives up all partitions and rejoins. It then reports that it owns nothing, and starts
+            // from the target epoch.
             MemberState::Unknown if self.owned.is_some_and(Partitions::is_empty) => {
                 self.advance(member, self.target_epoch);
             }
@@ -86,6 +100,8 @@ impl Reconciliation<'_> {
         assignment::merge(&mut revoked, &dropped);
 
         member.assigned = retained;
+        // There is no new target, so the epoch stays the same. The call only updates the previous
+        // epoch.
         member.advance_to(member.epoch);
         if self.may_own(&revoked) {
             member.state = MemberState::UnrevokedPartitions;
@@ -141,8 +157,9 @@ impl Reconciliation<'_> {
                     continue;
                 }
 
-                // The group still lists the member as the owner of the partitions that it has just
-                // revoked.
+                // The target may return a partition that this member has just revoked. The group
+                // lists the partition as owned until this step is committed, but the owner is the
+                // member itself.
                 let was_revoked_by_member =
                     assignment::contains(&member.pending_revocation, topic, partition);
                 if was_revoked_by_member || !self.group.is_owned(topic, partition) {

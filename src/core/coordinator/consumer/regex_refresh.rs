@@ -1,8 +1,15 @@
 //! Schedule for resolving the regular expressions of a group, and processing of the results.
 //!
-//! There is no timer: each heartbeat checks whether a resolution is due. All expressions of a group
-//! are resolved together. [`Resolutions`] passes the work to the runtime, and `regexes_resolved`
-//! writes the result.
+//! A *resolution* matches all expressions of one group against the topic names:
+//!
+//! 1. A heartbeat finds that a resolution is due, and queues it. There is no timer.
+//! 2. The runtime keeps a `NextResolutions` command pending. [`Resolutions`] answers it with the
+//!    queued resolutions, which the runtime runs on a blocking thread.
+//! 3. The runtime submits the result, and `regexes_resolved` writes it.
+//!
+//! The group keeps two results per expression. `details.regexes` has the topics that members are
+//! assigned from; it is filtered by permissions and stored in records. `details.matches` has all
+//! matching names and is kept in memory, so that the next resolution only matches new topics.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -149,8 +156,11 @@ impl Schedule<'_> {
         Some(regexes.into_iter().map(with_matches).collect())
     }
 
-    /// Returns whether the member's expression has never been matched by this coordinator. An
-    /// expression that was matched but has no record is not new: its record could not be written.
+    /// Returns whether this coordinator has never matched the member's expression. Such an
+    /// expression is resolved at once, regardless of the minimum interval.
+    ///
+    /// An expression that has matches but no record is not new: the write of its record has failed.
+    /// If it counted as new, every heartbeat would start another resolution.
     fn has_new_regex(&self) -> bool {
         let Some(regex) = self.unresolved_regex() else {
             return false;
@@ -159,8 +169,9 @@ impl Schedule<'_> {
             .is_none_or(|group| !group.details.matches.contains_key(regex))
     }
 
-    /// Returns whether the minimum interval has passed, and a topic was created, the last
-    /// resolution has expired, or the member's expression is unresolved.
+    /// Returns whether the stored topics may be outdated and the minimum interval has passed. They
+    /// may be outdated if a topic was created, the last resolution has expired, or the member's
+    /// expression has no record.
     fn is_refresh_due(&self) -> bool {
         let last = self.last_resolution();
         let has_new_topic =
@@ -241,8 +252,9 @@ fn store_matches(
             continue;
         }
 
-        // A failed expression keeps its topics, because another broker may have been able to
-        // resolve it.
+        // If matching failed, the expression keeps its stored topics, so that its subscribers keep
+        // their partitions. A previous coordinator may have resolved an expression that fails on
+        // this broker.
         let old_topics = group.details.regexes.get(&regex).map(|old| &old.topics);
         let new_topics = resolved
             .topics

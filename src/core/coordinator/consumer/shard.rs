@@ -155,8 +155,12 @@ impl GroupShard {
         Ok((step, result.response))
     }
 
-    /// Marks the metadata hash as valid for the current topics, unless the `records` of the step
-    /// contain a new group epoch. That epoch has a new hash, and its write may still fail.
+    /// Notes that the stored metadata hash matches the current topics, so that later heartbeats
+    /// skip its computation.
+    ///
+    /// Does nothing if `records` contain a new group epoch, because the new hash is only stored
+    /// when they are committed. If that write failed after the old hash was marked as checked,
+    /// later heartbeats would miss the change of the topics.
     pub(super) fn mark_hash_checked(&mut self, id: &str, records: &[Record]) {
         let has_new_epoch = records
             .iter()
@@ -170,9 +174,14 @@ impl GroupShard {
         }
     }
 
-    /// Returns the group that a join creates if no consumer group exists, and the records that
-    /// create it. An existing classic group is deleted if it is empty, and converted if it has
-    /// members.
+    /// Returns the consumer group that this heartbeat creates, and the records that must precede
+    /// those of the member. The result depends on the current use of the group id:
+    ///
+    /// - A consumer group: no new group and no records.
+    /// - Unused: an empty group and no records.
+    /// - An empty classic group: an empty group, and the tombstone of the classic group.
+    /// - A classic group with members: the converted group, the tombstone, and the records of the
+    ///   converted group.
     fn group_for_join(
         &self,
         id: &Arc<str>,

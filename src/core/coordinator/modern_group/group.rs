@@ -243,11 +243,14 @@ impl<T: GroupType> ModernGroup<T> {
         T::target_metadata_record(self.key(), Some(value))
     }
 
-    /// Returns the record that advances the assignment epoch to the new group epoch if the
-    /// `leaving` members are the last ones. It has no timestamp, so the assignment interval does
-    /// not delay the next member.
-    pub fn empty_assignment_record(&self, leaving: usize, epoch: i32) -> Option<Record> {
-        (self.members.len() == leaving).then(|| self.target_metadata_record(epoch, 0))
+    /// Returns the record that advances the assignment epoch to `epoch` if all members leave, and
+    /// `None` otherwise. An empty group receives no heartbeat that would compute a target
+    /// assignment.
+    ///
+    /// The timestamp is 0, which stands for "never assigned". The assignment interval then does not
+    /// delay the assignment of the next member that joins.
+    pub fn empty_assignment_record(&self, leaving_count: usize, epoch: i32) -> Option<Record> {
+        (self.members.len() == leaving_count).then(|| self.target_metadata_record(epoch, 0))
     }
 
     /// Returns the records of a new target assignment: the changed targets, followed by the
@@ -271,7 +274,10 @@ impl<T: GroupType> ModernGroup<T> {
     }
 
     /// Returns the tombstones of the group. Members and target assignment must be deleted before
-    /// the group. `replaced` contains the ids of a member and of its replacement in the same batch.
+    /// the group.
+    ///
+    /// If earlier records of the same batch replace a static member, `replaced` contains its old
+    /// and its new id. The group still has the old id, but the tombstones must delete the new id.
     pub fn tombstones(&self, replaced: Option<(&str, &str)>) -> Vec<Record> {
         let mut current_tombstones = Vec::new();
         let mut target_tombstones = Vec::new();

@@ -44,7 +44,8 @@ impl<T: GroupType> ModernGroups<T> {
     }
 
     /// Applies a record to a group. A missing group is created if `may_create` is set; otherwise,
-    /// the record is ignored.
+    /// the record is ignored. Callers set `may_create` for every record that is not a tombstone,
+    /// because after compaction any record of a group can be its first.
     pub fn change(
         &mut self,
         group: &str,
@@ -64,15 +65,16 @@ impl<T: GroupType> ModernGroups<T> {
 
     /// Replays the group epoch and the metadata hash. A tombstone removes the group.
     pub fn replay_epoch(&mut self, key: &GroupKey, value: Option<(i32, i64)>) {
-        match value {
-            Some((epoch, metadata_hash)) => self.change(&key.group, true, |group| {
-                group.epoch = epoch;
-                group.metadata_hash = metadata_hash;
-            }),
-            None => {
-                self.groups.remove(key.group.as_str());
-            }
-        }
+        let Some((epoch, metadata_hash)) = value else {
+            self.groups.remove(key.group.as_str());
+            return;
+        };
+
+        let may_create = true;
+        self.change(&key.group, may_create, |group| {
+            group.epoch = epoch;
+            group.metadata_hash = metadata_hash;
+        });
     }
 
     /// Replays the metadata of a member. `update` applies the value; `None` is a tombstone, which

@@ -106,9 +106,11 @@ impl<T: GroupType> Member<T> {
         self.state == MemberState::Stable && self.epoch == assignment_epoch
     }
 
-    /// Returns whether a heartbeat with this epoch is valid; otherwise, the member is fenced. The
-    /// member may have missed the last response. The request then has the previous epoch, and
-    /// `owns_only_assigned` must hold: the request contains no partitions or tasks that are not
+    /// Returns whether a heartbeat with this epoch is valid; otherwise, the member is fenced.
+    ///
+    /// If the response that advanced the epoch was lost, the member sends its previous epoch again.
+    /// This is harmless as long as the member uses nothing that may have moved to another member.
+    /// `owns_only_assigned` checks that: all partitions or tasks in the request must still be
     /// assigned to the member.
     pub fn accepts_epoch(&self, received: i32, owns_only_assigned: impl FnOnce() -> bool) -> bool {
         if received == JOIN_EPOCH || received == self.epoch {

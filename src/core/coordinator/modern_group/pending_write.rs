@@ -3,6 +3,11 @@
 //! Each step is based on the committed state, so a group executes one step at a time. While its
 //! records are being written, further requests for the group are queued. Other groups are not
 //! affected. If the write fails, the state remains unchanged.
+//!
+//! All records of a step form one batch, and the target assignment of a very large group can exceed
+//! the maximum batch size. Such a group is *oversized*. Every heartbeat would compute the same
+//! assignment and fail to write it, so the group keeps its previous target assignment for
+//! `OVERSIZED_RETRY_MS`.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -67,7 +72,8 @@ impl GroupShard {
         debug_assert!(!self.is_writing(&id), "a group has one write at a time");
         self.writing.insert(id.clone(), VecDeque::new());
 
-        // The loop consumes the records of the outcome, so the replay needs its own copy.
+        // The coordinator loop consumes the records of the outcome when it appends them.
+        // `write_committed` replays them afterwards, and needs its own copy.
         let write = PendingWrite {
             records: step.records.clone(),
             downgraded: step.downgraded,
@@ -155,7 +161,7 @@ impl GroupShard {
         error: ErrorCode,
         now: Now,
     ) -> Outcome<Self> {
-        // The loop reports a batch that is too large with this error.
+        // The coordinator loop reports a batch that is too large as UNKNOWN_SERVER_ERROR.
         if error == ErrorCode::UnknownServerError {
             self.delay_oversized_assignment(id, &write.records, now);
         }
@@ -187,8 +193,10 @@ impl GroupShard {
         }
     }
 
-    /// Cancels the timers of removed members. A static member may have rejoined with the same id in
-    /// the same step; its new session is kept.
+    /// Cancels the timers of removed members.
+    ///
+    /// A static member that rejoins with its previous member id is deleted and added again in one
+    /// batch. It has a tombstone but still exists, and must keep the session timer of its join.
     fn cancel_timers_of(&mut self, removed: &[MemberKey]) {
         for key in removed {
             let consumer = self.consumer.groups.get(key.group.as_str());

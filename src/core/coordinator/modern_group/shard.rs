@@ -51,8 +51,10 @@ impl GroupShard {
         }
     }
 
-    /// Applies a committed record of a modern group. A group that only stored offsets changes its
-    /// type with the first such record.
+    /// Applies a committed record of a modern group.
+    ///
+    /// Offsets that are committed without a group create an empty classic group with that id. The
+    /// first record of a consumer or streams group with the same id replaces the classic group.
     pub(crate) fn replay_modern(&mut self, record: Record, now: Now) {
         // The first record of a consumer group may be that of a member, because the group epoch is
         // only written once a member has a subscription.

@@ -45,7 +45,9 @@ impl<T: GroupType> ModernGroup<T> {
         }
     }
 
-    /// Returns whether the successor of the static member `old` would overwrite another member.
+    /// Returns whether `member_id` belongs to a member other than `old`. A new instance of the
+    /// static member `old` must not join with such an id, because its records would overwrite that
+    /// member.
     pub fn is_id_of_other_member(&self, member_id: &str, old: &Member<T>) -> bool {
         *old.id != *member_id && self.member(member_id).is_some()
     }
@@ -58,8 +60,10 @@ impl<T: GroupType> ModernGroup<T> {
             && instance_id.and_then(|id| self.static_member(id)).is_none()
     }
 
-    /// Returns all members except the stored version of `updated` and the static member that it
-    /// replaces.
+    /// Returns the members other than `updated`, a member whose changes are not committed yet.
+    ///
+    /// The group may still contain its old version, either under the same member id or, for a
+    /// static member that is being replaced, under the same instance id. Both are omitted.
     pub fn other_members<'a>(
         &'a self,
         updated: &'a Member<T>,

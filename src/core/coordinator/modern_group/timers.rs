@@ -33,11 +33,13 @@ pub(crate) enum Wait {
 struct TimerKey {
     wait: Wait,
     group: Arc<str>,
-    /// The group id for the initial rebalance delay, which belongs to no member.
+    /// The member id. The initial rebalance delay belongs to no member and repeats the group id
+    /// here.
     member: Arc<str>,
 }
 
-/// Member epoch in which the revocation was requested. The other timers do not depend on the epoch.
+/// For a revocation timer, the member epoch in which the revocation was requested; `None` for all
+/// other timers. A revocation timer has no effect once the member has left that epoch.
 type RevocationEpoch = Option<i32>;
 
 /// The timers of all modern groups of a shard.
@@ -142,7 +144,8 @@ impl GroupShard {
             "member timed out and was removed"
         );
 
-        // The timer is scheduled again, so that the removal is retried if the write fails.
+        // The timer is scheduled again, so that the removal is retried if the write fails. A
+        // successful write cancels all timers of the member.
         self.member_timers.timers.schedule(key, retry_at_ms, epoch);
         Some(self.write_outcome(id, step))
     }
@@ -184,8 +187,9 @@ impl GroupShard {
         for (id, group) in &self.consumer.groups {
             let timeout_ms = self.managed_config(id).consumer.session_timeout_ms;
             for member in group.members() {
-                // Members of the classic protocol revoke partitions between a heartbeat and the
-                // next join, which has its own timeout.
+                // A member of the classic protocol has its own session timeout, and needs no
+                // revocation timer: its next heartbeat is told to rejoin, which starts the join
+                // timer.
                 if let Some(classic_timeout_ms) = member.classic_session_timeout_ms() {
                     timers.start(Wait::Session, id, &member.id, classic_timeout_ms, now);
                 } else {

@@ -60,8 +60,10 @@ fn assign_same_subscription(
             }
         }
 
-        // A member whose previous partitions do not fill the larger quota leaves it to a later
-        // member, as long as enough members remain.
+        // The larger quota should go to members that can fill it with their previous partitions,
+        // because fewer partitions move then. Example: there are 3 partitions, A had one and B had
+        // two. If A took the larger quota, a partition would move from B to A for no gain. A
+        // therefore passes it on, unless too few members follow to take all extra partitions.
         let later_members = members.len() - index - 1;
         if takes_extra && capacity > 0 && later_members >= extra {
             takes_extra = false;

@@ -27,8 +27,8 @@ pub(crate) struct Downgraded {
     rebalance_reason: Option<&'static str>,
 }
 
-/// Returns whether all remaining members use the classic protocol and the group does not exceed the
-/// maximum size of classic groups.
+/// Returns whether the group can become a classic group once the `leaving` members are removed: at
+/// least one and at most `max_size` members stay, and all of them use the classic protocol.
 pub(in crate::consumer) fn only_classic_without(
     group: &ConsumerGroup,
     leaving: &[&Member],
@@ -62,8 +62,11 @@ pub(in crate::consumer) fn downgrade(
     conversion_step(group, &staying, None, rebalance_reason, topics, now).ok()
 }
 
-/// Returns the step that converts the group into a classic one after a classic member has replaced
-/// the last member of the consumer protocol. The records of the replacement come first.
+/// Returns the step that converts the group into a classic one after the classic member `new` has
+/// replaced `old`, the last member of the consumer protocol.
+///
+/// The caller must put the records of the replacement before the returned records. The tombstones
+/// among the returned records delete `new`, because `old` no longer exists at that point.
 pub(super) fn downgrade_after_replacement(
     group: &ConsumerGroup,
     old: &Member,
@@ -101,8 +104,11 @@ fn conversion_step(
     let mut classic = to_classic_group(group, members, topics, now)?;
     let mut records = group.tombstones(replaced);
 
-    // If the members must rejoin, the record has no leader, so that a coordinator that loads it
-    // also starts a rebalance. The group in memory keeps its leader.
+    // The coordinator may fail over after this record is committed but before the members have
+    // rejoined. The next coordinator would load a stable group and never finish the assignment. A
+    // record with members but no leader tells it to start a rebalance
+    // (`ClassicGroup::from_record`). The leader is removed only for the record; the group in memory
+    // keeps it.
     let leader = classic.leader.clone();
     if rebalance_reason.is_some() {
         classic.leader = None;
@@ -174,8 +180,10 @@ fn to_classic_member(member: &Member) -> ClassicMember {
 }
 
 impl GroupShard {
-    /// Installs the classic group after its records were written. The group is not restored from
-    /// its record, because the record does not contain the complete state.
+    /// Installs the classic group after its records were written.
+    ///
+    /// This overwrites the group that the replay has just restored from the record. The record has
+    /// only the selected protocol of each member, and may have no leader.
     pub(crate) fn complete_downgrade(
         &mut self,
         id: &Arc<str>,

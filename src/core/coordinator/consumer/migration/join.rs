@@ -1,5 +1,12 @@
 //! JoinGroup in a consumer group: a member of the classic protocol sends its subscription and owned
 //! partitions and receives its epoch. It fetches its assignment with SyncGroup.
+//!
+//! The request takes the same steps as a heartbeat of the consumer protocol (`MemberUpdate`). In
+//! two cases, it turns the consumer group into a classic group:
+//!
+//! - The group has no members.
+//! - The sender is a static member that takes over the instance id of the last member of the
+//!   consumer protocol.
 
 use std::sync::Arc;
 
@@ -53,7 +60,7 @@ impl GroupShard {
         token: Token,
         now: Now,
     ) -> Outcome<Self> {
-        // The group has no members, so it cannot know the id.
+        // A request with a member id comes from a former member, because the group has no members.
         if !request.member_id.is_empty() {
             let joined = Joined::error(&request.member_id, ErrorCode::UnknownMemberId);
             return Outcome::respond(token, Response::Joined(joined));
@@ -121,11 +128,13 @@ impl GroupShard {
                 GroupOutcome::default()
             }
         };
+
         let mut records = update.records;
         let member = subscribed.member;
         self.mark_hash_checked(id, &records);
 
-        // After a downgrade, the classic group starts its own timers.
+        // The member has rejoined and must send SyncGroup next. After a downgrade, the classic
+        // group starts its own timers instead.
         let timers = &mut self.member_timers;
         timers.cancel(Wait::Join, id, &member.id);
         if step.downgraded.is_none() {
@@ -162,7 +171,8 @@ impl GroupShard {
         Ok(())
     }
 
-    /// Returns whether the group becomes classic when a classic member replaces this member.
+    /// Returns whether `old` is the last member of the consumer protocol, and the group may become
+    /// a classic group when a classic member replaces it.
     fn replaces_last_consumer(&self, group: &ConsumerGroup, old: &Member) -> bool {
         old.details.classic.is_none()
             && group.classic_members() + 1 == group.members().len()
@@ -184,7 +194,7 @@ fn replace_and_downgrade(
     let group = update.group;
     let has_stale_target = group.assignment_epoch < subscribed.epoch;
     if !has_stale_target {
-        update.assign_as_is(subscribed, Some(owned))?;
+        update.assign_existing_target(subscribed, Some(owned))?;
     }
 
     downgrade::downgrade_after_replacement(
@@ -289,6 +299,7 @@ fn join_response(member: &Member, protocol: String) -> Joined {
         generation_id: member.epoch,
         protocol_type: Some(PROTOCOL_TYPE.to_owned()),
         protocol_name: Some(protocol),
+        // A response without an error, a leader or members.
         ..Joined::error(&member.id, ErrorCode::None)
     }
 }

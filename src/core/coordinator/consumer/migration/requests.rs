@@ -63,8 +63,9 @@ impl GroupShard {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
 
-        // A member that must revoke partitions first receives its reduced assignment. It rejoins
-        // after the revocation.
+        // If the target has changed since the member joined, the member must join again. A member
+        // that is revoking partitions is the exception: it stays in its old epoch until the
+        // revocation is complete, and only learns from this response which partitions to give up.
         let has_newer_target = group.assignment_epoch > member.epoch;
         if has_newer_target && member.state != MemberState::UnrevokedPartitions {
             self.member_timers.join(&id, member, now);
@@ -171,6 +172,7 @@ fn must_rejoin(group: &ConsumerGroup, member: &Member) -> bool {
     match member.state {
         // The next join reports that the partitions are revoked.
         MemberState::UnrevokedPartitions => true,
+        // The member rejoins only when all its missing partitions are free.
         MemberState::UnreleasedPartitions => !group.waits_for_others(member),
         MemberState::Stable | MemberState::Unknown => false,
     }

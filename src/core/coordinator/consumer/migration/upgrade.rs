@@ -20,9 +20,12 @@ use crate::modern_group::topics::Topics;
 use crate::records::{ClassicMemberMetadata, ClassicProtocol, Record};
 use crate::shard::GroupShard;
 
-/// Assignors that are part of the clients. Some add custom data to an assignment, such as the
-/// sticky assignors of librdkafka, and Apache Kafka refuses to convert such groups. The data only
-/// repeats which member has which partitions, so it can be ignored.
+/// Assignors that are built into the clients.
+///
+/// The conversion discards the user data of an assignment, so Apache Kafka refuses to convert a
+/// group that has any. Some built-in assignors write user data too, such as the sticky assignors of
+/// librdkafka. That data only repeats which member has which partitions, so Ottla converts these
+/// groups.
 const WELL_KNOWN_ASSIGNORS: &[&str] = &["range", "roundrobin", "sticky", "cooperative-sticky"];
 
 /// Returns the consumer group, with the last generation as its epoch and the current assignment of
@@ -83,9 +86,9 @@ pub(in crate::consumer) fn upgrade(
         group.insert(member);
     }
 
-    // The metadata hash is only set if every partition has an owner. Otherwise, the missing hash
-    // causes the next heartbeat to increment the group epoch, and the unassigned partitions are
-    // assigned.
+    // A group that is converted during a rebalance may have partitions without an owner. Its
+    // metadata hash is then left at 0. The next heartbeat finds that the hash differs, increments
+    // the group epoch and computes a target assignment that includes these partitions.
     let names = group.names_subscribed_by(group.members());
     let subscribed_partitions: usize = topics
         .ids(names.iter().copied())
@@ -217,15 +220,15 @@ impl GroupShard {
     /// Starts the sessions of the converted members, and returns error responses to the classic
     /// group's pending requests so that its members rejoin.
     ///
-    /// Session timers run in both the classic and the new consumer group, so members still expire
-    /// if the upgrade cannot be written.
+    /// The records of the upgrade are not written yet, so it is open which of the two groups will
+    /// remain. Each member therefore has a session timer in both, and expires in either case.
     pub(in crate::consumer) fn begin_upgrade(
         &mut self,
         group: &ConsumerGroup,
-        joining: &Arc<str>,
+        joining_id: &Arc<str>,
         now: Now,
     ) -> Vec<(Token, Response)> {
-        for member in group.members().filter(|member| member.id != *joining) {
+        for member in group.members().filter(|member| member.id != *joining_id) {
             if let Some(timeout_ms) = member.classic_session_timeout_ms() {
                 self.member_timers
                     .start(Wait::Session, &group.id, &member.id, timeout_ms, now);
