@@ -1,22 +1,26 @@
 //! Faster failover for clients of a broker whose process has just ended.
 //!
-//! Clients that were connected to it request the new leaders and coordinators from another broker
-//! at once. librdkafka repeats such a request up to a second later, so the first response should be
-//! final:
+//! Clients that were connected to that broker at once ask another broker for the new leaders and
+//! coordinators. If the response still names the ended broker, librdkafka asks again only up to a
+//! second later. Ottla therefore deviates from Kafka in two ways:
 //!
 //! - Metadata and FindCoordinator wait until the controller has elected other leaders, usually some
 //!   milliseconds.
-//! - For producers, Metadata lists the broker although it is fenced. If a response omits a broker,
-//!   librdkafka (since 2.10) closes it together with its partitions, and ignores their new leaders
-//!   in the same response.
+//! - For producers, Metadata lists the ended broker although it is fenced. If a response omits a
+//!   broker, librdkafka (since 2.10) discards that broker together with its partitions, and ignores
+//!   the new leaders that the same response has for them.
 //!
-//! For librdkafka's consumers, Metadata omits the broker. They may have sent FindCoordinator to it,
-//! and retry only after they have closed it. Brokers that hang are not listed either, because
-//! clients would wait for their responses.
+//! Consumers of librdkafka need the opposite. A consumer may have sent FindCoordinator to the ended
+//! broker, and retries that request only after it has discarded the broker. For consumers, Metadata
+//! therefore omits the broker. A broker that hangs is omitted for all clients, because they would
+//! wait for its responses.
 //!
-//! A node detects that a broker has ended only if it replicates partitions from that broker. All
-//! nodes detect the end of a controlled shutdown, and list that broker for producers in the same
-//! way.
+//! This node learns in two ways that a broker has ended:
+//!
+//! - The broker closes the connection over which this node replicates from it. Nodes that follow
+//!   none of its partitions do not notice this.
+//! - The metadata log shows the end of a controlled shutdown. All nodes see this, and record it in
+//!   `StoppedBrokers`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

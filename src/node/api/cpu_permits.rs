@@ -1,5 +1,9 @@
 //! CPU work: long computations of requests, scheduled so that they do not block other tasks.
 //!
+//! A *reactor thread* of the async runtime serves many connections, so a long computation on it
+//! delays them all. Long work therefore needs a *permit*, which limits how many such computations
+//! run at once. Each `Pool` has its own permits.
+//!
 //! A batch is validated on the reactor thread that received it. Most validations take microseconds,
 //! less than a handoff to another thread. If a batch decompresses to more than a limit, its
 //! validation continues on the same thread, and the runtime moves the other tasks to another thread
@@ -115,9 +119,12 @@ impl CpuPermits {
             Pool::Control => &self.control,
         });
 
-        // Wait for the permit in a separate task, which uses it immediately. The task of a
-        // connection might hold a permit without using it, because it may not be polled until its
-        // client has read the previous responses.
+        // A separate task waits for the permit. If the task of the connection did, this could
+        // happen:
+        //
+        // 1. The client stops reading its responses, so the connection stops polling this future.
+        // 2. The semaphore grants the permit to this future, which does not run.
+        // 3. The permit stays unused, and the requests of other clients wait for it.
         let mut tasks = JoinSet::new();
         tasks.spawn(async move {
             let _permit = permits.acquire_owned().await;
@@ -126,9 +133,14 @@ impl CpuPermits {
         tasks.join_next().await?.ok()
     }
 
-    /// Runs work that is usually short on this thread, step by step. If it takes long and a permit
-    /// is available, the other tasks of the thread continue on another one. Returns false if the
-    /// caller must pass the remaining steps to [`Ctx::run_with_permit`].
+    /// Calls `step` on this thread until it returns `Step::Done`.
+    ///
+    /// The first millisecond runs inline. If steps remain after it and a permit is free, the
+    /// runtime moves its other tasks to another thread first. Without a free permit, the steps
+    /// continue inline.
+    ///
+    /// Returns false if a step has returned `Step::NeedsPermit`. The caller must then pass the
+    /// remaining steps to [`Ctx::run_with_permit`].
     pub(crate) fn try_run_steps<'a>(
         &'a self,
         mut step: impl FnMut(&mut WorkBudget<&'a Self>) -> Step,
@@ -166,8 +178,11 @@ impl CpuPermits {
         poll_blocking(response).await
     }
 
-    /// Returns `None` if no request has received a permit for a second, and after five seconds at
-    /// the latest, because a slow coordinator could occupy all permits.
+    /// Waits for a response permit. Returns `None` if the request should continue without one.
+    ///
+    /// A request keeps its permit while it waits for the coordinators, so one slow coordinator
+    /// could occupy all permits and block unrelated requests. The wait therefore ends after a
+    /// second in which no request has received a permit, and after five seconds at the latest.
     async fn response_permit(&self) -> Option<SemaphorePermit<'_>> {
         // All rounds poll the same future, so the request keeps its place in the queue.
         let mut acquire = pin!(self.responses.acquire());

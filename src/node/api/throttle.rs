@@ -33,9 +33,10 @@ pub struct Usage {
     throttle: Mutex<Throttle>,
 }
 
-/// The longest throttle time of all quotas.
+/// The longest throttle that any quota has imposed on the request so far.
 #[derive(Clone, Copy, Default)]
 struct Throttle {
+    /// Time at which the throttle ends; 0 if the request is not throttled.
     until_ms: i64,
     /// `None` for partition mutations.
     cause: Option<Measured>,
@@ -71,13 +72,16 @@ impl Usage {
         result
     }
 
-    /// Returns the thread time since the last call, in percent of a second.
-    fn lap(&self) -> f64 {
+    /// Returns the thread time since the last call, in percent of a second, and resets it. Includes
+    /// the part of the request that is running now.
+    fn take_thread_time(&self) -> f64 {
         let mut stopwatch = self.stopwatch.lock();
         let running = match &mut stopwatch.running_since {
             Some(since) => {
                 let now = Instant::now();
-                now - std::mem::replace(since, now)
+                let elapsed = now - *since;
+                *since = now;
+                elapsed
             }
             None => Duration::ZERO,
         };
@@ -154,10 +158,15 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
         ctx.charge(usage, Measured::ProducedBytes, bytes, now_ms);
     }
     if is_from_node(row, ctx) {
-        quotas.record_exempt_time(usage.lap(), now_ms);
+        quotas.record_exempt_time(usage.take_thread_time(), now_ms);
     } else if response.body.is_some() && row.class != Class::Fetch {
         // The Fetch handler checks this quota itself, because throttled consumers get no records.
-        ctx.charge(usage, Measured::RequestTime, usage.lap(), now_ms);
+        ctx.charge(
+            usage,
+            Measured::RequestTime,
+            usage.take_thread_time(),
+            now_ms,
+        );
     }
 
     let throttle = *usage.throttle.lock();
@@ -247,15 +256,23 @@ impl Ctx {
             return true;
         };
 
-        // A batch above the quota of all windows would never fit. It is sent unless the quota is
-        // already exceeded.
+        // The first batch of a response is sent whole, so it can be larger than the client may
+        // fetch in all quota windows together. If it were charged first, it would exceed the quota
+        // on every retry, and the consumer would never get past it. Charging 0 only checks whether
+        // the quota is already exceeded. The real size is charged below.
         let is_oversized = bytes > self.fetched_bytes_max();
         let amount = if is_oversized { 0.0 } else { bytes as f64 };
 
         let now_ms = self.now_ms();
-        self.charge(usage, Measured::RequestTime, usage.lap(), now_ms);
+        self.charge(
+            usage,
+            Measured::RequestTime,
+            usage.take_thread_time(),
+            now_ms,
+        );
         self.charge(usage, Measured::FetchedBytes, amount, now_ms);
         if usage.is_throttled() {
+            // The records are not sent, so they must not count.
             self.revert_fetched(amount, now_ms);
             return false;
         }
@@ -275,8 +292,8 @@ impl Ctx {
         let now_ms = self.now_ms();
         self.charge(usage, Measured::FetchedBytes, bytes as f64, now_ms);
 
-        // A throttled consumer gets empty responses. If they counted, they could keep it above its
-        // quota.
+        // A throttled consumer gets responses without records, which still have a size. If that
+        // size counted, the retries alone could keep the consumer above a small quota.
         if was_throttled {
             self.revert_fetched(bytes as f64, now_ms);
         }

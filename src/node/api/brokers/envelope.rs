@@ -27,7 +27,7 @@ const PRINCIPAL_VERSION: i16 = 0;
 pub fn handle(ctx: &Ctx, request: EnvelopeRequest) -> MaybeReady<EnvelopeResponse> {
     let api = InnerApi::of(&request.request_data);
     match handle_inner(ctx, request) {
-        Ok(response) => response.map(move |response| sealed(api, response)),
+        Ok(response) => response.map(move |response| wrap_response(api, response)),
         Err(error) => MaybeReady::Now(failed(error)),
     }
 }
@@ -36,7 +36,7 @@ pub fn handle(ctx: &Ctx, request: EnvelopeRequest) -> MaybeReady<EnvelopeRespons
 fn handle_inner(ctx: &Ctx, request: EnvelopeRequest) -> Result<MaybeReady<Response>, ErrorCode> {
     ctx.check_cluster(Operation::ClusterAction)
         .map_err(|problem| problem.code)?;
-    let client = open(&ctx.connection, &request)?;
+    let client = client_connection(&ctx.connection, &request)?;
     check_is_active_controller(ctx)?;
 
     dispatch::handle_forwarded(&ctx.node, &client, request.request_data)
@@ -58,7 +58,7 @@ fn check_is_active_controller(ctx: &Ctx) -> Result<(), ErrorCode> {
 }
 
 /// Returns the connection that the client would have if it were connected to this node.
-fn open(
+fn client_connection(
     outer: &ConnectionInfo,
     request: &EnvelopeRequest,
 ) -> Result<Arc<ConnectionInfo>, ErrorCode> {
@@ -118,7 +118,7 @@ impl InnerApi {
 
     /// Returns whether any error in the response shows that this node is not the active controller.
     /// Leadership may have moved since the request arrived.
-    fn has_missed_the_leader(self, response: &Bytes) -> bool {
+    fn reports_inactive_controller(self, response: &Bytes) -> bool {
         let code = if self.api_key == ApiKey::DescribeQuorum as i16 {
             ErrorCode::NotLeaderOrFollower
         } else {
@@ -133,7 +133,7 @@ impl InnerApi {
 
 /// Puts the client's response, header and body, into an Envelope response. The throttle time is
 /// part of the body.
-fn sealed(api: InnerApi, response: Response) -> EnvelopeResponse {
+fn wrap_response(api: InnerApi, response: Response) -> EnvelopeResponse {
     if let (None, Next::Close(why)) = (&response.body, &response.then) {
         tracing::info!(why, "rejected malformed Envelope request");
         return failed(ErrorCode::UnsupportedVersion);
@@ -142,7 +142,7 @@ fn sealed(api: InnerApi, response: Response) -> EnvelopeResponse {
     match response.body.and_then(Body::into_bytes) {
         // The forwarding broker retries with another controller only if the envelope itself returns
         // this error.
-        Some(bytes) if api.has_missed_the_leader(&bytes) => failed(ErrorCode::NotController),
+        Some(bytes) if api.reports_inactive_controller(&bytes) => failed(ErrorCode::NotController),
         Some(bytes) => EnvelopeResponse::default().with_response_data(Some(bytes)),
         None => failed(ErrorCode::UnknownServerError),
     }
@@ -175,7 +175,7 @@ mod tests {
             .with_request_principal(Some(Bytes::from_static(principal)))
             .with_client_host_address(Bytes::from_static(&[10, 0, 0, 9]));
 
-        open(
+        client_connection(
             &ConnectionInfo::new(Arc::new(listener), address, address),
             &request,
         )
@@ -209,13 +209,13 @@ mod tests {
         };
         let api = InnerApi::of(&[0, 20, 0, 4, 0, 0, 0, 9]);
 
-        let response = sealed(
+        let response = wrap_response(
             api,
             response_with_code(ErrorCode::NotController.code() as u8),
         );
         assert_eq!((response.error_code, response.response_data), (41, None));
 
-        let response = sealed(
+        let response = wrap_response(
             api,
             response_with_code(ErrorCode::TopicAlreadyExists.code() as u8),
         );

@@ -43,8 +43,13 @@ pub fn handle(ctx: &Ctx, request: UpdateFeaturesRequest) -> MaybeReady<UpdateFea
     })
 }
 
-/// Updates `kraft.version` first, because this update can still fail after all others have been
-/// validated.
+/// Applies the updates. The quorum raises `kraft.version`, and the controller writes all other
+/// features, so a request with both takes three steps:
+///
+/// 1. Validate all updates, without writing any.
+/// 2. Raise `kraft.version`. This can fail even after the validation, so it precedes the other
+///    writes. A failure then leaves all features unchanged.
+/// 3. Write the other features.
 async fn update(
     ctx: &Ctx,
     updates: Vec<FeatureUpdate>,
@@ -55,8 +60,10 @@ async fn update(
 
     if updates.iter().any(is_kraft_version) {
         let all = updates.clone();
-        let validate =
-            move |c: &mut Controller, image: &Image, _| c.update_features(image, &all, true);
+        let validate = move |c: &mut Controller, image: &Image, _| {
+            let validate_only = true;
+            c.update_features(image, &all, validate_only)
+        };
         let quorum_upgrade = controller.try_write(validate).await?;
         if quorum_upgrade.is_some() {
             let upgrade = controller.local_handle()?.upgrade_quorum(validate_only);

@@ -1,7 +1,11 @@
 //! Authorization and validation of the keys with the prefix `ottla.balancer.`.
 //!
-//! The receiving broker checks them, because the controller may be Apache Kafka. The controller
-//! checks them again, because the receiving broker may be.
+//! Operators control Ottla's balancer through these dynamic broker configs, for example to put a
+//! node into maintenance. Changing them needs Alter on the cluster.
+//!
+//! A cluster can mix Ottla with Apache Kafka, which does not check these keys. They are therefore
+//! checked twice: by the broker that receives the request, in case the controller runs Apache
+//! Kafka, and by the controller, in case that broker does.
 
 use std::time::Duration;
 
@@ -76,8 +80,11 @@ pub(super) fn check(
     Ok(())
 }
 
-/// Returns the changes of an AlterConfigs request with the current keys of the balancer. Apache
-/// Kafka's controller deletes the keys that a forwarded request omits.
+/// Returns the changes of an AlterConfigs request, with the balancer's keys set to their current
+/// values.
+///
+/// AlterConfigs replaces the whole configuration, and clients usually omit these keys. If the
+/// request were forwarded as it is, an Apache Kafka controller would delete them.
 pub(super) fn with_current_keys(
     image: &Image,
     resource: &ConfigResource,
@@ -102,7 +109,8 @@ pub(super) fn with_current_keys(
         .collect()
 }
 
-/// Returns the options for the controller of this node, except for the time.
+/// Returns the options for applying the request on the controller of this node. `now_ms` is a
+/// placeholder, which the caller replaces when the controller runs the change.
 pub(super) async fn options(
     ctx: &Ctx,
     request: &SplitRequest,
@@ -128,13 +136,18 @@ pub(super) async fn options(
         validate_only,
         may_change_balancer,
         now_ms: 0,
-        voters: watch_voters(ctx, &stopping).await,
+        voters: wait_for_voters(ctx, &stopping).await,
     }
 }
 
-/// If a voter is among the nodes to stop, waits until the others have caught up once more. The time
-/// of the last fetch does not distinguish a voter that has just stopped from a running one.
-async fn watch_voters(ctx: &Ctx, stopping: &[i32]) -> Voters {
+/// Returns the voters and which of them are caught up. The controller needs this to decide whether
+/// the quorum survives if the nodes in `stopping` are stopped.
+///
+/// A voter that has crashed a moment ago still has a recent fetch time, so past fetches prove
+/// nothing. This waits until each remaining voter has caught up after the start of the call, or
+/// until `FETCH_TIMEOUT`. If no voter is to stop, or this node is not the leader, it returns at
+/// once and lists no voter as caught up.
+async fn wait_for_voters(ctx: &Ctx, stopping: &[i32]) -> Voters {
     let keys = voters(ctx, &ctx.image());
     let all: Vec<i32> = keys.iter().map(|voter| voter.id).collect();
     let stops_voter = all.iter().any(|id| stopping.contains(id));

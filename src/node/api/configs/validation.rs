@@ -350,8 +350,9 @@ fn check_broker(
         check_on_controller(image, resource, changes)?;
     }
 
-    // The keys of the balancer do not affect the configuration of a node, so its invalid values
-    // must not block them.
+    // The keys of the balancer do not affect the configuration of a node. A request with only such
+    // keys skips the validation below, so that it does not fail because of an invalid value that
+    // another key already has.
     let is_only_balancer =
         !replaces_all && !changes.is_empty() && changes.iter().all(|change| is_key(&change.key));
     if is_only_balancer || is_for_other_broker(ctx, resource) {
@@ -429,13 +430,17 @@ fn parse_change(key: &RequestedKey) -> Result<Change, ConfigError> {
     })
 }
 
-/// Returns whether this node is the controller and cannot validate the change, because it depends
-/// on the configuration file of another node. A broker that forwards a change has already validated
-/// it.
+/// Returns whether this node is a controller that must skip the validation of the resulting broker
+/// configuration. There are two cases:
+///
+/// - A broker has forwarded the change, and has validated it already.
+/// - A client has sent a change for another node directly to this controller. The result depends
+///   on the configuration file of that node, which the controller does not have.
 fn is_for_other_broker(ctx: &Ctx, resource: &ConfigResource) -> bool {
     let config = &ctx.node.config;
     let is_for_other = match resource.name.parse::<i32>() {
         Ok(id) => id != config.node_id,
+        // The empty name stands for the defaults of all brokers.
         Err(_) => resource.name.is_empty() && !config.is_broker,
     };
 

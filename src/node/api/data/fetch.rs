@@ -9,6 +9,14 @@
 //! [`fetch_session`] determines the partitions of a request, [`super::fetch_read`] reads them, and
 //! [`super::fetch_response`] encodes the results.
 //!
+//! Ottla deviates from Kafka in these points:
+//!
+//! - A waiting fetch usually overlaps with later Produce and Fetch requests of its connection. A
+//!   *large* fetch, with more than `OVERLAPPING_PARTITIONS_MAX` partitions, runs alone.
+//! - The fetch of a follower skips the *idle* partitions of its session, in which the follower has
+//!   everything (see `fetch_session_idle`). If an idle partition changes while the fetch waits, it
+//!   is added to that fetch.
+//!
 //! `docs/architecture.md` has a diagram of the states of a waiting fetch.
 //!
 //! Version 5 adds log start offsets, 7 fetch sessions (KIP-227), 9 leader epochs, 12 diverging
@@ -130,14 +138,16 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
 
     // The first read runs on the reactor thread, so it must not wait for a disk.
     let mut read = fetch.plan.read(None, Blocking::Forbidden);
+    let all_positions = 0..fetch.initial_partitions;
     fetch
         .plan
-        .record_follower_progress(&mut read, 0..fetch.initial_partitions);
+        .record_follower_progress(&mut read, all_positions);
+
     if read.awaits_remote {
         wait_ms = wait_ms.max(remote_wait_ms(ctx));
     }
 
-    if !read.would_block && (wait_ms == 0 || fetch.has_min_bytes(&read)) {
+    if !read.would_block && (wait_ms == 0 || fetch.is_sufficient(&read)) {
         return MaybeReady::Now(fetch.respond(ctx, read).into());
     }
 
@@ -183,7 +193,8 @@ fn remote_wait_ms(ctx: &Ctx) -> u64 {
 struct Fetch {
     context: FetchContext,
     plan: ReadPlan,
-    /// Number of partitions before idle ones were added.
+    /// Number of partitions at the start of the fetch. Idle partitions that change during the wait
+    /// are added after this position.
     initial_partitions: usize,
     min_bytes: usize,
     /// Monotonic time of the request.
@@ -197,20 +208,25 @@ impl Fetch {
 
     /// Returns whether `read` is a sufficient response: it has enough records, or waiting is of no
     /// use.
-    fn has_min_bytes(&self, read: &FetchRead) -> bool {
+    fn is_sufficient(&self, read: &FetchRead) -> bool {
         let has_no_partitions = self.plan.partitions.is_empty() && !self.context.has_idle();
         if has_no_partitions || read.must_respond {
             return true;
         }
 
         // A fetch waits for a download even if `min_bytes` is 0.
-        read.bytes >= self.min_bytes.max(usize::from(read.awaits_remote))
+        let required_bytes = if read.awaits_remote {
+            self.min_bytes.max(1)
+        } else {
+            self.min_bytes
+        };
+        read.bytes >= required_bytes
     }
 
     /// Returns whether the wait can end. A large fetch also ends when the next fetch of its session
     /// has begun.
     fn is_complete(&self, read: &FetchRead) -> bool {
-        self.has_min_bytes(read) || (self.is_large() && self.context.is_superseded())
+        self.is_sufficient(read) || (self.is_large() && self.context.is_superseded())
     }
 
     /// Waits until there is enough data or the deadline passes. `unrecorded` contains the positions
@@ -223,16 +239,20 @@ impl Fetch {
     ) -> Response {
         // The reader is registered before the partitions are read again, so no append is missed.
         let reader = WaitingReader::new(self.plan.bound);
-        let mut registrations = self.register(&reader, 0);
+        let mut registrations = register(&reader, &self.plan.replicas);
+
+        // Two events of the session also wake the reader: the next fetch, which ends a large one,
+        // and a change of an idle partition.
         if self.is_large() || self.context.has_idle() {
             self.context.set_waiting_reader(&reader);
         }
 
-        self.add_changed(&ctx, &reader, &mut registrations);
+        self.add_changed_partitions(&ctx, &reader, &mut registrations);
         let mut read = self.read(None).await;
         self.plan.record_follower_progress(&mut read, unrecorded);
 
         while !self.is_complete(&read) {
+            // The end of a replication throttle wakes no reader, so it needs the timer.
             let wake_at = match read.paused_until {
                 Some(until) => until.min(deadline),
                 None => deadline,
@@ -242,15 +262,17 @@ impl Fetch {
 
             let (new_batch, must_end) = tokio::select! {
                 biased;
+                // Another request of the connection cannot start before this response.
                 () = ctx.connection.next_request.waits() => (None, true),
                 woken = timeout_at(wake_at, reader.woken()) => match woken {
                     Ok(new_batch) => (new_batch, false),
-                    // Before the deadline, only a pause of the throttle has ended.
+                    // If the timer was for the end of the throttle, the wait continues.
                     Err(_) => (None, wake_at >= deadline),
                 },
             };
 
-            self.add_changed(&ctx, &reader, &mut registrations);
+            // The previous result was dropped, so a wait that ends also needs another read.
+            self.add_changed_partitions(&ctx, &reader, &mut registrations);
             read = self.read(new_batch).await;
             if must_end {
                 break;
@@ -261,16 +283,11 @@ impl Fetch {
         self.respond(&ctx, read).into()
     }
 
-    /// Registers the reader with the partitions from position `first` on.
-    fn register(&self, reader: &Arc<WaitingReader>, first: usize) -> Vec<Registration> {
-        let replicas = self.plan.replicas.iter().skip(first).flatten();
-        replicas
-            .map(|replica| replica.register_reader(reader))
-            .collect()
-    }
-
     /// Adds the idle partitions of the session that have changed to this fetch.
-    fn add_changed(
+    ///
+    /// The fetch is shared with reads on blocking threads and therefore immutable. This replaces
+    /// `self` with a new fetch that has the added partitions at the end.
+    fn add_changed_partitions(
         self: &mut Arc<Self>,
         ctx: &Ctx,
         reader: &Arc<WaitingReader>,
@@ -293,7 +310,8 @@ impl Fetch {
             ..**self
         });
 
-        registrations.extend(self.register(reader, first_added));
+        let added = self.plan.replicas.get(first_added..).unwrap_or_default();
+        registrations.extend(register(reader, added));
     }
 
     /// Reads the partitions, on a blocking thread if the disk is needed.
@@ -315,7 +333,7 @@ impl Fetch {
 
     /// Counts the results in the counters of the connection. The connections of followers have
     /// none.
-    fn record_reads(&self, ctx: &Ctx, read: &FetchRead) {
+    fn update_client_counters(&self, ctx: &Ctx, read: &FetchRead) {
         let Some(counters) = ctx.counters() else {
             return;
         };
@@ -352,7 +370,7 @@ impl Fetch {
     fn respond(&self, ctx: &Ctx, mut read: FetchRead) -> Body {
         if self.plan.reader.is_broker() || ctx.may_fetch(read.bytes) {
             self.plan.record_metrics(&read);
-            self.record_reads(ctx, &read);
+            self.update_client_counters(ctx, &read);
         } else {
             // A throttled consumer gets an empty response.
             read.partitions.clear();
@@ -362,7 +380,10 @@ impl Fetch {
         let results = &mut read.partitions;
         let sessions = &ctx.node.fetch.sessions;
         let session = self.context.respond(sessions, results, ctx.monotonic_ms());
+
         if let Reader::Follower { replica_id, .. } = self.plan.reader {
+            // The follower's progress was recorded only for the initial partitions. Those that were
+            // added during the wait stay active, so that the next fetch records it.
             let recorded = self.plan.replicas.get(..self.initial_partitions);
             self.context.exclude_idle(FollowerResponse {
                 replica_id,
@@ -373,6 +394,8 @@ impl Fetch {
         }
 
         let mut endpoints = Vec::new();
+        // Every error sets `must_respond`, except that of a failed download. Most responses have
+        // neither flag and skip the search for errors.
         let may_have_errors = read.must_respond || read.awaits_remote;
         if may_have_errors {
             endpoints = handle_errors(ctx, &self.plan.partitions, results);
@@ -397,6 +420,18 @@ impl Fetch {
 
         body
     }
+}
+
+/// Makes changes of these partitions wake `reader`, until the registrations are dropped.
+fn register(
+    reader: &Arc<WaitingReader>,
+    replicas: &[Result<Arc<Partition>, ErrorCode>],
+) -> Vec<Registration> {
+    replicas
+        .iter()
+        .flatten()
+        .map(|replica| replica.register_reader(reader))
+        .collect()
 }
 
 /// Counts the errors, and adds the current leader to the results of partitions that the client must
@@ -537,8 +572,9 @@ impl<'a> Permissions<'a> {
         if let Some((last, is_allowed)) = self.last
             && last == topic
         {
-            // The next partitions share the buffer of this key's name, so comparing them with this
-            // key does not read the name.
+            // The assignment looks redundant, because the keys are equal. But a request can list a
+            // topic twice, with two copies of a long name. The next partitions share the copy of
+            // this key, and comparing keys that share a copy does not read the name.
             self.last = Some((topic, is_allowed));
             return is_allowed;
         }

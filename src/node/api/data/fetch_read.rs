@@ -6,6 +6,9 @@
 //!
 //! A read changes no replication state. [`ReadPlan::record_follower_progress`] does that, with the
 //! results of a read.
+//!
+//! Besides consumers and followers, Ottla has a third kind of reader. A *repair* is a broker that
+//! has found damaged records in its log, and fetches them again from another replica.
 
 use std::sync::Arc;
 
@@ -109,10 +112,14 @@ pub(super) struct FetchRead {
     /// Blocking was forbidden and the data of a partition is not in memory. The pass must be
     /// repeated for the response.
     pub would_block: bool,
-    /// A partition waits for remote storage. If its last download has failed, the error is returned
-    /// only when the wait ends, because consumers repeat the request without a backoff.
+    /// A partition waits for a download from remote storage.
+    ///
+    /// This is also set if the last download has failed. That error does not end the wait, and is
+    /// returned only when the wait is over. Consumers repeat a failed fetch without a backoff, so
+    /// an immediate error would make them send requests in a tight loop.
     pub awaits_remote: bool,
-    /// When the throttle permits a move of the balancer that this pass has skipped.
+    /// Set if this pass has withheld records from a follower, because the balancer is moving the
+    /// partition and the move has exceeded its rate. The fetch must read again at this time.
     pub paused_until: Option<Instant>,
 }
 
@@ -254,7 +261,8 @@ impl ReadPlan {
         }
     }
 
-    /// Reads a partition. `read` contains the partitions before it.
+    /// Reads a partition. `read` contains the partitions before it, whose records reduce the size
+    /// that is left for this one.
     fn read_one(
         &self,
         partition: &FetchPartition,
@@ -291,11 +299,14 @@ impl ReadPlan {
         };
         let local_read = match self.reader {
             Reader::Consumer { .. } => replica.read_or_wait(&request),
-            Reader::Follower { .. } | Reader::Repair => replica.read(&request),
+            Reader::Follower { replica_id, .. } => {
+                let local_read = replica.read(&request);
+                // A broker that is not a replica is rejected, whatever the result of the read.
+                check_follower(replica, replica_id, request.current_leader_epoch)?;
+                local_read
+            }
+            Reader::Repair => replica.read(&request),
         };
-        if let Reader::Follower { replica_id, .. } = self.reader {
-            check_follower(replica, replica_id, request.current_leader_epoch)?;
-        }
 
         let mut result = match local_read {
             Ok(records) => PartitionResult::new(records),
@@ -355,8 +366,9 @@ impl ReadPlan {
         match remote_read {
             Ok(records) => Ok(PartitionResult::new(records)),
             Err(ReplicaError::RemotePending) if !is_repair => Ok(without_records(ErrorCode::None)),
-            // For a repair, a response without records or with another error would mean that this
-            // replica does not have them.
+            // A repair takes an empty response, or the error of a failed download, to mean that
+            // this replica does not have the records. They are in remote storage, so it gets
+            // `RemotePending` instead.
             Err(ReplicaError::Remote(_)) if is_repair => Err(ReplicaError::RemotePending),
             Err(error) if is_repair => missing_for_repair(error),
             Err(error) => Err(error),
@@ -401,8 +413,11 @@ fn redirect_to_rack(
     }
 }
 
-/// Adds the next offset that this replica may have to an error, in the place of the log start
-/// offset. The repair would otherwise have to request each offset of a damaged range.
+/// Returns the result for a repair that has requested records which this replica cannot read.
+///
+/// If the error names the next offset that may be readable, the result carries that offset in the
+/// field of the log start offset. The repair would otherwise have to request each offset of a
+/// damaged range. Other errors are returned unchanged.
 #[cold]
 fn missing_for_repair(error: ReplicaError) -> Result<PartitionResult, ReplicaError> {
     let next_offset = match &error {
@@ -410,8 +425,12 @@ fn missing_for_repair(error: ReplicaError) -> Result<PartitionResult, ReplicaErr
         _ => None,
     };
 
+    let Some(next_offset) = next_offset else {
+        return Err(error);
+    };
+
     let mut result = PartitionResult::failed(error.code());
-    result.read.log_start_offset = next_offset.ok_or(error)?;
+    result.read.log_start_offset = next_offset;
     Ok(result)
 }
 

@@ -6,8 +6,16 @@
 //! ids and epochs detect when client and broker disagree about the contents of the session. Any
 //! mismatch is an error, and the client starts again with a full fetch.
 //!
+//! Unlike in Kafka, the session of a follower has two sets of partitions. Every fetch reads the
+//! *active* partitions. Fetches skip the *idle* partitions, in which the follower has everything,
+//! until they change; see [`super::fetch_session_idle`]. All partitions of a consumer are active.
+//!
+//! A fetch begins with `open`, which applies the request to the session, and ends with
+//! `FetchContext::respond`, which stores the results. The client may start its next fetch in
+//! between, for example on a new connection. That advances the epoch and *supersedes* the earlier
+//! fetch, which no longer changes the session and responds with an error.
+//!
 //! [`super::fetch_session_cache`] stores the sessions and evicts them when it is full.
-//! [`super::fetch_session_idle`] has the partitions that the fetches of a follower skip.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
@@ -64,6 +72,8 @@ impl LastResponse {
         let is_referral =
             result.read.diverging_epoch.is_some() || result.preferred_replica.is_some();
 
+        // No successful read has this high watermark, so the first one after an error counts as a
+        // change.
         self.high_watermark = if is_error {
             -1
         } else {
@@ -92,9 +102,11 @@ pub struct FetchSession {
     responses: Vec<LastResponse>,
     idle: IdlePartitions,
 
-    /// The fetch of this session that is waiting for records, if it has many partitions or idle
-    /// ones. The next fetch of the session ends a large one, so there is at most one, even if
-    /// several connections use the session.
+    /// The fetch of this session that is waiting for records. Set only if that fetch is large or
+    /// the session has idle partitions.
+    ///
+    /// The next fetch of the session wakes this reader, and a large fetch then ends. A client
+    /// therefore cannot accumulate large waiting fetches by using one session on many connections.
     waiting: Weak<WaitingReader>,
 }
 
@@ -124,8 +136,10 @@ impl FetchSession {
         self.activate(partitions);
     }
 
-    /// Keeps the active partitions for which `is_kept` returns true. It receives the idle
-    /// partitions, to which it may add, and each active one with its position.
+    /// Keeps the active partitions for which `is_kept` returns true.
+    ///
+    /// The arguments of `is_kept` are the idle set, the position of an active partition, and that
+    /// partition. The callback may move the partition to the idle set, and then returns false.
     fn retain(
         &mut self,
         mut is_kept: impl FnMut(&mut IdlePartitions, usize, SessionPartition) -> bool,
@@ -147,13 +161,13 @@ impl FetchSession {
 
     /// Moves partitions that returned records to the end, so that busy partitions do not starve the
     /// others.
-    fn rotate(&mut self) {
-        let busy = self
+    fn move_busy_to_end(&mut self) {
+        let busy_count = self
             .responses
             .iter()
             .filter(|last| last.has_records)
             .count();
-        if busy == 0 || busy == self.partitions.len() {
+        if busy_count == 0 || busy_count == self.partitions.len() {
             return;
         }
 
@@ -197,7 +211,8 @@ fn positions_by_key(partitions: &[FetchPartition]) -> HashMap<PartitionKey, usiz
         .collect()
 }
 
-/// Replaces everything except the key, because the key of `change` may reference the request.
+/// Replaces everything except the key. The keys are equal, but the topic name in `change` may
+/// point into the request buffer, which the session must not keep alive.
 #[inline]
 fn replace_parameters(existing: &mut FetchPartition, change: FetchPartition) {
     let key = existing.key.clone();
@@ -270,7 +285,8 @@ pub fn open(
     }
 
     if contains_long_name(&request) {
-        // The client repeats the request as a full fetch.
+        // A session must not store this name (see `has_long_name`). After this error, the client
+        // repeats the request as a full fetch, which is served without a session.
         cache.remove(request.session_id);
         return Err(ErrorCode::FetchSessionIdNotFound);
     }
@@ -321,7 +337,8 @@ fn has_long_name(key: &PartitionKey) -> bool {
     matches!(&key.topic, TopicKey::Name(name) if name.len() > TOPIC_NAME_LENGTH_MAX)
 }
 
-/// Removes duplicates like [`merge`], but hashes each topic name of the request only once.
+/// Removes duplicates like [`merge`], for a request with an overlong topic name. `merge` would hash
+/// that name once for each partition; this function hashes it once for each topic entry.
 #[cold]
 fn merge_by_topic(requested: &[FetchPartition]) -> Vec<FetchPartition> {
     let mut merged: Vec<FetchPartition> = Vec::new();
@@ -392,7 +409,7 @@ fn continue_session(
     if session.idle.len() > 0 {
         session.activate_for(&request, now_ms);
     }
-    session.rotate();
+    session.move_busy_to_end();
 
     if !request.partitions.is_empty() {
         merge(Arc::make_mut(&mut session.partitions), request.partitions);
@@ -478,7 +495,10 @@ impl FetchContext {
         }
 
         if let Some(mut session) = self.current_session() {
-            session.retain(|idle, index, partition| !idle.add(partition, response, index));
+            session.retain(|idle, position, partition| {
+                let has_become_idle = idle.add(partition, response, position);
+                !has_become_idle
+            });
         }
     }
 
@@ -507,7 +527,7 @@ impl FetchContext {
                 is_from_follower,
             } => {
                 let is_throttled = results.len() != self.partitions.len();
-                if is_throttled || !may_keep(is_from_follower, results) {
+                if is_throttled || !may_keep_session(is_from_follower, results) {
                     return SessionResponse::NONE;
                 }
 
@@ -527,7 +547,7 @@ impl FetchContext {
             SessionUse::Continue { session, epoch, .. } => {
                 let mut session = session.lock();
                 let response = respond_incremental(&mut session, *epoch, results);
-                let is_kept = may_keep(session.is_from_follower, results);
+                let is_kept = may_keep_session(session.is_from_follower, results);
                 drop(session);
 
                 // As after an eviction, the client continues with a full fetch.
@@ -549,7 +569,8 @@ impl FetchContext {
         let responses = results.iter().map(|result| {
             let mut last = LastResponse::NONE;
             last.update(result);
-            // The order changes only after an incremental fetch.
+            // `move_busy_to_end` reads this flag. Only the records of an incremental fetch change
+            // the order of the partitions, not those of this full fetch.
             last.has_records = false;
             last
         });
@@ -567,9 +588,11 @@ impl FetchContext {
     }
 }
 
-/// Returns whether a session may have partitions with these results. Followers often know new
-/// partitions before their leader.
-fn may_keep(is_from_follower: bool, results: &[PartitionResult]) -> bool {
+/// Returns false if more than `INACCESSIBLE_MAX` partitions are denied or unknown.
+///
+/// Unknown partitions do not count for a follower. It often applies the creation of a topic before
+/// the leader does, and would lose its session whenever a large topic is created.
+fn may_keep_session(is_from_follower: bool, results: &[PartitionResult]) -> bool {
     let is_unknown = |result: &PartitionResult| {
         matches!(
             result.error,
@@ -605,7 +628,8 @@ fn respond_incremental(
         };
     }
 
-    // Only the fetch with the current epoch changes the partitions of a session.
+    // No other fetch has changed the partitions of the session, because that would have advanced
+    // the epoch. `responses` and `results` are therefore in the same order.
     for (last, result) in session.responses.iter_mut().zip(results) {
         result.is_unchanged = !last.update(result);
     }

@@ -1,9 +1,13 @@
 //! Cache of the fetch sessions of a node, limited by `max.incremental.fetch.session.cache.slots`.
 //!
-//! When a shard is full, a session that has been unused for two minutes is evicted first. Otherwise
-//! a new session can replace a less valuable one: consumers before followers, and small before
-//! large. Only sessions older than two minutes can be replaced that way, so that many new clients
-//! do not evict each other in turn.
+//! The cache is divided into shards with equal parts of that limit. If the shard of a new session
+//! is full, it evicts:
+//!
+//! 1. A session that has been unused for two minutes.
+//! 2. Otherwise the least valuable session, if the new one is worth more. Followers are worth more
+//!    than consumers, and then large sessions more than small ones. A session younger than two
+//!    minutes is protected, so that many new clients do not evict each other in turn. Only a
+//!    follower may evict the young session of a consumer.
 //!
 //! The total number of partitions is also limited, because sessions outlive their connections and
 //! can contain any number of partitions. If no session can be created, the client continues with
@@ -134,6 +138,7 @@ impl FetchSessionCache {
         entry.last_used_ms = now_ms;
         entry.partition_count = partition_count;
 
+        // The total of the shard already includes the growth, so no further capacity is needed.
         if has_grown && !shard.has_capacity_for(0) {
             shard.sessions.remove(&id);
         }

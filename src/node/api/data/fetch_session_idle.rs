@@ -26,9 +26,15 @@ pub(super) type SessionPartition = (FetchPartition, LastResponse);
 pub(super) struct IdlePartitions {
     partitions: HashMap<TopicIdPartition, (SessionPartition, Registration)>,
     pub watcher: Arc<PartitionWatcher>,
-    /// When all partitions become active again. Only a read updates the time at which the follower
-    /// was last caught up. If that time were too old, the next append could remove the follower
-    /// from the ISR.
+    /// Monotonic time at which all partitions become active again, even without a change.
+    ///
+    /// The leader updates the time at which a follower was last caught up only when a fetch reads
+    /// the partition. Without an expiry, this could happen:
+    ///
+    /// 1. A partition is idle for longer than `replica.lag.time.max.ms`.
+    /// 2. A producer appends a batch, so the follower is behind until its next fetch.
+    /// 3. The leader finds that the follower was last caught up long ago, and removes it from the
+    ///    ISR.
     expiry_ms: i64,
 }
 
@@ -50,7 +56,9 @@ impl IdlePartitions {
         self.partitions.len()
     }
 
-    /// Adds the partition at `index` of the response if it is idle. Returns whether it is.
+    /// Adds the partition at `index` of the response if it can become idle: the follower has all
+    /// its records, is in the ISR, and nothing has changed since the read. Returns whether it was
+    /// added.
     pub fn add(
         &mut self,
         partition: SessionPartition,
@@ -81,7 +89,7 @@ impl IdlePartitions {
             return false;
         };
 
-        // All partitions expire together, at the time of the one that became idle first.
+        // All partitions expire together. The first partition that becomes idle sets the time.
         if self.partitions.is_empty() {
             self.expiry_ms = response.expiry_ms;
         }

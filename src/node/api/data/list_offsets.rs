@@ -209,6 +209,9 @@ impl Lookup {
             responses.push(topic_response(topic.name, partitions));
         }
 
+        // The response is now complete, with a timeout error in the place of each tiered lookup.
+        // These lookups run concurrently, and each one that finishes before the deadline replaces
+        // its error.
         let mut lookups = Vec::with_capacity(tiered.len());
         for TieredLookup {
             position,
@@ -254,6 +257,8 @@ impl Lookup {
         let found = match self.find(&partition, &requested, Blocking::Forbidden) {
             Some(found) => found,
             None => {
+                // The search may download from remote storage. `find_with` then applies the checks
+                // of the leader and of the visible offsets to the record that it has found.
                 let record = partition.offset_for_timestamp(requested.timestamp).await;
                 self.find_with(&partition, &requested, |_| record)
                     .map_err(|error| error.code())
@@ -263,7 +268,8 @@ impl Lookup {
         self.partition_response(requested.partition_index, found)
     }
 
-    /// Like [`Self::find`], but repeats the lookup as a cold read if it would block.
+    /// Like [`Self::find`], but if the lookup would block, repeats it on a thread that may wait for
+    /// the disk.
     async fn find_waiting(
         self: Arc<Self>,
         partition: Arc<Partition>,
@@ -353,7 +359,10 @@ impl Lookup {
 
         let log = partition.log();
         let is_consumer = self.replica_id == CONSUMER;
-        let available = if is_consumer {
+        // The high watermark of a new leader can be lower than that of its predecessor, so
+        // consumers could see offsets go backwards (KIP-207). This error applies only to the
+        // results below that depend on the high watermark.
+        let offsets_available = if is_consumer {
             partition.check_offsets_available()
         } else {
             Ok(())
@@ -366,7 +375,7 @@ impl Lookup {
 
         match requested.timestamp {
             LATEST => {
-                available?;
+                offsets_available?;
                 Ok(ListedOffset {
                     timestamp: -1,
                     offset: bound,
@@ -390,7 +399,7 @@ impl Lookup {
 
                 // Records at or after `bound` are invisible to this client. If the high watermark
                 // of a new leader still lags, the result is an error instead.
-                available?;
+                offsets_available?;
                 Ok(NO_OFFSET)
             }
         }
@@ -494,7 +503,7 @@ fn search_local_log(
 ) -> Result<Option<FoundTimestamp>, ReplicaError> {
     Ok(match timestamp {
         MAX_TIMESTAMP => log.max_timestamp_offset(blocking)?,
-        // The record may be in remote storage.
+        // The record may be in remote storage. This error makes the caller use `find_tiered`.
         _ if log.config().remote.is_some() => return Err(StorageError::WouldBlock.into()),
         _ => log.offset_for_timestamp(timestamp, blocking)?,
     })

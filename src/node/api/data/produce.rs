@@ -5,10 +5,13 @@
 //! [`super::produce_response`] encodes the results. [`super::produce_partition`] has the state of
 //! each partition on that way.
 //!
-//! Requests of a connection are appended to each partition in order. After a request with a
-//! producer id, the next one starts only when the response has been written, because a producer
-//! snapshot has only the last batch (decision 3). Other requests do not delay the next one while
-//! they wait for replicas, or for the fsync that `flush.messages` requires.
+//! Requests of a connection are appended to each partition in order. Unlike in Kafka, a request
+//! without a producer id does not delay the next one while it waits for replicas, or for the fsync
+//! that `flush.messages` requires.
+//!
+//! After a request with a producer id, the next one starts only when the response has been written
+//! (decision 3). A producer snapshot has only the last batch of each producer. If two batches were
+//! without a response, a leader that has loaded the snapshot would reject the retry of the first.
 //!
 //! With acks=0 there is no response. A failure then closes the connection, because that is the only
 //! way to report it.
@@ -52,9 +55,11 @@ pub(super) const ACKS_ALL: i16 = -1;
 
 /// First version that may contain batches with zstd compression.
 const ZSTD_FROM: i16 = 7;
-/// A compressed batch of a few hundred bytes can have this many invalid records. Further batches
-/// report only their first.
+/// Maximum number of invalid records that a response describes. A compressed batch of a few hundred
+/// bytes can contain this many. Beyond the limit, each batch reports only its first invalid record.
 const RECORD_ERRORS_MAX: usize = 10_000;
+/// Log start offset in the result of a batch that was rejected before it reached its partition.
+const UNKNOWN_LOG_START: i64 = -1;
 /// Client id of Kafka's admin client, which may write to internal topics.
 const ADMIN_CLIENT_ID: &str = "__admin_client";
 
@@ -63,6 +68,7 @@ pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> MaybeReady<Response> {
     let transactional_id = transactional_id.as_deref();
     let mut produce = Produce::prepare(ctx, request, transactional_id);
 
+    // Most requests have no transactional batch, or can be verified without waiting.
     let unfinished = transactional_id.and_then(|id| produce.verify_locally(ctx, id));
     let Some((verification, check)) = unfinished else {
         return produce.append(ctx);
@@ -84,8 +90,8 @@ pub(super) struct Produce {
     pub is_idempotent: bool,
 
     pub partitions: SmallVec<[ProducePartition; 1]>,
-    /// Errors of discarded entries, by the position of their partition. They replace its result in
-    /// the response.
+    /// Only for requests that list a partition several times: the errors of malformed entries, by
+    /// the position of the partition in `partitions`. See `produce_repetitions`.
     pub malformed_repetitions: BTreeMap<usize, Failure>,
     /// Position of the next partition to append to.
     pub next: usize,
@@ -112,6 +118,7 @@ impl Produce {
             _ => ClientFlags::ACKS_ALL,
         };
 
+        // The topic of the current partition. The first iteration replaces this placeholder.
         let mut topic = Err(ErrorCode::UnknownTopicOrPartition);
         // The batch header, not the request, determines whether a batch is transactional.
         let mut has_transactional = false;
@@ -124,12 +131,14 @@ impl Produce {
                 topic = writable_topic(ctx, &image, &data.topic);
             }
 
-            let framed = only_batch(&mut data.records);
-            // As in Kafka, the request fails as a whole only before its first transactional batch.
+            // An entry must contain exactly one batch. At this stage, `Corrupt` means an unknown
+            // magic byte. As in Kafka, that fails the whole request, unless a transactional batch
+            // precedes the entry.
+            let parsed = only_batch(&mut data.records);
             has_unknown_magic |=
-                !has_transactional && matches!(framed, Err(ValidationError::Corrupt));
+                !has_transactional && matches!(parsed, Err(ValidationError::Corrupt));
 
-            let header = framed.as_ref().ok().copied();
+            let header = parsed.as_ref().ok().copied();
             has_transactional |= header.is_some_and(|header| header.is_transactional());
             produce.is_idempotent |= header.is_some_and(|header| header.has_producer_id());
             let summary = header
@@ -139,13 +148,13 @@ impl Produce {
             let pending = topic.and_then(|topic| {
                 produce.pending_batch(ctx, topic, data.index, data.records, header)
             });
-            let state = match pending {
-                Ok(pending) => State::Pending(pending),
-                Err(code) => State::Failed(match framed {
-                    // The error of the framing is more specific than this code.
-                    Err(error) if code == ErrorCode::InvalidRecord => refused(error, -1),
-                    _ => code.into(),
-                }),
+            let state = match (pending, parsed) {
+                (Ok(pending), _) => State::Pending(pending),
+                // `pending_batch` knows only that there is no header. The parser's error tells why.
+                (Err(ErrorCode::InvalidRecord), Err(error)) => {
+                    State::Failed(validation_failure(error, UNKNOWN_LOG_START))
+                }
+                (Err(code), _) => State::Failed(code.into()),
             };
 
             produce.partitions.push(ProducePartition {
@@ -185,15 +194,17 @@ impl Produce {
         batch: Bytes,
         header: Option<BatchHeader>,
     ) -> Result<PendingBatch, ErrorCode> {
-        // An unknown partition is reported first. Other errors of the lookup follow the errors of
-        // the request.
+        // The order of the checks decides which error the client gets. An unknown partition comes
+        // first. Other errors of the lookup, such as NOT_LEADER_OR_FOLLOWER, are returned further
+        // down, only if the request itself is valid.
         let partition = partition_lookup::of_topic(ctx, topic, index);
         if matches!(partition, Err(ErrorCode::UnknownTopicOrPartition)) {
             return Err(ErrorCode::UnknownTopicOrPartition);
         }
 
         let header = header.ok_or(ErrorCode::InvalidRecord)?;
-        // As in Kafka, an error of the transaction verification takes precedence.
+        // For a transactional batch, `set_verified` checks `acks`. As in Kafka, an error of the
+        // transaction verification takes precedence.
         if !self.has_valid_acks() && !is_of_transaction(&header) {
             return Err(ErrorCode::InvalidRequiredAcks);
         }
@@ -287,7 +298,7 @@ impl Produce {
                         pending.origin = AppendOrigin::VerifiedClient(guard);
                     }
                 }
-                Err(code) => *state = State::Failed(unverified(code, support)),
+                Err(code) => *state = State::Failed(verification_failure(code, support)),
             }
         }
     }
@@ -328,7 +339,8 @@ impl Produce {
         })
     }
 
-    /// Validates and appends the batch of the next partition.
+    /// Validates and appends the batch of the next partition. If the validation exceeds `budget`,
+    /// the partition stays pending, and the next call starts it again.
     fn append_next(&mut self, budget: &mut WorkBudget<impl LongWork>, now_ms: i64) -> Step {
         let Some(ProducePartition { state, .. }) = self.partitions.get_mut(self.next) else {
             return Step::Done;
@@ -336,12 +348,14 @@ impl Produce {
 
         if let State::Pending(pending) = &*state {
             let partition = &pending.partition;
-            *state = match validate(
+            let validated = validate(
                 pending.batch.clone(),
                 &partition.client_rules(),
                 now_ms,
                 budget,
-            ) {
+            );
+
+            *state = match validated {
                 Ok(batch) => {
                     let acks = if self.acks == ACKS_ALL {
                         Acks::All
@@ -353,7 +367,7 @@ impl Produce {
                 }
                 Err(ValidationError::Postponed) => return Step::NeedsPermit,
                 Err(error) => {
-                    let mut failure = refused(error, partition.log().log_start_offset());
+                    let mut failure = validation_failure(error, partition.log().log_start_offset());
                     failure.limit_record_errors(&mut self.record_errors_left);
                     partition.traffic().refused(failure.code);
                     State::Failed(failure)
@@ -391,9 +405,11 @@ fn writable_topic<'a>(ctx: &Ctx, image: &'a Image, key: &TopicKey) -> Result<&'a
     }
 }
 
-/// Producers do not handle coordinator errors in Produce responses. They get an error that makes
-/// them retry without refreshing metadata.
-fn unverified(code: ErrorCode, support: Support) -> Failure {
+/// Converts the error of a transaction verification to the result of its partition.
+///
+/// Producers do not handle coordinator errors in Produce responses. They get NOT_ENOUGH_REPLICAS
+/// instead, which makes them retry without refreshing metadata.
+fn verification_failure(code: ErrorCode, support: Support) -> Failure {
     let client_code = match code {
         ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress
@@ -416,7 +432,7 @@ fn is_of_transaction(header: &BatchHeader) -> bool {
 }
 
 /// Converts the error of a batch's validation to the result of its partition.
-fn refused(error: ValidationError, log_start_offset: i64) -> Failure {
+fn validation_failure(error: ValidationError, log_start_offset: i64) -> Failure {
     let code = match &error {
         ValidationError::Corrupt => ErrorCode::CorruptMessage,
         // Producers split a batch that is too large, and send both parts.

@@ -22,7 +22,7 @@ impl Produce {
     /// Returns the response when the requirements of `acks` are met. All batches must be appended
     /// or queued.
     pub fn complete(mut self, ctx: &Ctx) -> MaybeReady<Response> {
-        let must_wait = self.needs_disk() || (self.acks == ACKS_ALL && self.is_waiting());
+        let must_wait = self.needs_disk() || (self.acks == ACKS_ALL && self.check_uncommitted());
         if !must_wait {
             // Respond without yielding to the tasks that wait for the new records, because a yield
             // makes the runtime wake another thread.
@@ -38,7 +38,7 @@ impl Produce {
             let deadline = Instant::now() + timeout;
             self.sync().await;
 
-            if self.acks == ACKS_ALL && self.is_waiting() {
+            if self.acks == ACKS_ALL && self.check_uncommitted() {
                 self.copy_topic_names();
                 self.wait_committed(deadline).await;
             }
@@ -105,9 +105,9 @@ impl Produce {
         }
     }
 
-    /// Stores the results that are already available. Returns true if any partition still waits for
-    /// its replicas.
-    fn is_waiting(&mut self) -> bool {
+    /// Checks the replication of each appended batch, and fails the partitions that report an
+    /// error. Returns true if any batch still waits for its replicas.
+    fn check_uncommitted(&mut self) -> bool {
         let mut waiting = false;
         for entry in &mut self.partitions {
             let Some((partition, info)) = entry.state.appended() else {
@@ -121,8 +121,8 @@ impl Produce {
         waiting
     }
 
-    /// Copies the topic names. They reference the request, which would stay in memory with its
-    /// records until the batches are replicated.
+    /// Replaces the topic names with copies. A name points into the buffer of the request, so it
+    /// would keep all records of the request in memory until the batches are replicated.
     fn copy_topic_names(&mut self) {
         let is_same_topic =
             |one: &ProducePartition, next: &ProducePartition| one.topic == next.topic;
@@ -152,7 +152,7 @@ impl Produce {
     }
 
     /// Counts the results in the counters of the connection.
-    fn record_writes(&self, ctx: &Ctx) {
+    fn update_client_counters(&self, ctx: &Ctx) {
         let Some(counters) = ctx.counters() else {
             return;
         };
@@ -176,7 +176,7 @@ impl Produce {
 
     /// Builds the response from the final states of the partitions, and updates the metrics.
     fn response(&mut self, ctx: &Ctx) -> Response {
-        self.record_writes(ctx);
+        self.update_client_counters(ctx);
         self.report_malformed_repetitions();
         if self.acks == ACKS_NONE {
             return self.no_response(ctx);
@@ -186,7 +186,7 @@ impl Produce {
         let body = produce_response::encode(&self.partitions, &endpoints, ctx.api_version);
 
         // After an idempotent request, the next one starts only when this response has been
-        // written.
+        // written. Muting the connection for 0 ms has that effect, without a throttle time.
         let then = if self.is_idempotent {
             Next::Mute(0)
         } else {
@@ -198,8 +198,8 @@ impl Produce {
         }
     }
 
-    /// Counts the failures, and adds the current leader to those of partitions that another broker
-    /// leads. Returns the endpoints of these leaders.
+    /// Counts the failures in the metrics. If another broker leads a failed partition, adds that
+    /// leader to the failure. Returns the endpoints of these leaders.
     fn handle_failures(&mut self, ctx: &Ctx) -> Vec<Endpoint> {
         let mut endpoints = Vec::new();
         for partition in &mut self.partitions {

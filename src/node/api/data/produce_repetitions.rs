@@ -30,6 +30,8 @@ impl Produce {
         let positions = merged_positions(&entries);
 
         for (entry, position) in entries.into_iter().zip(positions) {
+            // Positions are assigned in request order, so the first entry of a partition has the
+            // position just past the end.
             let Some(merged) = self.partitions.get_mut(position) else {
                 self.partitions.push(entry);
                 continue;
@@ -44,8 +46,9 @@ impl Produce {
                     merged.summary = entry.summary;
                     let replaced = mem::replace(&mut merged.state, state);
 
-                    // The first entry may have been malformed. The error of a later one takes
-                    // precedence.
+                    // The first entry of a partition was pushed above even if it was malformed. Its
+                    // error must still be reported, unless a later malformed entry has already
+                    // stored its own.
                     if let State::Failed(failure) = replaced
                         && is_malformed(&failure)
                     {
@@ -68,8 +71,8 @@ impl Produce {
     }
 }
 
-/// Compares 64-bit fingerprints, which is cheaper than a map. A collision only causes an
-/// unnecessary merge.
+/// Returns false if all entries name different partitions. Compares 64-bit fingerprints of topic
+/// and index, which is cheaper than a map. A collision only causes an unnecessary merge.
 fn may_have_repetitions(entries: &[ProducePartition]) -> bool {
     let hasher = BuildHasherDefault::<DefaultHasher>::default();
     let mut fingerprints = SmallVec::<[u64; 64]>::with_capacity(entries.len());
@@ -98,7 +101,10 @@ fn merged_positions(entries: &[ProducePartition]) -> Vec<usize> {
         let by_index = by_topic.entry(topic[0].topic.clone()).or_default();
         for entry in topic {
             let position = *by_index.entry(entry.index).or_insert(distinct);
-            distinct = usize::max(distinct, position + 1);
+            let is_first_entry = position == distinct;
+            if is_first_entry {
+                distinct += 1;
+            }
             positions.push(position);
         }
     }
