@@ -225,11 +225,13 @@ impl Acls {
         }
     }
 
-    /// Like [`Self::new`], if only the ACLs of these principals have changed. Rebuilds only the
-    /// index of these principals, and the index that shows which resources have ACLs.
+    /// Returns the same index as [`Self::new`], provided that only the ACLs of `principals` have
+    /// changed since this index was built. `acls` are all ACLs of the cluster.
+    ///
+    /// The patterns of the other principals are shared with this index instead of being rebuilt.
     pub fn with_changed(&self, acls: &[Acl<'_>], principals: &HashSet<&str>) -> Self {
-        // These settings skip `all_patterns`, which has to be built from the ACLs of all
-        // principals.
+        // First index the changed ACLs alone. The temporary settings keep `new` from building
+        // `all_patterns`, which would lack the other principals. It is built from all ACLs below.
         let settings = AuthorizerSettings {
             allows_without_acls: false,
             ..AuthorizerSettings::default()
@@ -241,6 +243,7 @@ impl Acls {
             .collect();
         let mut index = Self::new(Arc::new(settings), &changed_acls);
 
+        // Then add the unchanged principals.
         for (principal, patterns) in &self.by_principal {
             if !principals.contains(&**principal) {
                 index
@@ -294,16 +297,20 @@ impl Acls {
         }
     }
 
-    /// Returns whether the client may perform the operation on at least one resource name. The
-    /// operation must not be implied by another one; Kafka only checks WRITE on topics.
+    /// Returns whether the client may perform the operation on at least one resource name, like
+    /// Kafka's `authorizeByResourceType`. That is the case if some ALLOW is not completely covered
+    /// by a DENY.
+    ///
+    /// The operation must not be implied by another one; Kafka only checks WRITE on topics.
     pub fn allows_for_some_name(
         &self,
         client: Client<'_>,
         operation: Operation,
         resource: Resource,
     ) -> bool {
-        // Kafka checks this fixed name first, which covers super users and clients with permissions
-        // for nearly all topics.
+        // Like Kafka, first try an arbitrary name, for which Kafka uses the literal "hardcode".
+        // This settles the question for super users and for clients that may access nearly all
+        // topics.
         let decision = self.decide(client, operation, resource, "hardcode");
         if decision.is_allowed() {
             return true;
@@ -332,8 +339,11 @@ impl Acls {
             })
     }
 
-    /// Returns whether other patterns deny everything that this pattern allows. A DENY for a single
-    /// name does not overrule an ALLOW for a prefix.
+    /// Returns whether a DENY covers every name that an ALLOW with the pattern `name` covers.
+    ///
+    /// A DENY for the prefix `a` overrules an ALLOW for the name `ab` or for the prefix `ab`. A
+    /// DENY for the single name `ab` does not overrule an ALLOW for the prefix `ab`, which still
+    /// allows `abc`.
     fn is_overruled(
         &self,
         client: Client<'_>,

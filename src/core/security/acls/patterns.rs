@@ -1,8 +1,19 @@
 //! Resource patterns, ordered so that all patterns matching a name are found quickly.
 //!
-//! The patterns are sorted by name. Every prefix of a name sorts before it, and all names between
-//! them have the same prefix. Starting from the last pattern that does not sort after the name, the
-//! chain of longest prefixes therefore contains every matching prefix.
+//! The patterns are sorted by name. Each pattern links to its *parent*: the longest prefix pattern
+//! with which its own name starts. A lookup finds the last pattern that does not sort after the
+//! resource name, and follows the parents from there. For example, with these prefix patterns:
+//!
+//! ```text
+//! pattern   app   app-eu   app-eu-logs   billing
+//! parent    -     app      app-eu        -
+//! ```
+//!
+//! 1. The binary search for the topic `app-eu-orders` ends at `app-eu-logs`, which does not match.
+//! 2. Its parent `app-eu` matches, and so does the next parent, `app`.
+//!
+//! This finds every matching prefix. A prefix sorts before the resource name, and all patterns
+//! between the two start with that prefix, including the pattern at which the search ends.
 
 use std::iter::successors;
 use std::net::IpAddr;
@@ -51,8 +62,11 @@ impl Rule {
     }
 }
 
-/// Parses the host of an ACL; `Some(None)` means all hosts. Kafka compares single addresses as
-/// text, so one that is not written as Java prints addresses matches no client.
+/// Parses the host of an ACL. Returns `Some(None)` for all hosts, and `None` if the host matches no
+/// client.
+///
+/// Kafka compares a single address as text with the address of the client as Java prints it. Any
+/// other spelling of the same address therefore matches no client.
 pub(super) fn parse_host(text: &str) -> Option<Option<AddressRange>> {
     if text == ANY_HOST {
         return Some(None);
@@ -85,7 +99,7 @@ pub(super) struct Patterns(Vec<Pattern>);
 struct Pattern {
     resource: Resource,
     name: Box<str>,
-    /// Index of the pattern with the longest proper prefix of this name that has prefix rules.
+    /// Index of the longest other pattern that has prefix rules and with which this name starts.
     parent: Option<u32>,
     rules: Box<[Rule]>,
 }
@@ -112,7 +126,8 @@ impl Patterns {
         });
 
         let mut patterns: Vec<Pattern> = Vec::new();
-        // Indexes of the patterns with prefix rules that match the previous name, the longest last.
+        // Stack of the candidates for the next parent, as indexes into `patterns`: the prefix
+        // patterns that match the previous name, with the longest on top.
         let mut prefixes: Vec<u32> = Vec::new();
 
         for same_name in entries.chunk_by(|a, b| a.resource == b.resource && a.name == b.name) {

@@ -4,6 +4,10 @@
 //! Keys are never used directly. For each usage number, separate keys are derived for encryption,
 //! integrity and checksums. DES, RC4 and Camellia are omitted deliberately, because they are
 //! insecure or unused.
+//!
+//! The *usage number* identifies the kind of message, so that a ciphertext of one kind is not valid
+//! as another. The *confounder* is a random block in front of the plaintext. It takes the place of
+//! a random initialization vector, so that equal plaintexts have different ciphertexts.
 
 use aes::cipher::{Array, BlockCipherDecrypt, BlockCipherEncrypt, KeyInit};
 use aes::{Aes128, Aes256};
@@ -316,14 +320,17 @@ impl Aes {
 
     fn decrypt(&self, encrypted: &[u8]) -> Vec<u8> {
         let mut blocks: Vec<Block> = encrypted.chunks(BLOCK_BYTES).map(zero_padded).collect();
-        let last_bytes = encrypted.len() - blocks.len().saturating_sub(1) * BLOCK_BYTES;
+        let short_bytes = encrypted.len() - blocks.len().saturating_sub(1) * BLOCK_BYTES;
 
+        // Undo the ciphertext stealing. `encrypt` swapped the last two CBC blocks and truncated the
+        // result, so `full` is the last CBC block, and `short` is the start of the one before it.
+        //
+        // `full` is the encryption of that earlier block XOR the zero-padded end of the plaintext.
+        // XOR with zero changes nothing, so decrypting `full` reveals the bytes that `short` lacks.
         if let [.., full, short] = blocks.as_mut_slice() {
-            // The plaintext was padded with zeros, so the bytes that were cut off the last
-            // ciphertext block equal the end of the decrypted preceding block.
             let mut stolen = *full;
             self.decrypt_block(&mut stolen);
-            for (byte, stolen) in short.iter_mut().zip(stolen).skip(last_bytes) {
+            for (byte, stolen) in short.iter_mut().zip(stolen).skip(short_bytes) {
                 *byte = stolen;
             }
             std::mem::swap(full, short);

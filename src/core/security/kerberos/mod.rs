@@ -7,6 +7,16 @@
 //! The [`messages`] are contained in GSS-API tokens (RFC 4121), which [`crate::sasl::gssapi`]
 //! exchanges. Existing Kerberos libraries have copyleft licences or lack the newer encryption
 //! types, so only AES, HMAC and ASN.1 come from libraries.
+//!
+//! The protocol has these terms:
+//!
+//! - The *session key* is chosen by the key distribution center for one ticket. The client receives
+//!   it with the ticket, and the service finds it inside the ticket.
+//! - An *authenticator* is the name of the client and the current time, encrypted with the session
+//!   key. The client creates a new one for each connection.
+//! - A *subkey* is a key that the client or the service chooses to replace the session key.
+//! - AS-REQ and AS-REP request and return a ticket. AP-REQ presents the ticket to the service, and
+//!   the optional AP-REP proves the identity of the service.
 
 pub mod ap_exchange;
 pub mod cipher;

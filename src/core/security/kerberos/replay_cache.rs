@@ -45,6 +45,8 @@ impl ReplayCache {
 impl Authenticators {
     /// Records an authenticator and drops expired ones. Returns false if it is recorded already.
     fn insert(&mut self, fingerprint: Fingerprint, expiry_ms: i64, now_ms: i64) -> bool {
+        // Expiry times follow the clocks of the clients, so the queue is not strictly sorted by
+        // them. An expired entry behind an unexpired one merely stays a little longer.
         while let Some(oldest) = self.by_age.front()
             && oldest.expiry_ms < now_ms
         {

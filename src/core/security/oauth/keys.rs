@@ -112,8 +112,10 @@ impl KeySet {
         self.0.is_empty()
     }
 
-    /// As in Kafka, only the first matching key is tried. The algorithm of a key matters only if
-    /// several keys match.
+    /// Verifies a signature with the key that the token header selects.
+    ///
+    /// As in Kafka, only the first matching key is tried, and the algorithm that a key declares
+    /// matters only if several keys match.
     pub(super) fn verify(
         &self,
         wanted: &WantedKey<'_>,
@@ -214,7 +216,10 @@ impl Key {
         })
     }
 
-    /// A key must have the id of the token. It may lack the thumbprints.
+    /// Returns whether the token header selects this key.
+    ///
+    /// If the header has a key id, the key must have the same id. A thumbprint is compared only if
+    /// both the header and the key have it.
     fn is_named_by(&self, wanted: &WantedKey<'_>) -> bool {
         for (of_key, of_token) in self.thumbprints.iter().zip(wanted.thumbprints) {
             if let (Some(of_key), Some(of_token)) = (of_key, of_token)

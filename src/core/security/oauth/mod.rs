@@ -73,8 +73,8 @@ fn decode_part<T: DeserializeOwned>(text: &str) -> Result<T, BearerError> {
 /// Claims of a token.
 struct Claims(Map<String, Value>);
 
-/// Rejects a repeated claim, as Kafka does for signed tokens. The provider may have checked the
-/// other value.
+/// Rejects a repeated claim, as Kafka does for signed tokens. If a token had two values for `sub`,
+/// the provider might have checked one of them while this broker uses the other.
 impl<'de> Deserialize<'de> for Claims {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         deserializer.deserialize_map(Self(Map::new()))

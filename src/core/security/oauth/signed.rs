@@ -101,7 +101,8 @@ fn check_claims(claims: &Claims, rules: &SignedRules, now_s: i64) -> Result<Bear
     check_issuer(claims, rules)?;
     check_scopes(claims, &rules.scope_claim)?;
 
-    // `sub` and `jti` must be strings, even if another claim contains the principal.
+    // These calls only check the types: `sub` and `jti` must be strings if they are present, even
+    // if another claim contains the principal.
     claims.text("sub")?;
     claims.text("jti")?;
 

@@ -7,8 +7,9 @@
 //! security layer  -> Context::finish -> principal of the client
 //! ```
 //!
-//! The client answers an AP-REP with an empty message. The last two messages have a checksum (RFC
-//! 4121, section 4.2.6.2):
+//! The client answers an AP-REP with an empty message. The last two messages, the *offer* of the
+//! service and the *choice* of the client, are *wrap tokens*: a header, an unencrypted text and a
+//! checksum (RFC 4121, section 4.2.6.2):
 //!
 //! ```text
 //! 05 04 | u8 flags | ff | u16 checksum size | u16 rotation | u64 sequence number | text | checksum
@@ -124,6 +125,8 @@ impl Context {
             .ok_or(AcceptError::Message("the choice of a security layer"))?;
 
         match choice.as_slice() {
+            // One byte for the layer, three for the maximum message size, then the authorization
+            // id.
             [NO_LAYER, _, _, _, ..] => Ok(self.client),
             _ => Err(AcceptError::Layer(self.client)),
         }

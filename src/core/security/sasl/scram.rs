@@ -7,10 +7,12 @@
 //! client-final-message -> Exchange::finish       -> server-final-message
 //! ```
 //!
-//! Unknown users get a constant salt and keys that match no password
-//! ([`Credential::unknown_user_credential`]). The authentication then fails at the end, as with a
-//! wrong password; in Kafka it fails at the first message. As in Kafka, names are ASCII and
-//! passwords are not normalized (no SASLprep).
+//! The exchange must not reveal whether a user exists. An unknown user therefore gets a *decoy*: a
+//! credential whose salt is the same in each attempt, like a real one, and whose keys match no
+//! password ([`Credential::unknown_user_credential`]). The authentication then fails at the end, as
+//! with a wrong password; in Kafka it fails at the first message.
+//!
+//! As in Kafka, names are ASCII and passwords are not normalized (no SASLprep).
 
 use std::collections::BTreeMap;
 

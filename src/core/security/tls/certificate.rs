@@ -176,8 +176,13 @@ impl<'a> EncodedCertificate<'a> {
         elements(list.content)
     }
 
-    /// Returns the encoded names to which name constraints apply. As in Java, the common name and
-    /// the email address of the subject replace missing alternative names.
+    /// Returns the encoded names to which the name constraints of the issuers apply.
+    ///
+    /// These are the alternative names. As in Java, two attributes of the subject are added:
+    ///
+    /// - The common name, if it is a host name or an IP address, and the certificate has no
+    ///   alternative name of that type.
+    /// - The email address, if the certificate has no alternative names at all.
     pub fn constrained_names(&self) -> Result<Vec<u8>, InvalidDer> {
         let names = self.alternative_names()?;
         let attributes = attributes(self.subject)?.concat();
@@ -251,10 +256,12 @@ pub(super) fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
         _ => "",
     };
 
-    // The result is YYYYMMDDhhmmss. The appended zeros are read only if the seconds are missing.
+    // Bring the digits into the form YYYYMMDDhhmmss. The appended zeros become the seconds of a
+    // time that has none, and are otherwise never read.
     let digits = format!("{century}{digits}00");
     let two_digits = |start| digits.get(start..start + 2)?.parse::<u8>().ok();
-    // `DateTime` cannot represent earlier years.
+
+    // `DateTime` cannot represent years before 1970.
     let year = digits.get(..4)?.parse::<u16>().ok()?.max(1970);
     let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(two_digits);
     let local_time = DateTime::new(year, month?, day?, hour?, minute?, second?).ok()?;

@@ -16,6 +16,10 @@ use super::loaded_stores::{
 use super::revocation::RevocationLists;
 use super::trust::{ServerTrust, Trust};
 
+/// The argument `needs_certificate` of `Trust`. It applies only to the clients of a listener, so it
+/// has no effect on connections that this node opens.
+const NEEDS_CLIENT_CERTIFICATE: bool = false;
+
 /// Keys, trusted certificates and revocation lists of a client. It is immutable, so sessions are
 /// never resumed after a reload.
 pub struct ClientIdentity {
@@ -35,7 +39,7 @@ impl ClientIdentity {
     /// system.
     pub fn for_web() -> Result<Self, rustls::Error> {
         let server_trust = Arc::new(ServerTrust {
-            trust: Trust::of_system(false),
+            trust: Trust::of_system(NEEDS_CLIENT_CERTIFICATE),
             checks_names: true,
         });
 
@@ -61,7 +65,8 @@ impl ClientIdentity {
         Self::load_stores(settings, self.server_trust.trust.revocation(), read)
     }
 
-    /// Reads only the revocation lists again. `settings` are those of this identity.
+    /// Reads only the revocation lists again. `settings` must be the settings with which this
+    /// identity was loaded.
     pub fn with_reloaded_lists(
         &self,
         settings: &TlsClientSettings,
@@ -91,7 +96,7 @@ impl ClientIdentity {
             None => Vec::new(),
         };
 
-        let trust = load_trust(settings.truststore.as_ref(), read, false)?;
+        let trust = load_trust(settings.truststore.as_ref(), read, NEEDS_CLIENT_CERTIFICATE)?;
         Self::new(settings, keys, trust.with_revocation(lists))
     }
 

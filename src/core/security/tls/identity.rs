@@ -68,7 +68,7 @@ pub enum TrustError {
     NoTrustStore(rustls::Error),
 }
 
-/// The distinguished name of a client certificate that has no user name.
+/// No mapping rule gives a user name to the client certificate with this distinguished name.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("no rule of ssl.principal.mapping.rules matches the client certificate of {0}")]
 pub struct UnmappedName(pub String);
@@ -157,8 +157,11 @@ impl Identity {
         })
     }
 
-    /// Reads only the revocation lists again. `settings` are those of this identity. Earlier
-    /// session tickets are not valid for the result.
+    /// Reads only the revocation lists again. `settings` must be the settings with which this
+    /// identity was loaded.
+    ///
+    /// The new identity does not accept earlier session tickets. A client whose certificate is now
+    /// revoked therefore cannot avoid the check by resuming its session.
     pub fn with_reloaded_lists(
         &self,
         settings: &TlsSettings,
@@ -287,10 +290,12 @@ impl Identity {
     /// Checks that a node without a trust store accepts this certificate, which
     /// [`Self::check_mutual_trust`] skips. Blocks on file I/O.
     pub fn check_default_trust(&self, now: UnixTime) -> Result<(), rustls::Error> {
-        match self.trust {
-            Some(_) => Ok(()),
-            None => Trust::of_system(false).check_chain(&self.chain, Side::Server, now),
+        if self.trust.is_some() {
+            return Ok(());
         }
+
+        let needs_certificate = false;
+        Trust::of_system(needs_certificate).check_chain(&self.chain, Side::Server, now)
     }
 
     /// Kafka's conditions for replacing a key store at runtime: same aliases and subjects, and no

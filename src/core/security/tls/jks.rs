@@ -66,6 +66,7 @@ pub fn read(
                 let key = match (access, key_password) {
                     (KeyAccess::CertificatesOnly, _) => Vec::new(),
                     (KeyAccess::Decrypt, Some(password)) => decrypt_key(encrypted_key, password)?,
+                    // Without any password, the entry is skipped.
                     (KeyAccess::Decrypt, None) => continue,
                 };
                 let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key));

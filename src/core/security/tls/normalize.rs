@@ -6,9 +6,16 @@
 //! names in a canonical form, and only the extensions that it has to evaluate. [`super::profile`]
 //! checks the other extensions.
 //!
-//! The signature field of a copy contains the complete original, and [`Algorithm`] verifies that.
+//! A copy has other bytes than its original, so the signature of the issuer does not match it. The
+//! signature is verified as follows instead:
+//!
+//! 1. `copy` stores the complete original certificate in the signature field of the copy.
+//! 2. webpki passes that field to an [`Algorithm`] as if it were a signature.
+//! 3. The algorithm parses the field as a certificate, and verifies the signature of that original.
+//!
 //! This is sound because every field of a copy derives from the signed part of its original. webpki
-//! must never receive anything but copies.
+//! must never receive anything but copies: a peer could otherwise forge a certificate and put any
+//! genuine certificate of the same issuer into its signature field.
 
 use rustls::SignatureScheme;
 use rustls::pki_types::{

@@ -48,29 +48,39 @@ pub fn read(
     access: KeyAccess,
 ) -> Result<Store, StoreError> {
     let key_password = key_password.or(password);
-    let store = read_safes(
+    let first_attempt = read_safes(
         bytes,
         password.map(Password::new),
         key_password.map(Password::new),
         access,
     );
 
-    // An empty password has two encodings: OpenSSL omits the final zeros. If both fail, the error
-    // is that of the first.
-    if store.is_err() && password == Some("") {
-        let key_password = match key_password {
-            None | Some("") => Password::missing(),
-            Some(text) => Password::new(text),
-        };
-        let retried = read_safes(bytes, Some(Password::missing()), Some(key_password), access);
-        return retried.or(store);
-    }
+    match first_attempt {
+        Ok(store) if password.is_none() && store.certificates().next().is_none() => {
+            Err(StoreError::MissingPassword)
+        }
+        Ok(store) => Ok(store),
 
-    let store = store?;
-    if password.is_none() && store.certificates().next().is_none() {
-        return Err(StoreError::MissingPassword);
+        // An empty password has two encodings, so try the other one. If that fails too, the error
+        // of the first attempt is reported.
+        Err(error) if password == Some("") => {
+            read_with_openssl_empty_password(bytes, key_password, access).or(Err(error))
+        }
+        Err(error) => Err(error),
     }
-    Ok(store)
+}
+
+/// Reads a store whose password is empty in OpenSSL's encoding, which omits the final zeros.
+fn read_with_openssl_empty_password(
+    bytes: &[u8],
+    key_password: Option<&str>,
+    access: KeyAccess,
+) -> Result<Store, StoreError> {
+    let key_password = match key_password {
+        None | Some("") => Password::missing(),
+        Some(text) => Password::new(text),
+    };
+    read_safes(bytes, Some(Password::missing()), Some(key_password), access)
 }
 
 /// The entries of all safes, before keys and certificates are matched.
@@ -241,8 +251,10 @@ impl Certificate {
 }
 
 /// Finds the certificate of a key like Java: by key ID and alias, otherwise by key ID, otherwise by
-/// alias. Keys that were created in the same millisecond have the same ID. In a store with one key,
-/// the ID may be missing.
+/// alias.
+///
+/// The ID alone can be ambiguous, because keys that were created in the same millisecond have the
+/// same ID. In a store with one key, both the key and its certificate may lack the ID.
 fn certificate_of_key<'a>(
     key: &Attributes,
     is_only_key: bool,
@@ -256,7 +268,8 @@ fn certificate_of_key<'a>(
         _ => false,
     };
 
-    // Certificates precede their issuers, so the first of several is chosen.
+    // Several certificates of one chain can match, for example if none has an ID. A certificate
+    // precedes its issuers in the store, so the first match belongs to the key.
     let candidates = || {
         certificates
             .iter()
@@ -269,7 +282,8 @@ fn certificate_of_key<'a>(
         .or_else(|| candidates().find(has_alias))
 }
 
-/// Returns a certificate and those of its issuers.
+/// Returns the chain from `first` through its issuers. It ends where an issuer is missing or would
+/// be repeated.
 fn chain(first: &Certificate, certificates: &[Certificate]) -> Vec<CertificateDer<'static>> {
     let mut chain = vec![first.der.clone()];
     let mut last = first;

@@ -50,8 +50,10 @@ impl Rules {
         Ok(Self(rules))
     }
 
-    /// Returns the user name for a distinguished name, or `None` if no rule matches. Fails if it is
-    /// unknown whether a rule matches, because a later rule could grant other permissions.
+    /// Returns the user name for a distinguished name, or `None` if no rule matches.
+    ///
+    /// Fails if the match of a pattern is aborted. Skipping that rule would be unsafe: a later rule
+    /// could map the client to another user, with other permissions.
     pub fn name(&self, distinguished_name: &str) -> Result<Option<String>, MatchError> {
         for rule in &self.0 {
             match rule {

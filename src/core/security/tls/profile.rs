@@ -1,8 +1,10 @@
 //! Java's rules for a single certificate, by its role in a chain: key, signature algorithm and
 //! extensions.
 //!
-//! [`end_entity`], [`intermediate`] and [`anchor`] each check one role, and return the certificate
-//! in the form that webpki needs to build the path.
+//! There are three roles. The [`end_entity`] is the certificate of the peer itself. The [`anchor`]
+//! is the trusted certificate at which the chain ends. Each certificate between the two is an
+//! [`intermediate`]. The function of each role checks a certificate, and returns it in the form
+//! that webpki needs to build the path (see `normalize`).
 
 use std::fmt;
 use std::sync::Arc;
@@ -193,7 +195,7 @@ pub fn check_key(certificate: &EncodedCertificate<'_>) -> Result<(), Reason> {
     }
 }
 
-/// Checks the rules for all certificates below the trusted one, and returns the extensions.
+/// Checks the rules that end entities and intermediates have in common, and returns the extensions.
 fn checked_extensions<'a>(
     certificate: &EncodedCertificate<'a>,
     algorithms: &[Algorithm],

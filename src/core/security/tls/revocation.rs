@@ -1,6 +1,12 @@
 //! Certificate revocation lists (RFC 5280, section 5), with the rule of Java: each certificate
 //! below the trusted one needs a current list of its issuer that covers it and does not contain it.
 //!
+//! An issuer may divide its certificates among several lists. Each certificate then names a
+//! *distribution point*, such as the URL of its list, and each list names the point that it serves
+//! as its *scope*. A list *covers* the certificates in its scope, or all certificates of its issuer
+//! if it has no scope. A certificate's absence from a list proves nothing unless the list covers
+//! it.
+//!
 //! webpki parses the lists and builds the path. It cannot match lists and certificates itself,
 //! because it receives copies of the certificates with canonical names ([`super::normalize`]).
 
@@ -65,13 +71,15 @@ struct List {
     this_update: UnixTime,
     next_update: UnixTime,
 
-    /// The key that has verified the signature. Without it, each handshake would hash the whole
-    /// list.
+    /// The public key of the issuer, once it has verified the signature of the list. Later
+    /// handshakes only compare keys, because verifying the signature hashes the whole list.
     signer: OnceLock<Vec<u8>>,
 }
 
-/// The issuing distribution point of a list. webpki refuses those without a full name, and those
-/// for only some reasons.
+/// The certificates that a list covers, from its extension "issuing distribution point".
+///
+/// webpki has already refused a list whose point lacks a full name, or which is limited to some
+/// reasons for revocation, so these cases do not occur here.
 #[derive(Debug)]
 struct Scope {
     names: Vec<PointName>,
@@ -119,6 +127,8 @@ impl RevocationLists {
         algorithms: &[Algorithm],
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
+        // Walk from the peer's certificate towards the trusted one. Each certificate is checked
+        // with the key of the next one, which is its issuer.
         let mut certificate: &Cert<'_> = path.end_entity();
         for issuer in path.intermediate_certificates() {
             if may_sign_lists(issuer) != Ok(true) {
@@ -151,8 +161,9 @@ impl RevocationLists {
         let copy = certificate.der();
         let original = normalize::original(&copy).map_err(|_| webpki::Error::BadDer)?;
 
-        // An issuer can divide its certificates among several lists. Its serial numbers are unique
-        // across all of them.
+        // Serial numbers are unique across all lists of an issuer, so an entry in any of them
+        // revokes the certificate. To accept the certificate, a list must also cover it and be
+        // current.
         let mut latest_next_update = None;
         for list in self.0.iter().filter(is_of_issuer) {
             if list.entries.find_serial(certificate.serial())?.is_some() {
@@ -245,7 +256,9 @@ impl List {
             return false;
         };
 
-        // A list has the same outer structure as a certificate.
+        // `Algorithm` expects a complete signed object in place of the signature, and ignores the
+        // message (see `normalize`). A list has the same outer structure as a certificate, so it
+        // can be passed like one.
         let is_signed = algorithms.iter().any(|algorithm| {
             *algorithm.public_key_alg_id() == *key_algorithm.content
                 && algorithm
@@ -307,7 +320,8 @@ fn distribution_points(
 
     let mut names = Vec::new();
     for point in points {
-        // A point with further fields has another issuer, or only some reasons for a revocation.
+        // Only points that consist of a name count. Further fields mean that another authority
+        // issues the list, or that the list is limited to some reasons for revocation.
         if let [name] = elements(point.content)?.as_slice()
             && name.tag == POINT_NAME
         {

@@ -2,7 +2,16 @@
 //! certificates in the trust store themselves.
 //!
 //! [`Trust`] verifies certificate chains, and is the verifier of rustls for client certificates.
-//! [`ServerTrust`] is the one for server certificates, and also checks the host name.
+//! [`ServerTrust`] is the verifier for server certificates, and also checks the host name.
+//!
+//! A peer sends its own certificate, the *end entity*, and further certificates from which a *path*
+//! to a trusted certificate is built. The verification has these steps:
+//!
+//! 1. An end entity that is itself in the trust store is accepted if its key is usable.
+//! 2. Otherwise `profile` checks each certificate by the rules of Java, and makes a *copy* of it in
+//!    a form that webpki can parse (see `normalize`).
+//! 3. webpki builds a path from the copies.
+//! 4. If there are revocation lists, they must accept a path.
 
 use std::sync::Arc;
 
@@ -87,7 +96,9 @@ impl Trust {
             return None;
         }
 
-        let trust = Self::with_roots(&store_certificates, Algorithm::all(true), needs_certificate);
+        let allows_sha1 = true;
+        let algorithms = Algorithm::all(allows_sha1);
+        let trust = Self::with_roots(&store_certificates, algorithms, needs_certificate);
         Some(Self {
             store_certificates,
             subjects,
@@ -100,7 +111,9 @@ impl Trust {
     /// locations. Like Java with its `cacerts`, it accepts no SHA-1. Blocks on file I/O.
     pub fn of_system(needs_certificate: bool) -> Self {
         let installed = rustls_native_certs::load_native_certs().certs;
-        let mut trust = Self::with_roots(&installed, Algorithm::all(false), needs_certificate);
+        let allows_sha1 = false;
+        let algorithms = Algorithm::all(allows_sha1);
+        let mut trust = Self::with_roots(&installed, algorithms, needs_certificate);
 
         if installed.is_empty() {
             let roots = webpki_roots::TLS_SERVER_ROOTS.iter();
@@ -176,7 +189,9 @@ impl Trust {
     }
 
     /// Checks a certificate chain that starts with the certificate of a client or server.
-    /// Revocation lists do not apply, so that an expired one cannot prevent its own replacement.
+    ///
+    /// Revocation lists do not apply. Otherwise an expired list would fail this check, and with it
+    /// the reload that is meant to replace the list.
     pub fn check_chain(
         &self,
         chain: &[CertificateDer<'_>],
@@ -227,20 +242,26 @@ impl Trust {
             .map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm)
             .collect();
 
-        // The copies have no extended key usage, so the function for servers applies to clients as
-        // well.
+        // rustls has this function only for server certificates. It works for clients too:
+        // `profile` has checked the extended key usage and left it out of the copies.
         let parsed = ParsedCertificate::try_from(&copy)?;
-        let verified = verify_server_cert_signed_by_trust_anchor(
+        match verify_server_cert_signed_by_trust_anchor(
             &parsed,
             &self.roots,
             &intermediates,
             now,
             &algorithms,
-        );
-        if verified == Err(CertificateError::UnknownIssuer.into()) {
-            return Err(self.explain_unknown_issuer(end_entity, others, &unusable_intermediates));
+        ) {
+            Ok(()) => {}
+            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+                return Err(self.explain_unknown_issuer(
+                    end_entity,
+                    others,
+                    &unusable_intermediates,
+                ));
+            }
+            Err(error) => return Err(error),
         }
-        verified?;
 
         match revocation {
             Some(lists) => self
@@ -264,6 +285,7 @@ impl Trust {
     ) -> Result<(), webpki::Error> {
         let check_path = |path: &VerifiedPath<'_>| lists.check(path, &self.path_algorithms, now);
 
+        // The copies have no extended key usage, so `client_auth` accepts server certificates too.
         let end_entity = EndEntityCert::try_from(copy)?;
         end_entity.verify_for_usage(
             algorithms,
@@ -459,7 +481,8 @@ impl ClientCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_handshake(false, message, certificate, signature)
+        let is_tls13 = false;
+        self.verify_handshake(is_tls13, message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -468,7 +491,8 @@ impl ClientCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.verify_handshake(true, message, certificate, signature)
+        let is_tls13 = true;
+        self.verify_handshake(is_tls13, message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
