@@ -1,5 +1,15 @@
 //! One scrape in Prometheus' text format. The Prometheus client libraries are not used, because
 //! they store the values themselves, while the values here are calculated during the scrape.
+//!
+//! A `Family` is a metric as Kafka defines it, usually an MBean with several attributes. The rules
+//! of the `Exporter` give each attribute a name for Prometheus, and a `Metric` collects all samples
+//! with the same name. A family takes one of three paths:
+//!
+//! - Without an MBean, it is written under its own name.
+//! - With built-in rules, the rules run once for each attribute of the family. Tags, such as the
+//!   topic, bypass the rules and become labels.
+//! - With the rule file of an operator, the rules see each MBean with its tags, as in the JMX
+//!   exporter. Such rules can drop a tag, so several samples can end up with equal labels.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt::Write;
@@ -58,9 +68,10 @@ pub struct Samples<'p, 'a> {
     /// The attribute of the MBean, for the kinds that have a single one.
     attribute: &'static str,
     label_names: Vec<String>,
-    /// Results of built-in rules, which are the same for all samples, in the order of the
-    /// attributes.
-    built_in: Vec<Option<Arc<Series>>>,
+    /// The series that the built-in rules return for each attribute, by the position of the
+    /// attribute. `None` if the attribute is not exported. The first sample fills the list, and
+    /// later ones reuse it.
+    built_in_series: Vec<Option<Arc<Series>>>,
 }
 
 impl<'a> Page<'a> {
@@ -72,8 +83,8 @@ impl<'a> Page<'a> {
         }
     }
 
-    /// Returns whether the rules are those of an operator's file, so that the page replaces that of
-    /// the JMX exporter.
+    /// Returns whether the rules come from an operator's file. The page then replaces an existing
+    /// JMX exporter, and imitates its output.
     pub fn has_rule_file(&self) -> bool {
         self.exporter.dialect != Dialect::BuiltIn
     }
@@ -101,7 +112,7 @@ impl<'a> Page<'a> {
             object,
             attribute,
             label_names,
-            built_in: Vec::new(),
+            built_in_series: Vec::new(),
         }
     }
 
@@ -124,7 +135,8 @@ impl<'a> Page<'a> {
         help: &'static str,
         add_sample: impl FnOnce(&mut Metric),
     ) {
-        // The count and the sum are part of their summary, and have no declaration of their own.
+        // `NAME_count` and `NAME_sum` belong to the summary `NAME`, and have no `# TYPE` line of
+        // their own.
         let name = match (metric_type, name.rsplit_once('_')) {
             (Type::Summary, Some((stem, "count" | "sum"))) if !self.has_rule_file() => stem,
             _ => name,
@@ -186,17 +198,24 @@ impl Metric {
             .iter()
             .map(|(series, _)| &series.labels)
             .collect();
-        let has_duplicates = unwritten_labels.len() < self.samples.len();
-        for (series, value) in &self.samples {
-            if dialect == Dialect::Version1 {
-                // Version 1 distinguishes duplicates by a label with their MBean.
+
+        if dialect == Dialect::Version1 {
+            // Version 1 writes all samples. If any two have equal labels, each sample of the metric
+            // gets a further label with its MBean.
+            let has_duplicates = unwritten_labels.len() < self.samples.len();
+            for (series, value) in &self.samples {
                 let source_label = has_duplicates.then_some(("_objectname", &*series.source));
                 let source_label = format_labels(source_label);
                 write_sample(text, declared, [&source_label, &series.labels], *value);
-            } else if unwritten_labels.remove(&series.labels) {
-                // Version 0 keeps one of the duplicates, and adds the suffix only in the
-                // declaration.
-                write_sample(text, name, ["", &series.labels], *value);
+            }
+        } else {
+            // Version 0 writes one sample for each set of labels. It adds `_total` only in the
+            // declaration, so the samples have `name` instead of `declared`.
+            for (series, value) in &self.samples {
+                let is_first = unwritten_labels.remove(&series.labels);
+                if is_first {
+                    write_sample(text, name, ["", &series.labels], *value);
+                }
             }
         }
     }
@@ -213,8 +232,10 @@ fn write_sample(text: &mut String, name: &str, labels: [&str; 2], value: f64) {
 }
 
 impl Samples<'_, '_> {
-    /// Writes the value of a gauge, or the count of a meter. `labels` has the values of the labels
-    /// of the family, or of the first ones.
+    /// Writes the value of a gauge, or the count of a meter.
+    ///
+    /// `labels` has the label values in the order of `Family::labels`. Trailing values can be
+    /// omitted, as for the total over all topics.
     pub fn with(&mut self, labels: &[&str], value: impl AsPrimitive<f64>) {
         let value = value.as_();
         if self.object.is_none() {
@@ -288,7 +309,9 @@ impl Samples<'_, '_> {
         let Family {
             name, kind, help, ..
         } = *self.family;
-        // An existing setup gets these from kafka-exporter, and its sums would count them twice.
+        // Families named `kafka_*` without an MBean imitate kafka-exporter. A setup with its own
+        // rule file already gets them from kafka-exporter itself, so its sums would count them
+        // twice.
         if self.page.has_rule_file() && name.starts_with("kafka_") {
             return;
         }
@@ -342,12 +365,13 @@ impl Samples<'_, '_> {
         let labels = self.format(labels);
 
         for (index, (name, value)) in attributes.into_iter().enumerate() {
-            if index == self.built_in.len() {
+            let is_first_sample = index == self.built_in_series.len();
+            if is_first_sample {
                 let series = self.page.exporter.series(object, name, value);
-                self.built_in.push(series);
+                self.built_in_series.push(series);
             }
 
-            if let Some(Some(series)) = self.built_in.get(index)
+            if let Some(Some(series)) = self.built_in_series.get(index)
                 && let Some(value) = series.value(value)
             {
                 let write = |metric: &mut Metric| {
@@ -375,6 +399,7 @@ impl Samples<'_, '_> {
         for (key, value) in keys.iter().zip(labels) {
             object.add_tag(key, value);
         }
+        // A label of the form `key=value` is constant, so the caller passes no value for it.
         for (key, constant) in keys.iter().filter_map(|key| key.split_once('=')) {
             object.add_tag(key, constant);
         }

@@ -152,8 +152,9 @@ fn producers(page: &mut Page<'_>, node: &Node) {
         let (count, oldest_transaction_ms) = summary.unwrap_or_default();
 
         producer_ids += count;
+        // A timestamp of zero or less is not a real time, so it does not make a transaction late.
         let is_late =
-            oldest_transaction_ms.is_some_and(|at_ms| (1..late_before_ms).contains(&at_ms));
+            oldest_transaction_ms.is_some_and(|at_ms| 0 < at_ms && at_ms < late_before_ms);
         if is_late && partition.is_leader() {
             late_partitions += 1;
         }
@@ -184,13 +185,14 @@ fn traffic(page: &mut Page<'_>, partitions: &[PartitionMetrics], deleted: Traffi
         (&FETCH_FAILURES, |counts| counts.failed_fetch_requests),
     ];
 
-    // Kafka creates the meter of a topic at its first event.
-    let count_min = u64::from(page.has_rule_file());
+    // Kafka creates the meter of a topic at its first event. A page that replaces the JMX exporter
+    // therefore omits the topics whose count is still zero.
+    let omits_zeros = page.has_rule_file();
     for (family, count) in families {
         let mut samples = page.family(family);
         samples.with(&[], count(&all));
         for (topic, counts) in &topics {
-            if count(counts) >= count_min {
+            if count(counts) > 0 || !omits_zeros {
                 samples.with(&[topic], count(counts));
             }
         }
@@ -313,8 +315,11 @@ fn purgatories(page: &mut Page<'_>, node: &Node) {
     }
 }
 
-/// Writes the metadata of kafka-exporter. Exactly one node reports a partition, so that the sum
-/// over all nodes is correct: its leader, or else the active broker with the lowest id.
+/// Writes the partition metadata under the names of kafka-exporter.
+///
+/// Every broker knows all partitions, but only one may report each, or sums over the brokers would
+/// be too high. The leader reports a partition. Without a leader, the active broker with the lowest
+/// id does.
 fn topics(page: &mut Page<'_>, image: &Image, node_id: i32) {
     let lowest_id = image
         .brokers

@@ -1,6 +1,14 @@
 //! Finds the queries of alert rules and dashboards for which Ottla has no series, for
 //! `ottla check`.
 //!
+//! The check needs no running cluster:
+//!
+//! 1. `example_page` renders each metric family with the configured rules, with the placeholder
+//!    `ANY` for values such as topic names. The series of that page form the `Catalog`.
+//! 2. `find_queries` collects the PromQL expressions of a file.
+//! 3. Each *selector* of an expression, such as `name{label="value"}`, is looked up in the catalog.
+//!    The conditions between its braces are its *matchers*.
+//!
 //! A PromQL parser would reject the variables of Grafana and the templates of Helm, so only the
 //! selectors are extracted.
 
@@ -38,7 +46,8 @@ const NODE_NAMES: [&str; 12] = [
     "jvm_",
     "ottla_",
 ];
-/// Labels that Prometheus is not expected to add.
+/// Labels that only the node can set. If a series lacks one, a matcher for it finds no data. Any
+/// other missing label may be one that Prometheus adds, such as `instance`.
 const NODE_LABELS: [&str; 6] = [
     "topic",
     "partition",
@@ -174,7 +183,9 @@ impl Catalog {
                     continue;
                 }
 
-                let unmatched = self.unmatched(&selector);
+                // An unknown metric is only a finding if its name shows that it should come from a
+                // Kafka node.
+                let unmatched = self.unmatched_part(&selector);
                 let is_unknown_name = unmatched.as_deref() == Some(name);
                 if is_unknown_name && !is_node_metric(name) {
                     report.other_metrics.insert(name.to_owned());
@@ -230,9 +241,12 @@ impl Catalog {
         matchers
     }
 
-    /// Returns the part of a selector that no series matches: its name, or its name with one
-    /// matcher.
-    fn unmatched(&self, selector: &Selector<'_>) -> Option<String> {
+    /// Returns the part of a selector that no series matches, or `None` if the selector can have
+    /// data.
+    ///
+    /// The part is the bare name if the metric is unknown. Otherwise it is the name with the first
+    /// matcher after which no series remains.
+    fn unmatched_part(&self, selector: &Selector<'_>) -> Option<String> {
         let name = selector.name;
         let is_pattern = selector
             .matchers
@@ -256,7 +270,8 @@ impl Catalog {
             value,
         } in &selector.matchers
         {
-            // A label that the series lack may be one that Prometheus adds.
+            // Skip the matchers that cannot be judged here: Prometheus may add the label, or the
+            // value is only known when the query runs.
             let is_node_label = NODE_LABELS.contains(&label)
                 || series.iter().any(|labels| labels.contains_key(label));
             if !is_node_label || has_variable(value) {
@@ -266,7 +281,8 @@ impl Catalog {
             let matches_value = value_filter(operator, value);
             series.retain(|labels| matches_value(labels.get(label).map_or("", String::as_str)));
 
-            // Ottla does not count responses without an error.
+            // The catalog has a wildcard for the label `error`, which also matches NONE. But Ottla
+            // does not count responses without an error, so that series never exists.
             let selects_successes = label == "error" && value == "NONE";
             if series.is_empty() || selects_successes {
                 return Some(format!("{name}{{{label}{operator}\"{value}\"}}"));
@@ -303,6 +319,8 @@ fn has_variable(value: &str) -> bool {
 }
 
 /// Returns a filter for the values in the catalog that a matcher can select.
+///
+/// In case of doubt the filter accepts a value, so that a working query is not reported.
 fn value_filter(operator: &str, value: &str) -> impl Fn(&str) -> bool {
     let pattern = if operator == "=~" {
         let unescaped = value.replace("\\\\", "\\");
@@ -313,7 +331,10 @@ fn value_filter(operator: &str, value: &str) -> impl Fn(&str) -> bool {
 
     move |candidate| match &pattern {
         None => matches_wildcards(candidate, value),
+        // A candidate that starts with a wildcard stands for values that are unknown here. An
+        // aborted match also counts as a match.
         Some(Ok(pattern)) => candidate.starts_with('*') || pattern.is_match(candidate) != Ok(false),
+        // The regular expression cannot be compiled here.
         Some(Err(_)) => true,
     }
 }
@@ -424,10 +445,14 @@ pub(super) fn example_page(
 /// Returns the lists of label values with which a family can be written.
 fn example_labels(family: &Family) -> Vec<Vec<&'static str>> {
     match family.labels {
+        // Labels with a fixed set of values.
         ["request"] => request_names().map(|name| vec![name]).collect(),
         ["request", _] => request_names().map(|name| vec![name, ANY]).collect(),
         ["delayedOperation"] => vec![vec!["Produce"], vec!["Fetch"]],
+
+        // One topic, and the total over all topics.
         ["topic"] => vec![vec![ANY], vec![]],
+        // A quota applies to a user and a client id, or to only one of them.
         ["user", _] => vec![vec![ANY, ANY], vec![ANY, ""], vec!["", ANY]],
         keys => {
             let variable_keys = keys.iter().filter(|key| !key.contains('='));

@@ -38,8 +38,9 @@ impl Rates {
         let key = (family, labels.join("\n"));
         let mean = count / self.uptime_s;
 
-        // In the first scrape, the averages start at the mean. Meters that appear later start at
-        // zero.
+        // A meter without a previous count is new. In the first scrape, the interval is the whole
+        // uptime and its events may have happened at any time, so the averages start at the mean. A
+        // meter that appears in a later scrape had no events before, so its averages start at zero.
         let is_later_scrape = self.uptime_s > self.interval_s;
         let initial = if is_later_scrape { 0.0 } else { mean };
         let mut meter = self.previous.remove(&key).unwrap_or(Meter {
@@ -49,6 +50,8 @@ impl Rates {
 
         // The count of a topic decreases when one of its replicas leaves this node.
         let rate = (count - meter.count).max(0.0) / self.interval_s;
+        // Exponential moving average, which assumes that the rate was constant between the two
+        // scrapes.
         for (average, period_s) in meter.averages.iter_mut().zip(PERIODS_S) {
             let decay = (-self.interval_s / period_s).exp();
             *average = rate + (*average - rate) * decay;

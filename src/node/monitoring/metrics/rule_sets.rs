@@ -25,8 +25,10 @@ struct Configured {
 impl RuleSets {
     /// Returns the built-in rules of `names`, or else the configured ones. Blocks on disk I/O.
     ///
-    /// Fails for all names until the configured file has been loaded, because it may require
-    /// authentication.
+    /// Until the configured file has been loaded once, requests for built-in rules fail too. The
+    /// file may be refused because it demands authentication, which is not supported. Serving the
+    /// metrics under other names would then expose them without the protection that the operator
+    /// expects.
     pub fn get(&mut self, config: &BrokerConfig, names: Option<Names>) -> Result<&mut Exporter> {
         let contents = std::fs::read(config.get(keys::OTTLA_METRICS_EXPORTER_FILE)).ok();
         let exporter = match self.configured.take() {

@@ -3,6 +3,14 @@
 //!
 //! A rule matches the text `domain<key=value, key=value><>attribute: value`, and the first matching
 //! rule applies.
+//!
+//! Matching every rule against every attribute in each scrape would be slow, so results are cached.
+//! That is only correct for rules whose result does not depend on the value at the end of the text.
+//! The other rules are *value rules* (`Rule::reads_value`). For each attribute:
+//!
+//! 1. The cache holds the result of the first matching rule that is not a value rule.
+//! 2. Each scrape tries the value rules that precede that rule in the file. The first one that
+//!    matches the current value takes precedence over the cached result.
 
 mod config;
 mod object_name;
@@ -21,8 +29,8 @@ use self::config::{Config, Rule};
 pub use self::config::{Type, yaml_options};
 pub use self::object_name::{ObjectName, matches_wildcards};
 
-/// Attributes with longer names are omitted. Clients choose their ids, and matching takes time for
-/// each byte.
+/// An attribute is omitted if its `Series::source` is longer than this. The text can contain a
+/// client id, so a client could otherwise slow down each scrape with a very long id.
 const NAME_BYTES_MAX: usize = 1024;
 
 /// The built-in rule files.
@@ -56,7 +64,8 @@ pub enum Value<'a> {
 
 /// Result of a rule for one attribute.
 pub struct Series {
-    /// In version 1, a counter gets its suffix only when the page is written.
+    /// The name for Prometheus. In version 1 it lacks the suffix `_total` of a counter, which is
+    /// added when the page is written.
     pub name: Box<str>,
     pub metric_type: Type,
     /// In the text format, without braces.
@@ -86,10 +95,11 @@ pub struct Exporter {
     cache: HashMap<Arc<str>, Cached>,
 }
 
-/// Result of the rules that do not read the value.
+/// The cached result for one attribute, which ignores the value rules.
 struct Cached {
     series: Option<Arc<Series>>,
-    /// Number of rules before the matching one. Those that read the value are tried in each scrape.
+    /// Number of rules before the matching one, or of all rules if none matches. The value rules
+    /// among them are tried in each scrape.
     preceding_rules: usize,
     /// Whether the current scrape has used the result.
     is_used: bool,
@@ -163,11 +173,12 @@ impl Exporter {
         let config = &self.config;
         let dialect = self.dialect;
 
-        // The result for a string is never reused, because the string can be part of it.
+        // The result for a string attribute is computed anew each time, because a rule can copy the
+        // string into a name or a label, and the string can change.
         let cached = match (self.cache.get_mut(source), value) {
             (Some(cached), Value::Number(_)) => cached,
             _ => {
-                let cached = attribute.first_match(config, dialect);
+                let cached = attribute.cacheable_result(config, dialect);
                 // The key shares its memory with the series.
                 let key = match &cached.series {
                     Some(series) => series.source.clone(),
@@ -195,8 +206,9 @@ impl Exporter {
         label_name(key, &self.config)
     }
 
-    /// Removes the results that were not used since the previous call.
+    /// Removes the results that the ending scrape has not used, such as those of deleted topics.
     pub fn evict_unused(&mut self) {
+        // `take` also clears the flag of each remaining result for the next scrape.
         self.cache
             .retain(|_, cached| std::mem::take(&mut cached.is_used));
     }
@@ -204,7 +216,7 @@ impl Exporter {
 
 impl Attribute<'_> {
     /// Applies the first matching rule among those that do not read the value.
-    fn first_match(self, config: &Config, dialect: Dialect) -> Cached {
+    fn cacheable_result(self, config: &Config, dialect: Dialect) -> Cached {
         let rules = if config.includes(self.object, self.name) {
             config.rules()
         } else {
@@ -226,7 +238,7 @@ impl Attribute<'_> {
         }
     }
 
-    /// Returns the input of the pattern.
+    /// Returns the text that the pattern of the rule is matched against.
     fn text(self, rule: &Rule) -> String {
         let value = match (self.value, self.name) {
             _ if rule.hides_value => "<cache>",
