@@ -1,12 +1,19 @@
 //! Connection limits: the number of open connections and the rate of new ones, in total, per
 //! listener and per address.
 //!
-//! As in Kafka, a listener that has reached its limit stops accepting, and new connections wait in
-//! the system's backlog. A connection from an address with too many connections is closed
-//! immediately; one that exceeds a rate is closed after a delay, because the client would reconnect
-//! at once. If `max.connections` is exceeded, because it was lowered or a broker connected,
-//! unauthenticated or idle connections are closed. Exceeding the limit of a single listener does
-//! not close connections.
+//! What happens to a new connection depends on the limit that it exceeds:
+//!
+//! - `max.connections`: as in Kafka, the listener stops accepting, and new connections wait in the
+//!   listen backlog.
+//! - `max.connection.creation.rate`: the connection is admitted after a delay.
+//! - `max.connections.per.ip`: the connection is closed immediately.
+//! - The `connection_creation_rate` quota of its address: the connection is closed after a delay,
+//!   because the client would otherwise reconnect at once.
+//!
+//! The inter-broker listener is *protected*: the limits for all listeners together do not apply to
+//! it, so clients cannot lock out other brokers. The total can therefore exceed `max.connections`,
+//! as it can after the setting is lowered. `connection_eviction` then selects connections to close.
+//! Exceeding the limit of a single listener does not close connections.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -212,7 +219,9 @@ impl ConnectionCounts {
         }
     }
 
-    /// Installs rates that were derived from `before`, unless newer ones were set meanwhile.
+    /// Replaces the rates `before` by `rates`, in which the caller has resolved the quotas for host
+    /// names. Does nothing if the quotas have changed during the lookup, because `rates` is then
+    /// outdated.
     pub fn refine_ip_rates(&self, before: &Arc<IpRates>, rates: &Arc<IpRates>) {
         for count in self.all() {
             count.refine_ip_rates(before, rates.clone());

@@ -81,13 +81,14 @@ impl BufferPool {
     /// back to the caller.
     pub fn recycle(&self, mut buffer: BytesMut) -> Option<BytesMut> {
         buffer.clear();
+        // `BytesMut` cannot be asked directly whether a frame that was split off still shares its
+        // allocation. `try_reclaim` reveals it: a request for more than the current capacity needs
+        // the consumed space at the front, which can only be reused if the allocation is not
+        // shared. Consuming one byte first ensures that there is such space.
         if buffer.capacity() > 0 {
-            // Consume one byte, so that `try_reclaim` always has space to recover at the front.
             buffer.put_u8(0);
             buffer.advance(1);
         }
-
-        // The memory can only be reclaimed if no frame refers to it.
         let is_reclaimed = buffer.try_reclaim(buffer.capacity() + 1);
         if !is_reclaimed {
             return Some(buffer);

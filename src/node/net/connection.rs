@@ -1,10 +1,23 @@
 //! A connection: one task that reads requests, starts them in order, and writes the responses in
 //! order.
 //!
-//! Requests that may overlap are started while others are in flight; all others run alone. Pending
-//! responses wait in `in_flight`. While responses wait for the socket, no further request is
-//! started, so a client that does not read occupies a limited amount of memory. The duration of a
-//! loop iteration is limited, so that other connections on the same thread are not delayed.
+//! Apache Kafka handles one request of a connection at a time. Here, Produce and Fetch requests may
+//! *overlap*: they start while earlier requests are still in flight. Any other request is *blocked*
+//! until all earlier requests are complete, and then runs alone.
+//!
+//! ```text
+//! socket -> Inbound -> Service::call -> InFlight -> Outbound -> socket
+//!           (frames)                    (futures)   (encoded responses)
+//! ```
+//!
+//! The connection stops starting requests, and stops reading its socket, in these cases:
+//!
+//! - Too many requests are in flight, or too many response bytes wait for the socket. A client that
+//!   does not read its responses therefore occupies a limited amount of memory.
+//! - The connection is *muted*: a response has demanded a pause, for example to enforce a quota.
+//!
+//! A client is *slow* if it holds request memory while it takes long to send a request or reads no
+//! responses. Its connection is closed only if other requests wait for that memory.
 
 use std::convert::Infallible;
 use std::future::{poll_fn, ready};
@@ -165,7 +178,8 @@ struct Connection<'a, T> {
     in_flight: InFlight,
     outbound: Outbound,
 
-    /// The request in flight must not overlap with others.
+    /// The request that was started last is exclusive: the next request is blocked until nothing is
+    /// in flight, even if it could otherwise overlap.
     is_exclusive: bool,
     /// The share of `outbound` in the memory limit for unsent responses.
     unsent: Unsent,
@@ -260,8 +274,9 @@ impl<T: Transport> Connection<'_, T> {
     ) -> Event {
         let may_read = self.may_read();
 
-        // Deadlines usually move later with each request. If the timer fires early, nothing is due
-        // and it is set again.
+        // Each request moves the idle deadline later. To save a timer update per request, the timer
+        // is only moved to an earlier time. If it then fires too early, `check_deadlines` finds
+        // nothing due, and `run` sets it again.
         let deadline = self.deadline();
         if deadline < alarm.deadline() {
             alarm.as_mut().reset(deadline);
@@ -318,7 +333,8 @@ impl<T: Transport> Connection<'_, T> {
             Ok(0) if self.inbound.has_partial_frame() => Err(Closed::MidFrame),
             Ok(0) => Err(Closed::ByPeer),
             Ok(_) => {
-                // A read that completes a request is recorded when the request starts.
+                // A client that is still sending a large request is not idle. For a request that
+                // arrives in one read, `start_requests` updates the time.
                 if self.frame_started.is_some() {
                     self.last_active = Instant::now();
                 }
@@ -334,6 +350,8 @@ impl<T: Transport> Connection<'_, T> {
 
     /// Starts the complete frames, as far as the limits allow, and writes responses that are ready.
     fn start_requests(&mut self) -> Result<(), Closed> {
+        // The last event may have been a read, so the buffer may contain complete frames. The loop
+        // returns to `Reading` when it finds none.
         if matches!(self.intake, Intake::Reading) {
             self.intake = Intake::Buffered;
         }
@@ -342,8 +360,9 @@ impl<T: Transport> Connection<'_, T> {
         let mut has_taken_request = false;
         let mut second_request_at = None;
         while self.may_start() {
-            // Most iterations start a single request, so the clock is only read from the second one
-            // on.
+            // A client that pipelines many requests must not occupy the thread. After
+            // `ITERATION_MAX`, the remaining frames stay buffered until `Event::NextTurn`. Most
+            // calls start a single request, so the clock is only read from the second request on.
             if has_taken_request && self.inbound.has_partial_frame() {
                 let since = second_request_at.get_or_insert_with(Instant::now);
                 if since.elapsed() >= ITERATION_MAX {
@@ -360,8 +379,10 @@ impl<T: Transport> Connection<'_, T> {
             if !self.in_flight.is_empty() {
                 let may_overlap = self.service.may_overlap(&frame);
                 if self.is_exclusive || !may_overlap {
-                    // A queued Fetch must not complete the waiting Fetch before it early.
-                    // Otherwise, a client that pipelines fetches would poll without delay.
+                    // A Fetch in flight that waits for records returns early when it is signalled
+                    // that a request is blocked behind it. A blocked Produce or Fetch does not send
+                    // this signal. Otherwise, each pipelined Fetch would end the wait of the
+                    // previous Fetch, and the client would poll without delay.
                     self.info.next_request.set_waiting(!may_overlap);
                     self.intake = Intake::Blocked(frame);
                     break;
@@ -402,8 +423,9 @@ impl<T: Transport> Connection<'_, T> {
         match self.service.call(&self.info, frame) {
             MaybeReady::Now(response) if self.in_flight.is_empty() => Some(response),
             MaybeReady::Now(response) => {
-                // The mute takes effect only when the response is queued. No further request may
-                // start until then.
+                // This response must wait behind earlier responses, and a mute takes effect only
+                // when it reaches `queue_response`. Marking the request as exclusive keeps the
+                // client from starting more requests in the meantime.
                 self.is_exclusive = matches!(response.then, Next::Mute(_));
                 self.in_flight.push_ready(response);
                 None
@@ -455,8 +477,9 @@ impl<T: Transport> Connection<'_, T> {
         }
 
         let frame = match self.inbound.next_frame() {
-            // The previous frame may have completed the authentication, which raises the size
-            // limit.
+            // The previous frame may have completed the authentication, and the limit for
+            // unauthenticated clients is still in place. Apply the regular limit if so, and try
+            // again.
             Err(FrameError::TooLarge { .. }) if self.login.is_some() => {
                 self.record_login();
                 self.inbound.next_frame()?
@@ -602,8 +625,9 @@ impl<T: Transport> Connection<'_, T> {
         deadline
     }
 
-    /// Returns since when the client has kept request memory in use, and the reason to close its
-    /// connection for that.
+    /// Checks whether the client is holding request memory, by sending a large request or by not
+    /// reading its responses. If so, returns when that began, and the reason to report if the
+    /// connection is closed for it.
     fn slowness(&self) -> Option<(Instant, CloseReason)> {
         if let Some(since) = self.frame_started
             && self.inbound.has_claim()
@@ -633,8 +657,9 @@ impl<T: Transport> Connection<'_, T> {
         }
 
         if now >= self.last_active + self.limits.idle_max {
-            // Waiting requests keep the connection open only while its socket is read, which
-            // detects a disconnect.
+            // A client that waits for a response, such as to a long poll, is not idle. This
+            // exception requires that the socket is being read, because only a read detects that
+            // the client has disconnected.
             let is_waiting = !self.in_flight.is_empty() && self.may_read();
             if !is_waiting {
                 return Err(Closed::Idle(self.limits.idle_max));
@@ -682,12 +707,18 @@ impl<T: Transport> Connection<'_, T> {
     }
 }
 
-/// Waits for the shutdown of the server. Each poll of the channel takes a lock that all connections
-/// share, so it is only polled to register the task, and after a change. The future must stay in
-/// one task.
+/// Waits for the shutdown of the server.
+///
+/// The event loop polls this future very often, and each poll of the `watch` channel takes a lock
+/// that all connections share. The channel is therefore polled once, which registers the waker of
+/// the task, and then only after its value has changed.
+///
+/// The waker is not updated in between, so the future must not move to another task.
 async fn shutdown(mut stop: watch::Receiver<bool>) {
     let changes = stop.clone();
     let mut is_registered = false;
+    // Without `unconstrained`, a task that has used up its cooperative budget would get `Pending`
+    // without being registered in the channel.
     let mut stopping = pin!(unconstrained(stop.wait_for(|stopping| *stopping)));
 
     poll_fn(|context| {

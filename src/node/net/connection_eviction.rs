@@ -1,9 +1,14 @@
 //! Open connections with their last activity, to select those to close when `max.connections` is
 //! exceeded.
 //!
-//! Connections that have not completed their TLS handshake or SASL authentication are closed first,
-//! unless they are few and recent. Without that exception, new clients would only displace each
-//! other.
+//! Connections are evicted in this order:
+//!
+//! 1. The oldest *unauthenticated* connection: its TLS handshake or SASL login is incomplete.
+//! 2. The authenticated connection that has been idle longest.
+//!
+//! The first step is skipped while the unauthenticated connections are few and recent. Every
+//! connection starts unauthenticated, so on a node full of idle connections, each new client would
+//! otherwise evict the previous new client before its login is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -99,8 +104,9 @@ pub struct OpenConnections {
     /// The unauthenticated connections of the inter-broker listener are separate, so that a flood
     /// on another listener does not evict them.
     protected_unauthenticated: Unauthenticated,
-    /// Other connections that may be closed, by `sorted_ms` and id. Requests do not update this
-    /// order, because that would need a lock.
+    /// Authenticated connections that are not protected, by `sorted_ms` and id. A request only
+    /// updates `active_ms`, because moving the entry would need a lock. `take_longest_idle` moves
+    /// outdated entries when it reaches them.
     by_activity: BTreeMap<(u64, u64), Arc<ConnectionActivity>>,
 
     /// Ids of the connections that [`Self::evict`] has selected and that are still open.
@@ -193,8 +199,9 @@ impl OpenConnections {
         self.evicted.len() - already_closing
     }
 
-    /// Removes the oldest unauthenticated connection, unless it is recent and there are at most
-    /// `logins_max`.
+    /// Removes the oldest connection from the larger of the two unauthenticated maps, so that a
+    /// flood of connections evicts its own. Returns `None` if that connection is recent and its map
+    /// has at most `logins_max` entries.
     fn take_unauthenticated(&mut self, logins_max: usize) -> Option<Arc<ConnectionActivity>> {
         let both = [
             &mut self.protected_unauthenticated,

@@ -12,14 +12,15 @@ use futures::future::BoxFuture;
 use futures::stream::{FuturesOrdered, Stream, StreamExt};
 use ottla_wire::Response;
 
-/// A stream of the responses to the started requests. In request order, they are in `first`, `done`
-/// and `others`.
+/// A stream of the responses to the started requests. The oldest request is in `first`, the next
+/// are in `done`, and the newest are in `others`. Each of the three can be empty.
 #[derive(Default)]
 pub struct InFlight {
-    /// The oldest pending response.
+    /// A request that was started while nothing else was in flight.
     first: Option<PendingResponse>,
-    /// Completed responses that wait for the first one or for the socket.
+    /// Completed responses that wait for `first`, or for space in the outbound queue.
     done: VecDeque<Completed>,
+    /// Requests that were started behind another request.
     others: FuturesOrdered<PendingResponse>,
     request_bytes: usize,
 }
@@ -70,9 +71,12 @@ impl InFlight {
         });
     }
 
-    /// Returns the next response. Without `may_respond`, only runs the requests and never
-    /// completes: other connections may depend on them, because the fetches of followers wake each
-    /// other.
+    /// Returns the next response in request order.
+    ///
+    /// `may_respond` is false while too many bytes wait for the socket. The result is then always
+    /// `Pending`, but the requests are still polled, and their responses are kept in `done`. The
+    /// fetches of followers wake each other, so a fetch that is not polled here could delay other
+    /// connections.
     pub fn poll_response(
         &mut self,
         may_respond: bool,

@@ -1,9 +1,16 @@
 //! Splits the received bytes into frames: a 4-byte size and the request.
 //!
 //! The buffer grows with the received bytes, not with the announced size, so a client that
-//! announces 100 MiB and sends 1 KiB occupies 1 KiB. A frame is a slice of the buffer. Bytes are
-//! copied only if a frame is incomplete at the end of a buffer, for short frames, so that a long
-//! poll does not retain a complete buffer, and after a large frame while request memory is scarce.
+//! announces 100 MiB and sends 1 KiB occupies 1 KiB.
+//!
+//! A frame is normally a slice of the buffer, and keeps the whole buffer allocated until the
+//! request is dropped. Bytes are copied in these cases:
+//!
+//! - An incomplete frame has reached the end of the buffer.
+//! - The frame is short. A small Fetch request would otherwise retain a buffer during its long
+//!   poll.
+//! - The client has not authenticated, or request memory is scarce. The copy keeps the allocated
+//!   memory close to the amount that is counted towards the limit.
 
 use std::sync::Arc;
 
@@ -133,7 +140,8 @@ impl Inbound {
             return frame;
         };
 
-        // The remaining bytes would keep the whole buffer allocated after the claim has ended.
+        // The claim ends when the request is dropped. If the start of the next frame stayed in the
+        // same allocation, that memory would remain in use without being counted.
         if self.is_memory_scarce() && self.buffer.len() < size {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
@@ -216,6 +224,8 @@ impl Inbound {
             self.buffer = self.pool.take();
         }
 
+        // Make space for the rest of the frame. The announced size is untrusted, so one step at
+        // most doubles the received bytes, or adds `RESERVE_AHEAD_BYTES`.
         let missing_bytes = match self.announced_size() {
             Ok(Some(size)) => (SIZE_BYTES + size).saturating_sub(self.buffer.len()),
             Ok(None) | Err(_) => 0,
@@ -223,10 +233,9 @@ impl Inbound {
         let growth_bytes_max = self.buffer.len().max(RESERVE_AHEAD_BYTES);
         let space_bytes = missing_bytes.min(growth_bytes_max).max(READ_BYTES);
 
-        if !self
-            .buffer
-            .try_reclaim(space_bytes.max(PREFERRED_READ_BYTES))
-        {
+        // Use the larger, preferred size only if the existing allocation has room for it.
+        let preferred_bytes = space_bytes.max(PREFERRED_READ_BYTES);
+        if !self.buffer.try_reclaim(preferred_bytes) {
             self.buffer.reserve(space_bytes);
         }
         &mut self.buffer

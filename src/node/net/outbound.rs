@@ -1,11 +1,19 @@
 //! Responses that are being written to a socket: memory with `sendmsg`, file ranges with
 //! `sendfile`, in order.
 //!
-//! A short range that is in the page cache is read and sent together with the surrounding bytes.
-//! The additional copy costs less than the system calls and packets that it saves.
+//! The queue consists of `Chunk`s, followed by one buffer of *small parts*. That buffer collects
+//! size fields, headers and other short pieces, so that they are sent as one slice. *Sealing* the
+//! buffer turns its content into a chunk, which is necessary before any other chunk is appended.
 //!
-//! Recently appended records are sent from the memory in which they arrived. What the socket does
-//! not accept immediately is sent from the file, so slow consumers do not retain memory.
+//! Records reach the socket in one of three ways:
+//!
+//! - A short file range that is in the page cache is read into the buffer of small parts. The copy
+//!   costs less than the system calls and packets that it saves.
+//! - Recently appended records (`Chunk::New`) are sent from the buffer of their produce request. If
+//!   the socket does not accept them immediately, they become a file range, so that a slow consumer
+//!   does not retain that buffer.
+//! - Other ranges use `sendfile`. If a range is not in the page cache, writing stops until the
+//!   connection has loaded it on a blocking thread: see `missing_pages` and `loaded`.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -46,8 +54,10 @@ pub struct Outbound {
 
     /// The next file range to send, if it is not in the page cache.
     cold: Option<FileSlice>,
-    /// Bytes at the front that were just loaded. They are sent without checking the page cache
-    /// again; otherwise a machine that is short of memory could load the same range forever.
+    /// Length of the start of the first file range that was found in the page cache or loaded into
+    /// it. These bytes are sent without another check. On a machine that is short of memory, the
+    /// kernel could otherwise evict the pages between each load and its check, and the range would
+    /// never be sent.
     loaded_bytes: usize,
 }
 
@@ -89,7 +99,8 @@ impl Outbound {
     /// Prepares the buffer for small parts for the start of a response.
     fn prepare_small(&mut self) {
         if self.small.len() > KEPT_BYTES_MAX {
-            // The buffer may contain a file range, which would be copied again if the buffer grew.
+            // A buffer of this size may hold records of the previous response. Appending to it
+            // could reallocate it and copy them again, so a new buffer is started.
             self.seal_small();
         }
 
@@ -111,7 +122,8 @@ impl Outbound {
         *budget_bytes -= range.len;
 
         if self.small.len() > SMALL_BYTES {
-            // A buffer that grows would copy the previous ranges again.
+            // Start a new buffer, because the reservation below could reallocate this one and copy
+            // the ranges that it already holds.
             self.seal_small();
         }
 
@@ -159,7 +171,8 @@ impl Outbound {
         self.cold.as_ref()
     }
 
-    /// Reports that the range was loaded into the page cache, or passes the bytes that were read.
+    /// Reports that the range of `missing_pages` is loaded. With plain TCP, `bytes` is `None` and
+    /// the range is now in the page cache. With TLS, `bytes` is the content of the range.
     pub fn loaded(&mut self, bytes: Option<Bytes>) {
         let piece = self.cold.take();
         match bytes {
@@ -211,8 +224,10 @@ impl Outbound {
     }
 
     /// Sends the small parts if there is nothing else, which is the most common case, and keeps
-    /// their buffer for the next response. Returns the number of written bytes. Errors recur when
-    /// the rest is written.
+    /// their buffer for the next response. Returns the number of written bytes.
+    ///
+    /// An error counts as 0 bytes. The caller then sends the same bytes as a chunk, and handles the
+    /// error of that attempt.
     fn write_small(&mut self, stream: &TcpStream) -> usize {
         if !self.chunks.is_empty() || self.small.is_empty() {
             return 0;

@@ -3,8 +3,12 @@
 //! A request counts with the bytes that have arrived, from the first read until its last part is
 //! dropped. Apache Kafka counts the announced size, so a client can use up the limit by announcing
 //! requests without sending them. While the limit is used up, connections with large requests are
-//! not read. If incomplete requests took all of the memory, none of them could be completed;
-//! therefore one request at a time may exceed the limit.
+//! not read.
+//!
+//! Counting partial requests could deadlock. With a limit of 100 MiB, two clients each send the
+//! first 50 MiB of a larger request. No memory is free, so neither is read further, and neither
+//! request ever completes and releases its memory. To prevent this, one request at a time may
+//! exceed the limit.
 //!
 //! Unlike in Kafka, short requests are neither counted nor delayed: heartbeats and replica fetches
 //! continue while large requests wait for memory, and a large produce request that waits for its
@@ -28,8 +32,9 @@ pub struct RequestMemory {
     bytes_max: i64,
     /// Negative while the limit is exceeded.
     free_bytes: CachePadded<AtomicI64>,
-    /// Every read from a socket needs this. Unlike `free_bytes`, it rarely changes, so it stays in
-    /// the caches of all cores.
+    /// Whether more than half of the limit is in use. It follows from `free_bytes`, but every read
+    /// from a socket needs it, and this flag changes so rarely that it stays in the caches of all
+    /// cores.
     is_scarce: AtomicBool,
 
     /// Whether a request currently exceeds the limit. Only one at a time may do so.
@@ -70,12 +75,13 @@ impl RequestMemory {
 
     /// Returns whether a request waits for memory.
     pub fn is_needed(&self) -> bool {
-        // A connection that is throttled does not retry its claim, so it counts as waiting also
-        // when memory is free.
+        // `waiting` alone is not enough. A throttled connection does not retry its claim, so it
+        // remains in that count after memory has become free.
         self.waiting.load(Ordering::Relaxed) > 0 && self.free_bytes.load(Ordering::Acquire) <= 0
     }
 
-    /// A race can leave a wrong value until the next change. That affects only the size of reads.
+    /// Recomputes `is_scarce`. Concurrent calls can leave a wrong value until the next change. That
+    /// is harmless, because the flag only tunes the size of reads and the copying of buffers.
     fn update_scarcity(&self) {
         let is_scarce = self.free_bytes.load(Ordering::Acquire) < self.bytes_max / 2;
         if is_scarce != self.is_scarce() {
@@ -141,7 +147,10 @@ impl Claim {
     }
 
     /// Subtracts `bytes` from the free memory and returns its previous value, or `None` if the
-    /// request must wait. One free byte is enough, because the bytes have already arrived.
+    /// request must wait.
+    ///
+    /// The claim succeeds if any memory is free, even less than `bytes`. The bytes are already in
+    /// the read buffer, so refusing them would save nothing.
     fn take(&mut self, bytes: i64) -> Option<i64> {
         let memory = &self.memory;
         let subtract = |free: i64| {

@@ -215,8 +215,9 @@ struct Acceptor {
     stop: watch::Receiver<bool>,
 }
 
-/// Refused connections count towards no other limit, so a listener closes those beyond this number
-/// without a delay.
+/// Maximum number of refused connections that a listener keeps open until their delay has passed.
+/// Each occupies a file descriptor and counts towards no other limit, so any further connection is
+/// closed immediately.
 const DELAYED_CLOSES_MAX: usize = 64;
 
 impl Acceptor {
@@ -460,9 +461,9 @@ async fn resolve(host: &str, port: u16, is_dual_stack: bool) -> io::Result<Vec<S
 fn bind_one(address: SocketAddr, limits: &NetLimits) -> io::Result<Socket> {
     let socket = platform::tcp_socket(Domain::for_address(address))?;
 
-    // With this option, the system could choose the same free port for two processes that have not
-    // called `listen` yet. A fixed port needs it after a restart, while old connections are in
-    // TIME_WAIT.
+    // A fixed port needs SO_REUSEADDR after a restart, while old connections are in TIME_WAIT. Port
+    // 0 must not have it: the system could then give the same free port to two processes that have
+    // bound it but not yet called `listen`.
     socket.set_reuse_address(address.port() != 0)?;
 
     // IPv4 has a socket of its own on the same port.

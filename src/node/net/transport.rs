@@ -72,10 +72,14 @@ impl Transport for Plain {
     fn close(&mut self) {}
 }
 
-/// Reads at most `limit` bytes. If less arrives, the socket counts as drained, which saves the
-/// system call that would only confirm it.
+/// Reads from the socket into `buffer`, which must have space for exactly `limit` bytes.
+///
+/// tokio considers a socket readable until a read returns `WouldBlock`, which costs one more system
+/// call after each request. A read of less than `limit` bytes already shows that the socket is
+/// empty. In that case, this function reports `WouldBlock` to tokio, but returns the number of
+/// bytes to the caller.
 pub fn read_some(stream: &TcpStream, buffer: &mut impl BufMut, limit: usize) -> io::Result<usize> {
-    // The result of the closure only controls the readiness, so that of the read is kept here.
+    // The result of the closure is meant for tokio. The caller's result is stored in `read`.
     let mut read = Err(io::ErrorKind::WouldBlock.into());
     let drained = stream.try_io(Interest::READABLE, || {
         read = stream.try_read_buf(buffer);

@@ -39,10 +39,12 @@ struct Backlogs {
 struct Backlog {
     /// Unsent bytes in memory.
     bytes: usize,
-    /// The oldest unsent bytes have been waiting since this time or longer.
+    /// Start of the current wait. The backlog with the earliest time is closed first.
     since: Instant,
-    /// Unsent bytes that were already queued at `since`.
+    /// The part of the bytes queued at `since` that is still unsent, including file ranges. When it
+    /// reaches 0, a new wait starts.
     old_bytes: usize,
+    /// The connection was evicted, and no longer counts in `Backlogs::bytes`.
     is_closing: bool,
     activity: Arc<ConnectionActivity>,
 }

@@ -63,6 +63,23 @@ impl Tls {
         Ok(written)
     }
 
+    /// Reads from the socket into the empty buffer `encrypted`, and appends the plaintext to
+    /// `buffer`. Returns the number of bytes that were read from the socket.
+    fn read_and_decrypt(
+        &mut self,
+        encrypted: &mut BytesMut,
+        buffer: &mut BytesMut,
+        bytes_max: usize,
+    ) -> io::Result<usize> {
+        let spare_bytes = buffer.capacity() - buffer.len();
+        let wanted_bytes = spare_bytes.min(bytes_max).max(READ_BYTES);
+        let limit = wanted_bytes.min(encrypted.capacity());
+
+        let read_bytes = read_some(&self.stream, &mut (&mut *encrypted).limit(limit), limit)?;
+        self.decrypt(encrypted, buffer)?;
+        Ok(read_bytes)
+    }
+
     /// Decrypts everything that was read, because the socket does not become readable again for
     /// this data.
     fn decrypt(&mut self, mut encrypted: &[u8], buffer: &mut BytesMut) -> io::Result<()> {
@@ -122,17 +139,8 @@ impl Transport for Tls {
         }
 
         let mut encrypted = self.buffers.take();
-        let spare_bytes = buffer.capacity() - buffer.len();
-        let limit = spare_bytes
-            .min(bytes_max)
-            .max(READ_BYTES)
-            .min(encrypted.capacity());
-
-        // Errors are returned only after the buffer is back in the pool.
-        let read = read_some(&self.stream, &mut (&mut encrypted).limit(limit), limit);
-        let decrypted = self.decrypt(&encrypted, buffer);
+        let read = self.read_and_decrypt(&mut encrypted, buffer, bytes_max);
         self.buffers.recycle(encrypted);
-        decrypted?;
 
         match read? {
             0 => Ok(0),
