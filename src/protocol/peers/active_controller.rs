@@ -182,10 +182,13 @@ impl ActiveController {
     }
 }
 
-/// Waits until another controller is the leader, because the previous one may never respond. If the
-/// same controller is re-elected, it may have received the request after its election, and an
-/// immediate retry would execute the request twice. In this case, the function first allows some
-/// time for the response to arrive.
+/// Resolves when a request to the controller `leader_id` should be abandoned and sent again.
+///
+/// - If another controller becomes the leader, it resolves at once, because the previous leader may
+///   never respond.
+/// - After any other change, such as a re-election of the same controller, it waits for up to
+///   `REELECTED_WAIT_MAX`. That controller may have received the request in its new epoch and be
+///   about to respond, so an immediate retry would execute the request twice.
 async fn leader_replaced(leader: &mut watch::Receiver<Option<Leader>>, leader_id: i32) {
     if leader.changed().await.is_err() {
         // The sender is gone, so the leader never changes again.

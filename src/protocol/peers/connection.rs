@@ -39,7 +39,7 @@ const TLS_ALERT: [u8; 2] = [21, 3];
 #[derive(Clone, Copy)]
 pub(super) struct Deadline {
     pub at: Instant,
-    /// Time for which each progress extends it.
+    /// When a part of a frame is transferred, the request gets at least this much more time.
     pub limit: Duration,
 }
 
@@ -202,13 +202,19 @@ impl Connection {
         frame: Bytes,
         deadline: Deadline,
     ) -> Option<Bytes> {
-        self.request(correlation_id, frame, deadline, true).await
+        let has_response = true;
+        self.request(correlation_id, frame, deadline, has_response)
+            .await
     }
 
     /// Sends a request frame to which there is no response. Returns `None` if the connection has
     /// ended.
     pub async fn send(&self, frame: Bytes, deadline: Deadline) -> Option<()> {
-        self.request(0, frame, deadline, false).await?;
+        // The correlation id only serves to match a response.
+        let unused_correlation_id = 0;
+        let has_response = false;
+        self.request(unused_correlation_id, frame, deadline, has_response)
+            .await?;
         Some(())
     }
 
@@ -330,6 +336,9 @@ async fn read_responses(
         } else {
             response_bytes_max
         };
+
+        // A node that has sent large responses will probably send more. Allocating for them at once
+        // avoids the copies of a growing buffer.
         let initial_bytes = INITIAL_RESPONSE_BYTES.max(2 * largest_bytes);
 
         let frame = tokio::select! {

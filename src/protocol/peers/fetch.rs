@@ -97,8 +97,11 @@ impl Peer {
     pub async fn fetch(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
         let fetched = self.fetch_without_session(fetch, limit).await?;
 
-        // The host name may resolve to several controllers, or to the wrong one. Reconnect at the
-        // first error, because the fetch timeout of a voter is short.
+        // The host name may resolve to several controllers, or to the wrong one.
+        // `reconnect_if_misrouted` alone would tolerate errors for a second, which is too long for
+        // the short fetch timeout of a voter. The connection is therefore replaced at the first
+        // error. FENCED_LEADER_EPOCH is exempt, because it only shows that this replica's epoch is
+        // outdated.
         let is_from_leader = fetched.partitions.iter().all(|partition| {
             matches!(
                 partition.error,
@@ -148,8 +151,9 @@ impl Fetched {
     }
 }
 
-/// The version is known only after the negotiation: controllers of Apache Kafka 3.3 and 3.4 would
-/// ignore the ReplicaState.
+/// The request is built only after the version has been negotiated, because the version decides
+/// which field holds the replica id. Controllers of Apache Kafka 3.3 and 3.4 lack version 15, and
+/// would ignore an id in the ReplicaState.
 impl PeerRequest for Fetch {
     const KEY: i16 = FetchRequest::KEY;
     const VERSION_MAX: i16 = FetchRequest::VERSION_MAX;

@@ -62,6 +62,8 @@ impl FollowedPeer {
         }
 
         let has_succeeded = matches!(&response, Ok(fetched) if fetched.error == ErrorCode::None);
+        // After a failure, it is unknown which changes the leader has applied. The id is kept, so
+        // that the next full request closes the old session on the leader.
         if !has_succeeded {
             session.epoch = INITIAL_EPOCH;
             session.partitions.clear();
@@ -214,8 +216,13 @@ impl Session {
         fetched
     }
 
-    /// Adds the last known offsets of the updated partitions that the response omits. The follower
-    /// may have been unable to apply them before, for example because it had to truncate its log.
+    /// Adds an entry with the last known offsets for each partition of `fetch` that the response
+    /// omits.
+    ///
+    /// The leader reports a high watermark or log start offset once, and omits the partition until
+    /// something changes. The follower may have been unable to apply those offsets, for example
+    /// because it had to truncate its log first. Without this entry, it would not receive them
+    /// again while the partition is idle.
     fn add_omitted(&self, fetch: &Fetch, fetched: &mut Fetched) {
         let included: BTreeSet<_> = fetched
             .partitions

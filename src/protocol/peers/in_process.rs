@@ -92,11 +92,12 @@ impl InProcess {
     /// Requests the API versions, which for forwarded requests depend on the active controller. The
     /// response omits the private APIs, which every Ottla broker has.
     async fn request_versions(&self, address: &Address) -> Result<NodeApiVersions, PeerError> {
+        const VERSION: i16 = 0;
+
         let request = ApiVersionsRequest::default();
-        let body = self
-            .exchange(address, 0, UntypedRequest::new(0, &request))
-            .await?;
-        let response = peer_call::read_response::<ApiVersionsRequest>(0, body)
+        let untyped = UntypedRequest::new(VERSION, &request);
+        let body = self.exchange(address, VERSION, untyped).await?;
+        let response = peer_call::read_response::<ApiVersionsRequest>(VERSION, body)
             .map_err(|source| wire_error(address, source))?;
 
         let mut apis = response.api_keys;

@@ -4,6 +4,11 @@
 //! A request passes through [`Peer::call`], [`Peer::call_untyped`], which waits for a connection,
 //! and `Peer::exchange`, which sends the frame. A new connection needs the TCP and TLS handshakes,
 //! an ApiVersions request, and the SASL login.
+//!
+//! A connection is *misrouted* if it leads to another node than the intended one, for example
+//! because a stale DNS record pointed to an address that now belongs to another broker. Such a
+//! connection stays open, but every request fails with an error such as NOT_LEADER_OR_FOLLOWER.
+//! `Peer::reconnect_if_misrouted` detects this and connects again, which repeats the name lookup.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -91,7 +96,8 @@ pub struct PeerSettings {
 pub struct Peer {
     address: Address,
     settings: PeerSettings,
-    /// Replaces the connection for the broker with this id.
+    /// If set, no connection is opened. Requests go to this transport, with this broker id as their
+    /// destination.
     transport: Option<(i32, Arc<dyn Transport>)>,
 
     connection: Mutex<ConnectionSlot>,
@@ -232,8 +238,9 @@ impl Peer {
         let sending = async {
             let connected = self.connected().await?;
             let version = request.version(&connected.versions, &self.address)?;
+            let unused_correlation_id = 0;
             let frame = self
-                .frame(version, 0, request)
+                .frame(version, unused_correlation_id, request)
                 .map_err(|source| self.wire_error(source))?;
 
             let sent = connected.connection.send(frame.freeze(), deadline).await;
@@ -519,6 +526,9 @@ impl Peer {
         previous: &mut Option<SocketAddr>,
     ) -> Result<(Connection, Vec<ApiVersion>), PeerError> {
         let opened = self.open(previous, None).await;
+
+        // The fallback is looked up after the attempt, because the attempt reloads changed stores
+        // and thereby creates it. Without a fallback, the first result is final.
         let Some(stores) = &self.settings.security.tls else {
             return opened;
         };

@@ -3,10 +3,16 @@
 //!
 //! Key stores and trust stores are read at startup. They are read again when a connection is opened
 //! after their files or settings have changed, so expiring certificates can be replaced without a
-//! restart. If a store cannot be read, the previous one remains in use. Replaced files may belong
-//! to an authority that the other nodes only trust after their restart, so the previous stores are
-//! kept as a fallback for each node until a connection has succeeded with the new ones (decision
-//! 15).
+//! restart. If a store cannot be read, the previous one remains in use.
+//!
+//! The previous stores are also kept as a *fallback* (decision 15), for this case:
+//!
+//! 1. An operator replaces the store files by those of a new certificate authority.
+//! 2. This node loads the new files for its next connection.
+//! 3. The other node trusts the new authority only after its restart, and rejects the connection.
+//!
+//! `Peer` then connects again with the fallback. Once a node has accepted the new files, it is
+//! *confirmed*, and the fallback is no longer used for it.
 //!
 //! Revocation lists are reloaded separately, so that a damaged file delays neither a revocation nor
 //! a renewal.
@@ -180,16 +186,22 @@ impl Stores {
             .identity
             .with_reloaded_stores(&settings, &read_bounded)?;
 
-        // Keep the old fallback until a node accepts new files, because the two stores may be
-        // replaced in two steps.
         let mut fallback = self.fallback.lock();
-        let unconfirmed = fallback.take().filter(|last| last.confirmed.is_empty());
-        let previous = unconfirmed.unwrap_or_else(|| Fallback {
-            config: opened.identity.config(),
-            confirmed: Vec::new(),
-        });
-        // Only replaced files have a fallback. Changed settings take effect without one.
-        *fallback = has_same_settings.then_some(previous);
+        let has_unconfirmed_fallback = fallback
+            .as_ref()
+            .is_some_and(|fallback| fallback.confirmed.is_empty());
+        if !has_same_settings {
+            // Only replaced files have a fallback. Changed settings take effect without one.
+            *fallback = None;
+        } else if !has_unconfirmed_fallback {
+            // An existing fallback stays until some node has accepted newer files. The key store
+            // and the trust store may be replaced one after the other, and the mix of old and new
+            // in between must not displace the pair that is known to work.
+            *fallback = Some(Fallback {
+                config: opened.identity.config(),
+                confirmed: Vec::new(),
+            });
+        }
 
         opened.settings = Some(settings);
         opened.stores = stores;

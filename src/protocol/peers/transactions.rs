@@ -106,8 +106,9 @@ impl Peer {
         let request = AddPartitionsToTxnRequest::default().with_transactions(vec![transaction]);
 
         let response = match self.call(&request, limit).await {
-            // Coordinators before Apache Kafka 3.6 lack version 4, and cannot verify a transaction
-            // (KIP-890).
+            // Verification (KIP-890) needs version 4, which coordinators before Apache Kafka 3.6
+            // lack. The request cannot be encoded for such a coordinator, so the partitions are
+            // accepted without verification.
             Err(PeerError::Wire {
                 source: WireError::Unencodable(_),
                 ..
