@@ -52,8 +52,9 @@ pub struct Body {
     chunks: Vec<Chunk>,
     /// Total size of the header and all chunks.
     len: usize,
-    /// Position of `throttle_time_ms` in the first chunk, if it is neither at the start nor at a
-    /// fixed position.
+    /// Position of `throttle_time_ms` in the first chunk, as recorded by
+    /// `ResponseWriter::throttle_time`. It allows the field to be overwritten after encoding, in
+    /// responses where its position varies.
     pub(super) throttle_time_at: usize,
 }
 

@@ -44,8 +44,10 @@ impl<Q: Request + Sync> PeerRequest for Q {
     }
 }
 
-/// Returns the latest version with the encoding of `library_max`, the latest version in
-/// kafka-protocol.
+/// Returns the latest version of an API that the types of kafka-protocol can encode.
+///
+/// `library_max` is the latest version that the library knows. Later versions are usable too, as
+/// long as both their request and their response have the same encoding as `library_max`.
 const fn latest_version(key: i16, library_max: i16) -> i16 {
     let mut version = library_max;
     while request_encoded_as(key, version + 1) == library_max

@@ -22,8 +22,10 @@ use super::{MaybeReady, Response};
 /// done before it returns is therefore ordered. The returned futures run concurrently if the
 /// requests may overlap, and the responses are sent in the order of the frames.
 pub trait Service: Send + Sync + 'static {
-    /// Returns whether the request may be started while requests from the same connection are in
-    /// flight that are not exclusive. All others wait until the previous requests are answered:
+    /// Returns whether the request may start while earlier requests of its connection are in
+    /// flight. Even then, it waits for a request that `call` has marked as exclusive.
+    ///
+    /// A request that may not overlap waits until the previous requests are answered:
     /// Kafka handles one request per connection at a time, and clients rely on it. For example, an
     /// offset fetch after an offset commit must return the new offset.
     fn may_overlap(&self, frame: &[u8]) -> bool;
@@ -65,7 +67,8 @@ pub struct ConnectionInfo {
 }
 
 /// Signals that the next request of the connection is blocked until the requests in flight are
-/// complete.
+/// complete. A Fetch that waits for records then returns early, so that its long poll does not
+/// delay the blocked request.
 #[derive(Default)]
 pub struct NextRequest {
     is_waiting: AtomicBool,

@@ -14,8 +14,8 @@ const EMPTY_TAGS_BYTES: usize = 1;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThrottleField {
     Missing,
-    /// At the position that the encoder has marked, otherwise at the start. Older versions than
-    /// this one lack the field.
+    /// The field exists from this version on. It is at the start of the body, unless the encoder
+    /// has marked another position with `ResponseWriter::throttle_time`.
     Since(i16),
     /// After the error code.
     Second,

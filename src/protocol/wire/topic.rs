@@ -16,8 +16,10 @@ pub enum TopicKey {
 impl PartialEq for TopicKey {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
-            // The partitions of a topic share its name, which can have 32 KiB. Handlers compare
-            // each with the previous one.
+            // Handlers compare the topic of each partition in a request with the topic of the
+            // previous partition. A name can be 32 KiB long, but the partitions of one topic point
+            // to the same bytes, so comparing the pointers first avoids reading the name for each
+            // partition.
             (Self::Name(one), Self::Name(other)) => {
                 ptr::eq(one.as_str(), other.as_str()) || one == other
             }

@@ -175,6 +175,7 @@ impl Fields<'_> {
         for _ in 0..count {
             let topic = topic.clone();
             let index = self.reader.i32()?;
+            // The zeros are placeholders for the fetch offset and the maximum size, which follow.
             let mut partition = FetchPartition::new(PartitionKey { topic, index }, 0, 0);
 
             if version >= LEADER_EPOCH_FROM {
@@ -252,6 +253,7 @@ impl Fields<'_> {
                 REPLICA_STATE_TAG if version >= REPLICA_STATE_FROM => {
                     request.replica_id = value.i32()?;
                     request.replica_epoch = value.i64()?;
+                    // ReplicaState is a structure, so it ends with tagged fields of its own.
                     value.tagged_fields(|_, _| Ok(()))?;
                 }
                 _ => return Ok(()),

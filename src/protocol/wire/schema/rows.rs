@@ -1,5 +1,8 @@
-//! Reads the values of any request, and removes rows from any response, by the names of their
-//! fields.
+//! Inspects and filters encoded messages of any API by field name, without decoding them.
+//!
+//! `visit_request` reports the values of a request. `retain_rows` copies a response without some of
+//! its *rows*, which are the elements of its arrays, such as the topics of a Metadata response.
+//! Both use the same walk: a visit keeps every row and makes no copy.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -174,7 +177,8 @@ impl<'a> Rows<'a, '_, '_> {
         let mut kept_count = 0_u32;
         for _ in 0..count {
             let element_start = self.position();
-            if self.value(name, element, false)? {
+            let is_element_nullable = false;
+            if self.value(name, element, is_element_nullable)? {
                 kept_count += 1;
             } else if let Some(copy) = &mut self.copy {
                 copy.truncate(element_start);

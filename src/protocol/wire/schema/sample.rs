@@ -1,4 +1,5 @@
-//! Generates valid requests from the tables for tests, with the positions of all lengths.
+//! Generates valid requests from the schema tables, for tests and the fuzzer. A `Sample` also lists
+//! the position of every length and count in its body, so that a test can corrupt each of them.
 
 #![allow(
     clippy::unwrap_used,
@@ -46,8 +47,9 @@ pub fn sample(message: &Message, version: i16, nulls: bool) -> Sample {
     write(message, version, Contents::Typical { nulls })
 }
 
-/// Returns a request whose arrays at this depth have `count` elements of minimum size. With
-/// `unknown`, every structure has an unknown tagged field.
+/// Returns a request whose arrays at nesting level `depth` have `count` elements of minimum size.
+/// The enclosing arrays have one element, and deeper arrays are empty. With `unknown`, every
+/// structure has an unknown tagged field.
 pub fn with_many_elements(
     message: &Message,
     version: i16,
