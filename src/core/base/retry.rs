@@ -9,9 +9,12 @@ use nix::errno::Errno;
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// Limits the time until a node resumes its work after the resource is available again.
 const BACKOFF_MAX: Duration = Duration::from_secs(2);
-/// A process near its limit has some free descriptors at times, but cannot rely on them. The write
-/// test of an unwritable replica must open at least as many files, or the replica would leave and
-/// join its ISR every second.
+/// Number of files that `has_spare_descriptors` opens at once. One is not enough, because a process
+/// near its limit has a few free descriptors at times but cannot rely on them.
+///
+/// The write test of an unwritable replica must open at least as many files. Otherwise, the test
+/// could pass while descriptors are still short, and the replica would join and leave its ISR every
+/// second.
 const SPARE_DESCRIPTORS: usize = 8;
 
 /// Returns whether the error is a lack of disk space, file descriptors or memory, which can end

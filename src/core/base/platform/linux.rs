@@ -117,9 +117,11 @@ pub fn sync_file_system(dir: &File) -> io::Result<()> {
     Ok(nix::unistd::syncfs(dir)?)
 }
 
-/// Returns a text that changes whenever the file system of `file` may have lost unsynced writes:
-/// with each boot, and each time that it is mounted. Returns `None` if the kernel cannot show that.
-/// Blocks.
+/// Returns an id for the current page cache of the file system that contains `file`. Blocks.
+///
+/// Writes that were not synced can be lost when the machine reboots or the file system is mounted
+/// again. The id changes in both cases, so an unchanged id shows that such writes have survived.
+/// Returns `None` if the kernel or the type of file system cannot give this guarantee.
 pub fn page_cache_id(file: &File) -> Option<String> {
     let file_system = fstatfs(file).ok()?.filesystem_type();
     if !WITHOUT_ROLLBACK.contains(&file_system) {
@@ -135,9 +137,11 @@ pub fn page_cache_id(file: &File) -> Option<String> {
     Some(format!("{}/{device}/{mount}", boot_id.trim()))
 }
 
-/// Returns the inode number of the directory that ext4 and XFS have in sysfs while they are
-/// mounted. The numbers increase until the next boot. Unlike a mount id, this one is the same in
-/// each container.
+/// Returns a number that changes each time the ext4 or XFS file system on `device` is mounted.
+///
+/// Both drivers create a directory in sysfs when they mount a device, and the inode numbers of
+/// sysfs increase until the next boot. The result is the inode number of that directory. Unlike a
+/// mount id, it is the same in every container.
 fn superblock_id(device: u64) -> Option<u64> {
     let link = format!(
         "/sys/dev/block/{}:{}",
