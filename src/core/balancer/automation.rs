@@ -1,7 +1,11 @@
 //! Decides which work `ottla.balancer.auto` starts, and when the work that can wait has to pause.
 //!
-//! All delays count from the first observation of this process, so a new driver can only lengthen
-//! them.
+//! Most automatic work starts only after a [`Condition`] has held for some time. These timers exist
+//! only in memory, and start when this process first observes the condition. If another process
+//! takes over as the *driver*, which runs the rounds, its timers start at 0. A failover can
+//! therefore delay automatic work, but never starts it early.
+//!
+//! A log directory that is filling up *sheds* replicas: they move to other directories or brokers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -49,8 +53,11 @@ pub(crate) struct Triggers {
 
 #[derive(Debug)]
 struct Shedding {
-    /// Size of the other files when shedding began. Later figures include removed logs that are not
-    /// deleted yet.
+    /// Used space of the file system apart from the logs, when shedding began.
+    ///
+    /// It is not measured again. A replica that has moved away no longer counts as a log, but its
+    /// files remain until the broker deletes them. They would look like other files, and the
+    /// directory would shed more replicas than necessary.
     other_bytes: u64,
     /// When shedding began, or when a replica was last seen leaving the directory.
     active_ms: u64,
@@ -117,8 +124,10 @@ impl Triggers {
             requests.extend(empty_brokers.map(Directive::Fill));
         }
 
-        // A peak of a few hours is not worth a copy. The delay also keeps the cooldown of an
-        // earlier driver.
+        // The imbalance has to last for a whole cooldown, because a peak of a few hours is not
+        // worth a copy. This also covers a failover: a new driver does not know which partitions
+        // the previous driver has copied, but their cooldown has ended by the time that this delay
+        // has passed.
         let cooldown_ms = settings.cooldown_ms;
         if is_due(Automation::Load, Condition::UnevenReplicas, cooldown_ms) {
             requests.push(Directive::Balance);
@@ -168,14 +177,14 @@ impl Triggers {
         let model = &planner.model;
         let obstacles = &mut planner.obstacles;
 
-        let is_unplanned = |node: &&Node<'_>| {
-            !matches!(node.state, BrokerState::Draining | BrokerState::Maintenance)
+        // The operator expects a draining broker, or a broker in maintenance, to go offline.
+        let is_expected_offline = |node: &Node<'_>| {
+            matches!(node.state, BrokerState::Draining | BrokerState::Maintenance)
         };
         let failed = model
             .nodes
             .iter()
-            .filter(is_unplanned)
-            .filter(|node| node.has_offline_replicas);
+            .filter(|node| !is_expected_offline(node) && node.has_offline_replicas);
 
         let fenced = failed.clone().filter(|node| node.is_fenced()).count();
         let fenced_max = (model.nodes.len() / 5).max(1);

@@ -105,7 +105,9 @@ fn wanted_paths(
         return BTreeSet::from([ALL.to_owned()]);
     }
 
-    // A dynamic list would replace the cordons in server.properties.
+    // If a directory is cordoned although the dynamic list is empty, the cordon comes from
+    // server.properties. A dynamic list would override that setting and remove the operator's
+    // cordon, so the balancer sets none.
     if is_list_empty && broker.dirs.iter().any(|dir| dir.is_cordoned) {
         return BTreeSet::new();
     }

@@ -2,7 +2,13 @@
 //! cluster does not execute.
 //!
 //! A started move is an [`Attempt`] until an observation shows that the placement of its partition
-//! has changed. If the move evens out the load, the partition then begins its cooldown.
+//! has changed. After several attempts without effect, the move counts as *rejected* and pauses.
+//!
+//! A partition that was copied to even out the load begins its *cooldown*: it is not copied for
+//! that purpose again for `ottla.balancer.cooldown.ms`.
+//!
+//! A *request* is a directive that asks for balancing, such as `Directive::Balance`. An operator or
+//! the automation writes it, and it is *open* until the balancer deletes it.
 
 use std::collections::{HashMap, HashSet};
 
@@ -22,14 +28,14 @@ pub(crate) struct History {
     attempts: HashMap<TopicIdPartition, Attempt>,
     /// When partitions were copied to even out the load.
     copied_ms: HashMap<TopicIdPartition, u64>,
-    /// Partitions whose leader the open request has changed. Changing each one once ensures that
-    /// the request ends.
+    /// Partitions whose leader has been changed for the open request. Each leader changes at most
+    /// once for a request, which ensures that the request ends.
     reordered: HashSet<TopicIdPartition>,
 
     /// When the open request to even out the load was first seen.
     requested_ms: Option<u64>,
-    /// The requests to copy replicas that the previous round has observed, and the requests that
-    /// its automation has added.
+    /// The requests that the previous round has observed or that its automation has added. Any
+    /// other request to copy replicas must be a new request of an operator.
     known_requests: Vec<Directive>,
 }
 

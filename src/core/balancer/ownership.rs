@@ -1,4 +1,8 @@
-//! The moves that the balancer has started, according to its directives. It changes no others.
+//! Tells the balancer's own moves from those of other tools, which it never changes.
+//!
+//! Kafka does not record who has started a move. The balancer therefore writes a directive before
+//! it starts a move, and deletes the directive in a round that sees the move has ended. It *owns*
+//! a running move if a directive matches that move.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -109,8 +113,9 @@ impl<'a> Ownership<'a> {
 
     /// Returns the directives whose moves have ended or never started.
     ///
-    /// The directive of a replaced reassignment stays until that one ends, because its tool may
-    /// rely on the same throttled replicas.
+    /// If another tool has replaced the target of a reassignment, the directive stays until the
+    /// partition is no longer being reassigned. Deleting the directive also removes its throttled
+    /// replicas from the topic's configs, and the other tool may rely on the same entries.
     pub fn ended(&self, model: &Model<'_>) -> BTreeSet<&'a Directive> {
         if !self.has_moves() {
             return BTreeSet::new();
@@ -124,7 +129,8 @@ impl<'a> Ownership<'a> {
             }
 
             for replica in &part.current.replicas {
-                // A broker that does not respond resumes the move when it returns.
+                // A broker that does not respond reports no logs, so its move cannot be observed.
+                // The move counts as running, because the broker resumes it when it returns.
                 let node = model.node(replica.broker);
                 let is_unknown =
                     replica.log.is_none() && node.is_none_or(|node| node.dirs.is_empty());

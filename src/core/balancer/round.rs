@@ -1,5 +1,9 @@
 //! One round of the balancer: from an observation of the cluster to the next actions.
 //!
+//! A *directive* is a dynamic config in which the balancer keeps its state. Some directives are
+//! *requests* for work, such as a drain; others record a move that the balancer has started. An
+//! *obstacle* is a reason why requested work cannot proceed, and appears in the status.
+//!
 //! The order of the actions makes a round safe to interrupt: a directive is written before the
 //! changes that it records, and deleted after they have been undone.
 
@@ -232,7 +236,8 @@ impl Balancer {
         }
         self.history.record_automatic(&new_requests);
 
-        // The obstacle keeps the request open until the cooldown has passed.
+        // A request without moves normally counts as finished and is deleted. If only the cooldown
+        // prevents further moves, an obstacle keeps the request open until the cooldown has passed.
         let is_quiet = moves.is_empty() && running.owned.is_empty();
         if has_request && is_quiet && self.waits_for_cooldown(cluster, ownership, scope) {
             let message = "The partitions that would have to move were copied less than \
@@ -244,8 +249,10 @@ impl Balancer {
         (moves, new_requests)
     }
 
-    /// Returns whether the request could continue with the partitions that earlier requests have
-    /// copied.
+    /// Returns whether only the cooldown keeps the open request from moving more partitions.
+    ///
+    /// It plans a second time, and ignores the cooldown of the partitions that earlier requests
+    /// have copied. Partitions that the open request itself has copied still cannot move.
     fn waits_for_cooldown(
         &self,
         cluster: &Cluster,
@@ -302,8 +309,9 @@ fn actions(
     actions.extend(start_actions);
     actions.extend(others.iter().map(alter_rates));
 
-    // The `drain` directive is not deleted here: the broker may have returned by then. Ottla's
-    // controller deletes it when it unregisters the broker.
+    // A drained broker is unregistered once it has stopped. The round does not delete its `drain`
+    // directive, because the broker may have restarted since the observation. Ottla's controller
+    // deletes the directive when it unregisters the broker.
     for id in stopped_drained_brokers(model) {
         let drain = Directive::Drain(id).to_string();
         let is_withdrawn = decisions.finished_requests.contains(&drain);
@@ -447,8 +455,8 @@ fn all_requests(cluster: &Cluster) -> Vec<String> {
         | Directive::DirMove(..)
         | Directive::Maintenance(_)
         | Directive::Decommissioned(_) => false,
-        // Deleting this directive before the other keys would let the built-in driver execute
-        // them.
+        // This directive keeps the built-in driver from executing requests that an operator has not
+        // confirmed. It is deleted only after those requests are gone, or they could still run.
         Directive::Unconfirmed => !has_defaults_to_confirm(cluster),
         _ => true,
     };

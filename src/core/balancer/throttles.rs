@@ -265,8 +265,9 @@ fn entry(partition: i32, broker: i32) -> String {
 /// The rates that the running and the starting moves need.
 #[derive(Default)]
 pub(crate) struct Rates {
-    /// For each broker and name of a rate, the writes that count towards the rate, in bytes per
-    /// second.
+    /// Has an entry for each rate that a move needs, by broker id and config name. The value is the
+    /// replication of new writes that counts towards that rate, in bytes per second. An entry of 0
+    /// still means that the rate is needed.
     written: BTreeMap<(i32, &'static str), u64>,
 }
 
@@ -335,8 +336,10 @@ impl Rates {
         *self.written.entry((broker, DIR_RATE)).or_default() += part.traffic.produced_bytes_per_s;
     }
 
-    /// Adds the writes of the replicas that other tools have listed to the rates that the moves
-    /// need.
+    /// Makes room in the needed rates for the replicas that other tools have listed as throttled.
+    ///
+    /// A broker has one rate for all of its throttled replicas. Once the balancer sets that rate,
+    /// the writes to the foreign replicas count towards it too, and would leave less for the moves.
     fn add_foreign_entries(&mut self, model: &Model<'_>, ownership: &Ownership<'_>) {
         let lists_by_topic: Vec<[BTreeSet<&str>; 2]> = model
             .cluster
@@ -386,6 +389,8 @@ impl Rates {
             let current = owned_rate(configs, key);
             let wanted = self.wanted_rate(cluster, broker, key, current);
 
+            // The name of a directive includes the value of its rate, so a directive for any other
+            // value than the wanted one is obsolete.
             for directive in configs.keys().filter_map(|name| Directive::parse(name)) {
                 if let Directive::OwnsRate(name, rate) = &directive
                     && name == key
@@ -432,8 +437,9 @@ impl Rates {
             return if keeps_unused { current } else { None };
         };
 
-        // The writes fluctuate, so a new rate has a margin of 25 %, and the current one stays while
-        // it is roughly right.
+        // A rate is the speed of the copies (`ceiling`) plus the writes. The writes fluctuate, so a
+        // new rate allows for 25 % more. The current rate stays while it allows for one to two
+        // times the writes, give or take a tenth of the ceiling.
         let ceiling = ceiling_bytes_per_s(cluster);
         let rate_for = |written: u64| ceiling.saturating_add(written).min(RATE_MAX);
         let lowest = rate_for(written.saturating_sub(ceiling / 10));

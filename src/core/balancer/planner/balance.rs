@@ -1,13 +1,24 @@
 //! Evens out the load with a greedy search: first by copying replicas, then by changing preferred
 //! leaders.
 //!
-//! Each step takes the broker that is furthest from its share, and makes a transfer that reduces
-//! the [`Excess`] with a broker that deviates in the opposite direction.
+//! The search uses these terms:
 //!
-//! A random partition is good enough while the two brokers differ similarly in all goals. This
-//! gives each broker large and small partitions, which the last steps and later plans need.
-//! Otherwise the step samples transfers, and picks the partition whose figures are best aligned
-//! with the difference. Ranking by the gain per byte would prefer small partitions, and get stuck.
+//! - A *goal* is a quantity to even out, such as the size or the number of leaders. Each search has
+//!   one *primary* goal: the size for replicas, and the client traffic for leaders.
+//! - A broker's *share* is its target load in a goal, and its *band* is the tolerance on either
+//!   side of the share. *Deviations* from the share are measured in bands, which makes the goals
+//!   comparable. With a share of 100 GiB and a band of 10 GiB, a load of 80 GiB deviates by -2.
+//! - A *transfer* moves one replica or one leadership between two brokers.
+//!
+//! Each step takes the broker that is furthest from its share, and pairs it with a *partner* that
+//! deviates in the opposite direction. It then makes a transfer that reduces their [`Excess`].
+//!
+//! The step first tries a random partition, and accepts it if the two brokers then still differ by
+//! a similar amount in all goals. Random picks give each broker both large and small partitions,
+//! which the last steps and later plans need. Otherwise the step samples many transfers, and picks
+//! the partition that best fits the difference: for example a large, idle partition if the brokers
+//! differ in size but not in writes. Ranking by the gain per byte would prefer small partitions,
+//! and get stuck.
 
 use std::ops::Range;
 
@@ -69,14 +80,18 @@ struct Transfer {
     to: usize,
 }
 
-/// Sum of the squared deviations beyond [`AIM`] times a limit, in bands.
+/// The imbalance of a node, which the search minimizes.
+///
+/// Each field is a sum of squares of the part of a deviation that exceeds [`AIM`] times a limit.
+/// The square makes one large deviation worse than several small deviations.
 #[derive(Clone, Copy, Default)]
 struct Excess {
-    /// Beyond the band or the largest partition, whichever is more. A transfer never raises this
-    /// one to lower the other.
+    /// Covers all goals. The limit is the band or the largest partition, whichever is more, because
+    /// a smaller deviation may be unavoidable. A transfer never raises `avoidable` in order to
+    /// lower `primary`.
     avoidable: f64,
-    /// Beyond the band, for the size or the client traffic only. Other goals are not worth the
-    /// additional copies.
+    /// Covers only the primary goal, and the limit is always the band. In the other goals, this
+    /// precision is not worth the additional copies.
     primary: f64,
 }
 
@@ -118,7 +133,8 @@ impl Planner<'_> {
     pub(super) fn balance_leaders(&mut self, scope: &Scope) {
         self.search(LEADER_GOALS, scope);
 
-        // The search assumes that the preferred replicas lead, so those that do not are elected.
+        // The search counts each partition towards its preferred leader. Where another replica
+        // leads, an election has to make that assumption true.
         for index in 0..self.model.parts.len() {
             let part = &self.model.parts[index];
             let Some(&preferred) = part.replicas.first() else {
@@ -180,7 +196,7 @@ impl Planner<'_> {
     fn is_unfilled(&self, node: usize, scope: &Scope) -> bool {
         let id = self.model.nodes[node].id;
         let is_far_below =
-            |goal| self.deviation(node, goal) < -FAR_BELOW * self.reachable(node, goal);
+            |goal| self.deviation(node, goal) < -FAR_BELOW * self.unavoidable_deviation(node, goal);
         scope.replica_destinations.contains(&id) && (is_far_below(SIZE) || is_far_below(REPLICAS))
     }
 
@@ -232,42 +248,36 @@ impl Planner<'_> {
             return;
         }
 
-        // Distance down to which each node is balanced.
-        let mut limits: Vec<f64> = distances
+        // A node needs transfers while its distance is above its target. Once a node has been
+        // outside its band, its target is `AIM` instead of the edge of the band.
+        let mut targets: Vec<f64> = distances
             .iter()
             .map(|distance| if *distance > 1.0 { AIM } else { 1.0 })
             .collect();
         self.count_topic_replicas();
         let mut search = self.prepare(goals, scope);
 
-        let mut is_stuck = vec![false; node_count];
-        let mut has_changed = false;
-        loop {
-            let furthest = (0..node_count)
-                .filter(|node| distances[*node] > limits[*node] && !is_stuck[*node])
-                .max_by(|a, b| distances[*a].total_cmp(&distances[*b]));
-            let Some(node) = furthest else {
-                if !has_changed {
-                    return;
-                }
-                // A node for which no transfer exists gets another try after the others have
-                // changed.
-                has_changed = false;
-                is_stuck.fill(false);
-                continue;
-            };
+        // A pass ends when each node has reached its target or is stuck, which means that no
+        // transfer was found for it. Later transfers between other nodes may open up a transfer for
+        // a stuck node, so the passes repeat until one changes nothing.
+        let mut has_changed = true;
+        while has_changed {
+            has_changed = false;
+            let mut is_stuck = vec![false; node_count];
 
-            let Some(transfer) = self.next_transfer(&mut search, node) else {
-                is_stuck[node] = true;
-                continue;
-            };
-            self.apply(&mut search, transfer);
-            has_changed = true;
+            while let Some(node) = furthest_node(&distances, &targets, &is_stuck) {
+                let Some(transfer) = self.next_transfer(&mut search, node) else {
+                    is_stuck[node] = true;
+                    continue;
+                };
+                self.apply(&mut search, transfer);
+                has_changed = true;
 
-            for node in [transfer.from, transfer.to] {
-                distances[node] = self.distance(node, &search.goals);
-                if distances[node] > 1.0 {
-                    limits[node] = AIM;
+                for changed in [transfer.from, transfer.to] {
+                    distances[changed] = self.distance(changed, &search.goals);
+                    if distances[changed] > 1.0 {
+                        targets[changed] = AIM;
+                    }
                 }
             }
         }
@@ -338,15 +348,19 @@ impl Planner<'_> {
             let permitted = if is_primary {
                 1.0
             } else {
-                self.reachable(node, goal)
+                self.unavoidable_deviation(node, goal)
             };
             largest = largest.max(self.deviation(node, goal).abs() / permitted);
         }
         largest
     }
 
-    /// Returns the deviation, in bands, that the largest partition may cause.
-    fn reachable(&self, node: usize, goal: usize) -> f64 {
+    /// Returns the deviation, in bands, below which the search may be unable to get. It is at least
+    /// 1.
+    ///
+    /// A partition cannot be split. If the largest partition is as large as three bands, its broker
+    /// may deviate by three bands wherever the partition is placed.
+    fn unavoidable_deviation(&self, node: usize, goal: usize) -> f64 {
         match goal {
             REPLICAS | LEADERS => 1.0,
             _ => (self.shares.largest[goal] / self.shares.bands[node][goal]).max(1.0),
@@ -408,7 +422,10 @@ impl Planner<'_> {
         let mut best = None;
         let mut best_score = f64::MIN;
         for transfer in transfers {
-            // Both pressures are taken halfway through the transfer.
+            // The score is high if the source has too much, and the destination too little, of the
+            // load that this partition brings. Both nodes are evaluated halfway through the
+            // transfer: the source without half of the partition, and the destination with that
+            // half.
             let Transfer { part, from, to } = transfer;
             let source = self.pressure(part, from, search.goals.clone(), -0.5);
             let destination = self.pressure(part, to, search.goals.clone(), 0.5);
@@ -453,8 +470,10 @@ impl Planner<'_> {
         transfers
     }
 
-    /// Returns up to `count` nodes that deviate the most in the opposite direction of `node`, each
-    /// after its rank. Returns none if `node` gains nothing on this side of a copy.
+    /// Returns the `count` best partners for `node`, as unordered pairs of a rank and a node.
+    ///
+    /// The best partners deviate the most in the opposite direction of `node`, and have the lowest
+    /// ranks. The result is empty if `node` gains nothing from being on this `side` of a copy.
     fn best_partners(
         &self,
         search: &Search,
@@ -527,6 +546,7 @@ impl Planner<'_> {
 
         let has_replica =
             part.replicas.contains(&transfer.to) || part.replica(destination.id).is_some();
+        // A copy to another rack is only allowed if that rack has fewer replicas of the partition.
         let in_rack = |node| self.model.in_rack_of(node, &part.replicas);
         let breaks_rack_rule =
             source.rack != destination.rack && in_rack(transfer.to) >= in_rack(transfer.from);
@@ -541,17 +561,8 @@ impl Planner<'_> {
     /// itself.
     fn is_improvement(&self, transfer: Transfer, node: usize, goals: &Range<usize>) -> bool {
         let vector = self.model.parts[transfer.part].vector();
-        let gain = |node, sign| {
-            let before = self.excess(node, goals, &vector, 0.0);
-            let after = self.excess(node, goals, &vector, sign);
-            Excess {
-                avoidable: before.avoidable - after.avoidable,
-                primary: before.primary - after.primary,
-            }
-        };
-
-        let source = gain(transfer.from, -1.0);
-        let destination = gain(transfer.to, 1.0);
+        let source = self.gain(transfer.from, Side::Source, goals, &vector);
+        let destination = self.gain(transfer.to, Side::Destination, goals, &vector);
         let node_gain = if node == transfer.from {
             source
         } else {
@@ -562,6 +573,8 @@ impl Planner<'_> {
             primary: source.primary + destination.primary,
         };
 
+        // The avoidable excess has priority. A gain in the primary goal alone counts only if the
+        // avoidable excess does not rise.
         if total_gain.avoidable > GAIN_MIN {
             node_gain.avoidable > 0.0 || node_gain.primary > 0.0
         } else {
@@ -569,7 +582,24 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the excess of a node after a partition has been added `sign` times.
+    /// Returns by how much the excess of a node falls if it gives up or receives a partition with
+    /// the load `vector`.
+    fn gain(&self, node: usize, side: Side, goals: &Range<usize>, vector: &Vector) -> Excess {
+        let sign = match side {
+            Side::Source => -1.0,
+            Side::Destination => 1.0,
+        };
+        let before = self.excess(node, goals, vector, 0.0);
+        let after = self.excess(node, goals, vector, sign);
+
+        Excess {
+            avoidable: before.avoidable - after.avoidable,
+            primary: before.primary - after.primary,
+        }
+    }
+
+    /// Returns the excess of a node with the load `vector` added (`sign` is 1), subtracted (-1), or
+    /// ignored (0).
     fn excess(&self, node: usize, goals: &Range<usize>, vector: &Vector, sign: f64) -> Excess {
         let mut excess = Excess::default();
 
@@ -577,7 +607,7 @@ impl Planner<'_> {
             let distance = self.deviation_after(node, goal, sign * vector[goal]).abs();
             let squared_beyond = |limit: f64| (distance - limit).max(0.0).powi(2);
 
-            excess.avoidable += squared_beyond(AIM * self.reachable(node, goal));
+            excess.avoidable += squared_beyond(AIM * self.unavoidable_deviation(node, goal));
             if goal == goals.start {
                 excess.primary = squared_beyond(AIM);
             }
@@ -616,6 +646,14 @@ impl Planner<'_> {
         let copy = Destination { node: to, dir };
         self.commit(part, Cause::Load, replicas, &[copy]);
     }
+}
+
+/// Returns the node with the largest distance, among those that are above their target and not
+/// stuck. The slices are indexed by node.
+fn furthest_node(distances: &[f64], targets: &[f64], is_stuck: &[bool]) -> Option<usize> {
+    (0..distances.len())
+        .filter(|node| distances[*node] > targets[*node] && !is_stuck[*node])
+        .max_by(|a, b| distances[*a].total_cmp(&distances[*b]))
 }
 
 impl Side {

@@ -1,5 +1,10 @@
 //! Moves replicas out of log directories that are filling up, and evens out the directories of a
 //! broker.
+//!
+//! A directory that is filling up *sheds* replicas: they move to another directory of the same
+//! broker if one has room, and otherwise to another broker. Shedding starts at
+//! `DiskLimits::shed_from` and continues down to the lower `DiskLimits::shed_to`. The *excess* of
+//! a directory is the number of bytes above such a limit.
 
 use super::model::Dir;
 use super::{Destination, Planner, Scope, SheddingDir, obstacles};
@@ -50,8 +55,8 @@ impl Planner<'_> {
     fn shed_logs(&mut self, shedding: &SheddingDir, mut logs: Vec<PartLog>) {
         let percent = self.limits.shed_to;
 
-        // The logs that grow fastest for their size come first, unless they are larger than the
-        // excess.
+        // The first pass prefers the logs that grow fastest for their size. It skips a log that is
+        // larger than the remaining excess, because that move would copy more than necessary.
         let growth = |log: &PartLog| {
             let traffic = self.model.parts[log.part].traffic;
             traffic.produced_bytes_per_s as f64 / log.size_bytes as f64
@@ -69,7 +74,7 @@ impl Planner<'_> {
             }
         }
 
-        // If that is not enough, the smallest log that has a destination follows.
+        // If an excess remains, the second pass accepts the skipped logs too, the smallest first.
         remaining.sort_by_key(|log| log.size_bytes);
         for log in remaining {
             if self.excess_bytes(shedding, percent) > 0 {

@@ -1,7 +1,8 @@
-//! The planner: finds the moves for a [`Scope`], class by class in the order of [`Cause`].
+//! The planner: finds the moves for a [`Scope`].
 //!
-//! Each class applies its changes to the model, so that later classes see their effect. The result
-//! depends only on the input.
+//! It plans one *class* of work after the other, from repairs to leader changes. Each class
+//! corresponds to a [`Cause`], and applies its changes to the model of the cluster, so that later
+//! classes see their effect. The result depends only on the input.
 //!
 //! Reading order: [`model`], [`shares`], `replacement` (repairs, drains, replication factors and
 //! racks), `disks`, `balance`, [`obstacles`]. `replacement`, `disks` and `balance` add the methods
@@ -131,8 +132,10 @@ pub(crate) struct Planner<'a> {
     pub model: Model<'a>,
     pub shares: Shares,
     pub obstacles: Obstacles,
-    /// Draining brokers whose cordon would make the controller or the broker reject more urgent
-    /// work.
+    /// Brokers on which this round removes the balancer's cordons, although their drain continues.
+    /// The controller rejects a reassignment that keeps a replica on a cordoned broker, and a
+    /// broker rejects a move to a cordoned directory. A cordon could therefore block a repair or a
+    /// cancellation.
     pub uncordoned: BTreeSet<i32>,
 
     ownership: &'a Ownership<'a>,
@@ -198,7 +201,8 @@ impl<'a> Planner<'a> {
             self.repair_racks();
         }
 
-        // Any plan needs the copies so far. They change the load that remains to be balanced.
+        // The copies planned so far are mandatory, so they count towards the lower bound. They have
+        // also moved load between brokers, so the shares are computed again before balancing.
         self.lower_bound_bytes = self
             .changes
             .iter()
@@ -232,7 +236,8 @@ impl<'a> Planner<'a> {
             .map(|change| (change.part, self.describe(change)))
             .collect();
 
-        // The search may have restored the original leader.
+        // The search may change the preferred leader of a partition and later change it back. Such
+        // a change needs no move, unless that replica does not lead now.
         moves.retain(|(part, change)| {
             let preferred = change.to.first();
             let leader = self.model.parts[*part].current.leader;
@@ -268,8 +273,12 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns a warning if a move makes its partition reject writes. Brokers limit
-    /// `min.insync.replicas` to the number of replicas, which includes those that a move is adding.
+    /// Returns a warning if a move makes its partition reject writes.
+    ///
+    /// Brokers limit `min.insync.replicas` to the number of replicas, including those that a move
+    /// is adding. A partition with one replica and `min.insync.replicas=2` therefore accepts
+    /// writes. Once a move adds a second replica, the partition rejects `acks=all` until that
+    /// replica is in sync.
     fn min_isr_warning(&self, moves: &[PlannedMove]) -> Option<String> {
         let (_, change) = moves.iter().find(|(part, change)| {
             let min_isr = self.model.parts[*part].topic.min_isr;
@@ -287,7 +296,8 @@ impl<'a> Planner<'a> {
     /// Applies a change of a partition to the model, and records it. `copies` are the new replicas,
     /// and the replicas that change their log directory.
     fn commit(&mut self, part: usize, cause: Cause, replicas: Nodes, copies: &[Destination]) {
-        // These two compare with the previous replicas, so the model changes last.
+        // The first two calls compare `replicas` with the previous replicas in the model, so the
+        // model changes last.
         self.account_space(part, &replicas, copies);
         self.update_topic_replicas(part, &replicas);
         self.model.set_replicas(part, replicas);
@@ -416,12 +426,16 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns how unattractive a node is for a partition.
+    /// Returns how overloaded a node is with the kind of load that a partition brings. A node with
+    /// a high pressure is a good source for the partition, and a bad destination.
     ///
-    /// The result combines the node's deviations after `fraction` of the partition has been added.
-    /// A goal weighs as much as the partition contributes to it: for a large, idle partition, the
-    /// size counts and the writes do not. Among equal nodes, the one with fewer replicas of the
-    /// topic is better.
+    /// The result is a weighted sum of the node's deviations from its shares. A goal weighs as much
+    /// as the partition contributes to it: for a large, idle partition, the size counts and the
+    /// writes do not. Among equal nodes, the one with fewer replicas of the topic has the lower
+    /// pressure.
+    ///
+    /// `fraction` of the partition's load is first added to the node. Callers pass 0.5 for a
+    /// destination and -0.5 for a source, which evaluates the node halfway through the move.
     fn pressure(&self, part: usize, node: usize, goals: Range<usize>, fraction: f64) -> f64 {
         const TIE_BREAK: f64 = 1e-4;
 

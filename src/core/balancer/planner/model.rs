@@ -346,7 +346,8 @@ impl<'a> Node<'a> {
             dir.incoming_bytes += missing_bytes(log);
         }
 
-        // The broker has not created the log yet, so it may be in any directory.
+        // The broker has not created the log yet, so its directory is unknown. The space is
+        // reserved in every directory.
         if replica.is_adding && replica.log.is_none() {
             for dir in &mut self.dirs {
                 dir.incoming_bytes += part.space_bytes();
@@ -454,16 +455,17 @@ impl Dir {
 
     /// Returns whether the file system is less than `percent` full after `added_bytes` more.
     ///
-    /// A file system that other files have filled, as on a developer's machine, is not full while
-    /// the free space is ten times the size of the logs.
+    /// There is one exception. On a developer's machine, other files may fill 95 % of the disk
+    /// while the logs are tiny. A directory therefore counts as below every limit while its logs
+    /// are smaller than a tenth of the free space.
     pub fn is_below(&self, percent: u64, added_bytes: u64) -> bool {
         let used_bytes = self.used_bytes.saturating_add(added_bytes);
         let log_bytes = self.log_bytes.saturating_add(added_bytes);
         self.bytes_above(percent, used_bytes, log_bytes) == 0
     }
 
-    /// Returns how many bytes would have to leave for [`Self::is_below`]. A directory of unknown
-    /// size counts as below every limit.
+    /// Returns by how many bytes a directory with this usage misses [`Self::is_below`], or 0 if it
+    /// is below `percent`. A directory of unknown size counts as below every limit.
     pub fn bytes_above(&self, percent: u64, used_bytes: u64, log_bytes: u64) -> u64 {
         if self.total_bytes == 0 {
             return 0;
@@ -475,6 +477,7 @@ impl Dir {
         let above_percent = above(used_bytes, self.total_bytes / 100 * percent);
         let above_tenth_of_free = above(log_bytes, free_bytes / 10);
 
+        // Meeting either of the two limits is enough.
         above_percent.min(above_tenth_of_free)
     }
 
@@ -574,7 +577,9 @@ impl Part<'_> {
             .count()
     }
 
-    /// Returns whether an ISR of this size is as safe as the current one.
+    /// Returns whether a change may leave the partition with an ISR of this size. The ISR must keep
+    /// `min.insync.replicas` members. If it has fewer already, it must not shrink. It must never be
+    /// empty.
     pub fn tolerates_isr(&self, size: usize) -> bool {
         let required = self.isr_size().min(self.topic.min_isr).max(1);
         size >= required

@@ -1,5 +1,4 @@
-//! Replaces, adds and removes the replicas that a repair, a drain, a replication factor or the rack
-//! rule names.
+//! Plans the changes of replicas for repairs, drains, new replication factors and the rack rule.
 //!
 //! Each affected partition becomes a [`Task`]. The planner edits a [`Draft`] of its replicas, and
 //! commits the draft only if the result is safe.
@@ -271,7 +270,8 @@ impl Planner<'_> {
                 without_space += 1;
             }
 
-            // Replacing in-sync replicas one for one cannot fail these checks.
+            // The draft only replaces in-sync replicas one for one, so the safety checks of
+            // `finish` cannot fail.
             let _ = self.finish(draft, Cause::Racks);
         }
 
@@ -404,8 +404,9 @@ impl Planner<'_> {
 
     /// Adds a replica in one of the racks that have the fewest.
     fn grow(&self, draft: &mut Draft, factor: usize) -> Result<(), Obstacle> {
-        // Absent brokers count, so that the replica waits for their rack instead of sharing
-        // another.
+        // A broker that is only temporarily absent counts too. For example, if the only broker of
+        // the unused rack is in maintenance, the new replica waits for that broker. Otherwise it
+        // would share a rack with another replica.
         let fewest_in_rack = self
             .model
             .nodes
@@ -432,11 +433,14 @@ impl Planner<'_> {
         Ok(())
     }
 
-    /// Returns the best node and log directory for a new replica. Its rack has at most
-    /// `in_rack_max` of `others`.
+    /// Returns the best node and log directory for a new replica.
     ///
-    /// If no node qualifies, the error is the greatest of their reasons. It is therefore
-    /// [`Reason::Waiting`] if waiting for any of them could help.
+    /// `others` are the replicas that stay. At most `in_rack_max` of them may be in the rack of the
+    /// chosen node, and the chosen directory must remain less than `percent` full.
+    ///
+    /// If no node qualifies, the nodes may have failed for different reasons. The error is the last
+    /// of these in the order of [`Reason`]. It is therefore [`Reason::Waiting`] if waiting for any
+    /// node could help.
     fn destination(
         &self,
         draft: &Draft,
@@ -534,8 +538,10 @@ impl Planner<'_> {
         }
 
         if is_reassignment {
-            // The controller rejects a target with a cordoned broker. Work that is more urgent than
-            // a drain lifts the drain's cordon, so that a later round passes the check.
+            // A repair or a move off a full disk must not wait for a drain, but the controller
+            // rejects a target that keeps a replica on a cordoned broker. The check below may
+            // therefore fail in this round. The round then removes the drain's cordon, and a later
+            // round passes the check.
             if cause < Cause::Drain {
                 let nodes = draft.replicas.iter().map(|node| &self.model.nodes[*node]);
                 let draining = nodes.filter(|node| node.is_draining());
@@ -578,6 +584,8 @@ impl Planner<'_> {
             return Err((Reason::Waiting, message.to_owned()));
         }
 
+        // The change must not lower the number of replicas that can be expected to stay in the ISR.
+        // Replicas beyond `min.insync.replicas` are spare, so both counts are capped there.
         let reliable_count = |ids: &[i32]| {
             let reliable = ids.iter().filter(|id| self.is_reliable(part, **id));
             reliable.count().min(part.topic.min_isr)

@@ -1,8 +1,13 @@
 //! The share of the load that each broker should have, and the band around it in which the broker
 //! counts as balanced.
 //!
-//! The load of a goal is divided among the racks first, within the bounds of the rack rule, and
-//! then among the brokers of each rack.
+//! The load of a goal is divided among the racks first, and then among the brokers of each rack.
+//! Both steps divide in proportion to the *weights* of the brokers: usually their disk capacities
+//! for the size, and 1 for the other goals.
+//!
+//! The rack rule bounds the first step. With three racks and a replication factor of 3, each rack
+//! has one replica of every partition. Each rack then carries a third of the size, even if it has
+//! fewer brokers than the others.
 
 use super::model::{ALL_GOALS, LEADER_GOALS, Model, Node, REPLICAS, SIZE, Vector};
 
@@ -232,7 +237,9 @@ fn distribute(total: f64, claims: &[RackClaim]) -> Vec<f64> {
         }
     }
 
-    // The sum is too small if small racks cannot take their part of the replicas.
+    // The shares may add up to less than `total`: a broker takes at most one replica of a
+    // partition, which lowers the upper bound of a rack with few brokers. Scaling distributes the
+    // remainder.
     let sum: f64 = shares_at(high).sum();
     let scale = if sum > 0.0 { total / sum } else { 0.0 };
     shares_at(high).map(|share| share * scale).collect()
