@@ -18,19 +18,28 @@ pub const RE2_PROGRAM_BYTES_MAX: usize = 256 << 10;
 #[derive(Clone, Debug)]
 pub struct Re2Pattern(Regex);
 
+/// The characters that the matched names may contain.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Charset {
+    Ascii,
+    Unicode,
+}
+
 impl Re2Pattern {
     /// Compiles an expression for topic names. They are ASCII, which allows a smaller program,
     /// unless the expression contains a Unicode class.
     pub fn for_topics(text: &str) -> Result<Self, PatternError> {
-        match Self::compile(text, false) {
-            Err(PatternError::Syntax(_)) => Self::compile(text, true),
+        match Self::compile(text, Charset::Ascii) {
+            // A Unicode class is a syntax error in an ASCII program. Any other syntax error occurs
+            // again.
+            Err(PatternError::Syntax(_)) => Self::compile(text, Charset::Unicode),
             compiled => compiled,
         }
     }
 
     /// Compiles an expression for names with arbitrary characters.
     pub fn for_text(text: &str) -> Result<Self, PatternError> {
-        Self::compile(text, true)
+        Self::compile(text, Charset::Unicode)
     }
 
     /// Returns whether the whole name matches.
@@ -38,7 +47,8 @@ impl Re2Pattern {
         self.0.is_match(name.as_bytes())
     }
 
-    fn compile(text: &str, is_unicode: bool) -> Result<Self, PatternError> {
+    fn compile(text: &str, charset: Charset) -> Result<Self, PatternError> {
+        let is_unicode = charset == Charset::Unicode;
         let translation = translate(text, Dialect::Re2 { is_unicode }, Extent::Whole)?;
         let compiled = RegexBuilder::new(&translation.expression)
             .size_limit(RE2_PROGRAM_BYTES_MAX)

@@ -299,8 +299,9 @@ fn escaped_range(range: &ClassUnicodeRange) -> String {
     let first = range.start();
     let last = range.end();
 
-    // A colon is written as a range, because `fancy-regex` unescapes it, and `[:` starts a
-    // POSIX class.
+    // A single colon is written as the range from `:` to `:`. Escaping it is not enough, because
+    // `fancy-regex` removes the escape. At the start of a class, the result would begin with `[:`,
+    // which is the syntax of a POSIX class.
     if first == last && first != ':' {
         escaped(first)
     } else {

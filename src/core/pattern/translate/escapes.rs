@@ -59,6 +59,7 @@ impl Translator<'_> {
 
             Some('k') if self.is_java => self.named_backreference()?,
             Some('1'..='9') if self.is_java => {
+                // This digit is part of the group number, so it is read again.
                 self.rest = start;
                 self.numbered_backreference()?
             }
@@ -127,10 +128,11 @@ impl Translator<'_> {
 
             'x' => self.hex_escape(),
             'u' if is_java => self.utf16(),
-            '0' if is_java => self.number(8, 3, 0o377),
+            '0' if is_java => self.octal(0o377),
             '0'..='7' if !is_java && self.starts_re2_octal(letter) => {
+                // Unlike Java's leading 0, this digit is part of the number, so it is read again.
                 self.rest = start;
-                self.number(8, 3, 0o777)
+                self.octal(0o777)
             }
 
             'G' | 'N' | 'X' if is_java => return Err(Unsupported(format!(r"\{letter}"))),
@@ -146,6 +148,12 @@ impl Translator<'_> {
     /// digit other than 0 would be a backreference.
     fn starts_re2_octal(&self, digit: char) -> bool {
         digit == '0' || self.rest.starts_with(|c: char| c.is_digit(8))
+    }
+
+    /// Parses one to three octal digits, as long as the number is at most `number_max`.
+    fn octal(&mut self, number_max: u32) -> Option<u32> {
+        let digits_max = 3;
+        self.number(8, digits_max, number_max)
     }
 
     /// Parses the two digits or the `{digits}` after `\x`.
@@ -173,9 +181,12 @@ impl Translator<'_> {
 
     /// Parses exactly `count` hexadecimal digits.
     fn hex_digits(&mut self, count: usize) -> Option<u32> {
-        let expected_rest = self.rest.len().checked_sub(count)?;
+        let len_before = self.rest.len();
         let number = self.number(16, count, u32::MAX)?;
-        (self.rest.len() == expected_rest).then_some(number)
+
+        // Each digit is one byte.
+        let digits_read = len_before - self.rest.len();
+        (digits_read == count).then_some(number)
     }
 
     /// Parses at least one digit, and further ones as long as the number stays within the limits.
