@@ -214,8 +214,9 @@ impl Writes {
 
 impl Reads {
     fn merge(&mut self, other: Self) {
-        // A former leader keeps reporting the lag of its last fetch, so a clearly newer row wins.
-        // If both rows are about equally recent, the larger lag wins.
+        // After a leader change, the former leader keeps reporting the lag of the last fetch that
+        // it served. The lag of a row that is more than two samples older than the other row is
+        // therefore ignored. If both rows are about equally recent, the larger lag wins.
         let newer_by_ms = other.last_seen_ms.saturating_sub(self.last_seen_ms);
         if newer_by_ms > 2 * SAMPLE_INTERVAL_MS {
             self.lag_max = other.lag_max;

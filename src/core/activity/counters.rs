@@ -372,8 +372,8 @@ impl TopicCounters {
     fn record_farthest(&self, (partition, offset): (i32, i64), bytes: u64, lag: u64) {
         self.lag_max.store(lag, Relaxed);
 
-        // A full response has no records for some partitions, so the client must request the same
-        // offset again.
+        // When a fetch response reaches its size limit, the remaining partitions get no records.
+        // The client then has to request the same offset again, which must not count as a refetch.
         if bytes == 0 {
             return;
         }
@@ -430,7 +430,9 @@ fn take_topics(
         unvisited.extend(topic.children.iter().filter_map(OnceLock::get));
         let mut counts = topic.take();
 
-        // A concurrent request may have updated only some of the counters.
+        // Checking `operations` alone could lose counts. The counters are updated and reset one by
+        // one, so the bytes of a concurrent request may be taken in another collection than its
+        // operation.
         let sum = counts.operations + counts.bytes + counts.records + counts.duplicates;
         if sum > 0 || !counts.errors.is_empty() {
             counts.topic = topic_name(topic.id);

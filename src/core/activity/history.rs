@@ -1,8 +1,12 @@
 //! Time series of the last hour and the last day, in at most 16 MiB.
 //!
-//! The number of topics and groups is limited so that their series fit even when they are complete.
-//! The busiest ones have their own series, and the counters of the others are summed. An idle
-//! subject gets no samples and costs no time.
+//! A *subject* is the thing that a series describes: the node, a log directory, a topic or a group.
+//! The number of subjects with their own series is limited, so that all series fit even when they
+//! are complete. The subjects with the highest *weight*, which measures how busy they are, get
+//! these places. The others *overflow*: their counters are added to one shared series.
+//!
+//! An idle subject gets no samples and costs no time. A step without a sample therefore means 0
+//! for a counter, unless the subject may have overflowed at that time. Then the value is unknown.
 //!
 //! Every [`SAMPLE_INTERVAL_MS`], the caller calls [`History::advance`] and then [`History::record`]
 //! for each kind of subject.
@@ -126,7 +130,9 @@ struct Entries {
 /// The series of one subject.
 #[derive(Default)]
 struct Entry {
-    /// `Entries::overflowed_ms` when the entry was created.
+    /// The value of `Entries::overflowed_ms` when the entry was created. Up to that time, the
+    /// samples of this subject may have gone to the shared series, so its missing counters are
+    /// unknown.
     unknown_until_ms: Option<i64>,
     sampled_ms: i64,
     /// How busy the subject was at `sampled_ms`. See [`Self::weight_at`].
@@ -308,7 +314,10 @@ impl History {
 }
 
 impl Entries {
-    /// Adds entries for new subjects, which are ordered by descending weight.
+    /// Adds entries for new subjects. `samples` must be ordered by descending weight.
+    ///
+    /// If the table is full, a new subject replaces the entry with the lowest weight, provided that
+    /// it is [`REPLACEMENT_FACTOR`] times busier. Otherwise its sample overflows.
     fn insert(&mut self, samples: Vec<Sample>, entries_max: usize, time_ms: i64) {
         let unknown_until_ms = self.overflowed_ms;
         // Once a sample is too light to replace an entry, the following ones are too.
@@ -400,7 +409,10 @@ impl Points {
     /// Makes `step` the last step. Later steps exist only if the clock was set back, and are
     /// removed.
     fn set(&mut self, step: i64, value: f64, steps_max: i64) {
-        let expired = (step + 1 - steps_max - self.first_step).max(0);
+        // Only the last `steps_max` steps are kept. The series starts anew if all of its values
+        // have expired, or if the clock was set back to before its first step.
+        let oldest_kept_step = step + 1 - steps_max;
+        let expired = (oldest_kept_step - self.first_step).max(0);
         if step < self.first_step || expired >= self.values.len() as i64 {
             self.values.clear();
             self.first_step = step;
@@ -416,6 +428,7 @@ impl Points {
             self.values.reserve_exact(capacity - self.values.len());
         }
 
+        // `resize` fills skipped steps with NaN, or removes the values from `step` on.
         self.values.resize(index, f64::NAN);
         self.values.push_back(value);
     }

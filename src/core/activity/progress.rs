@@ -1,8 +1,18 @@
 //! Recent progress of the groups with members, from which clients derive rates and find stuck
 //! partitions.
 //!
-//! The history cannot serve this purpose: it has fewer groups, and its sums hide one stuck
-//! partition among others that advance.
+//! The broker samples the committed offset and the high watermark of each partition of a group.
+//! From consecutive samples, this module derives:
+//!
+//! - A *stall*: a partition has lag, and its committed offset stays the same.
+//! - A *hold*: during a stall, an open transaction keeps the group from reading to the high
+//!   watermark. The group cannot commit records that it cannot read, so that time may not count
+//!   as waiting.
+//! - A *commit*: the sum of the committed offsets has grown. It records how long the stalls that
+//!   it ends have lasted.
+//!
+//! The time series in `history` cannot serve this purpose: they cover fewer groups, and their sums
+//! hide one stuck partition among others that advance.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -19,7 +29,8 @@ const LAGS_MAX: usize = 60;
 /// Maximum number of commits of a group, and of holds of a stall. Newer ones displace the oldest.
 const COMMITS_MAX: usize = 8;
 const HOLDS_MAX: usize = 2;
-/// Limit for the wait of a single offset, which may be a transaction marker in an idle partition.
+/// Longest wait that is reported for a lag of 1. That offset may be a transaction marker at the end
+/// of an idle partition, in which case no record has waited at all.
 const MARKER_WAIT_MAX_MS: i64 = 300_000;
 /// Time without a sample after which a group is forgotten. New members thus do not inherit the
 /// stalls of an empty group.
@@ -269,8 +280,9 @@ impl Stall {
 
     /// Returns for how long readable records have waited for a commit.
     fn waited_ms(&self, now_ms: i64) -> i64 {
-        // A hold at the committed offset, or after a single offset that may be a marker, left the
-        // group nothing to read.
+        // While an open transaction starts at the committed offset, the group has nothing to read.
+        // The same may be true if it starts one offset later, because the offset in between may be
+        // a transaction marker. The wait therefore begins when the last such hold was seen.
         let held_until_ms = self
             .holds
             .iter()
@@ -286,15 +298,17 @@ impl Stall {
         }
     }
 
-    /// A lag of 1 may be a transaction marker, which consumers do not commit. Then the wait starts
-    /// with the next record.
+    /// Returns whether the stall began with a lag of 1. That offset may be a transaction marker,
+    /// which consumers neither receive nor commit.
     fn may_be_marker(&self) -> bool {
         self.end.saturating_sub(self.offset) == 1
     }
 
     /// Returns whether a later position of the partition belongs to the same stall.
     fn continues_at(&self, position: &Position<'_>) -> bool {
-        self.offset == position.offset && (!self.may_be_marker() || self.end == position.end)
+        // If only a marker was outstanding, the real wait starts when the next record arrives.
+        let has_grown_after_marker = self.may_be_marker() && self.end != position.end;
+        self.offset == position.offset && !has_grown_after_marker
     }
 }
 

@@ -1,8 +1,12 @@
 //! Detection of consumers that fetch the same records again and again, because they retry a record
 //! or crash on it.
 //!
-//! A connection remembers only the fetch that was farthest from the log end. Such a consumer soon
-//! has the largest lag.
+//! Tracking every fetch would be too expensive. For each topic, a connection remembers only its
+//! *farthest* fetch: the fetch with the largest lag. A consumer that is stuck at one offset falls
+//! further behind with each new record, so its fetch soon is the farthest.
+//!
+//! Each collection of the counters turns that fetch into a *candidate*, or adds it to the candidate
+//! with the same partition and offset. A candidate with enough fetches is reported.
 
 use std::cmp::Reverse;
 
@@ -10,7 +14,8 @@ use serde::{Deserialize, Serialize};
 
 /// Maximum number of partitions that are followed for one application and topic.
 const PARTITIONS_MAX: usize = 4;
-/// A rebalance or a lost response causes a second fetch.
+/// Number of fetches from which a candidate is reported. Two fetches of one offset are normal after
+/// a rebalance or a lost response.
 const FETCHES_MIN: u64 = 3;
 /// Fetches that are farther apart are unrelated.
 const GAP_MAX_MS: i64 = 60_000;
@@ -76,7 +81,9 @@ impl Refetches {
             return;
         }
 
-        // Clients prefetch later records between two attempts.
+        // A stuck consumer also fetches later offsets, because clients prefetch between two
+        // attempts. A later offset with fewer fetches therefore does not prove that the consumer
+        // has advanced, and the candidate stays.
         let is_prefetch =
             fetch.offset > candidate.refetch.offset && fetch.fetches < candidate.refetch.fetches;
         if !is_prefetch {

@@ -1,8 +1,14 @@
 //! Table with a row for each application, and for each topic that an application writes or reads.
 //!
-//! If the table or the share of a principal is full, new applications are added to the principal's
-//! row without a client id, or to the row without a principal. New topics are added to their
-//! application's row without a topic.
+//! The number of rows is limited, both in total and for each principal. Activity that does not fit
+//! is added to a more general row:
+//!
+//! - A new application goes to the row of its principal that has no client id. If that row does not
+//!   fit either, it goes to the row that has no principal.
+//! - A new topic goes to the row of its application that has no topic.
+//!
+//! Errors that clients retry are normal during a leader change, so they are counted separately as
+//! *retries*. They count as errors only once the retries have kept failing for a minute.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 use std::sync::Arc;
@@ -32,9 +38,11 @@ const EXPIRY_INTERVAL_MS: i64 = 10 * MINUTE_MS;
 /// Values of `compression.type`, in the order of their codes in a batch.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// Errors that accompany the change of a leader or a coordinator, and that clients retry. The
-/// batches in flight behind a rejected one are out of order. Old Produce versions report an
-/// unavailable coordinator as NOT_ENOUGH_REPLICAS.
+/// Errors that accompany the change of a leader or a coordinator, and that clients retry.
+///
+/// Two entries are less obvious. When one batch is rejected, the batches in flight behind it fail
+/// with OUT_OF_ORDER_SEQUENCE_NUMBER. Old Produce versions report an unavailable coordinator as
+/// NOT_ENOUGH_REPLICAS.
 const RETRIED: [&str; 12] = [
     "CONCURRENT_TRANSACTIONS",
     "COORDINATOR_LOAD_IN_PROGRESS",
@@ -52,7 +60,7 @@ const RETRIED: [&str; 12] = [
 
 /// Retried errors that can persist in one partition while the others succeed.
 const REJECTED_WRITES: [&str; 2] = ["NOT_ENOUGH_REPLICAS", "OUT_OF_ORDER_SEQUENCE_NUMBER"];
-/// Retries count as errors after they have failed for a minute without a longer gap than this.
+/// A longer pause between two failed retries ends a period of failing retries.
 const RETRY_GAP_MAX_MS: i64 = SAMPLE_INTERVAL_MS * 3 / 2;
 
 /// Identifies the row of an application. `None` stands for all values that did not fit.
@@ -404,8 +412,9 @@ impl TopicRow {
     fn add(&mut self, counts: TopicCounts, now_ms: i64) {
         let sums = &mut self.counts;
 
-        // Only a success resets the settings and the lag, so an idle or failing client keeps its
-        // latest values.
+        // The settings describe the latest minute with a successful operation, and the lag
+        // describes the latest such sample interval. Only a success starts a new period, so an idle
+        // or failing client keeps its last values.
         if counts.operations > 0 {
             if now_ms / MINUTE_MS != self.succeeded_ms / MINUTE_MS {
                 sums.settings = ClientFlags::default();
@@ -433,12 +442,13 @@ impl TopicRow {
         self.last_seen_ms = now_ms;
     }
 
-    /// Counts an error as a retry if clients retry it and the retries have not failed for a minute.
+    /// Counts a failure as a retry or as an error. A failure that clients retry becomes an error
+    /// once the retries have kept failing for a minute.
     fn add_error(&mut self, error: &'static str, count: u64, now_ms: i64) {
         let mut is_retry = RETRIED.contains(&error);
 
-        // A recent success shows that the retries work, unless the error can be confined to one
-        // partition.
+        // A recent success in this topic normally shows that the retries work. That is not true for
+        // `REJECTED_WRITES`: one partition may reject every write while the others succeed.
         let may_persist =
             REJECTED_WRITES.contains(&error) || now_ms - self.succeeded_ms > RETRY_GAP_MAX_MS;
         if is_retry && may_persist {
