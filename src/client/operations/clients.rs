@@ -102,7 +102,9 @@ impl ClusterActivity {
         for broker in &brokers {
             requests.push(client.activity(*broker, query, RESPONSE_WAIT_MAX));
         }
-        let (responses, registered) = join(join_all(requests), client.describe_nodes(true)).await;
+        let with_fenced = true;
+        let (responses, registered) =
+            join(join_all(requests), client.describe_nodes(with_fenced)).await;
 
         let mut missing = fenced_brokers(&registered?, &brokers);
         let mut reports = Vec::new();

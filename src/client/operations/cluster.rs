@@ -83,7 +83,8 @@ pub async fn features(client: &Client) -> Result<Vec<Feature>, ClientError> {
 /// The controller does not check this: it would also unregister a broker that is in use, and remove
 /// it from all ISRs.
 pub async fn check_unused(client: &Client, id: i32) -> Result<(), OperationError> {
-    let nodes = client.describe_nodes(true).await?;
+    let with_fenced = true;
+    let nodes = client.describe_nodes(with_fenced).await?;
     let is_active = nodes
         .iter()
         .any(|(node, is_fenced)| node.id == id && !is_fenced);

@@ -206,9 +206,9 @@ impl Unchecked {
         }
     }
 
-    /// Returns the result of a broker, or adds it to `unchecked`. A denial is an error, because all
-    /// brokers have the same ACLs.
-    fn unless_failed<T>(
+    /// Returns the response of a broker. If there is none, adds the broker to `unchecked` and
+    /// returns `None`. A denial is an error, because all brokers have the same ACLs.
+    fn record_if_failed<T>(
         broker: i32,
         result: Result<Option<T>, OperationError>,
         unchecked: &mut Vec<Self>,
@@ -253,7 +253,7 @@ pub async fn scrub(
 
     let mut report = ScrubReport::default();
     for (&broker, result) in selection.brokers.iter().zip(results) {
-        if let Some(scrub) = Unchecked::unless_failed(broker, result, &mut report.unchecked)? {
+        if let Some(scrub) = Unchecked::record_if_failed(broker, result, &mut report.unchecked)? {
             report.add(broker, scrub);
         }
     }
@@ -316,7 +316,7 @@ pub async fn damage(
     let mut report = DamageReport::default();
     for (&broker, result) in selection.brokers.iter().zip(results) {
         let result = result.map_err(OperationError::from);
-        if let Some(status) = Unchecked::unless_failed(broker, result, &mut report.unchecked)? {
+        if let Some(status) = Unchecked::record_if_failed(broker, result, &mut report.unchecked)? {
             report.add(broker, status, selection);
         }
     }
@@ -455,8 +455,11 @@ fn describe_range(row: &DamageRow) -> String {
     format!("the range at offset {first_offset} of {topic}-{partition} on broker {broker}")
 }
 
-/// Returns whether `damage` extends the loss of the partition of `row`. In a compacted topic, the
-/// repair may find only after the first confirmation that the remaining copies are outdated.
+/// Returns whether `damage` is a lost range in the partition of `row` that no range in `accepted`
+/// covers.
+///
+/// Such a range can appear after the user has confirmed the losses. In a compacted topic, the
+/// repair may find only then that the remaining copies of other records are outdated.
 fn is_further_loss(damage: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
     let lost = &damage.offsets;
     let covers = |DamageRow { offsets, .. }: &DamageRow| {
@@ -470,8 +473,8 @@ fn is_further_loss(damage: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> 
         && !accepted.iter().any(covers)
 }
 
-/// Returns whether `damage` is only accepted on other brokers. The broker of `row` may be unable to
-/// copy their replacement.
+/// Returns whether the loss of `damage` has been accepted on another broker, but not on the broker
+/// of `row`. That broker may be unable to copy the replacement, so it must accept the loss too.
 fn needs_own_acceptance(damage: &Damage, row: &DamageRow, accepted: &[DamageRow]) -> bool {
     let accepted_on_broker: Vec<_> = accepted
         .iter()

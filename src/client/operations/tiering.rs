@@ -18,7 +18,8 @@ pub struct TierStatus {
 /// Adds up the reports of all brokers. Requires Describe on the cluster, and omits the topics that
 /// the user may not describe.
 pub async fn status(client: &Client) -> Result<TierStatus, ClientError> {
-    let brokers = client.describe_nodes(false).await?;
+    let with_fenced = false;
+    let brokers = client.describe_nodes(with_fenced).await?;
     let requests = brokers
         .iter()
         .map(|(node, _)| client.describe_repairs(node.id));

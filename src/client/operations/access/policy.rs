@@ -167,10 +167,13 @@ impl Policy {
         for acl in &self.acls {
             let converted = to_authorizer_acl(acl);
             let alone = decide_with(&[converted]);
+            // An ACL is a cause if it alone leads to the same decision, and that decision differs
+            // from the one without any ACLs.
             if alone == decision && alone != without_acls {
                 acls.push(acl.clone());
             }
 
+            // Only the host keeps an ACL from applying if the same ACL for all hosts would apply.
             let for_all_hosts = authorizer::Acl {
                 host: ANY_HOST,
                 ..converted

@@ -53,6 +53,7 @@ impl Token {
 
     /// Expires the token immediately.
     pub async fn expire(&self, client: &Client) -> Result<(), ClientError> {
+        // A negative period means "now".
         let period_ms = -1;
         client.expire_token(&self.hmac, period_ms).await?;
         Ok(())

@@ -56,9 +56,13 @@ impl Completion {
         self.request.stage(progress)
     }
 
-    /// Call this after [`Stage::Complete`]. Fails if a move that was planned from the beginning to
-    /// the end is still needed. A new plan alone proves nothing, because the load changes, and a
-    /// request copies each partition at most once.
+    /// Fails if the request was cancelled rather than completed. Call this after
+    /// [`Stage::Complete`].
+    ///
+    /// The check plans the request again. The new plan can have moves even after a completion,
+    /// because the load changes, and a request copies each partition at most once. A move therefore
+    /// indicates a cancellation only if it is in all three of the original preview, the last plan
+    /// before the directive disappeared, and the new plan.
     pub async fn check(&self, end: &Progress) -> Result<(), OperationError> {
         let is_balancing =
             |goal: &Goal| matches!(goal, Goal::Balance | Goal::BalanceLeaders | Goal::Fill(_));

@@ -94,13 +94,15 @@ impl Driver {
     /// reverts the partial changes.
     pub async fn step(&mut self, client: &Client) -> Result<Progress, ClientError> {
         let mut observation = Observation::read_once(client).await?;
-        self.identify(&mut observation);
+        self.identify_brokers(&mut observation);
 
         let is_driving = self.is_driving(&observation);
         if is_driving {
-            self.check_authorization(&mut observation)?;
+            self.restrict_to_authorized(&mut observation)?;
         } else if observation.has_no_delays() {
-            // The built-in driver has seen the offline brokers for longer than this one.
+            // The repair delay runs from the time at which a driver first sees a broker offline.
+            // The built-in driver has been watching for longer, and reports no wait. Without this
+            // override, the status would show a delay that is already over.
             let cluster = Arc::make_mut(&mut observation.cluster);
             cluster.settings.repair_delay_ms = 0;
         }
@@ -109,7 +111,8 @@ impl Driver {
         let is_due = !self.is_move_starting() && Instant::now() >= self.next_round;
 
         let planning_start = Instant::now();
-        let mut round = self.plan(&observation, is_driving && is_due).await?;
+        let is_round = is_driving && is_due;
+        let mut round = self.plan(&observation, is_round).await?;
         let planning_time = planning_start.elapsed();
         let is_settled = is_due && round.actions.is_empty();
         if is_driving {
@@ -117,7 +120,7 @@ impl Driver {
         }
 
         if self.role == Role::Stop && observation.has_working_driver() {
-            round.actions.retain_mut(without_cleanup);
+            round.actions.retain_mut(strip_cleanup);
         }
         self.execute_round(&observation, &round).await?;
 
@@ -143,9 +146,12 @@ impl Driver {
         }
     }
 
-    /// Fails if the round might use the principal of this driver for a request of a principal
-    /// without the permission.
-    fn check_authorization(&self, observation: &mut Observation) -> Result<(), ClientError> {
+    /// Fails if the round might execute a request whose author lacked the permission for it. The
+    /// driver acts with its own principal, so the author would borrow the driver's permissions.
+    ///
+    /// A command may continue with the requests that its user has confirmed. In that case, this
+    /// function removes the automation from `observation`.
+    fn restrict_to_authorized(&self, observation: &mut Observation) -> Result<(), ClientError> {
         if matches!(self.role, Role::Observer | Role::Stop) {
             return Ok(());
         }
@@ -213,7 +219,7 @@ impl Driver {
         observation: &Observation,
         round: &Round,
     ) -> Result<(), ClientError> {
-        self.prepare(&observation.cluster, &round.actions);
+        self.record_effects(&observation.cluster, &round.actions);
         let rejected = match execute(observation, &round.actions).await {
             Ok(rejected) => rejected,
             Err(error) => {
@@ -231,9 +237,9 @@ impl Driver {
         Ok(())
     }
 
-    /// Completes the observation with the software of the brokers that do not respond. Assumes that
-    /// they run the same software as before.
-    fn identify(&mut self, observation: &mut Observation) {
+    /// Sets `is_ottla` of the brokers that do not respond, on the assumption that they run the same
+    /// software as in their last response. Remembers the software of the brokers that do respond.
+    fn identify_brokers(&mut self, observation: &mut Observation) {
         for (id, broker) in &mut Arc::make_mut(&mut observation.cluster).brokers {
             if broker.is_fenced {
                 // It may return with other software.
@@ -278,15 +284,18 @@ impl Driver {
         }
     }
 
-    /// Returns whether another process, such as the previous driver, may be between the directive
-    /// of a move and its reassignment. A round would then delete the directive, and the move would
-    /// have neither an owner nor a throttle.
+    /// Returns whether another process, such as the previous driver, may be about to start a move.
+    /// The round must then wait, to avoid this race:
+    ///
+    /// 1. The other process writes the directive of the move.
+    /// 2. This driver finds a directive without a reassignment, and deletes it as a leftover.
+    /// 3. The other process starts the reassignment, which now has neither an owner nor a throttle.
     fn is_move_starting(&self) -> bool {
         self.move_directives.values().any(Option::is_some)
     }
 
     /// Records the effects of actions before they are executed, because they may fail halfway.
-    fn prepare(&mut self, cluster: &Cluster, actions: &[Action]) {
+    fn record_effects(&mut self, cluster: &Cluster, actions: &[Action]) {
         let is_java = |id: &i32| {
             let broker = cluster.brokers.get(id);
             broker.is_some_and(|broker| !broker.is_ottla && !broker.is_fenced)
@@ -335,7 +344,7 @@ impl Driver {
 ///
 /// A working built-in driver does the cleanup itself. Otherwise it could restore throttled replicas
 /// whose directive is already deleted.
-fn without_cleanup(action: &mut Action) -> bool {
+fn strip_cleanup(action: &mut Action) -> bool {
     match action {
         Action::Reassign(_) | Action::MoveToDirs(_) => true,
         Action::AlterDefaults(changes) => {

@@ -59,6 +59,7 @@ pub(super) async fn execute(
         }
     }
 
+    // The next observation must include the config changes of this round.
     for action in actions {
         match action {
             Action::AlterDefaults(changes) => wait_until_shown(client, None, changes).await,
@@ -78,8 +79,11 @@ struct RoundTimes {
 }
 
 impl RoundTimes {
-    /// Fails if it is too late for the action. Another driver may have deleted the directives of
-    /// moves that have not started.
+    /// Fails if it is too late for the action, and otherwise records when the round writes the
+    /// directives of its moves.
+    ///
+    /// Another driver waits only `START_WAIT_MAX` for a move to start, and then deletes its
+    /// directive. A throttle or a reassignment after that time would have no owner.
     fn begin(&mut self, action: &Action, now_ms: i64) -> Result<(), ClientError> {
         let needs_directives = matches!(
             action,
@@ -141,7 +145,9 @@ async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, Cli
 
 /// Unregisters a drained broker that is fenced.
 async fn unregister(client: &Client, broker: i32) -> Result<(), ClientError> {
-    // The observation cannot detect a hidden topic whose replicas are all offline.
+    // An observation detects a topic that the principal may not describe by its logs on the running
+    // brokers. A topic whose replicas are all offline escapes that check, and may still have a
+    // replica on this broker. So the principal must be able to describe any topic.
     check_visible(client, &[UNUSED_TOPIC]).await?;
 
     match client.unregister_broker(broker).await {
@@ -161,7 +167,8 @@ async fn alter_broker(
 ) -> Result<(), ClientError> {
     for batch in changes.chunks(CHANGES_PER_REQUEST_MAX) {
         let resources = [(probe::broker_resource(broker), alterations(batch))];
-        for (_, result) in client.alter_resources(&resources, false).await? {
+        let validate_only = false;
+        for (_, result) in client.alter_resources(&resources, validate_only).await? {
             result?;
         }
     }
@@ -181,7 +188,8 @@ async fn alter_topics(
             resources.push((resource, alterations(changes)));
         }
 
-        for (_, result) in client.alter_resources(&resources, false).await? {
+        let validate_only = false;
+        for (_, result) in client.alter_resources(&resources, validate_only).await? {
             match result {
                 Err(error) if error.code == ErrorCode::UnknownTopicOrPartition => {}
                 result => result?,
@@ -225,6 +233,7 @@ async fn wait_until_shown(client: &Client, broker: Option<i32>, changes: &[Confi
     let deadline = Instant::now() + RESPONSE_WAIT_MAX;
     while let Ok(configs) = probe::dynamic_configs(client, broker).await {
         let shown = configs.get(name);
+        // Apache Kafka hides the values of directives, so the presence of the name has to suffice.
         let is_hidden = value.is_some() && shown.is_some_and(String::is_empty);
         if shown == value || is_hidden || Instant::now() >= deadline {
             return;

@@ -220,10 +220,13 @@ impl Changes {
             defaults.push(set(directive, Directive::VALUE));
         }
 
-        // The balancer calculates the rates. The pause excludes its other moves.
+        // A simulated round on this copy of the cluster calculates the rates, and only its changes
+        // of broker configs are used. The copy is paused, so that the round starts no moves of its
+        // own, which would affect the rates.
         cluster.directives.extend(self.directives);
         cluster.directives.insert(Directive::Paused);
-        let round = Balancer::default().round(&cluster, 0);
+        let now_ms = 0;
+        let round = Balancer::default().round(&cluster, now_ms);
         let rates = round
             .actions
             .into_iter()

@@ -7,8 +7,14 @@
 //!                    Driver::step:  observe -> Balancer::round -> execute -> Progress
 //! ```
 //!
-//! The unfenced Ottla broker with the lowest id runs the driver. A command runs it in a cluster
-//! without one, and while the stored requests cannot be trusted.
+//! The balancer stores no plan. Its state consists of *directives*: dynamic broker configs whose
+//! names record a request (such as "drain broker 4") or a change that must be undone later (such as
+//! the throttle of a move).
+//!
+//! A *driver* works in *rounds*. Each round observes the cluster, plans all remaining work, and
+//! executes the next actions. The unfenced Ottla broker with the lowest id runs the *built-in
+//! driver*. A command runs a driver itself if the cluster has no such broker, or while the stored
+//! requests cannot be trusted (see `trust`).
 
 mod completion;
 mod controls;

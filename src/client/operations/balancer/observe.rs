@@ -33,7 +33,8 @@ const ATTEMPTS_MAX: usize = 10;
 /// The level of `metadata.version` 4.3-IV0, from which log directories can be cordoned.
 const CORDON_LEVEL: i16 = 30;
 
-/// Only a principal that may describe all topics learns that this one does not exist.
+/// A topic name that is not expected to exist, for testing the permissions. A principal that may
+/// describe all topics gets UNKNOWN_TOPIC_OR_PARTITION for it, and other principals get a denial.
 pub(super) const UNUSED_TOPIC: &str = "permission-check-of-the-balancer";
 
 type Reassignments = BTreeMap<TopicPartition, Reassignment>;
@@ -121,7 +122,8 @@ impl Observation {
             Err(error) if error.is_denied() && scope == Scope::Permitted => BTreeMap::new(),
             defaults => defaults?,
         };
-        let nodes = source.describe_nodes(true).await?;
+        let with_fenced = true;
+        let nodes = source.describe_nodes(with_fenced).await?;
         let mut topics = read_topics(&source, earlier_reassignments).await?;
         add_configs(&source, &mut topics, scope).await?;
 
@@ -459,8 +461,9 @@ fn add_logs<'a>(partitions: &mut PartitionsByName<'a>, broker: i32, probe: &'a P
                     size_bytes: unsigned(reported.partition_size),
                 };
                 if reported.is_future_key {
-                    // A move ends with the failure of its source, although the broker may keep the
-                    // copy.
+                    // The future log is the copy that a move between log directories creates. If
+                    // the source directory fails, the move is over, although the broker may still
+                    // report the copy.
                     replica.future_log = (!replica.is_offline).then_some(log);
                 } else {
                     replica.log = Some(log);
@@ -531,6 +534,10 @@ pub fn directives(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<
 
 /// Reads the topics with their reassignments. The metadata must already include the `earlier`
 /// reassignments.
+///
+/// The metadata comes from a broker and the reassignments come from the controller, so the two can
+/// disagree. If a reassignment starts in between, the metadata lacks its new replicas, and both are
+/// read again.
 async fn read_topics(
     source: &Client,
     mut earlier: Reassignments,
@@ -539,16 +546,16 @@ async fn read_topics(
         let metadata = source.all_topics().await?;
         let later = source.reassignments().await?;
 
-        let combined = spawn_blocking(move || {
+        let task = spawn_blocking(move || {
             let topics: Option<Vec<_>> = metadata
                 .iter()
                 .map(|topic| combine(topic, &earlier, &later))
                 .collect();
             topics.ok_or_else(|| earlier.into_iter().chain(later).collect())
         });
-        match combined.await.map_err(planner_failed)? {
+        match task.await.map_err(planner_failed)? {
             Ok(topics) => return Ok(topics),
-            // The metadata is behind. Both listings precede the next attempt.
+            // For the next attempt, both listings are earlier than the metadata.
             Err(both_listings) => earlier = both_listings,
         }
 
@@ -643,8 +650,11 @@ fn apply_configs(topic: &mut Topic, entries: Vec<ConfigEntry>) {
     }
 }
 
-/// Fails if the principal may not describe one of these topics, which were missing from an earlier
-/// listing. If one exists, it may have been hidden until now, and the error is retriable.
+/// Checks that the topics `names`, which a listing of all topics has omitted, do not exist.
+///
+/// A listing silently omits the topics that the principal may not describe, whereas a request by
+/// name reports the denial. A topic that turns out to exist was created or made visible after the
+/// listing. The error is then retriable.
 pub(super) async fn check_visible(client: &Client, names: &[&str]) -> Result<(), ClientError> {
     if names.is_empty() {
         return Ok(());

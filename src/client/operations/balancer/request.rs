@@ -121,7 +121,8 @@ impl Request {
         added: Vec<Directive>,
         replaced: Vec<Directive>,
     ) -> Preview {
-        let is_idle = replaced.is_empty()
+        // Some work does not show up in a plan, such as the removal of throttles.
+        let has_no_other_work = replaced.is_empty()
             && !has_move_directives(&cluster)
             && !self
                 .goals
@@ -138,7 +139,8 @@ impl Request {
         let goal_warnings = self.goals.iter().filter_map(|goal| goal.warning(&cluster));
         plan.warnings.extend(goal_warnings);
         if let Some(rate) = self.rate_bytes_per_s {
-            // The warnings compare the new limit with the one that it replaces.
+            // `rate_warnings` compares the new limit with the current one, so the replaced
+            // directives are put back into this copy of the cluster.
             cluster.directives.extend(replaced.iter().cloned());
             let moves = plan
                 .moves
@@ -150,7 +152,7 @@ impl Request {
 
         Preview {
             refusals: self.refusals(&plan, &refused_before),
-            is_needless: is_idle && plan.moves.is_empty() && plan.blocked.is_empty(),
+            is_needless: has_no_other_work && plan.moves.is_empty() && plan.blocked.is_empty(),
             plan,
             added,
             replaced,
@@ -190,7 +192,9 @@ impl Request {
             .collect();
         let has_planned_moves = !plan.moves.is_empty();
 
-        // A built-in driver continues with other work, but a command has to complete it.
+        // The goals are reached, so the planned moves belong to other work. A built-in driver
+        // continues that work after the command has exited. Without one, the command is the driver
+        // and has to keep running.
         if open_goals.is_empty() && has_planned_moves && progress.driver.is_some() {
             return Stage::Complete;
         }

@@ -40,7 +40,8 @@ pub struct BrokerFacts {
 }
 
 impl BrokerFacts {
-    /// Returns the longest time for which records have recently waited for a commit.
+    /// Estimates the commit interval as the longest time for which records have recently waited for
+    /// a commit. The longest wait is capped at `SINGLE_WAIT_MAX_MS`, but the second longest is not.
     pub(super) fn commit_interval_ms(&self) -> i64 {
         let commits = self.commits.iter().flatten();
         let mut waits_ms: Vec<i64> = commits.map(|commit| commit.waited_ms).collect();
@@ -110,8 +111,9 @@ impl BrokerFacts {
         let written_per_second = rate(last.end, first.end);
         let read_per_second = rate(last.committed, first.committed);
 
-        // The lag in a sample includes the writes since the commit, so a small change means
-        // nothing.
+        // The coordinator samples some time after a commit, so the lag in a sample includes the
+        // writes since that commit. A change of the lag by less than the writes of `CURRENT_MS` can
+        // be due to this timing alone, and counts as no change.
         let noise = written_per_second * CURRENT_MS as f64 / period_ms as f64;
         let change = written_per_second - read_per_second;
         Some(Trend {

@@ -23,7 +23,8 @@ const BURST_MS: i64 = 10_000;
 const THROTTLED_MS: i64 = 60_000;
 /// A fetch or an open transaction counts as current for this long. Brokers sample every 10 s.
 const RECENT_MS: i64 = 30_000;
-/// These clients read the first unread record for each description of a group.
+/// Client ids of the command line and the console. They fetch the first unread record each time
+/// they describe a group, which must not be mistaken for a consumer that retries the record.
 const OWN_CLIENT_IDS: [&str; 2] = ["ottla", "ottla-console"];
 
 /// Progress, rebalances and fetches. Empty for the groups of Apache Kafka's coordinators.
@@ -171,6 +172,7 @@ impl Observations {
             .map(|rebalance| group.time_ms.saturating_sub(rebalance.time_ms))
             .filter(|age_ms| *age_ms <= REBALANCES_PERIOD_MS)
             .collect();
+        // The ages are in ascending order. Each burst keeps only its latest rebalance.
         ages_ms.dedup_by(|older, newer| older.saturating_sub(*newer) < BURST_MS);
 
         Some(Rebalances {
@@ -186,7 +188,12 @@ impl Observations {
             .throttled_fetches
             .iter()
             .filter(|refusal| group.time_ms.saturating_sub(refusal.last_ms) <= THROTTLED_MS)
-            .find(|refusal| group.members.iter().any(|member| is_about(refusal, member)))?;
+            .find(|refusal| {
+                group
+                    .members
+                    .iter()
+                    .any(|member| is_refusal_of_member(refusal, member))
+            })?;
 
         let principal = refusal.client.principal.as_ref()?;
         let client_id = refusal.client.client_id.as_ref()?;
@@ -252,7 +259,8 @@ fn add_stalls(progress: Option<&GroupProgress>, group: &mut GroupView, facts: &m
         };
         partition.stalled_ms = stalled_ms(stall, partition, group.time_ms);
 
-        // The time behind a transaction that has ended is not a stall of the consumer.
+        // While a transaction was open, the consumer could not read the record. After the end of
+        // the transaction, only the time since then counts as a stall of the consumer.
         if partition.open_transaction.is_none()
             && let Some(until_ms) = held_until_ms(stall, partition)
         {
@@ -270,7 +278,7 @@ fn is_throttled_fetch(refusal: &Refusal) -> bool {
 }
 
 /// Returns whether the refused client has the client id and the host of a member.
-fn is_about(refusal: &Refusal, member: &MemberView) -> bool {
+fn is_refusal_of_member(refusal: &Refusal, member: &MemberView) -> bool {
     refusal.client.client_id.as_deref() == Some(application_id(&member.client_id))
         && member.host.parse() == Ok(refusal.client.host)
 }
@@ -284,9 +292,12 @@ fn stalled_ms(stall: &Stall, partition: &PartitionView, now_ms: i64) -> Option<i
 
     let stalled_ms = now_ms.saturating_sub(stall.since_ms);
     match partition.first_unread {
-        // The stall began with only transaction markers and aborted records to read.
+        // The first unread record was written after the stall began. Until then, the group had only
+        // transaction markers and aborted records to read, so it has been stalled for at most the
+        // age of the record.
         Some(offset) if offset >= stall.end => Some(stalled_ms.min(partition.time_lag_ms?)),
-        // The records have not been read, and a single offset of lag may be a transaction marker.
+        // The content of the log is unknown, and a single offset of lag may be a transaction
+        // marker.
         None if stall.end.saturating_sub(stall.offset) <= 1 => None,
         _ => Some(stalled_ms),
     }

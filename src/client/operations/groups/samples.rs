@@ -148,8 +148,8 @@ impl<'a> History<'a> {
         let name = partition.name();
         let offset = partition.offset?;
 
-        // If the records have not been read, one offset of lag in each partition may be a
-        // transaction marker.
+        // Without `first_unread`, the log has not been inspected. The entry at the committed offset
+        // may then be a transaction marker, so only the offsets after it count as unread records.
         let first_unread = partition.first_unread.unwrap_or(offset.saturating_add(1));
         if !partition.has_lag() || partition.end? <= first_unread {
             return None;

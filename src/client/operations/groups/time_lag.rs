@@ -244,7 +244,7 @@ async fn read_one(
     bounds: &LogBounds,
     deadline: Instant,
 ) -> Result<Unread, ApiError> {
-    // `until` would still send the request.
+    // `until` polls a request before it checks the deadline, so it would still send it.
     if Instant::now() >= deadline {
         let reason = "the time for reading records has expired";
         return Err(ApiError::new(ErrorCode::RequestTimedOut, Some(reason)));
@@ -335,7 +335,7 @@ async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Ins
 
     let mut partitions_by_producer = BTreeMap::new();
     for entry in &listed {
-        // `until` would still send the request.
+        // `until` polls a request before it checks the deadline, so it would still send it.
         if Instant::now() >= deadline {
             break;
         }
@@ -351,10 +351,13 @@ async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Ins
             .find(|entry| Some(entry.producer_id) == transaction.producer_id);
         transaction.transactional_id = entry.map(|entry| entry.transactional_id.clone());
         transaction.is_ongoing = match entry {
+            // The producer's current transaction may be a later one, without this partition.
             Some(entry) => partitions_by_producer
                 .get(&entry.producer_id)
                 .map(|partitions| partitions.contains(partition)),
+            // No coordinator lists the producer.
             None if transaction.producer_id.is_some() => Some(false),
+            // The leader has not reported the producer.
             None => None,
         };
 

@@ -12,6 +12,9 @@
 //! - *late*: it is not held, and its first unread record is older than `LATE_MS` or of unknown age.
 //! - *stalled*: it has readable records, and its committed offset does not advance.
 //! - *overdue*: it has been stalled for much longer than the group usually takes to commit.
+//!
+//! A group is *learning* while its coordinator has seen too few commits to know the commit
+//! interval. Stalls then have longer limits.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -201,6 +204,8 @@ pub fn diagnose(group: &GroupView, samples: &[Sample], facts: &BrokerFacts) -> D
     let verdict = evidence.verdict();
     let known_lag = group.known_lag();
 
+    // `evidence.trend` may be measured between past commits. For a group that has stopped
+    // advancing, only the samples show the current rates.
     let trend = match verdict {
         Verdict::Stuck { .. } | Verdict::Blocked { .. } | Verdict::Waiting { .. } => {
             history.trend()
@@ -467,10 +472,12 @@ impl<'a> Evidence<'a> {
         let (offset, limit_ms) = match next_offset {
             // The consumer fetches the first unread record.
             Some(next_offset) if next_offset >= refetch.offset => (next_offset, CURRENT_MS),
+            // The consumer is ahead of its committed offset, or the group has none.
             _ => (refetch.offset, STUCK_MS),
         };
 
-        // A consumer of delayed records retries each of them for about its commit interval.
+        // Some consumers delay records on purpose, by fetching each one again until it is due. They
+        // do so for about one commit interval, so only a much longer time indicates a failure.
         let usual_ms = self.facts.commit_interval_ms().saturating_mul(2);
         let refetched_ms = refetch.last_ms.saturating_sub(refetch.first_ms);
         if refetched_ms < limit_ms.max(usual_ms) {
@@ -506,14 +513,18 @@ impl<'a> Evidence<'a> {
 
         let hanging_ms = HANGING_AGE_MIN.as_millis() as i64;
         let is_hanging = match transaction.is_ongoing {
+            // A coordinator will end the transaction.
             Some(true) => false,
-            // Timestamps can be old, and coordinators list only the ids that the user may describe,
-            // so the samples must confirm the wait. A group without members has no samples, so it
-            // suffices that the user may read the brokers' observations.
+            // No coordinator lists the transaction, but that is no proof: coordinators list only
+            // the ids that the user may describe, and `waited_ms` can come from an old timestamp in
+            // a new record. The samples must therefore confirm the wait. A group without members
+            // has no samples. For such a group, it suffices that the user may read the brokers'
+            // observations.
             Some(false) => {
                 let is_unsampled = self.group.members.is_empty() && self.facts.commits.is_some();
                 waited_ms > hanging_ms && (is_unsampled || stalled_ms > Some(CURRENT_MS))
             }
+            // The state of the transaction is unknown, so the samples must show the whole wait.
             None => stalled_ms > Some(hanging_ms),
         };
 
@@ -580,6 +591,8 @@ impl<'a> Evidence<'a> {
                 continue;
             }
 
+            // The first unread record is much older than the stall, so the member has committed
+            // since the record was written. It is working through a backlog in this partition.
             let has_old_records =
                 partition.time_lag_ms > Some(duration_ms.saturating_add(CURRENT_MS));
             if has_old_records && !self.is_held(partition) {
@@ -589,7 +602,8 @@ impl<'a> Evidence<'a> {
         }
 
         // A slow consumer processes all fetched records of one partition before it turns to the
-        // next.
+        // next. Its other partitions have no commits in the meantime, although the consumer is
+        // working. Such a stall counts only if its lag is far larger than the backlog.
         stalls.retain(|stall| match backlogs.get(&stall.partition.member) {
             Some(backlog) => stall.partition.lag > Some(backlog.saturating_mul(BACKLOG_FACTOR)),
             None => true,
@@ -611,6 +625,8 @@ impl<'a> Evidence<'a> {
         }
 
         let lag_max = self.behind().filter_map(|partition| partition.lag).max()?;
+        // A partition only waits for a commit if the fetches are much closer to the log end than
+        // the committed offsets are: within half of the largest lag.
         let awaits_commit = |partition: &PartitionView| {
             let fetch_lag = self.facts.fetch_lags.get(&partition.topic);
             let is_near_end = fetch_lag.is_some_and(|lag| *lag <= lag_max.unsigned_abs() / 2);

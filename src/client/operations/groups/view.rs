@@ -298,6 +298,7 @@ impl GroupView {
     /// Returns the sum over the partitions with a committed offset, or `None` if the lag of one of
     /// them is unknown. The lag of the others depends on the consumers' `auto.offset.reset`.
     pub fn committed_lag(&self) -> Option<i64> {
+        // A partition with an end offset but no lag only lacks a committed offset.
         let is_known =
             |partition: &PartitionView| partition.lag.is_some() || partition.end.is_some();
         if !self.partitions.iter().all(is_known) {

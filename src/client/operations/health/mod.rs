@@ -190,9 +190,13 @@ impl State {
             ..Self::read_nodes(client).await?
         };
 
-        // A maintenance or a reassignment can begin or end between the requests.
+        // The requests above are no snapshot. A maintenance may have begun or ended in between, so
+        // a directive counts if either of the two reads has found it.
         directives.extend(visible_directives(client).await?);
         state.directives = directives;
+
+        // A reassignment may have ended between the metadata and the list of reassignments. Its new
+        // replica would then look like a missing one, so the metadata is read again.
         let is_all_in_sync = state.partitions().all(is_in_sync);
         if !is_all_in_sync {
             state.update_recovered(&client.all_topics().await?);
@@ -223,7 +227,8 @@ impl State {
     /// Reads everything except `topics`, `min_insync` and `directives`, for a caller that has the
     /// metadata.
     pub async fn read_nodes(client: &Client) -> Result<Self, ClientError> {
-        let nodes = client.describe_nodes(true).await?;
+        let with_fenced = true;
+        let nodes = client.describe_nodes(with_fenced).await?;
         let mut brokers = Vec::new();
         let mut fenced = Vec::new();
         for (node, is_fenced) in nodes {
@@ -616,7 +621,7 @@ fn check_partitions(
     causes: &BTreeMap<i32, ProblemKind>,
     problems: &mut Vec<Problem>,
 ) {
-    let mut groups: BTreeMap<(ProblemKind, Option<Cause>), Affected> = BTreeMap::new();
+    let mut by_kind_and_cause: BTreeMap<(ProblemKind, Option<Cause>), Affected> = BTreeMap::new();
     for topic in &state.topics {
         for partition in &topic.partitions {
             let kind = if partition.leader.is_none() {
@@ -633,13 +638,13 @@ fn check_partitions(
             let missing = state.missing_replicas(&name, partition);
             let cause = causes::of_replicas(state, &missing, causes);
 
-            let affected = groups.entry((kind, cause)).or_default();
+            let affected = by_kind_and_cause.entry((kind, cause)).or_default();
             affected.partitions.push(name);
             affected.brokers.extend(missing);
         }
     }
 
-    for ((kind, cause), affected) in groups {
+    for ((kind, cause), affected) in by_kind_and_cause {
         causes::attach(problems, affected.into_problem(kind), cause);
     }
 }

@@ -1,5 +1,9 @@
 //! Maintenance of nodes, and rolling restarts (decision 32).
 //!
+//! A *maintenance directive* is a cluster-wide broker config that announces that a node may stop
+//! until an expiry time. It acts as a lock: other nodes can only enter maintenance if the cluster
+//! stays available without all of them.
+//!
 //! Ottla's controller checks a maintenance directive atomically, moves the leaders away and returns
 //! them. Apache Kafka's controller only stores the directive. These operations therefore run the
 //! same check first, and elect the leaders if the controller does not.
@@ -133,8 +137,9 @@ pub async fn check(client: &Client, nodes: &[i32], terms: Terms) -> Result<(), M
 /// back in all ISRs.
 pub async fn end(client: &Client, nodes: &[i32]) -> Result<(), ClientError> {
     let deletions = directives(nodes, None);
+    let validate_only = false;
     client
-        .alter_configs(&broker_defaults(), &deletions, false)
+        .alter_configs(&broker_defaults(), &deletions, validate_only)
         .await
 }
 
@@ -145,7 +150,8 @@ pub async fn end_when_in_sync(
     nodes: &[i32],
     waiting: Waiting<'_>,
 ) -> Result<(), MaintenanceError> {
-    let describe_brokers = || async { Ok(client.describe_nodes(true).await?) };
+    let with_fenced = true;
+    let describe_brokers = || async { Ok(client.describe_nodes(with_fenced).await?) };
     let registered = waiting.until(CHECK_INTERVAL, describe_brokers).await?;
     let brokers: Vec<i32> = registered
         .into_iter()
@@ -156,10 +162,14 @@ pub async fn end_when_in_sync(
     finish(client, nodes, &brokers, waiting).await
 }
 
-/// Returns whether the active controller checks maintenance directives. Only then does it reject
-/// the directive of an unknown node.
+/// Returns whether the active controller checks maintenance directives.
+///
+/// The test validates a directive for a node that does not exist. Ottla's controller rejects it,
+/// whereas Apache Kafka's controller accepts any broker config.
 pub async fn is_enforced(client: &Client) -> Result<bool, ClientError> {
-    let directive = directives(&[i32::MAX], Some(i64::MAX.to_string()));
+    let unknown_node = i32::MAX;
+    let expiry_ms = i64::MAX;
+    let directive = directives(&[unknown_node], Some(expiry_ms.to_string()));
     let validate_only = true;
     match client
         .alter_configs(&broker_defaults(), &directive, validate_only)
@@ -220,8 +230,9 @@ async fn lock(
         changes.extend(directives(&[id], Some(maintenance.to_string())));
     }
 
+    let validate_only = false;
     match client
-        .alter_configs(&broker_defaults(), &changes, false)
+        .alter_configs(&broker_defaults(), &changes, validate_only)
         .await
     {
         Ok(()) => Ok(requested_expiry_ms),
@@ -322,8 +333,9 @@ async fn check_in_sync(client: &Client, id: i32) -> Result<(), MaintenanceError>
     )))
 }
 
-/// Waits until the broker leads the partitions that prefer it. Elects a batch in each interval in
-/// which the controller has not.
+/// Waits until the broker leads the partitions whose preferred leader it is. Until then, such a
+/// leadership is *away*. If the controller returns none during an interval, this function elects a
+/// batch itself.
 ///
 /// It does not wait for elections that the controller refuses, for example because the broker is
 /// being decommissioned.
@@ -371,6 +383,8 @@ impl LeaderReturn {
             return Ok(());
         }
 
+        // If fewer leaders are away than expected, the controller is returning them itself. The
+        // first check never elects, because `expected_away` starts at the maximum.
         let is_stalled = away.len() >= self.expected_away;
         self.expected_away = away.len();
         if is_stalled && let Some(batch) = away.chunks(RETURNED_MAX).next() {

@@ -73,7 +73,7 @@ impl Watch {
         let before = if view.state.fenced.contains(&id) {
             Before::Down { is_broker }
         } else if is_broker {
-            Before::Broker(incarnation(client, id, id).await?)
+            Before::Broker(own_incarnation(client, id).await?)
         } else if let Some(incarnation) = reported_incarnation(client, id).await {
             Before::Controller(incarnation)
         } else if view.voters.caught_up.contains(&id) {
@@ -128,7 +128,7 @@ impl Watch {
         match &self.before {
             // For a dedicated controller, the caller's wait for it to catch up is the only check.
             Before::Down { is_broker: false } => true,
-            Before::Down { is_broker: true } => incarnation(client, id, id).await.is_ok(),
+            Before::Down { is_broker: true } => own_incarnation(client, id).await.is_ok(),
             Before::Broker(previous) => self.has_broker_restarted(client, *previous).await,
             Before::Controller(previous) => {
                 let current = reported_incarnation(client, id).await;
@@ -147,7 +147,7 @@ impl Watch {
     /// Returns whether the broker responds with another incarnation id than `previous`.
     async fn has_broker_restarted(&mut self, client: &Client, previous: Option<Uuid>) -> bool {
         let id = self.id;
-        match incarnation(client, id, id).await {
+        match own_incarnation(client, id).await {
             Ok(current) => {
                 self.failures = Failures::default();
                 current != previous
@@ -169,7 +169,8 @@ impl Watch {
 
 /// Returns whether the broker is fenced, or false if no other broker responds.
 async fn is_fenced(client: &Client, id: i32) -> bool {
-    let Ok(Ok(nodes)) = timeout(FENCED_TIMEOUT, client.describe_nodes(true)).await else {
+    let with_fenced = true;
+    let Ok(Ok(nodes)) = timeout(FENCED_TIMEOUT, client.describe_nodes(with_fenced)).await else {
         return false;
     };
 
@@ -178,6 +179,11 @@ async fn is_fenced(client: &Client, id: i32) -> bool {
         .iter()
         .any(|(node, is_fenced)| node.id == id && !is_fenced);
     !is_unfenced
+}
+
+/// Returns the incarnation id that a broker reports for itself, or `None` for Apache Kafka.
+async fn own_incarnation(client: &Client, broker: i32) -> Result<Option<Uuid>, ClientError> {
+    incarnation(client, broker, broker).await
 }
 
 /// Returns the incarnation id of a node according to one broker.

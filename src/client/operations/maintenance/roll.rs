@@ -78,7 +78,8 @@ impl Roll {
         let view = waiting.until(CHECK_INTERVAL, || View::read(client)).await?;
         view.check_known(&options.nodes)?;
 
-        let brokers = client.describe_nodes(true).await?;
+        let with_fenced = true;
+        let brokers = client.describe_nodes(with_fenced).await?;
         let mut pending = all_nodes(&view, brokers);
         let mut skipped = Vec::new();
         if options.nodes.is_empty() {
@@ -174,8 +175,8 @@ impl Roll {
 
         let watches = try_join_all(ids.iter().map(|id| Watch::start(client, &view, *id))).await?;
 
-        // Record the nodes first, because the controller may accept a request whose response is
-        // lost.
+        // Record the nodes before the request. If the controller accepts it but the response is
+        // lost, `abandon` must still delete their directives.
         let count_before = self.locked.len();
         let is_new = |id: &i32| !view.in_maintenance.contains(id) && !self.locked.contains(id);
         let new_ids: Vec<i32> = ids.iter().copied().filter(is_new).collect();
@@ -184,8 +185,11 @@ impl Roll {
         match lock(client, &ids, self.options.terms, &view.expiries_ms).await {
             Ok(_) => Ok(Step { nodes, watches }),
             Err(refusal @ MaintenanceError::Pending(_)) => {
+                // The controller has written no directive, so `abandon` has none to delete.
                 self.locked.truncate(count_before);
-                // The controller also sees the topics that the user may not describe.
+                // The check of this client has passed, but the controller also sees the topics that
+                // the user may not describe. It would refuse the same nodes again, so the next
+                // attempt takes a single node.
                 *is_group_refused = true;
                 Err(refusal)
             }

@@ -130,6 +130,8 @@ impl FoundRecord {
     pub(super) fn detached(mut self, memory: &Memory) -> Result<Self, MemoryExhausted> {
         let batch_bytes = self.reservation.bytes();
         let data_bytes = self.consumed.record.data_bytes();
+        // The batch is less than an eighth larger than the record. An uncompressed batch has a
+        // reservation of 0 bytes, so its records are always copied out of the response.
         let is_most_of_batch = (data_bytes..data_bytes + data_bytes / 8).contains(&batch_bytes);
         if data_bytes >= SHARED_BYTES_MIN && is_most_of_batch {
             return Ok(self);

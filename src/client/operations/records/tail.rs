@@ -64,7 +64,7 @@ struct TailPartition {
     lag: u64,
     is_in_flight: bool,
     /// Time of the last response with records. Leaders fill a response in request order, so the
-    /// oldest comes first.
+    /// partition that has waited longest comes first in a request.
     last_data: Instant,
 }
 
@@ -452,7 +452,9 @@ async fn fetch(
         .await
 }
 
-/// Token bucket that holds the records of one second.
+/// Token bucket that holds the records of one second. Instead of a number of tokens, it stores when
+/// it will be full: each record postpones that time, and the bucket is empty when the time is a
+/// second away.
 struct Sampler {
     /// Time at which the bucket is full again.
     full_at: Instant,

@@ -3,6 +3,9 @@
 //! Without compaction, all replicas must have the same bytes. With compaction, each replica removes
 //! records at its own time. A replica may then lack a record only if a later one has the same key,
 //! or if it is a tombstone or part of a transaction, which may have been aborted.
+//!
+//! A key whose record some replicas lack is remembered as a *missing key*. A later record with that
+//! key *supersedes* the entry. The entries that remain at the end are reported as differences.
 
 use std::collections::{BTreeSet, HashMap};
 use std::hash::{BuildHasher, RandomState};
@@ -63,8 +66,9 @@ impl Batch {
         }
     }
 
-    /// Returns a value that is equal for all copies of the batch. Compaction changes the checksum
-    /// and the length, so they identify only batches of other topics.
+    /// Returns header fields that are equal in all copies of the batch. These are normally the end
+    /// offset, the checksum and the length. Compaction changes the last two, so a compacted topic
+    /// uses the producer id and the base sequence instead.
     fn identity(&self, is_compacted: bool) -> [i64; 3] {
         match self.header {
             AnyBatch::Current(header) if is_compacted => [
@@ -260,6 +264,7 @@ impl Differences {
         }
 
         let hash = self.hasher.hash_one(key);
+        // A new entry starts before the first offset, so that the record replaces it below.
         let latest = self.missing_keys.entry(hash).or_insert(MissingRecord {
             offset: -1,
             brokers: Vec::new(),

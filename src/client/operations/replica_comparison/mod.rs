@@ -159,8 +159,11 @@ async fn compare_batches(
     }
 }
 
-/// Reads the records that were appended during the comparison, while any keys are missing. The
-/// cleaner may have removed older records because of them.
+/// Reads the records that were appended during the comparison, while any keys are missing.
+///
+/// The comparison stops at the high watermark of the first response. A producer may since have
+/// written a key again, and the cleaner of one replica may have removed the older record before the
+/// comparison read it. Without the new record, that would look like a loss.
 async fn supersede_by_new_records(
     replicas: &mut [Replica<'_>],
     differences: &mut Differences,
@@ -218,7 +221,6 @@ impl<'a> Replica<'a> {
     fn new(client: &'a Client, topic: &'a Topic, name: &'a TopicPartition, broker: i32) -> Self {
         Self {
             client,
-
             topic,
             name,
             broker,
@@ -318,7 +320,9 @@ impl<'a> Replica<'a> {
             let header = match AnyBatch::parse(&bytes) {
                 Ok(header) if header.size_bytes() <= bytes.len() => header,
                 _ => {
-                    // Only the first batch of a response is always complete.
+                    // The size limit of a fetch can cut off the last batch, which the next fetch
+                    // then returns. A broker always sends the first batch whole, so an incomplete
+                    // first batch is damaged.
                     let is_first = self.batches.is_empty();
                     self.failure = is_first.then_some(Failure::Damaged);
                     return;

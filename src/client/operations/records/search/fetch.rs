@@ -56,14 +56,15 @@ pub(super) async fn open(
         }
     }
 
-    // A search with a cursor also sends these requests, so that it waits for all unresponsive
-    // leaders at the same time.
+    // A search with a cursor already has its ranges, but sends these requests too. They find all
+    // unresponsive leaders within one timeout, whereas the fetches might wait for one after the
+    // other.
     let mut lookups = Vec::new();
     for names in by_leader.values() {
         lookups.push(request.options.in_time(find_ranges(client, names, request)));
     }
     let results = join_all(lookups).await;
-    let by_leader: BTreeMap<_, _> = by_leader.keys().copied().zip(results).collect();
+    let ranges_by_leader: BTreeMap<_, _> = by_leader.keys().copied().zip(results).collect();
 
     for (index, partition) in partitions.iter_mut().enumerate() {
         if let Some(cursor) = &request.cursor
@@ -72,7 +73,10 @@ pub(super) async fn open(
             partition.offsets = *offsets;
         }
 
-        match partition.leader.and_then(|leader| by_leader.get(&leader)) {
+        match partition
+            .leader
+            .and_then(|leader| ranges_by_leader.get(&leader))
+        {
             Some(Ok(ranges)) => {
                 if let Some(range) = ranges.get(&partition.name) {
                     // The offsets of the cursor take precedence, so that all pages cover the same
@@ -157,7 +161,9 @@ impl Fetcher<'_> {
                 return Ok(None);
             }
 
-            // The throttle time of a single response can exceed the timeout.
+            // A throttled client gets empty responses, which `attempt` reports as
+            // OFFSET_NOT_AVAILABLE. A single throttle time can exceed the leader timeout, so these
+            // responses get a minimum number of attempts.
             let may_be_throttled = error.code() == Some(ErrorCode::OffsetNotAvailable)
                 && attempts < THROTTLED_ATTEMPTS_MAX;
             let has_timed_out = Instant::now() >= deadline && !may_be_throttled;

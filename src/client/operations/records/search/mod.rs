@@ -11,6 +11,9 @@
 //! as the others have passed its timestamp. Records of one partition always stay in the order of
 //! their offsets, even if their timestamps do not.
 //!
+//! Each partition buffers the matches of one *window*, a range of offsets next to its position (see
+//! `partition`). When memory is short, a window is discarded and read again later.
+//!
 //! A search has no tasks of its own. It only runs during [`Search::next`], and dropping it cancels
 //! it.
 

@@ -3,6 +3,11 @@
 //! Kafka can only fetch forwards, so a partition is searched in windows of offsets that adjoin its
 //! position. The matches of a window are returned once all of it has been read. The position only
 //! moves past returned matches, so a window can be discarded at any time and read again.
+//!
+//! ```text
+//! newest first:   start ... remaining ... [ window ) position ... searched ... end
+//! oldest first:   start ... searched ... position [ window ) ... remaining ... end
+//! ```
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -39,7 +44,8 @@ pub(super) struct PartitionSearch {
 
     order: Order,
     window: Option<Window>,
-    /// Timestamp that the remaining records are not expected to precede in the order of the search.
+    /// The timestamp that the search has reached in this partition. It stands in for the timestamp
+    /// of the next match while that is unknown. `None` until a record has been read.
     frontier: Option<i64>,
     /// Number of offsets in the next window, if the newest records come first.
     span: i64,
@@ -102,7 +108,11 @@ impl Window {
         Ok(())
     }
 
-    /// Adds a match. If the window is full, it shrinks at the end that the search reaches last.
+    /// Adds a match. Matches arrive in ascending order of offsets.
+    ///
+    /// A full window shrinks, and leaves the rest to a later window. If the oldest records come
+    /// first, it ends after this match. If the newest come first, it drops its oldest matches and
+    /// starts after them.
     fn add_match(
         &mut self,
         found: FoundRecord,
@@ -362,6 +372,9 @@ impl PartitionSearch {
             }
         }
 
+        // The frontier is the timestamp at the end of the window where the search continues. If the
+        // newest records come first, that is the first record of the window's first response,
+        // unless `add_match` has dropped matches and set the frontier itself.
         let first_timestamp = scan.timestamps.map(|(first, _)| first);
         let last_timestamp = scan.timestamps.map(|(_, last)| last);
         window.frontier = match self.order {
