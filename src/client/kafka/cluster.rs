@@ -138,9 +138,11 @@ impl Client {
         }
     }
 
-    /// Sends requests for the controller, and those that any broker can serve, only to `node`, so
-    /// that the metadata in the responses never goes back in time. A client inside a broker keeps
-    /// that broker.
+    /// Pins the client to `node`: controller requests, and requests that any broker can serve, go
+    /// only to that node. Brokers apply metadata changes at different times, so a response from a
+    /// second broker could be older than an earlier response from the first.
+    ///
+    /// Has no effect on a client that is already pinned, such as a client inside a broker.
     pub fn pinned_to(mut self, node: &Node) -> Self {
         if self.settings.pinned_broker.is_none() {
             self.settings.pinned_broker = Some(node.id);
@@ -257,6 +259,7 @@ impl Client {
         let mut peers: Vec<Arc<Peer>> = bootstrap.chain(nodes).collect();
 
         if let Some(responsive) = &*self.responsive.lock() {
+            // `false` sorts first, and the stable sort keeps the order of the other peers.
             peers.sort_by_key(|peer| !Arc::ptr_eq(peer, responsive));
         }
         peers
@@ -335,6 +338,7 @@ impl Client {
 
         // As in Kafka's admin client, the API timeout also limits each request.
         let limit = match self.settings.api_timeout {
+            // Zero only disables retries; see `without_retries`.
             Duration::ZERO => self.settings.request_timeout,
             limit => limit.min(self.settings.request_timeout),
         };
@@ -427,7 +431,8 @@ impl Client {
     }
 
     async fn fetch_controllers(&self) -> Result<Cluster, ClientError> {
-        let response = self.describe_cluster(false).await?;
+        let with_fenced = false;
+        let response = self.describe_cluster(with_fenced).await?;
 
         let nodes = response.brokers.iter().map(described_node);
         Ok(Cluster {

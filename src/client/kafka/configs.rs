@@ -157,8 +157,11 @@ impl ConfigResource {
 }
 
 impl Client {
-    /// Returns the configs of a resource, including those with default values and the keys of the
-    /// balancer.
+    /// Returns the configs of a resource, including those with default values.
+    ///
+    /// Ottla's brokers omit the keys of their balancer from such a listing, so that tools that
+    /// reconcile configs do not delete them. This method sets a private tagged field to get these
+    /// keys too. Apache Kafka ignores the field.
     pub async fn describe_configs(
         &self,
         resource: &ConfigResource,

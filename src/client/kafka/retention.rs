@@ -14,8 +14,10 @@ const RETENTION: [(&str, &str); 4] = [
 /// Describes a change that lowers the retention, adds a cleanup policy or disables tiering. An
 /// unknown old value counts as unlimited.
 ///
-/// `config` is the current entry, `value` is `None` for a reset, and `own_source` is the source of
-/// the values of the changed resource.
+/// Returns `None` if the change deletes no records. `config` is the current entry for `key`, and
+/// `value` is the new value, or `None` for a reset. `own_source` is the level that is being
+/// changed, such as `ConfigSource::Topic` for a topic. After a reset, the value of the next level
+/// applies.
 pub fn describe_loss(
     key: &str,
     config: Option<&ConfigEntry>,

@@ -91,6 +91,7 @@ impl StopSignal {
         let _ = self.exit_code.clone().wait_for(Option::is_some).await;
         match self.received() {
             Some(code) => code,
+            // The background task has ended without a signal, so no signal can arrive any more.
             None => pending().await,
         }
     }

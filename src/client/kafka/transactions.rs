@@ -22,6 +22,8 @@ use crate::{ApiError, Client, ClientError, CoordinatorKind, Topic, check, non_ne
 
 /// Maximum number of partitions in a DescribeProducers request.
 const PARTITIONS_MAX: usize = 500;
+/// Duration filter of ListTransactions that selects all transactions.
+const ANY_DURATION: i64 = -1;
 
 /// Selects transactions. The default selects all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,7 +124,7 @@ impl Client {
         let ids = filter.producer_ids.iter().copied().map(ProducerId);
         let request = ListTransactionsRequest::default()
             .with_producer_id_filters(ids.collect())
-            .with_duration_filter(filter.min_duration_ms.unwrap_or(-1))
+            .with_duration_filter(filter.min_duration_ms.unwrap_or(ANY_DURATION))
             .with_transactional_id_pattern(filter.id_pattern.as_ref().map(text));
         let request = AtLeast {
             version: filter.version_min(),
@@ -291,14 +293,14 @@ impl Client {
     /// Removes the open transactions that a running coordinator will end.
     pub async fn retain_hanging(
         &self,
-        mut hanging: Vec<OpenTransaction>,
+        mut candidates: Vec<OpenTransaction>,
     ) -> Result<Vec<OpenTransaction>, ClientError> {
-        if hanging.is_empty() {
-            return Ok(hanging);
+        if candidates.is_empty() {
+            return Ok(candidates);
         }
 
         let filter = TransactionFilter {
-            producer_ids: hanging
+            producer_ids: candidates
                 .iter()
                 .map(|open| open.producer.producer_id.0)
                 .collect(),
@@ -316,13 +318,13 @@ impl Client {
 
             // A transaction is not hanging if its coordinator still lists the partition, because
             // the coordinator will write the marker.
-            hanging.retain(|open| {
+            candidates.retain(|open| {
                 let is_same_producer = open.producer.producer_id.0 == listed.producer_id;
                 let will_end = is_same_producer && awaiting_marker.contains(&open.partition);
                 !will_end
             });
         }
-        Ok(hanging)
+        Ok(candidates)
     }
 
     /// Returns the open transactions whose producer has not written for longer than `min_age`.

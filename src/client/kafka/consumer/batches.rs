@@ -91,6 +91,8 @@ impl FetchedBatches {
                 continue;
             }
 
+            // With `read_committed`, every transaction in the response has ended, so a batch that
+            // is not aborted is committed. For `read_uncommitted`, the outcome is corrected below.
             let transaction = match &header {
                 _ if !is_allowed => Some(TransactionOutcome::Aborted),
                 AnyBatch::Current(batch) if batch.is_transactional() => {
@@ -122,7 +124,9 @@ impl FetchedBatches {
             match markers.range(later).next() {
                 Some((_, EndTxn::Commit)) => TransactionOutcome::Committed,
                 Some((_, EndTxn::Abort)) => TransactionOutcome::Aborted,
-                // The last stable offset is the first offset of the oldest open transaction.
+                // The last stable offset is the first offset of the oldest open transaction. A
+                // response that reaches the high watermark would contain the marker if there was
+                // one.
                 None if is_at_end || batch.base_offset == last_stable_offset => {
                     TransactionOutcome::Open
                 }

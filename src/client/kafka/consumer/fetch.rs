@@ -14,8 +14,11 @@ use ottla_storage::batch::{AnyBatch, BatchError, Record, Records, records_shared
 use ottla_wire::{PeerRequest, WireError};
 
 use super::ConsumerSettings;
+use crate::groups::NO_LEADER_EPOCH;
 use crate::{ClientError, Isolation, OffsetAndEpoch, text};
 
+/// Session epoch of a Fetch request that does not use a fetch session (KIP-227).
+pub(super) const SESSIONLESS_EPOCH: i32 = -1;
 /// Limit for the decompressed size of one batch.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;
 /// First version that identifies topics by id.
@@ -32,12 +35,13 @@ impl Fetch {
             .with_min_bytes(settings.min_bytes)
             .with_max_bytes(settings.max_bytes)
             .with_isolation_level(settings.isolation as i8)
-            .with_session_epoch(-1);
+            .with_session_epoch(SESSIONLESS_EPOCH);
         Self(request)
     }
 
-    /// Appends a partition. It shares the topic entry of the previous partition only, so that the
-    /// request keeps the order of the calls.
+    /// Appends a partition. The leader fills the response in request order, so the request keeps
+    /// the order of the calls. A topic therefore gets a second entry if a partition of another
+    /// topic was added in between.
     pub fn add(&mut self, name: &TopicPartition, topic_id: Uuid, partition: FetchPartition) {
         let topics = &mut self.0.topics;
         if let Some(last) = topics.last_mut()
@@ -142,7 +146,7 @@ impl FetchedRecords {
             broker,
             partition,
             position,
-            leader_epoch: -1,
+            leader_epoch: NO_LEADER_EPOCH,
             stop: stop.unwrap_or(i64::MAX),
             batches: data.records.unwrap_or_default(),
             batch: None,
@@ -194,6 +198,8 @@ impl FetchedRecords {
             };
 
             match batch.records.next().transpose()? {
+                // Brokers return whole batches, so the first batch can begin before the fetch
+                // offset.
                 Some(record) if record.offset < self.position => {}
                 Some(record) if record.offset >= self.stop => {
                     self.batch = None;
@@ -204,7 +210,8 @@ impl FetchedRecords {
                     self.position = record.offset + 1;
                     return Ok(Some((record, batch.header)));
                 }
-                // Compaction may have removed the last records of the batch.
+                // The batch is exhausted. Move to its end offset, which lies beyond the last record
+                // if compaction has removed records.
                 None => {
                     self.position = self.position.max(batch.header.next_offset());
                     self.batch = None;
@@ -246,6 +253,10 @@ pub(super) fn complete_batch(batches: &[u8]) -> Result<Option<AnyBatch>, BatchEr
 }
 
 /// Skips control batches and, for `read_committed`, the batches of aborted transactions.
+///
+/// A Fetch response lists only the producer id and the first offset of each aborted transaction.
+/// The filter skips the transactional batches of that producer from the first offset on, until it
+/// sees the producer's abort marker.
 pub(super) struct TransactionFilter {
     /// Aborted transactions whose first offset has not been reached yet, sorted by first offset.
     upcoming: VecDeque<AbortedTransaction>,

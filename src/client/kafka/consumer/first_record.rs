@@ -10,11 +10,12 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_storage::batch::{BatchError, find_record};
 use ottla_wire::{PeerRequest, WireError};
 
-use super::fetch::{TransactionFilter, complete_batch};
+use super::fetch::{SESSIONLESS_EPOCH, TransactionFilter, complete_batch};
 use crate::{ApiError, Client, ClientError, Isolation, check, text};
 
-/// Size limit of each Fetch request. The first batch usually has the record, and brokers return it
-/// even if it is larger.
+/// Size limits of the successive Fetch requests of one search. The first limit is small, because
+/// the first batch usually contains the record, and brokers return the first batch even if it
+/// exceeds the limit.
 const FETCH_SIZES_BYTES: [i32; 6] = [4 << 10, 64 << 10, 1 << 20, 1 << 20, 1 << 20, 1 << 20];
 /// Limit for the decompressed part of a batch up to the record.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
@@ -135,7 +136,7 @@ impl FetchByName {
         let request = FetchRequest::default()
             .with_max_bytes(size_bytes)
             .with_isolation_level(isolation as i8)
-            .with_session_epoch(-1)
+            .with_session_epoch(SESSIONLESS_EPOCH)
             .with_topics(vec![topic]);
         Self(request)
     }

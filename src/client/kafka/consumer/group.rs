@@ -14,6 +14,7 @@ use tokio::time::Instant;
 
 use super::membership::Change;
 use super::{ConsumedRecord, Consumer, ConsumerSettings, GroupSettings, Membership, Subscription};
+use crate::groups::NO_LEADER_EPOCH;
 use crate::{ApiError, Client, ClientError, CommittedOffsets, OffsetAndEpoch, Position};
 
 /// A record, or a change of the assignment.
@@ -162,9 +163,11 @@ impl GroupConsumer {
                 release,
             } => {
                 // Without auto-commit, the partitions are released without a final commit.
-                let is_auto_commit = self.auto_commit.is_some();
-                let mut offsets = self.uncommitted();
-                offsets.retain(|partition, _| is_auto_commit && partitions.contains(partition));
+                let mut offsets = CommittedOffsets::new();
+                if self.auto_commit.is_some() {
+                    offsets = self.uncommitted();
+                    offsets.retain(|partition, _| partitions.contains(partition));
+                }
 
                 let _ = release.send(offsets);
                 Ok(self.forget(partitions))
@@ -187,8 +190,10 @@ impl GroupConsumer {
 
         self.consumer.assign(partition.clone(), position, None);
         if let Some(offset) = committed {
-            self.committed
-                .insert(partition.clone(), OffsetAndEpoch::new(offset, -1));
+            self.committed.insert(
+                partition.clone(),
+                OffsetAndEpoch::new(offset, NO_LEADER_EPOCH),
+            );
         }
         Ok(())
     }

@@ -8,6 +8,13 @@
 //!                 next() <- current <- ready <- accept
 //! ```
 //!
+//! Fetched records wait in the queue `ready` until they become `current`, from which the caller
+//! reads. Each partition therefore has two offsets: the *fetch offset* of the next Fetch request,
+//! and the *position* up to which the caller has read. Only the position is committed.
+//!
+//! A *seek* is a start position that is not an offset yet, such as "earliest". A partition is not
+//! fetched until a *search* has found its leader and has resolved its seek.
+//!
 //! While the caller reads, the next requests are in flight, until `READ_AHEAD_BYTES` are waiting.
 //! The consumer has its own connections, because a broker answers in request order and a long poll
 //! would delay other requests.
@@ -40,6 +47,7 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 
+use crate::groups::NO_LEADER_EPOCH;
 use crate::partitions::topic_names;
 use crate::{
     ApiError, Client, ClientError, CommittedOffsets, OffsetAndEpoch, Position, Topic, check,
@@ -97,7 +105,7 @@ struct Assigned {
 
     /// Nil until the first leader lookup, and if the brokers do not report topic ids.
     topic_id: Uuid,
-    /// Id and epoch of the leader.
+    /// Id and epoch of the leader. `None` while the leader has to be looked up.
     leader: Option<(i32, i32)>,
 
     /// Sequence number of the in-flight Fetch request. A response with another number predates a
@@ -114,14 +122,15 @@ impl Assigned {
     fn new(position: Position, stop: Option<i64>) -> Self {
         let (seek, offset) = match position {
             Position::Offset(offset) => (None, offset),
+            // The offset is a placeholder until the seek is resolved.
             unresolved => (Some(unresolved), 0),
         };
 
         Self {
             seek,
             fetch_offset: offset,
-            last_fetched_epoch: -1,
-            position: OffsetAndEpoch::new(offset, -1),
+            last_fetched_epoch: NO_LEADER_EPOCH,
+            position: OffsetAndEpoch::new(offset, NO_LEADER_EPOCH),
             stop,
             topic_id: Uuid::nil(),
             leader: None,
@@ -158,6 +167,7 @@ impl Assigned {
                 return Err(ApiError::new(ErrorCode::InconsistentTopicId, Some(&why)));
             }
             self.seek = Some(Position::Earliest);
+            // Ignore the response to a request for the deleted topic.
             self.in_flight = None;
         }
 
@@ -175,7 +185,7 @@ impl Assigned {
     /// Sets the offset and the last fetched epoch of the next Fetch request.
     fn fetch_from(&mut self, next: OffsetAndEpoch) {
         self.fetch_offset = next.offset;
-        self.last_fetched_epoch = next.leader_epoch.unwrap_or(-1);
+        self.last_fetched_epoch = next.leader_epoch.unwrap_or(NO_LEADER_EPOCH);
     }
 
     /// Moves back to the offset at which the leader's log diverges from the fetched records
@@ -277,6 +287,7 @@ pub struct Consumer {
     /// Earliest time for the next leader lookup.
     search_at: Instant,
     retry_backoff: Duration,
+    /// Publishes a partition whose leader does not respond; see `Self::outage`.
     outage: watch::Sender<Option<TopicPartition>>,
 }
 
@@ -445,6 +456,7 @@ impl Consumer {
             Some(fetched) = self.fetches.join_next(), if !is_idle => match fetched {
                 Ok(fetched) => self.accept(fetched),
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
+                // The task was cancelled.
                 Err(_) => Ok(()),
             },
             () = sleep_until(search_at), if is_search_needed => Ok(()),
@@ -456,14 +468,15 @@ impl Consumer {
 
     /// Looks up the unknown leaders, and resolves the pending seeks to offsets.
     async fn find_leaders(&mut self) -> Result<(), ClientError> {
+        // Schedule the next lookup in case this one fails. A successful fetch resets the backoff.
         self.search_at = Instant::now() + self.retry_backoff;
         self.retry_backoff = (self.retry_backoff * 2).min(RETRY_BACKOFF_MAX);
 
-        let searched = self
+        let unresolved = self
             .partitions
             .iter()
             .filter(|(_, assigned)| assigned.needs_search());
-        let names = topic_names(searched.map(|(partition, _)| partition));
+        let names = topic_names(unresolved.map(|(partition, _)| partition));
         let describe_topics = async {
             self.client.refresh().await?;
             self.client.topics(&names).await
@@ -531,7 +544,7 @@ impl Consumer {
             Ok(offsets) => {
                 for (partition, offset) in offsets {
                     if let Some(assigned) = self.partitions.get_mut(&partition) {
-                        assigned.continue_at(OffsetAndEpoch::new(offset, -1));
+                        assigned.continue_at(OffsetAndEpoch::new(offset, NO_LEADER_EPOCH));
                     }
                 }
             }
@@ -578,12 +591,14 @@ impl Consumer {
             self.last_request += 1;
             let request = self.last_request;
             partitions.sort_by_key(|(_, assigned)| assigned.last_data_request);
+
             let mut fetch = Fetch::new(&self.settings);
             for (partition, assigned) in partitions {
                 assigned.in_flight = Some(request);
+                let leader_epoch = assigned.leader.map_or(NO_LEADER_EPOCH, |(_, epoch)| epoch);
                 let fetch_partition = FetchPartition::default()
                     .with_partition(partition.partition)
-                    .with_current_leader_epoch(assigned.leader.map_or(-1, |(_, epoch)| epoch))
+                    .with_current_leader_epoch(leader_epoch)
                     .with_fetch_offset(assigned.fetch_offset)
                     .with_last_fetched_epoch(assigned.last_fetched_epoch)
                     .with_partition_max_bytes(self.settings.partition_bytes);
@@ -627,6 +642,7 @@ impl Consumer {
         check(response.error_code, None)?;
 
         for topic in response.responses {
+            // Depending on its version, the response has either the id or the name of the topic.
             let name = match self.topic_names.get(&topic.topic_id) {
                 Some(name) if !topic.topic_id.is_nil() => name.clone(),
                 _ => (**topic.topic).into(),
@@ -649,6 +665,8 @@ impl Consumer {
         data: PartitionData,
         request: u64,
     ) -> Result<(), ClientError> {
+        // The caller may have removed the partition or moved its position since the request was
+        // sent. The records are then no longer wanted.
         let Some(assigned) = self.partitions.get_mut(&partition) else {
             return Ok(());
         };
@@ -663,6 +681,7 @@ impl Consumer {
         assigned.is_unavailable = false;
         self.retry_backoff = RETRY_BACKOFF_MIN;
 
+        // The leader only sets this end offset if its log diverges from the fetched records.
         let diverging = &data.diverging_epoch;
         if diverging.end_offset >= 0 {
             return Ok(assigned.handle_truncation(&partition, diverging, &self.settings)?);

@@ -1,9 +1,14 @@
 //! Consumer for share groups (KIP-932): the broker delivers ranges of records, and the consumer
 //! acknowledges each record.
 //!
-//! A response to ShareFetch must not be lost, because the broker counts the delivery of its
-//! records. Therefore, nothing here may be cancelled; [`ShareConsumer::poll`] takes a time limit
-//! instead.
+//! The broker *acquires* the records of a ShareFetch response for this member: it locks them and
+//! raises their delivery count. A dropped response would use up a delivery attempt for records that
+//! the caller has never seen. Therefore, nothing here may be cancelled; [`ShareConsumer::poll`]
+//! takes a time limit instead.
+//!
+//! The consumer has one *share session* with each leader. Acknowledgements are queued, and are sent
+//! with the next ShareFetch request of the session, or with the request that closes the session.
+//! Partitions are identified by their index, because the consumer reads only one topic.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -38,10 +43,12 @@ const UNASSIGNED_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 const RESPONSE_BYTES_DEFAULT: i32 = 50 << 20;
 /// Maximum number of records in a response.
 const RECORDS_MAX: i32 = 500;
-/// Member epochs that join and leave the group. As share session epochs, they open and close the
-/// session.
+/// Member epochs that join and leave the group.
 const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
+/// Share session epochs that open and close a session.
+const OPEN_SESSION: i32 = 0;
+const CLOSE_SESSION: i32 = -1;
 
 /// How a consumer acknowledges a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -274,7 +281,7 @@ impl ShareConsumer {
         let request = ShareAcknowledgeRequest::default()
             .with_group_id(Some(GroupId(text(&*self.group))))
             .with_member_id(Some(text(&*self.member_id)))
-            .with_share_session_epoch(LEAVE)
+            .with_share_session_epoch(CLOSE_SESSION)
             .with_topics(topics);
 
         let response = self.client.broker(leader, &request).await?;
@@ -347,8 +354,9 @@ impl ShareConsumer {
                 .collect();
         }
 
-        // No later request can carry the acknowledgements of a partition that was revoked or has
-        // another leader.
+        // Acknowledgements must go to the leader that has delivered the records. If a partition was
+        // revoked or has a new leader, the next ShareFetch request to the old leader would omit the
+        // partition. Closing the session sends the pending acknowledgements now.
         for (index, leader) in self.leaders.clone() {
             let has_moved = new_leaders.get(&index) != Some(&leader);
             if has_moved && self.acknowledged.contains_key(&index) {
@@ -482,7 +490,7 @@ impl ShareConsumer {
         session.partitions.clone_from(&indexes);
 
         // A new session cannot acknowledge records of an earlier one.
-        if epoch == JOIN {
+        if epoch == OPEN_SESSION {
             for index in std::mem::take(&mut acknowledged).into_keys() {
                 let error = ApiError::new(ErrorCode::ShareSessionNotFound, None);
                 self.fail_acknowledgements(index, error);
@@ -540,11 +548,14 @@ impl ShareConsumer {
         };
         let partition = TopicPartition::new(&*self.topic, index);
         let batches = FetchedData::default().with_records(data.records);
+        // The acquired ranges decide which records are delivered, so the reader needs neither a
+        // stop offset nor a list of aborted transactions.
+        let stop = None;
         let mut fetched = FetchedRecords::new(
             leader,
             partition.clone(),
             first_range.first_offset,
-            None,
+            stop,
             Isolation::ReadUncommitted,
             batches,
         );
@@ -555,8 +566,11 @@ impl ShareConsumer {
         };
 
         // The ranges and the records are both sorted by offset, so one pass over them suffices.
+        // For example, with the acquired range 5..=8 and records at 4, 5 and 7, the record 4 is
+        // skipped, 5 and 7 are queued, and the offsets 6 and 8 are acknowledged as gaps.
         let mut next = next_record()?;
         for range in data.acquired_records {
+            // First offset of the range that is neither queued nor acknowledged as a gap.
             let mut expected_offset = range.first_offset;
             while let Some((record, batch)) =
                 next.take_if(|(record, _)| record.offset <= range.last_offset)
@@ -596,8 +610,11 @@ impl ShareConsumer {
 fn sort_and_merge(ranges: &mut Vec<AcknowledgedRange>) {
     ranges.sort_by_key(|range| range.first_offset);
     ranges.dedup_by(|range, previous| {
+        // Cut off the offsets that the previous range already covers.
         let after_previous = previous.last_offset + 1;
         range.first_offset = range.first_offset.max(after_previous);
+
+        // Extend the previous range if this one continues it with the same acknowledgement.
         if range.how == previous.how && range.first_offset == after_previous {
             previous.last_offset = previous.last_offset.max(range.last_offset);
         }

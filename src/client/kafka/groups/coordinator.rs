@@ -45,8 +45,8 @@ impl Client {
     ) -> Result<Vec<CoordinatedGroup>, ClientError> {
         self.retry(|| async {
             match self.groups_of_coordinator_once(node, is_wanted).await {
-                // An error without a code, such as a failed connection, becomes the inner error,
-                // which is not retried.
+                // An error without a code, such as a failed connection, is returned as
+                // `Ok(Err(..))`, which ends the retries.
                 Err(error) if error.code().is_none() => Ok(Err(error)),
                 Err(error) => Err(error),
                 Ok(groups) => Ok(Ok(groups)),

@@ -26,7 +26,7 @@ use parking_lot::Mutex;
 use crate::{ApiError, Client, ClientError, CoordinatorKind, Node, check, text};
 pub use coordinator::{CoordinatedGroup, GroupOffsets};
 pub use offsets::{CommittedOffsets, OffsetAndEpoch};
-pub(crate) use offsets::{FetchOffsets, commit_request, fetched_offsets};
+pub(crate) use offsets::{FetchOffsets, NO_LEADER_EPOCH, commit_request, fetched_offsets};
 pub use reset::{Adjustment, GroupPosition, NewOffset, NewOffsets};
 pub use share::ShareOffset;
 
@@ -273,6 +273,7 @@ impl Client {
             let mut remaining = ids.to_vec();
             remaining.retain(|id| !results.lock().contains_key(*id));
 
+            // A retriable error fails the attempt only after all results are recorded.
             let mut attempt = Ok(());
             for (node, ids) in self.coordinators(&remaining).await? {
                 let request = DeleteGroupsRequest::default().with_groups_names(group_ids(&ids));

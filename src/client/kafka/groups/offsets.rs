@@ -23,6 +23,8 @@ use super::group_ids;
 use crate::partitions::{by_topic, in_topic, indexes_by_topic};
 use crate::{ApiError, Client, ClientError, PartitionResults, check, non_negative, text};
 
+/// Value of a leader epoch field if the epoch is unknown.
+pub(crate) const NO_LEADER_EPOCH: i32 = -1;
 /// First version of OffsetFetch that accepts several groups.
 const GROUPS_SINCE: i16 = 8;
 /// First version of OffsetFetch that carries the member id and epoch.
@@ -113,7 +115,7 @@ impl Client {
 
         let offsets = offsets
             .iter()
-            .map(|(partition, offset)| (partition, OffsetAndEpoch::new(*offset, -1)));
+            .map(|(partition, offset)| (partition, OffsetAndEpoch::new(*offset, NO_LEADER_EPOCH)));
         let request = commit_request(group, offsets);
 
         self.retry(|| async {
@@ -170,7 +172,7 @@ pub(crate) fn commit_request<'a>(
         let entry = OffsetCommitRequestPartition::default()
             .with_partition_index(partition.partition)
             .with_committed_offset(committed.offset)
-            .with_committed_leader_epoch(committed.leader_epoch.unwrap_or(-1))
+            .with_committed_leader_epoch(committed.leader_epoch.unwrap_or(NO_LEADER_EPOCH))
             .with_committed_metadata(Some(text("")));
         (partition, entry)
     });
@@ -261,8 +263,9 @@ impl PeerRequest for FetchOffsets<'_> {
             self.single_group_request()?
         };
 
-        // Only a consumer names its partitions. It requires stable offsets: it must wait for
-        // pending transactional offset commits (KIP-447).
+        // A request with partitions comes from a consumer that is about to read them. It must wait
+        // for pending transactional offset commits, or it could read records again that the
+        // previous owner has processed (KIP-447). Tools request all partitions, and do not wait.
         request.require_stable = self.partitions.is_some();
         request.write_body(version, frame)
     }

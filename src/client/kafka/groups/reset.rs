@@ -52,6 +52,7 @@ impl Client {
         let committed_offset = |partition: &TopicPartition| Some(committed.get(partition)?.offset);
         let resolved = match position {
             GroupPosition::Earliest => self.log_offsets(partitions, OffsetSpec::Earliest).await?,
+            // Partitions that are missing from `resolved` move to the end of the log below.
             GroupPosition::Latest => BTreeMap::new(),
             GroupPosition::Current => offsets_by_partition(partitions, committed_offset),
             GroupPosition::Time(time_ms) => {

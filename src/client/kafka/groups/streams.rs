@@ -41,12 +41,14 @@ pub struct StreamsGroup {
 impl Client {
     /// Describes a streams group, without its topology description.
     pub async fn describe_streams_group(&self, id: &str) -> Result<StreamsGroup, ClientError> {
-        self.streams_group(id, false).await
+        let with_topology = false;
+        self.streams_group(id, with_topology).await
     }
 
     /// Returns the sources, processors and sinks of a streams group.
     pub async fn streams_topology(&self, id: &str) -> Result<StoredTopology, ClientError> {
-        let group = self.streams_group(id, true).await?.description;
+        let with_topology = true;
+        let group = self.streams_group(id, with_topology).await?.description;
         Ok(match group.topology_description {
             Some(topology) => StoredTopology::Available(topology),
             None if group.topology_description_status == TOPOLOGY_ERROR => {

@@ -111,18 +111,18 @@ impl Client {
         }
 
         let mut retries = Retries::new(self.settings().api_timeout);
-        let error = loop {
+        let pending_error = loop {
             let round = self
                 .send_to_leaders_once(&pending, &request, &results)
                 .await;
-            let error = match round {
+            let round_error = match round {
                 Ok(round) => record_results(round, &mut pending, &mut done),
                 Err(error) => Some(error),
             };
 
-            // Without an error, a partition is only still pending if its leader's response has
-            // omitted it.
-            let Some(error) = error else {
+            // This is also the exit after a success: `pending` is then empty, and the error is not
+            // used. It only applies to a partition that the leader has omitted from its response.
+            let Some(error) = round_error else {
                 break ApiError::new(ErrorCode::UnknownServerError, None);
             };
             if let Err(error) = retries.wait(error).await {
@@ -131,7 +131,7 @@ impl Client {
         };
 
         for partition in pending {
-            done.insert(partition, Err(error.clone()));
+            done.insert(partition, Err(pending_error.clone()));
         }
         done
     }

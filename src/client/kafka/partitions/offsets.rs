@@ -168,6 +168,7 @@ impl Client {
         request.request.replica_id = DEBUGGING;
         let response = self.broker(broker, &request).await?;
 
+        // The response has at most one partition. The result is 0 if it contains no offset.
         let mut offset = 0;
         for (_, (code, found)) in found_offsets(response) {
             check(code, None)?;

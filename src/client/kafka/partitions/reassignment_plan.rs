@@ -183,9 +183,17 @@ fn alternate_racks(brokers: &[Node]) -> Vec<&Node> {
     ordered.into_iter().map(|(_, broker)| broker).collect()
 }
 
-/// Chooses the replicas of the `turn`-th partition. After each full pass over `ring`, the followers
-/// shift by one broker relative to the leader, so that the partitions of a failed broker fail over
-/// to different brokers.
+/// Chooses `factor` replicas for the partition at position `turn` in the plan, with the leader
+/// first. `ring` contains the brokers in the order of `alternate_racks`.
+///
+/// The leader moves on by one broker with each turn. After each full pass over `ring`, the
+/// followers also shift by one broker, so that the partitions of a failed broker fail over to
+/// different brokers. For three brokers without racks, and two replicas:
+///
+/// ```text
+/// turn       0      1      2      3      4      5
+/// replicas   [1,2]  [2,3]  [3,1]  [1,3]  [2,1]  [3,2]
+/// ```
 fn place(ring: &[&Node], turn: usize, factor: usize) -> Vec<i32> {
     let mut candidates: Vec<&Node> = ring.to_vec();
     candidates.rotate_left(turn % ring.len().max(1));

@@ -97,7 +97,9 @@ impl Client {
                 .with_unknown_tagged_field(TAG, encode_replicas(expected));
             (partition, target)
         });
-        self.alter_reassignments(targets.collect(), true).await
+        let allow_replication_factor_change = true;
+        self.alter_reassignments(targets.collect(), allow_replication_factor_change)
+            .await
     }
 
     async fn alter_reassignments(

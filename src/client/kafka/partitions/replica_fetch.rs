@@ -12,6 +12,8 @@ use ottla_wire::{PeerRequest, WireError};
 use super::{PartitionResults, by_topic};
 use crate::{ApiError, Client, ClientError, Topic, check, millis};
 
+/// Session epoch of a Fetch request that does not use a fetch session (KIP-227).
+const SESSIONLESS_EPOCH: i32 = -1;
 /// Replica id of tools that read from any replica.
 pub(super) const DEBUGGING: BrokerId = BrokerId(-2);
 /// First Fetch version that identifies topics by id.
@@ -154,7 +156,7 @@ impl PeerRequest for ReplicaFetch<'_> {
         let request = FetchRequest::default()
             .with_max_wait_ms(self.max_wait_ms)
             .with_min_bytes(1)
-            .with_session_epoch(-1)
+            .with_session_epoch(SESSIONLESS_EPOCH)
             .with_topics(topics.collect());
 
         let request = if version >= REPLICA_STATE_SINCE {

@@ -1,4 +1,9 @@
 //! Limits for the replication traffic of reassignments (KIP-73, KIP-113).
+//!
+//! A replication throttle has two parts: topic configs list the throttled replicas, and broker
+//! configs set the rate. The *sources* of a partition are the brokers that already have a replica.
+//! Any source can become the leader, so all are throttled as leaders. The *destinations* are the
+//! brokers that get a new replica, and are throttled as followers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,7 +54,7 @@ impl Client {
                 (FOLLOWERS.to_owned(), Some(followers)),
             ];
             let resource = ConfigResource::new(ResourceKind::Topic, topic);
-            self.alter_configs(&resource, &values, false).await?;
+            self.apply_throttle_configs(&resource, &values).await?;
         }
 
         let brokers = moves
@@ -82,7 +87,7 @@ impl Client {
     pub async fn clear_topic_throttles(&self, topic: &str) -> Result<(), ClientError> {
         let values = [LEADERS, FOLLOWERS].map(|name| (name.to_owned(), None));
         let resource = ConfigResource::new(ResourceKind::Topic, topic);
-        self.alter_configs(&resource, &values, false).await
+        self.apply_throttle_configs(&resource, &values).await
     }
 
     /// Sets the configs in `names` to `rate` on each broker, or removes them if it is `None`.
@@ -97,9 +102,19 @@ impl Client {
 
         for broker in brokers {
             let resource = ConfigResource::new(ResourceKind::Broker, broker.to_string());
-            self.alter_configs(&resource, &values, false).await?;
+            self.apply_throttle_configs(&resource, &values).await?;
         }
         Ok(())
+    }
+
+    /// Sets the configs of a resource, or removes the configs whose value is `None`.
+    async fn apply_throttle_configs(
+        &self,
+        resource: &ConfigResource,
+        values: &[(String, Option<String>)],
+    ) -> Result<(), ClientError> {
+        let validate_only = false;
+        self.alter_configs(resource, values, validate_only).await
     }
 }
 

@@ -1,10 +1,19 @@
 //! Sends the batches of one partition in order, until each is acknowledged or its delivery timeout
 //! expires.
 //!
-//! The first batch is sent alone, because a leader without state for the producer accepts any
-//! sequence number. After that, the leader rejects sequence gaps, so several batches can be in
-//! flight. If one of them fails, the task waits for the other responses and retries the
-//! unacknowledged batches one at a time.
+//! A `Delivery` task works in three steps:
+//!
+//! 1. `deliver` sends the first batch alone. A leader without state for the producer accepts any
+//!    sequence number, so a second batch could be written although the first one has failed.
+//! 2. Once that batch is acknowledged, the leader rejects sequence gaps, and `pipeline` keeps
+//!    several batches in flight.
+//! 3. If a pipelined batch fails, `recover` waits for the other responses and sends the
+//!    unacknowledged batches again, one at a time.
+//!
+//! There are two kinds of retry. To *resend* a batch is to send the same bytes with the same
+//! sequence number, so that the leader can detect a duplicate. To *rebuild* a batch is to decode
+//! its records and queue them again as new batches, which get their producer id and sequence number
+//! when they are sent. A batch is rebuilt if the leader has rejected its size or its sequence.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -86,37 +95,37 @@ impl<T: Send + 'static> Delivery<T> {
 
     /// Sends one batch and waits for its acknowledgement, then pipelines the following batches.
     async fn deliver(&self, batch: Batch<T>, progress: &mut Progress) {
-        let identified = match self.check_sendable(batch.created) {
-            Ok(()) => self.identify(progress).await,
-            Err(error) => Err(error),
-        };
-        if let Err(error) = identified {
+        if let Err(error) = self.prepare(batch.created, progress).await {
             progress.fail(self.core.is_transactional());
             let error = self.core.transactions.explain(error);
             return self.complete(batch.contexts, batch.memory_bytes, Err(&error));
         }
 
         let batch = self.build(batch, *progress).await;
-        let result = self.write(&batch.records, batch.created, progress).await;
+        let result = self
+            .send_with_retries(&batch.records, batch.created, progress)
+            .await;
         match result {
             Ok(offset) => self.pipeline(batch, offset, progress).await,
             Err(error) => {
                 let mut requeued = Vec::new();
-                self.reject(batch, error, progress, &mut requeued);
+                self.rebuild_or_fail(batch, error, progress, &mut requeued);
                 self.partition.push_front(requeued);
             }
         }
     }
 
-    /// Completes an acknowledged batch, and sends further ones after each acknowledgement until
-    /// none is in flight.
+    /// Completes the batch that was acknowledged at `offset`, and keeps further batches in flight.
+    /// Returns when no batch is in flight, or after the recovery from a failed batch.
     async fn pipeline(&self, mut acknowledged: Built<T>, mut offset: i64, progress: &mut Progress) {
         let mut in_flight = InFlight::new();
         loop {
             progress.advance(acknowledged.contexts.len());
 
-            // Send before completing: the transaction cannot end while this batch is incomplete, so
-            // the next batches are sure to have the same producer epoch.
+            // The next batches are sent before this batch is completed. In the other order, the
+            // completion could end a flush, and the caller could commit and begin a transaction
+            // with a new producer epoch. This task would then send the records of the new
+            // transaction with the old epoch in `progress`.
             self.send_ready(&mut in_flight, *progress).await;
             self.complete(acknowledged.contexts, acknowledged.memory_bytes, Ok(offset));
 
@@ -131,8 +140,11 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Sends the batches that need not wait for `linger.ms`. `next` has the sequence of the oldest
-    /// batch in flight.
+    /// Sends queued batches until the in-flight limit is reached, or the next batch has to wait for
+    /// `linger.ms`.
+    ///
+    /// `next` is a copy of the task's progress, which only counts acknowledged records. The new
+    /// batches get the sequence numbers after the records that are already in flight.
     async fn send_ready(&self, in_flight: &mut InFlight<T>, mut next: Progress) {
         let settings = &self.core.settings;
         // Pipelining is only safe if `recover` can send a failed batch again without a duplicate.
@@ -156,6 +168,7 @@ impl<T: Send + 'static> Delivery<T> {
                 return;
             };
             if self.check_sendable(batch.created).is_err() {
+                // `deliver` reports the error after the batches in flight have completed.
                 return self.partition.push_front(vec![batch]);
             }
 
@@ -183,6 +196,8 @@ impl<T: Send + 'static> Delivery<T> {
     async fn recover(&self, failed: Built<T>, in_flight: InFlight<T>, progress: &mut Progress) {
         self.partition.set_leader(None);
 
+        // Wait for all responses first, so that no batch is in flight during the retries. The
+        // offset is `None` for a batch that was not acknowledged.
         let mut batches = vec![(failed, None)];
         for (batch, response) in in_flight {
             let offset = response.offset().await.ok();
@@ -193,14 +208,17 @@ impl<T: Send + 'static> Delivery<T> {
         for (batch, acknowledged_offset) in batches {
             let sendable = self.check_sendable(batch.created);
             let result = if !requeued.is_empty() {
-                // An earlier batch was rebuilt, so this one has to follow it.
+                // An earlier batch was rebuilt. This error makes `rebuild_or_fail` queue this batch
+                // behind it, even if the leader has acknowledged this batch.
                 Err(ApiError::new(ErrorCode::OutOfOrderSequenceNumber, None).into())
             } else if let Some(offset) = acknowledged_offset {
+                // A written batch succeeds, even if it has expired meanwhile.
                 Ok(offset)
             } else if let Err(error) = sendable {
                 Err(error)
             } else {
-                self.write(&batch.records, batch.created, progress).await
+                self.send_with_retries(&batch.records, batch.created, progress)
+                    .await
             };
 
             match result {
@@ -208,7 +226,7 @@ impl<T: Send + 'static> Delivery<T> {
                     progress.advance(batch.contexts.len());
                     self.complete(batch.contexts, batch.memory_bytes, Ok(offset));
                 }
-                Err(error) => self.reject(batch, error, progress, &mut requeued),
+                Err(error) => self.rebuild_or_fail(batch, error, progress, &mut requeued),
             }
         }
 
@@ -217,7 +235,7 @@ impl<T: Send + 'static> Delivery<T> {
 
     /// Handles a failed batch: rebuilds it into `requeued` if a retry can succeed, and otherwise
     /// completes it with the error.
-    fn reject(
+    fn rebuild_or_fail(
         &self,
         batch: Built<T>,
         error: ClientError,
@@ -228,8 +246,10 @@ impl<T: Send + 'static> Delivery<T> {
         let error = core.transactions.explain(error);
         progress.fail(core.is_transactional());
 
-        // In a transaction, a sequence gap is only safe to retry if it was caused by splitting an
-        // earlier batch.
+        // After a sequence error, a producer without transactions starts again with a new producer
+        // id. A transactional producer must keep its id, so the error normally fails the
+        // transaction. The exception is a gap that this task has caused: an earlier batch was too
+        // large and is now in `requeued`, and its parts will fill the gap.
         let is_gap_safe = !core.is_transactional() || !requeued.is_empty();
         let may_retry_whole =
             is_gap_safe && batch.created.elapsed() < core.settings.delivery_timeout;
@@ -315,7 +335,7 @@ impl<T: Send + 'static> Delivery<T> {
     }
 
     /// Sends a batch until the leader acknowledges it. Returns its base offset.
-    async fn write(
+    async fn send_with_retries(
         &self,
         records: &Bytes,
         created: Instant,
@@ -343,8 +363,15 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Sets the producer id and epoch for the next batch.
-    async fn identify(&self, progress: &mut Progress) -> Result<(), ClientError> {
+    /// Checks that a batch created at `created` may still be sent, and selects its producer id.
+    async fn prepare(&self, created: Instant, progress: &mut Progress) -> Result<(), ClientError> {
+        self.check_sendable(created)?;
+        self.select_producer_id(progress).await
+    }
+
+    /// Sets the producer id and epoch for the next batch. If either changes, the sequence numbers
+    /// start again at 0.
+    async fn select_producer_id(&self, progress: &mut Progress) -> Result<(), ClientError> {
         let core = &self.core;
         if !core.settings.is_idempotent {
             return Ok(());
@@ -353,8 +380,9 @@ impl<T: Send + 'static> Delivery<T> {
         let current = if core.is_transactional() {
             core.transactions.identity_for_batch()?
         } else if progress.producer == ProducerIdentity::NONE {
-            // Only this partition gets a new producer id. The other partitions keep their id and
-            // sequence numbers.
+            // A failed batch has left the sequence number of this partition unknown, so the
+            // partition gets a new producer id. The other partitions keep their id and sequence
+            // numbers.
             core.init_producer_id(ProducerIdentity::NONE).await?
         } else {
             progress.producer
@@ -370,6 +398,8 @@ impl<T: Send + 'static> Delivery<T> {
     /// Sends a batch once and returns its base offset.
     async fn attempt(&self, records: &Bytes, progress: &mut Progress) -> Result<i64, ClientError> {
         let core = &self.core;
+
+        // Before KIP-890, each transaction must register the partition before its first batch.
         let transaction = core.transactions.number();
         if core.adds_partitions_explicitly() && progress.transaction != transaction {
             core.add_partition(&self.topic.name, self.partition.index)
@@ -543,7 +573,7 @@ mod tests {
         next.advance(1);
         let second = build(&delivery, 2, next).await;
         let written = delivery
-            .write(&second.records, second.created, &mut next)
+            .send_with_retries(&second.records, second.created, &mut next)
             .await;
         written.expect("written");
 

@@ -13,8 +13,9 @@
 //! sent again, with the same sequence, until the leader acknowledges it or `delivery.timeout.ms` is
 //! over.
 //!
-//! The batches are sent by tasks of the Tokio runtime, so it needs a worker thread if the caller
-//! does not wait often.
+//! Background tasks send the batches. On a single-threaded runtime, these tasks only run while the
+//! caller awaits, so a caller that blocks or computes for long needs a runtime with a worker
+//! thread.
 //!
 //! Reading order: `settings`, `destination`, [`partitioner`], `queue`, `delivery`, `sender`,
 //! `transactions`.
@@ -110,7 +111,8 @@ struct Core<T> {
     memory_freed: Notify,
     /// Notified when batches need not wait for `linger.ms`.
     linger_ended: Notify,
-    /// Number of callers that wait until batches are written.
+    /// Number of callers that wait for a flush or for free memory. While there is such a caller,
+    /// batches do not wait for `linger.ms`.
     waiting: AtomicUsize,
 
     /// See [`Producer::retry_reason`].
@@ -299,7 +301,9 @@ impl<T: Send + 'static> TopicWriter<T> {
             result: Err(&error),
             contexts: vec![context],
         };
-        self.core.complete(completed, 0);
+        // The record was never counted in `buffered_bytes`.
+        let memory_bytes = 0;
+        self.core.complete(completed, memory_bytes);
     }
 
     /// Checks the record, waits for memory and chooses the partition.
@@ -354,8 +358,8 @@ impl<T: Send + 'static> TopicWriter<T> {
         })
     }
 
-    /// Returns the partition that the record names, or else that of its key, or else the sticky
-    /// partition.
+    /// Chooses the partition for a record. An explicit partition takes precedence over the hash of
+    /// the key. A record with neither goes to the sticky partition.
     fn choose_partition(
         &self,
         record: &Record<'_>,

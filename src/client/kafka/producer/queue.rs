@@ -23,7 +23,8 @@ const NO_LEADER: i32 = -1;
 pub(super) struct Progress {
     pub producer: ProducerIdentity,
     pub next_sequence: i32,
-    /// Last transaction to which the partition was added.
+    /// Number of the last transaction to which the partition was added, as counted by
+    /// `Transactions::number`. 0 before the first transaction.
     pub transaction: u64,
 }
 
@@ -115,8 +116,10 @@ impl<T> Partition<T> {
             .store(id.unwrap_or(NO_LEADER), Ordering::Relaxed);
     }
 
-    /// Appends a record. If no delivery task is running, returns the state with which the caller
-    /// must start one.
+    /// Appends a record to the last batch, or to a new batch if the record does not fit.
+    ///
+    /// Returns the saved progress if no delivery task is running. The caller must then start a task
+    /// with that progress.
     pub fn push(
         &self,
         options: BatchOptions,
@@ -173,7 +176,8 @@ impl<T> Partition<T> {
         }
     }
 
-    /// Returns the creation time of the first batch if further records can be added to it.
+    /// Returns the creation time of the first batch if that batch is still open: it is below the
+    /// size limit, and no later batch has been started. Only an open batch waits for `linger.ms`.
     pub fn open_since(&self) -> Option<Instant> {
         let queue = self.queue.lock();
         let first = queue.batches.front()?;

@@ -210,6 +210,8 @@ fn next_request(queue: &mut Vec<Submitted>, bytes_max: usize) -> Vec<Submitted> 
     let mut seen_partitions = BTreeSet::new();
     let mut bytes = 0;
     let taken = queue.extract_if(.., |batch| {
+        // A partition counts as seen even if its oldest batch does not fit. Otherwise a smaller,
+        // later batch of the partition could overtake that batch.
         let is_oldest = seen_partitions.insert(batch.partition.clone());
         let fits = bytes == 0 || bytes + batch.size_bytes() <= bytes_max;
         let is_taken = is_oldest && fits;
@@ -272,7 +274,8 @@ fn base_offset(partition: &PartitionProduceResponse) -> Result<i64, ClientError>
 
 /// Reports the error of a request for all its batches.
 fn fail(batches: Vec<Submitted>, error: ClientError) {
-    // The first batch gets the original error, after the others have got their copies.
+    // `clone_error` loses details of some errors, so the first batch gets the original. That
+    // batch is completed last, because the copies are made from the original.
     let mut batches = batches.into_iter();
     let first = batches.next();
     for batch in batches {

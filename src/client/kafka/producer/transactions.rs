@@ -12,6 +12,7 @@ use kafka_protocol::messages::{
     ProducerId, TopicName, TransactionalId,
 };
 use ottla_base::ErrorCode;
+use ottla_storage::batch::control::EndTxn;
 use ottla_wire::PeerRequest;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -44,6 +45,8 @@ impl ProducerIdentity {
 /// Transactions of a producer. Without a transactional id, only the producer id is used.
 pub(super) struct Transactions {
     timeout_ms: i32,
+    /// Whether the cluster uses the protocol of KIP-890, in which a Produce request implicitly adds
+    /// its partitions to the transaction. Set once, when the producer is opened.
     is_implicit: AtomicBool,
     state: Mutex<State>,
 }
@@ -89,8 +92,9 @@ impl Transactions {
         self.is_implicit.load(Ordering::Relaxed)
     }
 
-    /// Returns the producer id and epoch for a batch in the current transaction. Fails if no
-    /// transaction is open or it has failed.
+    /// Returns the producer id and epoch for a batch in the current transaction, and records that
+    /// the transaction has started to send batches. Fails if no transaction is open, or if the
+    /// transaction has failed.
     pub fn identity_for_batch(&self) -> Result<ProducerIdentity, ApiError> {
         let mut state = self.state.lock();
         if !state.is_open {
@@ -209,8 +213,9 @@ impl<T> Core<T> {
             .with_producer_id(ProducerId(current.id))
             .with_producer_epoch(current.epoch);
 
+        let any_version = i16::MAX;
         let response = self
-            .call(i16::MAX, &request, |response| response.error_code)
+            .call(any_version, &request, |response| response.error_code)
             .await?;
         Ok(ProducerIdentity {
             id: response.producer_id.0,
@@ -233,7 +238,7 @@ impl<T> Core<T> {
             return Err(error.into());
         }
 
-        self.end(true)
+        self.end(EndTxn::Commit)
             .await
             .map_err(|error| self.transactions.explain(error))
     }
@@ -247,7 +252,7 @@ impl<T> Core<T> {
         self.transactions.fail(&aborted.into());
         self.flush().await;
 
-        match self.end(false).await {
+        match self.end(EndTxn::Abort).await {
             // The broker has already aborted the transaction.
             Err(error) if self.transactions.has_timed_out(&error) => Ok(()),
             result => result,
@@ -255,7 +260,8 @@ impl<T> Core<T> {
     }
 
     /// Commits or aborts the transaction. Sends no request if it has no batches.
-    async fn end(&self, is_commit: bool) -> Result<(), ClientError> {
+    async fn end(&self, outcome: EndTxn) -> Result<(), ClientError> {
+        let is_commit = matches!(outcome, EndTxn::Commit);
         let state = &self.transactions.state;
         let (producer, has_batches) = {
             let state = state.lock();
@@ -296,6 +302,7 @@ impl<T> Core<T> {
             .await?;
 
         if is_implicit && response.producer_id.0 >= 0 {
+            // With KIP-890, the coordinator has already bumped the epoch.
             Ok(ProducerIdentity {
                 id: response.producer_id.0,
                 epoch: response.producer_epoch,

@@ -26,6 +26,9 @@ use crate::{ApiError, Client, ClientError, check, text};
 
 /// Polling interval while waiting for a change to appear in the metadata.
 const METADATA_INTERVAL: Duration = Duration::from_millis(10);
+/// Values in CreateTopics that select the defaults of the cluster (KIP-464).
+const DEFAULT_PARTITIONS: i32 = -1;
+const DEFAULT_REPLICATION_FACTOR: i16 = -1;
 
 /// A topic to create.
 #[derive(Clone, Debug, Default)]
@@ -181,8 +184,12 @@ fn creatable_topic(topic: &NewTopic) -> CreatableTopic {
 
     CreatableTopic::default()
         .with_name(TopicName(text(&topic.name)))
-        .with_num_partitions(topic.partitions.unwrap_or(-1))
-        .with_replication_factor(topic.replication_factor.unwrap_or(-1))
+        .with_num_partitions(topic.partitions.unwrap_or(DEFAULT_PARTITIONS))
+        .with_replication_factor(
+            topic
+                .replication_factor
+                .unwrap_or(DEFAULT_REPLICATION_FACTOR),
+        )
         .with_assignments(assignments.collect())
         .with_configs(configs.collect())
 }

@@ -54,6 +54,15 @@ pub struct Partition {
     pub last_known_elr: Option<Vec<i32>>,
 }
 
+/// How a broker treats the topics in a Metadata request that do not exist.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MissingTopics {
+    /// The broker returns an error for each missing topic.
+    Report,
+    /// The broker creates the topics if `auto.create.topics.enable` is set.
+    Create,
+}
+
 impl Topic {
     pub fn partition(&self, index: i32) -> Option<&Partition> {
         let position = self
@@ -97,7 +106,9 @@ impl Topic {
 impl Client {
     /// Returns all topics that the user may describe, in order of their names.
     pub async fn all_topics(&self) -> Result<Vec<Topic>, ClientError> {
-        let topics = self.retry(|| self.metadata(None, false)).await?;
+        let topics = self
+            .retry(|| self.metadata(None, MissingTopics::Report))
+            .await?;
 
         // Skip topics with an error, such as topics that are being deleted.
         let mut topics: Vec<Topic> = topics
@@ -120,7 +131,9 @@ impl Client {
 
     /// Returns a topic. An unknown topic is an error.
     pub async fn topic(&self, name: &str) -> Result<Topic, ClientError> {
-        // An unknown topic becomes the inner error, so that it is not retried.
+        // `retry` treats UNKNOWN_TOPIC_OR_PARTITION as retriable, so a misspelled name would only
+        // fail after the API timeout. The attempt returns this error as `Ok(Err(..))` instead,
+        // which ends the retries.
         let attempt = || async {
             match self.topics(&[name]).await?.pop() {
                 Some((_, Ok(topic))) => Ok(Ok(topic)),
@@ -138,13 +151,13 @@ impl Client {
     /// Returns the given topics with their names, or an error for each one that cannot be
     /// described.
     pub async fn topics(&self, names: &[&str]) -> Result<TopicResults<Topic>, ClientError> {
-        self.metadata(Some(names), false).await
+        self.metadata(Some(names), MissingTopics::Report).await
     }
 
     /// Like [`Self::topics`], for a topic that is written to. Brokers create it if
     /// `auto.create.topics.enable` is set.
     pub(crate) async fn topic_or_create(&self, name: &str) -> Result<Topic, ClientError> {
-        let topics = self.metadata(Some(&[name]), true).await?;
+        let topics = self.metadata(Some(&[name]), MissingTopics::Create).await?;
         match topics.into_iter().next() {
             Some((_, topic)) => Ok(topic?),
             None => Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, None).into()),
@@ -196,13 +209,13 @@ impl Client {
     async fn metadata(
         &self,
         names: Option<&[&str]>,
-        create: bool,
+        missing: MissingTopics,
     ) -> Result<TopicResults<Topic>, ClientError> {
         let topic =
             |name: &&str| MetadataRequestTopic::default().with_name(Some(TopicName(text(*name))));
         let request = MetadataRequest::default()
             .with_topics(names.map(|names| names.iter().map(topic).collect()))
-            .with_allow_auto_topic_creation(create);
+            .with_allow_auto_topic_creation(missing == MissingTopics::Create);
 
         let response = self.any(&request).await?;
         check(response.error_code, None)?;

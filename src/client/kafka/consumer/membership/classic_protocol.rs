@@ -117,6 +117,8 @@ impl ClassicMember<'_> {
         let added: BTreeSet<_> = assigned.difference(&self.owned).cloned().collect();
         let has_revoked = !revoked.is_empty();
 
+        // `owned` is updated in two steps, because `assign` can fail. The next JoinGroup request
+        // must then list neither the revoked partitions nor the added ones.
         self.owned.retain(|partition| assigned.contains(partition));
         self.revoke(revoked).await;
         self.member.assign(added, self.changes).await?;
@@ -128,6 +130,8 @@ impl ClassicMember<'_> {
             self.send_heartbeats().await?;
         }
 
+        // The next rebalance is due. With an eager assignor, the member joins it without
+        // partitions.
         if !self.is_cooperative() {
             let owned = std::mem::take(&mut self.owned);
             self.revoke(owned).await;
@@ -144,7 +148,8 @@ impl ClassicMember<'_> {
             .await;
     }
 
-    /// Drops the partitions after the broker has removed the member from the group.
+    /// Drops the partitions without a commit, after the coordinator has rejected the generation or
+    /// the member id. After UNKNOWN_MEMBER_ID, the member also joins again without its id.
     async fn drop_partitions(&mut self, code: ErrorCode) {
         {
             let mut identity = self.member.identity.lock();
@@ -257,6 +262,7 @@ impl ClassicMember<'_> {
         self.member.check(response.error_code)?;
 
         if response.assignment.is_empty() {
+            // An empty assignment has no version prefix, so it cannot be decoded.
             return Ok(BTreeSet::new());
         }
         let assignment: ConsumerProtocolAssignment = decode(&response.assignment)?;

@@ -1,4 +1,11 @@
 //! Consumer protocol (KIP-848): all steps of a rebalance are part of the heartbeats.
+//!
+//! 1. A heartbeat response contains the *target* assignment of the member.
+//! 2. The member revokes and adds partitions until it *owns* the partitions of the target.
+//! 3. The member acknowledges the target with a heartbeat that lists the owned partitions.
+//!
+//! A *full* heartbeat contains the settings, the subscription and the owned partitions. A *minimal*
+//! heartbeat only identifies the member and keeps its session alive.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -20,6 +27,8 @@ const JOIN: i32 = 0;
 const LEAVE: i32 = -1;
 /// Member epoch with which a static member leaves the group but keeps its assignment for a restart.
 const LEAVE_TEMPORARILY: i32 = -2;
+/// Value of the rebalance timeout in a heartbeat that does not change it.
+const UNCHANGED_TIMEOUT_MS: i32 = -1;
 /// Heartbeat interval until the first response.
 const DEFAULT_HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
 /// Heartbeat interval until the first assignment, so that a new member does not wait longer than
@@ -107,7 +116,7 @@ fn minimal_heartbeat(member: &Member) -> ConsumerGroupHeartbeatRequest {
         .with_member_id(text(identity.member_id))
         .with_member_epoch(identity.epoch)
         .with_instance_id(member.settings.instance_id.as_deref().map(text))
-        .with_rebalance_timeout_ms(-1)
+        .with_rebalance_timeout_ms(UNCHANGED_TIMEOUT_MS)
 }
 
 impl ConsumerMember<'_> {
@@ -165,11 +174,16 @@ impl ConsumerMember<'_> {
             minimal_heartbeat(self.member)
         };
 
-        // The flag stays set if the heartbeat fails, because a lost response may have had an
-        // assignment.
+        // The coordinator sends a new assignment only once, unless it receives a full heartbeat. If
+        // this request fails, the lost response may have contained an assignment. The flag is set
+        // before the request, so that each early return leads to a full heartbeat.
         self.needs_full_heartbeat = true;
         let response = self.member.call(&request, Duration::ZERO).await?;
         self.member.check(response.error_code)?;
+
+        // An assignment in the response to a minimal heartbeat is followed by a full heartbeat.
+        // The response to a full heartbeat repeats the assignment, so applying the same rule to it
+        // would make every later heartbeat a full one.
         self.needs_full_heartbeat = !is_full && response.assignment.is_some();
 
         {
@@ -230,7 +244,8 @@ impl ConsumerMember<'_> {
         if !self.knows_topics(&target) {
             self.find_topics().await?;
         }
-        // The metadata may not contain a new topic yet.
+        // The metadata may not contain a new topic yet. The member then applies the other topics,
+        // and keeps the target to try again after the next heartbeat.
         let is_complete = self.knows_topics(&target);
 
         let assigned = self.resolve(&target);
@@ -249,6 +264,9 @@ impl ConsumerMember<'_> {
         member
             .revoke(revoked, self.changes, self.heartbeat_interval, heartbeat)
             .await;
+
+        // Record the revocation now, so that the next heartbeat acknowledges it even if `assign`
+        // fails below.
         self.owned.retain(|partition| assigned.contains(partition));
         self.needs_full_heartbeat |= has_changed;
 

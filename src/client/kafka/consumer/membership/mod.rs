@@ -422,6 +422,7 @@ impl Member {
         partitions: BTreeSet<TopicPartition>,
         changes: &Changes,
     ) -> Result<(), ClientError> {
+        // Only the consumer protocol identifies the member in OffsetFetch.
         let has_consumer_protocol = matches!(self.settings.protocol, Protocol::Consumer { .. });
         let requested: Vec<TopicPartition> = partitions.iter().cloned().collect();
         let groups = std::slice::from_ref(&self.settings.id);
@@ -475,6 +476,8 @@ impl Member {
         };
         let _ = changes.send(Ok(revoked)).await;
 
+        // The consumer only answers when its caller asks for the next record, which can take longer
+        // than the session timeout. If the consumer is dropped instead, there is nothing to commit.
         let offsets = loop {
             tokio::select! {
                 offsets = &mut released => break offsets.unwrap_or_default(),
