@@ -44,6 +44,9 @@ function Failure({ instances }) {
   const trace = causes
     .map((cause) => `${heading(cause)}\n${cause.frames.replace(/^/gm, "  ")}`)
     .join("\nLed to: ");
+
+  const exception = root?.exception && `: ${simpleName(root.exception)}`;
+  const consequences = outer.map(consequence);
   const stackTrace = html`<details>
     <summary>Stack trace, root cause first</summary>
     <pre>${trace}</pre>
@@ -51,12 +54,12 @@ function Failure({ instances }) {
 
   return html`<section class="failure bad">
     <div class="row spread">
-      <h2>${subject} failed${root?.exception && `: ${simpleName(root.exception)}`}</h2>
+      <h2>${subject} failed${exception}</h2>
       ${root && html`<${CopyButton} text=${trace} label="Copy the stack trace" />`}
     </div>
     ${root?.message && html`<p class="mono">${root.message}</p>`}
     ${!root && html`<p>The worker reports no cause. See its log.</p>`}
-    ${outer.length > 0 && html`<ul>${outer.map(consequence)}</ul>`}
+    ${consequences.length > 0 && html`<ul>${consequences}</ul>`}
     ${root && stackTrace}
   </section>`;
 }
@@ -69,47 +72,74 @@ function Failures({ instances }) {
     failed.filter((other) => cause(other) === text),
   );
 
-  const shown = groups.slice(0, FAILURES_MAX);
+  const shown = groups
+    .slice(0, FAILURES_MAX)
+    .map((group) => html`<${Failure} instances=${group} />`);
   const more = html`<p class="soft">The tasks below list the other causes.</p>`;
   return html`
-    ${shown.map((group) => html`<${Failure} instances=${group} />`)}
+    ${shown}
     ${groups.length > FAILURES_MAX && more}`;
+}
+
+/**
+ * The class of a connector, and links to the topics and the group that it uses.
+ * @param {{connector: TabProps["connector"]}} props
+ */
+function ConnectorFacts({ connector }) {
+  const { consumer_group: group, dead_letter_topic: deadLetters } = connector;
+  const className = html`<code>${connector.class}</code>`;
+  const topics = html`<${Topics} connector=${connector} />`;
+
+  /** @type {[string, Children][]} */
+  const facts = [
+    ["Class", className],
+    [connector.type === "sink" ? "Reads" : "Writes", topics],
+  ];
+  if (group) {
+    const link = html`<a href=${href(["groups", group])}>${group}</a>`;
+    facts.push(["Consumer group", link]);
+  }
+  if (deadLetters) {
+    const link = html`<a href=${href(["topics", deadLetters])}>${deadLetters}</a>`;
+    facts.push(["Dead-letter topic", link]);
+  }
+
+  return html`<${Facts} items=${facts} />`;
+}
+
+/** @param {{connector: TabProps["connector"]}} props */
+function RunningTasks({ connector: { tasks, running_tasks: running, failed_tasks: failed } }) {
+  const tone = failed ? "bad" : undefined;
+  const detail = failed ? `${integer(failed)} failed` : "None failed";
+  return html`<${Stat} label="Running tasks" tone=${tone} detail=${detail}>
+    ${integer(running)} of ${integer(tasks)}
+  <//>`;
+}
+
+/** @param {{offsets: TabProps["offsets"]}} props */
+function SinkLag({ offsets }) {
+  const lag = offsets.isLoading ? "…" : html`<${Count} value=${offsets.data?.lag} />`;
+  return html`<${Stat} label="Lag" detail="Since the last commit">${lag}<//>`;
 }
 
 /** @param {TabProps} props */
 function Figures({ connector, instances, offsets }) {
-  const { consumer_group: group, dead_letter_topic: deadLetters, failed_tasks: failed } = connector;
   const workers = new Set(instances.map(({ worker }) => worker).filter(Boolean));
   const isSink = connector.type === "sink";
-
-  const facts = [
-    ["Class", html`<code>${connector.class}</code>`],
-    [isSink ? "Reads" : "Writes", html`<${Topics} connector=${connector} />`],
-    group && ["Consumer group", html`<a href=${href(["groups", group])}>${group}</a>`],
-    deadLetters && [
-      "Dead-letter topic",
-      html`<a href=${href(["topics", deadLetters])}>${deadLetters}</a>`,
-    ],
-  ];
-  const lag = html`<${Stat} label="Lag" detail="Since the last commit">
-    ${offsets.isLoading ? "…" : html`<${Count} value=${offsets.data?.lag} />`}
-  <//>`;
+  const topicsDetail = isSink ? "Read by this sink" : "Written by this source";
 
   return html`
     <${Stats}>
-      <${Stat} label="Running tasks" tone=${failed ? "bad" : undefined}
-        detail=${failed ? `${integer(failed)} failed` : "None failed"}>
-        ${integer(connector.running_tasks)} of ${integer(connector.tasks)}
-      <//>
-      ${isSink && lag}
-      <${Stat} label="Topics" detail=${isSink ? "Read by this sink" : "Written by this source"}>
+      <${RunningTasks} connector=${connector} />
+      ${isSink && html`<${SinkLag} offsets=${offsets} />`}
+      <${Stat} label="Topics" detail=${topicsDetail}>
         ${integer(connector.topics.length + connector.hidden_topics)}
       <//>
       <${Stat} label="Cluster" detail="Runs on ${plural(workers.size, "worker")}">
         ${connector.cluster}
       <//>
     <//>
-    <${Facts} items=${facts.filter((fact) => Array.isArray(fact))} />`;
+    <${ConnectorFacts} connector=${connector} />`;
 }
 
 /** @param {TabProps} props */
@@ -130,6 +160,20 @@ function Actions({ connector, instances, operate_denied: denied }) {
   ];
 }
 
+/** @param {{connector: TabProps["connector"]}} props */
+const Badges = ({ connector }) => html`
+  <${State} state=${connector.state} />
+  <${Badge}>${capitalized(connector.type)}<//>`;
+
+/**
+ * Everything below the header. `base` is the path of the screen, without the tab.
+ * @param {{props: TabProps, base: string[], tab?: string}} props
+ */
+const Body = ({ props, base, tab }) => html`
+  <${Failures} ...${props} />
+  <${Figures} ...${props} />
+  <${Tabs} label="Connector" tabs=${TABS} base=${base} current=${tab} props=${props} />`;
+
 /** @param {{cluster: string, connector: string, tab?: string}} props */
 export default function Connector({ cluster, connector, tab }) {
   const resource = useApi("connector", { cluster, connector }, { everyMs: 3000 });
@@ -143,22 +187,15 @@ export default function Connector({ cluster, connector, tab }) {
 
   /** @type {TabProps | undefined} */
   const props = resource.data && { ...resource.data, offsets };
-  const status =
-    props &&
-    html`<${State} state=${props.connector.state} />
-      <${Badge}>${capitalized(props.connector.type)}<//>`;
-  const content = () =>
-    props &&
-    html`
-      <${Failures} ...${props} />
-      <${Figures} ...${props} />
-      <${Tabs} label="Connector" tabs=${TABS} base=${["connect", cluster, connector]}
-        current=${tab} props=${props} />`;
+  const crumbs = [{ label: "Connect", href: href(["connect"]) }];
+  const status = props && html`<${Badges} connector=${props.connector} />`;
+  const base = ["connect", cluster, connector];
 
   return html`
-    <${PageHeader} title=${connector} crumbs=${[{ label: "Connect", href: href(["connect"]) }]}
-      status=${status}>
+    <${PageHeader} title=${connector} crumbs=${crumbs} status=${status}>
       ${props && html`<${Actions} ...${props} />`}
     <//>
-    <${Loaded} resource=${resource}>${content}<//>`;
+    <${Loaded} resource=${resource}>
+      ${() => props && html`<${Body} props=${props} base=${base} tab=${tab} />`}
+    <//>`;
 }

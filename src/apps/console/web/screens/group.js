@@ -232,8 +232,9 @@ function trendDetail(/** @type {Details} */ { group }) {
 
 /** @param {NonNullable<Details["dead_letters"]>} props */
 function DeadLetters({ topic, records }) {
-  const queue = topic && html`<a href=${href(["topics", topic])}>${topic}</a>`;
-  return html`<${Stat} label="Dead letters" detail=${topic === "" ? "No dead-letter queue" : queue}>
+  const link = topic && html`<a href=${href(["topics", topic])}>${topic}</a>`;
+  const detail = topic === "" ? "No dead-letter queue" : link;
+  return html`<${Stat} label="Dead letters" detail=${detail}>
     <${Count} value=${records} />
   <//>`;
 }
@@ -258,8 +259,8 @@ function Figures(details) {
 function Description({ group, coordinator, assignor }) {
   const type = `${group.type[0].toUpperCase()}${group.type.slice(1)} group`;
   const facts = [type, group.state, assignor && `assignor ${assignor}`].filter(Boolean);
-  return html`${facts.join(" · ")}${" · coordinated by "}
-    <a href=${href(["cluster", "brokers", coordinator])}>broker ${coordinator}</a>`;
+  const link = html`<a href=${href(["cluster", "brokers", coordinator])}>broker ${coordinator}</a>`;
+  return html`${facts.join(" · ")} · coordinated by ${link}`;
 }
 
 /** @param {Details} details */
@@ -295,6 +296,19 @@ function Consumption({ name, details }) {
     <${Partitions} ...${details} denied=${denial(details, "Read")} />`;
 }
 
+/**
+ * Everything below the header.
+ * @param {{name: string, details: Details}} props
+ */
+function Body({ name, details }) {
+  const needsExplanation = details.group.diagnosis.verdict !== "current";
+  return html`
+    ${needsExplanation && html`<${Explanation} ...${details} />`}
+    ${hasTopics(details.group) && html`<${Consumption} name=${name} details=${details} />`}
+    <${Members} ...${details} />
+    <${Rebalances} ...${details} />`;
+}
+
 /** @param {{group: string}} props */
 export default function Group({ group: name }) {
   const resource = /** @type {Resource<Details>} */ (
@@ -302,16 +316,15 @@ export default function Group({ group: name }) {
   );
   const details = resource.data;
 
+  const crumbs = [{ label: "Groups", href: href(["groups"]) }];
+  const status = details && html`<${Verdict} group=${details.group} />`;
+  const description = details && html`<${Description} ...${details} />`;
+
   return html`
-    <${PageHeader} title=${name} crumbs=${[{ label: "Groups", href: href(["groups"]) }]}
-      status=${details && html`<${Verdict} group=${details.group} />`}
-      description=${details && html`<${Description} ...${details} />`}>
+    <${PageHeader} title=${name} crumbs=${crumbs} status=${status} description=${description}>
       ${details && html`<${Actions} ...${details} />`}
     <//>
-    <${Loaded} resource=${resource}>${(details) => html`
-      ${details.group.diagnosis.verdict !== "current" && html`<${Explanation} ...${details} />`}
-      ${hasTopics(details.group) && html`<${Consumption} name=${name} details=${details} />`}
-      <${Members} ...${details} />
-      <${Rebalances} ...${details} />`}
+    <${Loaded} resource=${resource}>
+      ${(details) => html`<${Body} name=${name} details=${details} />`}
     <//>`;
 }

@@ -35,7 +35,12 @@ export default function Groups() {
   const type = useRoute().query.type || undefined;
   const list = useList({ sort: "verdict" });
   const groups = useApi("groups", { ...list.query, type }, { everyMs: 5000 });
-  const total = groups.data && html`<${Badge}>${integer(groups.data.total)}<//>`;
+  const { data, isLoading } = groups;
+
+  const total = data && html`<${Badge}>${integer(data.total)}<//>`;
+  const empty = html`<${NoGroups} type=${type} />`;
+  const table = (/** @type {Api.Output<"groups">} */ page) =>
+    html`<${GroupTable} list=${list} page=${page} isLoading=${isLoading} empty=${empty} />`;
 
   return html`
     <${PageHeader} title="Groups" status=${total} />
@@ -44,8 +49,5 @@ export default function Groups() {
       <${Segmented} label="Type" options=${TYPES} value=${type ?? ""}
         onChange=${(type) => list.set({ type })} />
     </div>
-    <${Loaded} resource=${groups}>${(page) => html`
-      <${GroupTable} list=${list} page=${page} isLoading=${groups.isLoading}
-        empty=${html`<${NoGroups} type=${type} />`} />`}
-    <//>`;
+    <${Loaded} resource=${groups}>${table}<//>`;
 }

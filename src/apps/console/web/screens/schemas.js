@@ -13,6 +13,16 @@ import { Badge, Integer, Unknown } from "../ui/value.js";
 import { RegisterSchema, SetCompatibility } from "./schema/changes.js";
 import { levelName, NoRegistry, typeName } from "./schema/version.js";
 
+function typeBadge(/** @type {Api.SubjectRow} */ { type }) {
+  if (!type) return html`<${Unknown} />`;
+  return html`<${Badge}>${typeName(type)}<//>`;
+}
+
+function topicLink(/** @type {Api.SubjectRow} */ { topic }) {
+  if (!topic) return html`<span class="soft">–</span>`;
+  return html`<a href=${href(["topics", topic])}>${topic}</a>`;
+}
+
 /** @type {Column<Api.SubjectRow>[]} */
 const COLUMNS = [
   {
@@ -23,7 +33,7 @@ const COLUMNS = [
   {
     label: "Type",
     isBesideName: true,
-    cell: ({ type }) => (type ? html`<${Badge}>${typeName(type)}<//>` : html`<${Unknown} />`),
+    cell: typeBadge,
   },
   {
     label: "Latest version",
@@ -31,20 +41,23 @@ const COLUMNS = [
     cell: ({ version }) => html`<${Integer} value=${version} />`,
   },
   { label: "Schema id", isNumeric: true, cell: ({ id }) => id ?? html`<${Unknown} />` },
-  {
-    label: "Topic",
-    cell: ({ topic }) =>
-      topic
-        ? html`<a href=${href(["topics", topic])}>${topic}</a>`
-        : html`<span class="soft">–</span>`,
-  },
+  { label: "Topic", cell: topicLink },
 ];
 
 const NoSubjects = () =>
   html`<${Empty} icon="schema" title="No subjects yet">
-    <p>Serializers register a schema when they first use it. You see the subjects of the topics that you may read or
-      write, and the others with DescribeConfigs on the cluster.</p>
+    <p>
+      Serializers register a schema when they first use it. You see the subjects of the topics that
+      you may read or write, and the others with DescribeConfigs on the cluster.
+    </p>
   <//>`;
+
+/** @param {{list: List, page: Api.Output<"subjects">, isLoading: boolean}} props */
+function SubjectTable({ list, page, isLoading }) {
+  const empty = html`<${NoSubjects} />`;
+  return html`<${Table} caption="Subjects" columns=${COLUMNS} rowKey=${({ name }) => name}
+    list=${list} page=${page} isLoading=${isLoading} empty=${empty} />`;
+}
 
 export default function Schemas() {
   const hasRegistry = useSession().features.schema_registry;
@@ -60,6 +73,8 @@ export default function Schemas() {
       denied=${denied}>
       <${SetCompatibility} subject=${null} current=${level} />
     <//>`;
+  const table = (/** @type {Api.Output<"subjects">} */ page) =>
+    html`<${SubjectTable} list=${list} page=${page} isLoading=${subjects.isLoading} />`;
 
   return html`
     <${PageHeader} title="Schemas" status=${total}>
@@ -69,8 +84,5 @@ export default function Schemas() {
       <//>
     <//>
     <div class="toolbar"><${Filter} list=${list} label="Filter subjects" /></div>
-    <${Loaded} resource=${subjects}>${(page) => html`
-      <${Table} caption="Subjects" columns=${COLUMNS} rowKey=${({ name }) => name} list=${list}
-        page=${page} isLoading=${subjects.isLoading} empty=${html`<${NoSubjects} />`} />`}
-    <//>`;
+    <${Loaded} resource=${subjects}>${table}<//>`;
 }

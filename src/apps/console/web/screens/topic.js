@@ -40,6 +40,25 @@ const Figure = ({ label, hint, children }) =>
   html`<div title=${hint}><dt>${label}</dt><dd>${children}</dd></div>`;
 
 /**
+ * Enter opens the dialog. Escape discards the entered text, by passing undefined to `onValue`.
+ * @param {{value: string, onValue: (value: string | undefined) => void}} props
+ */
+function RetentionField({ value, onValue }) {
+  const submit = (/** @type {FormEvent} */ event) => {
+    event.preventDefault();
+    setQuery({ dialog: "retention" });
+  };
+
+  return html`<form onSubmit=${submit}>
+    <input aria-label="Retention" title="Type a retention such as 12h or 3d, and press Enter"
+      autocomplete="off" autocapitalize="off" enterkeyhint="go" value=${value}
+      onFocus=${(event) => event.currentTarget.select()}
+      onInput=${(event) => onValue(event.currentTarget.value)}
+      onKeyDown=${(event) => event.key === "Escape" && onValue(undefined)} />
+  </form>`;
+}
+
+/**
  * The retention is a field. Enter opens the dialog with the preview of the entered value.
  * @param {Omit<TabProps, "partitions">} props
  */
@@ -52,28 +71,21 @@ function RetentionFigure({ topic, denied }) {
 
   const reason = useSession().read_only_reason ?? denied("alter_configs");
   const isEditable = hasRetention(topic) && !reason;
-  const submit = (/** @type {FormEvent} */ event) => {
-    event.preventDefault();
-    setQuery({ dialog: "retention" });
-  };
-  const field = () => html`<form onSubmit=${submit}>
-    <input aria-label="Retention" title="Type a retention such as 12h or 3d, and press Enter"
-      autocomplete="off" autocapitalize="off" enterkeyhint="go"
-      value=${entered ?? retentionText(topic)}
-      onFocus=${(event) => event.currentTarget.select()}
-      onInput=${(event) => setEntered(event.currentTarget.value)}
-      onKeyDown=${(event) => event.key === "Escape" && setEntered(undefined)} />
-  </form>`;
+  const value =
+    isEditable && topic.retention_ms !== null
+      ? html`<${RetentionField} value=${entered ?? retentionText(topic)} onValue=${setEntered} />`
+      : html`<${Retention} topic=${topic} />`;
 
   const limit = sizeLimit(topic);
   const limitNote = limit && html`<small>or ${limit}</small>`;
+  const note = entered === undefined ? limitNote : html`<small>Not saved. Press Enter.</small>`;
   const dialog = html`<${EditSetting} topic=${topic.name} name="retention.ms"
     entered=${entered} />`;
   const hint = topic.cleanup_policy && `cleanup.policy=${topic.cleanup_policy}`;
 
   return html`<${Figure} label="Retention" hint=${hint}>
-    ${isEditable && topic.retention_ms !== null ? field() : html`<${Retention} topic=${topic} />`}
-    ${entered !== undefined ? html`<small>Not saved. Press Enter.</small>` : limitNote}
+    ${value}
+    ${note}
     ${isEditable && isOpen && dialog}
   <//>`;
 }
@@ -165,29 +177,38 @@ function Actions({ topic, denied }) {
     ${Form && html`<${Form} topic=${topic} />`}`;
 }
 
+/** @param {{topic: Api.TopicSummary}} props */
+const Badges = ({ topic }) => html`
+  <${Health} topic=${topic} />
+  ${topic.is_internal && html`<${Badge}>internal<//>`}`;
+
+/**
+ * Everything below the header.
+ * @param {{name: string, tab?: string, props: TabProps, remote?: Api.Remote | null}} props
+ */
+function Body({ name, tab, props, remote }) {
+  const remoteError =
+    remote?.error && html`<${Notice} tone="bad" title="Tiered storage fails.">${remote.error}<//>`;
+  return html`
+    ${remoteError}
+    <${Tabs} label="Topic" tabs=${topicTabs} base=${["topics", name]} current=${tab}
+      props=${props} />`;
+}
+
 /** @param {{topic: string, tab?: string}} props */
 export default function Topic({ topic: name, tab }) {
   const resource = useApi("topic", { topic: name }, { everyMs: 5000 });
   const props = resource.data && tabProps(resource.data);
   const remote = resource.data?.remote;
 
-  const status =
-    props &&
-    html`<${Health} topic=${props.topic} />
-      ${props.topic.is_internal && html`<${Badge}>internal<//>`}`;
-  const remoteError =
-    remote?.error && html`<${Notice} tone="bad" title="Tiered storage fails.">${remote.error}<//>`;
-  const content = () =>
-    props &&
-    html`
-      ${remoteError}
-      <${Tabs} label="Topic" tabs=${topicTabs} base=${["topics", name]} current=${tab}
-        props=${props} />`;
+  const crumbs = [{ label: "Topics", href: href(["topics"]) }];
+  const status = props && html`<${Badges} topic=${props.topic} />`;
 
   return html`
-    <${PageHeader} title=${name} crumbs=${[{ label: "Topics", href: href(["topics"]) }]}
-      status=${status}>
+    <${PageHeader} title=${name} crumbs=${crumbs} status=${status}>
       ${props && html`<${Figures} ...${props} remote=${remote} /><${Actions} ...${props} />`}
     <//>
-    <${Loaded} resource=${resource}>${content}<//>`;
+    <${Loaded} resource=${resource}>
+      ${() => props && html`<${Body} name=${name} tab=${tab} props=${props} remote=${remote} />`}
+    <//>`;
 }

@@ -107,15 +107,30 @@ function columns(link) {
   ];
 }
 
-const NO_TOPICS_ADVICE =
-  "Topics that you may describe appear here. " +
-  "Create one with the button above, or on the command line:";
-
 const NoTopics = () =>
   html`<${Empty} icon="topic" title="No topics yet">
-    <p>${NO_TOPICS_ADVICE}</p>
+    <p>
+      Topics that you may describe appear here. Create one with the button above, or on the command
+      line:
+    </p>
     <${Command} text="ottla topic create orders" />
   <//>`;
+
+/**
+ * @param {object} props
+ * @param {List} props.list
+ * @param {Api.Output<"topics">} props.page
+ * @param {boolean} props.isLoading
+ * @param {string} [props.setting] Makes the name of each topic a link to this setting.
+ */
+function TopicTable({ list, page, isLoading, setting }) {
+  const link = (/** @type {string} */ name) =>
+    setting ? href(["topics", name, "settings"], { filter: setting }) : href(["topics", name]);
+  const empty = html`<${NoTopics} />`;
+
+  return html`<${Table} caption="Topics" columns=${columns(link)} rowKey=${(topic) => topic.name}
+    list=${list} page=${page} isLoading=${isLoading} empty=${empty} />`;
+}
 
 export default function Topics() {
   const { internal, setting } = useRoute().query;
@@ -126,14 +141,15 @@ export default function Topics() {
     { everyMs: 5000 },
   );
 
-  const link = (/** @type {string} */ name) =>
-    setting ? href(["topics", name, "settings"], { filter: setting }) : href(["topics", name]);
   const dismiss = html`<${Button} kind="quiet" icon="close" label="Dismiss"
     onClick=${() => setQuery({ setting: null })} />`;
   const settingNotice = html`<${Notice} action=${dismiss}>
     Choose a topic to see its <code>${setting}</code>.
   <//>`;
   const total = topics.data && html`<${Badge}>${integer(topics.data.total)}<//>`;
+  const table = (/** @type {Api.Output<"topics">} */ page) =>
+    html`<${TopicTable} list=${list} page=${page} isLoading=${topics.isLoading}
+      setting=${setting} />`;
 
   return html`
     <${PageHeader} title="Topics" status=${total}>
@@ -145,9 +161,5 @@ export default function Topics() {
       <${Checkbox} label="Internal topics" checked=${internal === "true"}
         onChange=${(event) => list.set({ internal: event.currentTarget.checked })} />
     </div>
-    <${Loaded} resource=${topics}>${(page) => html`
-      <${Table} caption="Topics" columns=${columns(link)} rowKey=${(topic) => topic.name}
-        list=${list} page=${page} isLoading=${topics.isLoading}
-        empty=${html`<${NoTopics} />`} />`}
-    <//>`;
+    <${Loaded} resource=${topics}>${table}<//>`;
 }

@@ -51,29 +51,35 @@ export const RestartTask = ({ connector: { cluster, name }, task, denied }) =>
       change=${() => ({ cluster, connector: name, action: { restart_task: task } })} />
   <//>`;
 
+/**
+ * The offset of a sink is a Kafka offset. A source defines its own JSON format.
+ * @param {{row: Api.OffsetView}} props
+ */
+function OffsetField({ row: { offset, sink } }) {
+  if (sink) {
+    return html`<${IntegerField} label="Offset in ${sink.topic}-${sink.partition}" name="offset"
+      required defaultValue=${sink.offset} hint="The next record that the connector reads." />`;
+  }
+
+  return html`<${TextArea} label="Offset" name="offset" isCode defaultValue=${offset}
+    hint="JSON in the format of the connector. An empty field resets the offset." />`;
+}
+
 /** @param {{connector: Api.ConnectorSummary, row: Api.OffsetView, denied: string | null}} props */
-export function EditOffset({
-  connector: { cluster, name },
-  row: { partition, offset, sink },
-  denied,
-}) {
+export function EditOffset({ connector: { cluster, name }, row, denied }) {
+  const { partition, offset, sink } = row;
   const change = (/** @type {Fields} */ fields) => {
-    const next = sink ? `{"kafka_offset":${BigInt(fields.offset)}}` : fields.offset.trim();
-    return next === offset ? null : { cluster, connector: name, partition, offset: next || null };
+    const entered = sink ? `{"kafka_offset":${BigInt(fields.offset)}}` : fields.offset.trim();
+    if (entered === offset) return null;
+    return { cluster, connector: name, partition, offset: entered || null };
   };
+  const partitionName = sink ? `${sink.topic}-${sink.partition}` : partition;
 
-  const label = `Edit the offset of ${sink ? `${sink.topic}-${sink.partition}` : partition}`;
-  const field = sink
-    ? html`<${IntegerField} label="Offset in ${sink.topic}-${sink.partition}" name="offset" required
-        defaultValue=${sink.offset} hint="The next record that the connector reads." />`
-    : html`<${TextArea} label="Offset" name="offset" isCode defaultValue=${offset}
-        hint="JSON in the format of the connector. An empty field resets the offset." />`;
-
-  return html`<${Action} id="offset:${partition}" kind="quiet" icon="edit" label=${label}
-    denied=${denied}>
+  return html`<${Action} id="offset:${partition}" kind="quiet" icon="edit"
+    label="Edit the offset of ${partitionName}" denied=${denied}>
     <${ChangeDialog} name="set-connector-offset" title="Edit offset" submit="Set offset"
       change=${change} done="Set an offset of ${name}.">
-      ${field}
+      <${OffsetField} row=${row} />
     <//>
   <//>`;
 }

@@ -58,6 +58,12 @@ function parseSettings(/** @type {string} */ text) {
   );
 }
 
+/** @param {{name: string, isRequired?: boolean}} props */
+function SettingLabel({ name, isRequired }) {
+  if (!isRequired) return html`<code>${name}</code>`;
+  return html`<code>${name}</code> <small>required</small>`;
+}
+
 /**
  * @param {object} props
  * @param {Definition} props.definition
@@ -70,7 +76,7 @@ function SettingField({ definition, value = "", plugins, onValue }) {
   const hint = value.includes(MASK)
     ? "The hidden part is kept unless you change this field. Then enter the whole value."
     : documentation?.replace(/<[^<>]+>/g, "");
-  const label = html`<code>${name}</code>${required && html`${" "}<small>required</small>`}`;
+  const label = html`<${SettingLabel} name=${name} isRequired=${required} />`;
   const field = {
     label,
     hint,
@@ -140,14 +146,15 @@ function PluginFields({ cluster, settings, plugins, set }) {
     html`<${Notice} tone="warn" title="The settings of this plugin are unknown.">
       ${error.message}
     <//>`;
-  const fields = shown.map(
-    (name) => html`<${SettingField} key=${name} value=${settings[name]} plugins=${plugins}
-      definition=${definitions.find((definition) => definition.name === name) ?? { name }}
-      onValue=${(value) => set(name, value)} />`,
-  );
+  const settingField = (/** @type {string} */ name) => {
+    const definition = definitions.find((definition) => definition.name === name) ?? { name };
+    return html`<${SettingField} key=${name} definition=${definition} value=${settings[name]}
+      plugins=${plugins} onValue=${(value) => set(name, value)} />`;
+  };
+
   return html`
     ${warning}
-    ${fields}
+    ${shown.map(settingField)}
     <${Select} key="add" label="Add a setting" options=${options} onChange=${add}
       hint=${UNLISTED_SETTINGS_HINT} />`;
 }
@@ -156,6 +163,30 @@ function PluginFields({ cluster, settings, plugins, set }) {
 function problemOf(/** @type {Settings | null} */ settings) {
   if (!settings) return "Enter a JSON object whose values are strings.";
   return FIXED.some((name) => !settings[name]) && "Enter a name and choose a plugin.";
+}
+
+/**
+ * The fields that only a new connector has.
+ * @param {{settings: Settings, plugins: Api.Plugin[],
+ *   set: (name: string, value: string) => void}} props
+ */
+function NameAndPlugin({ settings, plugins, set }) {
+  const classes = plugins
+    .filter(({ type }) => type === "source" || type === "sink")
+    .map((plugin) => plugin.class);
+  const options = [...new Set(["", ...classes, settings[CLASS] ?? ""])].map((value) => ({
+    value,
+    label: value ? simpleName(value) : "Choose…",
+  }));
+  const bindTo = (/** @type {string} */ name) => ({
+    value: settings[name] ?? "",
+    onInput: (/** @type {FieldEvent} */ event) => set(name, event.currentTarget.value),
+  });
+
+  return html`<div class="pair">
+    <${Field} label="Name" ...${bindTo("name")} placeholder="orders-to-s3" />
+    <${Select} label="Plugin" options=${options} ...${bindTo(CLASS)} />
+  </div>`;
 }
 
 /**
@@ -192,24 +223,8 @@ function Editor({ cluster, initial, change, children, ...rest }) {
     setText(mode === "json" ? JSON.stringify(current, null, 2) : null);
   };
 
-  const classes = plugins
-    .filter(({ type }) => type === "source" || type === "sink")
-    .map((plugin) => plugin.class);
-  const options = [...new Set(["", ...classes, settings[CLASS] ?? ""])].map((value) => ({
-    value,
-    label: value ? simpleName(value) : "Choose…",
-  }));
-  const input = (/** @type {string} */ name) => ({
-    value: settings[name] ?? "",
-    onInput: (/** @type {FieldEvent} */ event) => set(name, event.currentTarget.value),
-  });
-
   const nameAndPlugin =
-    !initial.name &&
-    html`<div class="pair">
-      <${Field} label="Name" ...${input("name")} placeholder="orders-to-s3" />
-      <${Select} label="Plugin" options=${options} ...${input(CLASS)} />
-    </div>`;
+    !initial.name && html`<${NameAndPlugin} settings=${settings} plugins=${plugins} set=${set} />`;
   const pluginFields =
     settings[CLASS] &&
     html`<${PluginFields} key=${settings[CLASS]} cluster=${cluster} settings=${settings}
@@ -229,14 +244,17 @@ function Editor({ cluster, initial, change, children, ...rest }) {
     currentTarget.form?.querySelector(".preview")?.scrollIntoView();
   };
 
-  return html`<${ChangeDialog} ...${rest} change=${draft}
-    action=${html`<${Button} icon="check" denied=${problem} onClick=${validate}>Validate<//>`}>
+  const validateButton = html`<${Button} icon="check" denied=${problem} onClick=${validate}>
+    Validate
+  <//>`;
+  const mode = text === null ? "form" : "json";
+
+  return html`<${ChangeDialog} ...${rest} change=${draft} action=${validateButton}>
     <div class="long-form">
-      <${Segmented} label="Editor" options=${MODES} value=${text === null ? "form" : "json"}
-        onChange=${setMode} />
+      <${Segmented} label="Editor" options=${MODES} value=${mode} onChange=${setMode} />
     </div>
     ${children}
-    ${text === null ? form : jsonEditor}
+    ${jsonEditor || form}
   <//>`;
 }
 

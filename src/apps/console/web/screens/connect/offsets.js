@@ -30,6 +30,20 @@ const SOURCE_COLUMNS = [
   { label: "Offset", isWide: true, cell: ({ offset }) => html`<code>${offset}</code>` },
 ];
 
+const NoOffsets = () => html`<${Empty} icon="clock" title="No committed offsets">
+  <p>
+    A worker commits offsets once per <code>offset.flush.interval.ms</code>, by default each minute.
+  </p>
+<//>`;
+
+/** @param {{list: List, rows: Api.OffsetView[], columns: Column<Api.OffsetView>[]}} props */
+function OffsetTable({ list, rows, columns }) {
+  const page = localPage(list, rows, columns, (row) => row.partition);
+  const empty = html`<${NoOffsets} />`;
+  return html`<${Table} caption="Offsets" columns=${columns} rowKey=${(row) => row.partition}
+    list=${list} page=${page} empty=${empty} />`;
+}
+
 /** @param {import("../connector.js").TabProps} props */
 export default function Offsets({ connector, instances, offsets, operate_denied }) {
   const list = useList();
@@ -43,18 +57,13 @@ export default function Offsets({ connector, instances, offsets, operate_denied 
     ...(connector.type === "sink" ? SINK_COLUMNS : SOURCE_COLUMNS),
     { label: "Actions", isAction: true, cell: edit },
   ];
-  const empty = html`<${Empty} icon="clock" title="No committed offsets">
-    <p>${"A worker commits offsets once per "}
-      <code>offset.flush.interval.ms</code>, by default each minute.</p>
-  <//>`;
 
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter partitions" />
       <${Operate} connector=${connector} action="reset_offsets" denied=${denied} />
     </div>
-    <${Loaded} resource=${offsets}>${({ items }) => html`
-      <${Table} caption="Offsets" columns=${columns} rowKey=${(row) => row.partition} list=${list}
-        page=${localPage(list, items, columns, (row) => row.partition)} empty=${empty} />`}
+    <${Loaded} resource=${offsets}>
+      ${({ items }) => html`<${OffsetTable} list=${list} rows=${items} columns=${columns} />`}
     <//>`;
 }

@@ -18,20 +18,23 @@ export const capitalized = (/** @type {string} */ text) =>
 export const simpleName = (/** @type {string} */ name) => name.slice(name.lastIndexOf(".") + 1);
 
 /** @param {{state: Api.ConnectorState}} props */
-export const State = ({ state }) =>
-  state === "running"
-    ? html`<${Status} tone="good">Running<//>`
-    : html`<${Badge} tone=${TONES[state]}>${capitalized(state)}<//>`;
+export function State({ state }) {
+  if (state === "running") return html`<${Status} tone="good">Running<//>`;
+  return html`<${Badge} tone=${TONES[state]}>${capitalized(state)}<//>`;
+}
+
+const topicLink = (/** @type {string} */ topic) =>
+  html`<a href=${href(["topics", topic])}>${topic}</a>`;
+
+const hiddenCount = (/** @type {number} */ count) =>
+  html`<span class="soft" title="Needs Describe on the topic">${integer(count)} hidden</span>`;
 
 /** @param {{connector: Api.ConnectorSummary, max?: number}} props */
 export function Topics({ connector: { topics, hidden_topics: hidden }, max = Infinity }) {
   const more = topics.length - max;
-  const parts = [
-    ...topics.slice(0, max).map((topic) => html`<a href=${href(["topics", topic])}>${topic}</a>`),
-    more > 0 && html`<span class="soft">${integer(more)} more</span>`,
-    hidden > 0 &&
-      html`<span class="soft" title="Needs Describe on the topic">${integer(hidden)} hidden</span>`,
-  ].filter(Boolean);
+  const parts = topics.slice(0, max).map(topicLink);
+  if (more > 0) parts.push(html`<span class="soft">${integer(more)} more</span>`);
+  if (hidden > 0) parts.push(hiddenCount(hidden));
 
   if (parts.length === 0) return html`<span class="soft">none yet</span>`;
   return parts.map((part, index) => html`${index > 0 && ", "}${part}`);

@@ -17,6 +17,34 @@ const POSITIONS = [
   { value: "shift", label: "Records back or forward" },
 ];
 
+/**
+ * Returns the position to which the offsets move.
+ * @param {string} mode A value of `POSITIONS`.
+ * @param {Fields} fields
+ * @returns {Api.Change<"reset-offsets">["to"]}
+ */
+function targetPosition(mode, { time, offset, shift }) {
+  if (mode === "time") return { time_ms: parseTime(time) };
+  if (mode === "offset") return { offset };
+  if (mode === "shift") return { shift };
+  return /** @type {"start" | "end"} */ (mode);
+}
+
+/** Returns the field for a value of `POSITIONS`. The start and the end need none. */
+function positionFieldFor(/** @type {string} */ mode) {
+  switch (mode) {
+    case "time":
+      return html`<${TimeField} label="Time" name="time" required />`;
+    case "offset":
+      return html`<${IntegerField} label="Offset" name="offset" required />`;
+    case "shift":
+      return html`<${Field} label="Records" name="shift" required pattern="[+\\-]?[0-9]{1,18}"
+        placeholder="-100" title="A number, negative to go back" />`;
+    default:
+      return null;
+  }
+}
+
 /** @param {Props} props */
 export function ResetOffsets({ group }) {
   const [mode, setMode] = useState("time");
@@ -26,21 +54,14 @@ export function ResetOffsets({ group }) {
     ...group.topics.map((name) => ({ value: name, label: name })),
   ];
 
-  const change = (/** @type {Fields} */ { partition, time, offset, shift }) => ({
+  const change = (/** @type {Fields} */ fields) => ({
     group: group.name,
     topic: topic || null,
-    partition: partition ? Number(partition) : null,
-    to:
-      { time: { time_ms: parseTime(time) }, offset: { offset }, shift: { shift } }[mode] ??
-      /** @type {"start" | "end"} */ (mode),
+    partition: fields.partition ? Number(fields.partition) : null,
+    to: targetPosition(mode, fields),
   });
 
-  const positionField = {
-    time: html`<${TimeField} label="Time" name="time" required />`,
-    offset: html`<${IntegerField} label="Offset" name="offset" required />`,
-    shift: html`<${Field} label="Records" name="shift" required pattern="[+\\-]?[0-9]{1,18}"
-      placeholder="-100" title="A number, negative to go back" />`,
-  }[mode];
+  const positionField = positionFieldFor(mode);
   const activeWarning = html`<${Notice} tone="warn"
     title="The group has ${plural(group.members ?? 0, "member")}.">
     Offsets can change only while its consumers are stopped.
@@ -80,9 +101,10 @@ export function SkipRecord({ group }) {
   const change = () => ({ group: group.name, topic, partition: Number(partition), offset });
   return html`<${ChangeDialog} name="skip-record" title="Skip the record" change=${change}
     retryKey=${group.members} done="Skipped offset ${offset} of ${topic}-${partition}.">
-    <p>The failing record is at or after offset ${offset}
-      ${". If the application commits in batches, this record may be"}
-      ${" "}valid. Skip it only if the application's log names it.</p>
+    <p>
+      The failing record is at or after offset ${offset}. If the application commits in batches,
+      this record may be valid. Skip it only if the application's log names it.
+    </p>
   <//>`;
 }
 

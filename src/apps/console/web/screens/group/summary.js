@@ -44,7 +44,8 @@ export const keepsUp = (/** @type {Api.GroupSummary} */ group) => verdictOf(grou
 /** @param {{value: string | null, isCompacted: boolean}} props */
 export function Lag({ value, isCompacted }) {
   const isUpperBound = isCompacted && Number(value) > 0;
-  return html`${isUpperBound && html`<span class="soft">up to </span>`}<${Count} value=${value} />`;
+  const prefix = isUpperBound && html`<span class="soft">up to </span>`;
+  return html`${prefix}<${Count} value=${value} />`;
 }
 
 /**
@@ -73,9 +74,10 @@ export function Verdict({ group }) {
 /** @param {{ms: string | null, reason?: string | null}} props */
 export function TimeLag({ ms, reason }) {
   if (ms === null) return html`<${Unknown} reason=${reason} />`;
-  return Number(ms) < 1000
-    ? html`<span class="number">${ms === "0" ? "0" : "< 1 second"}</span>`
-    : html`<${Duration} value=${ms} />`;
+  if (Number(ms) >= 1000) return html`<${Duration} value=${ms} />`;
+
+  const text = ms === "0" ? "0" : "< 1 second";
+  return html`<span class="number">${text}</span>`;
 }
 
 /**
@@ -140,9 +142,15 @@ function trend(/** @type {Api.GroupSummary} */ group) {
   return html`<span class="trend">${sparkline}<span><${LagChange} group=${group} /></span></span>`;
 }
 
-const withTopics =
-  (/** @type {(group: Api.GroupSummary) => Children} */ cell) =>
-  (/** @type {Api.GroupSummary} */ group) => (hasTopics(group) ? cell(group) : html`<${Absent} />`);
+function lag(/** @type {Api.GroupSummary} */ group) {
+  if (!hasTopics(group)) return html`<${Absent} />`;
+  return html`<${Lag} value=${group.lag} isCompacted=${group.has_compacted_lag} />`;
+}
+
+function timeLag(/** @type {Api.GroupSummary} */ group) {
+  if (!hasTopics(group)) return html`<${Absent} />`;
+  return html`<${TimeLag} ms=${group.time_lag_ms} />`;
+}
 
 /** @type {Column<Api.GroupSummary>[]} */
 const COLUMNS = [
@@ -160,19 +168,8 @@ const COLUMNS = [
     isOptional: true,
     cell: ({ members }) => (members === null ? html`<${Unknown} />` : integer(members)),
   },
-  {
-    label: "Lag",
-    sort: "lag",
-    isNumeric: true,
-    cell: withTopics(
-      (group) => html`<${Lag} value=${group.lag} isCompacted=${group.has_compacted_lag} />`,
-    ),
-  },
-  {
-    label: "Time lag",
-    isNumeric: true,
-    cell: withTopics((group) => html`<${TimeLag} ms=${group.time_lag_ms} />`),
-  },
+  { label: "Lag", sort: "lag", isNumeric: true, cell: lag },
+  { label: "Time lag", isNumeric: true, cell: timeLag },
   { label: "Trend", sort: "trend", isNumeric: true, cell: trend },
   { label: "Outlook", isOptional: true, cell: outlook },
 ];

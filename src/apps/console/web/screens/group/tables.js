@@ -27,9 +27,10 @@ export const recordLink = (topic, partition, offset) =>
 function partitionName(/** @type {Api.PartitionView} */ row, /** @type {boolean} */ isProblem) {
   const stall = isStalled(row) && `No commit progress for ${duration(row.stalled_ms ?? 0)}`;
   const problem = row.open_transaction ? "Blocked" : "Stuck";
-  return html`<a href=${href(["topics", row.topic])}>${keyOf(row)}</a>
-    ${isProblem && html`${" "}<${Badge} tone="bad">${problem}<//>`}
-    ${stall && html`<small>${stall}</small>`}`;
+  const link = html`<a href=${href(["topics", row.topic])}>${keyOf(row)}</a>`;
+  const badge = isProblem && html` <${Badge} tone="bad">${problem}<//>`;
+  const stallNote = stall && html`<small>${stall}</small>`;
+  return html`${link}${badge}${stallNote}`;
 }
 
 function nextRecord(/** @type {Api.PartitionView} */ row) {
@@ -54,6 +55,28 @@ function isProblem(row, diagnosis) {
   return hasOthers && isStalled(row) && !row.open_transaction;
 }
 
+/**
+ * The lag of a partition, as a bar whose full length is the `largest` lag of the group.
+ * @param {{row: Api.PartitionView, largest: bigint, diagnosis: Api.Diagnosis}} props
+ */
+function LagBar({ row, largest, diagnosis }) {
+  const tone = isProblem(row, diagnosis) ? "bad" : undefined;
+  if (row.lag === null)
+    return html`<${Bar} ratio=${null} tone=${tone}><${Unknown} reason=${row.lag_error} /><//>`;
+
+  return html`<${Bar} ratio=${ratio(row.lag, largest)} tone=${tone}>
+    <${Lag} value=${row.lag} isCompacted=${row.is_compacted} />
+  <//>`;
+}
+
+/** @param {{row: Api.PartitionView, offset: string, denied: Denial}} props */
+const SkipButton = ({ row, offset, denied }) =>
+  html`<${Action} id=${skipAction(row.topic, row.partition, offset)} kind="quiet" icon="skip"
+    label="Skip the next record of ${keyOf(row)}" denied=${denied} />`;
+
+const timeLag = (/** @type {Api.PartitionView} */ row) =>
+  html`<${TimeLag} ms=${row.time_lag_ms} reason=${row.time_lag_error ?? row.lag_error} />`;
+
 /** @param {Details & {denied: string | false}} props */
 export function Partitions({ group, partitions, members, denied }) {
   // The order by lag would change with each commit of a current group.
@@ -69,18 +92,11 @@ export function Partitions({ group, partitions, members, denied }) {
   const byId = new Map(members.map((member) => [member.id, member]));
   const memberName = (/** @type {Api.PartitionView} */ row) =>
     byId.get(row.member ?? "")?.client_id ?? null;
-  const lag = (/** @type {Api.PartitionView} */ row) => {
-    const value =
-      row.lag === null
-        ? html`<${Unknown} reason=${row.lag_error} />`
-        : html`<${Lag} value=${row.lag} isCompacted=${row.is_compacted} />`;
-    return html`<${Bar} ratio=${row.lag === null ? null : ratio(row.lag, largest)}
-      tone=${isProblem(row, diagnosis) ? "bad" : undefined}>${value}<//>`;
-  };
+  const lag = (/** @type {Api.PartitionView} */ row) =>
+    html`<${LagBar} row=${row} largest=${largest} diagnosis=${diagnosis} />`;
   const skip = (/** @type {Api.PartitionView} */ row) =>
     row.first_unread !== null &&
-    html`<${Action} id=${skipAction(row.topic, row.partition, row.first_unread)} kind="quiet"
-      icon="skip" label="Skip the next record of ${keyOf(row)}" denied=${denied} />`;
+    html`<${SkipButton} row=${row} offset=${row.first_unread} denied=${denied} />`;
 
   /** @type {Column<Api.PartitionView>[]} */
   const columns = [
@@ -111,8 +127,7 @@ export function Partitions({ group, partitions, members, denied }) {
       sort: "time_lag",
       isNumeric: true,
       value: (row) => big(row.time_lag_ms),
-      cell: (row) =>
-        html`<${TimeLag} ms=${row.time_lag_ms} reason=${row.time_lag_error ?? row.lag_error} />`,
+      cell: timeLag,
     },
   ];
   if (members.length === 0) columns.push({ label: "Skip", isAction: true, cell: skip });
@@ -126,27 +141,34 @@ export function Partitions({ group, partitions, members, denied }) {
   <//>`;
 }
 
+/** The client id of a member, above its member id or its static instance id. */
+function client(/** @type {Api.MemberView} */ { id, instance_id: instance, client_id: clientId }) {
+  const identity = instance === null ? id : `Static member ${instance}`;
+  return html`
+    <a href=${href(["clients"], { client_id: clientId })}>${clientId || "(no client id)"}</a>
+    <small>${identity}</small>`;
+}
+
+/**
+ * The ids of those Kafka Streams `tasks` that are assigned to a member.
+ * @param {Api.MemberView} member
+ * @param {NonNullable<Details["tasks"]>} tasks
+ */
+function taskIds(member, tasks) {
+  const assigned = tasks.filter((task) => task.member === member.id);
+  const ids = assigned.flatMap(({ subtopology, partitions }) =>
+    partitions.map((index) => `${subtopology}_${index}`),
+  );
+  if (ids.length === 0) return html`<${Absent} />`;
+
+  const chips = ids.map((id) => html`<span class="chip">${id}</span>`);
+  return html`<span class="chips">${chips}</span>`;
+}
+
 /** @param {Details} props */
 export function Members({ members, tasks }) {
   const list = useList({ sort: "client", prefix: "members_", limit: ROWS_MAX });
   if (members.length === 0) return null;
-
-  const client = (
-    /** @type {Api.MemberView} */ { id, instance_id: instance, client_id: clientId },
-  ) =>
-    html`<a href=${href(["clients"], { client_id: clientId })}>${clientId || "(no client id)"}</a>
-      <small>${instance === null ? id : `Static member ${instance}`}</small>`;
-  const taskIds = (/** @type {Api.MemberView} */ member, /** @type {boolean} */ isActive) => {
-    const assigned = (tasks ?? []).filter(
-      (task) => task.member === member.id && (task.role === "active") === isActive,
-    );
-    const ids = assigned.flatMap(({ subtopology, partitions }) =>
-      partitions.map((index) => `${subtopology}_${index}`),
-    );
-    return ids.length
-      ? html`<span class="chips">${ids.map((id) => html`<span class="chip">${id}</span>`)}</span>`
-      : html`<${Absent} />`;
-  };
 
   /** @type {Column<Api.MemberView>[]} */
   const columns = [
@@ -155,11 +177,17 @@ export function Members({ members, tasks }) {
     { label: "Partitions", isNumeric: true, cell: (member) => integer(member.partitions) },
   ];
   if (tasks) {
-    columns.push({ label: "Active tasks", isWide: true, cell: (member) => taskIds(member, true) });
+    const active = tasks.filter(({ role }) => role === "active");
+    const passive = tasks.filter(({ role }) => role !== "active");
+    columns.push({
+      label: "Active tasks",
+      isWide: true,
+      cell: (member) => taskIds(member, active),
+    });
     columns.push({
       label: "Standby and warm-up tasks",
       isWide: true,
-      cell: (member) => taskIds(member, false),
+      cell: (member) => taskIds(member, passive),
     });
   }
 

@@ -12,13 +12,15 @@ import { Empty, Loaded, Notice } from "../../ui/feedback.js";
 import { Icon } from "../../ui/icon.js";
 import { Section } from "../../ui/page.js";
 import { localPage, Table, useList } from "../../ui/table.js";
-import { Ago, clientName, commas, None, throughput } from "../clients/cells.js";
-import { Since } from "./unused.js";
+import { clientName, commas, throughput } from "../clients/cells.js";
+import { lastRequest, Since } from "./unused.js";
 
 await stylesheet(import.meta.resolve("./graph.css"));
 
 /** Height of a node with the space below it. `graph.css` has the same value. */
 const ROW_PX = 58;
+/** The index of the active node while no node has the pointer or the focus. */
+const NO_NODE = -1;
 const STEPS = ["1", "2", "4"].map((value) => ({ value, label: plural(value, "step") }));
 
 /**
@@ -88,17 +90,42 @@ function Edges({ edges, nodes, heightPx, centreOf, active }) {
       Number(rate) > 0 && "flowing",
       active && active !== nodes[from] && active !== nodes[to] && "dimmed",
     );
+    // The width grows with the logarithm of the rate, from 1.25 to 4 pixels.
+    const widthPx = Math.min(4, 1.25 + Math.log10(1 + (rate ?? 0) / 100) / 2);
     return html`<path class=${state} d="M0 ${start}C50 ${start} 50 ${end} 100 ${end}"
-      stroke-width=${Math.min(4, 1.25 + Math.log10(1 + (rate ?? 0) / 100) / 2)} />`;
+      stroke-width=${widthPx} />`;
   };
 
   return html`<svg viewBox="0 0 100 ${heightPx}" preserveAspectRatio="none" height=${heightPx}
     aria-hidden="true">${edges.map(path)}</svg>`;
 }
 
+/**
+ * One node, with an arrowhead if an edge leads into it.
+ * @param {{node: Api.PlacedNode, inbound: Api.Edge[], onEnter: () => void,
+ *   onLeave: () => void}} props
+ */
+function NodeBox({ node, inbound, onEnter, onLeave }) {
+  const [icon] = KINDS[node.kind];
+  const arrow = classes(
+    inbound.length > 0 && "target",
+    inbound.some((edge) => Number(edge.bytes_per_second) > 0) && "flowing",
+  );
+  const className = classes("node", `is-${node.kind}`, node.column === 0 && "centre", arrow);
+
+  return html`<li>
+    <a class=${className} href=${link(node)} title=${node.name}
+      onPointerEnter=${onEnter} onPointerLeave=${onLeave} onFocus=${onEnter} onBlur=${onLeave}>
+      <${Icon} name=${icon} />
+      <strong>${clientName(node.name)}</strong>
+      <small>${describe(node)}</small>
+    </a>
+  </li>`;
+}
+
 /** @param {{nodes: Api.PlacedNode[], edges: Api.Edge[]}} props */
 function Graph({ nodes, edges }) {
-  const [activeIndex, setActive] = useState(-1);
+  const [activeIndex, setActive] = useState(NO_NODE);
 
   const numbers = [...new Set(nodes.map((node) => node.column))].sort((a, b) => a - b);
   const columns = new Map(
@@ -115,35 +142,24 @@ function Graph({ nodes, edges }) {
   };
 
   const box = (/** @type {Api.PlacedNode} */ node) => {
-    const enter = () => setActive(nodes.indexOf(node));
-    const leave = () => setActive(-1);
     const inbound = edges.filter(({ to }) => nodes[to] === node);
-    const arrow = classes(
-      inbound.length > 0 && "target",
-      inbound.some((edge) => Number(edge.bytes_per_second) > 0) && "flowing",
-    );
-    const className = classes("node", `is-${node.kind}`, node.column === 0 && "centre", arrow);
-
-    return html`<li>
-      <a class=${className} href=${link(node)} title=${node.name}
-        onPointerEnter=${enter} onPointerLeave=${leave} onFocus=${enter} onBlur=${leave}>
-        <${Icon} name=${KINDS[node.kind][0]} />
-        <strong>${clientName(node.name)}</strong>
-        <small>${describe(node)}</small>
-      </a>
-    </li>`;
+    return html`<${NodeBox} node=${node} inbound=${inbound}
+      onEnter=${() => setActive(nodes.indexOf(node))} onLeave=${() => setActive(NO_NODE)} />`;
   };
-  const edgesInto = (/** @type {number} */ number) =>
-    html`<${Edges} edges=${edges.filter(({ to }) => nodes[to].column === number)} nodes=${nodes}
-      heightPx=${heightPx} centreOf=${centreOf} active=${nodes[activeIndex]} />`;
-  const columnsWithEdges = [...columns].map(
-    ([number, column], index) => html`
+  const edgesInto = (/** @type {number} */ number) => {
+    const inbound = edges.filter(({ to }) => nodes[to].column === number);
+    return html`<${Edges} edges=${inbound} nodes=${nodes} heightPx=${heightPx}
+      centreOf=${centreOf} active=${nodes[activeIndex]} />`;
+  };
+  const columnsWithEdges = [...columns].map(([number, column], index) => {
+    const style = { "--top": `${topOf(column)}px` };
+    return html`
       ${index > 0 && edgesInto(number)}
       <div>
         <small>${heading(number)}</small>
-        <ul style=${{ "--top": `${topOf(column)}px` }}>${column.map(box)}</ul>
-      </div>`,
-  );
+        <ul style=${style}>${column.map(box)}</ul>
+      </div>`;
+  });
 
   return html`<figure class="lineage card" aria-label="Lineage of ${nodes[0].name}">
     <div class="lineage-columns">${columnsWithEdges}</div>
@@ -155,31 +171,32 @@ function Graph({ nodes, edges }) {
   </figure>`;
 }
 
+/** The node at either end of a flow. */
+const endpoint = (/** @type {Api.PlacedNode} */ node) =>
+  html`<a href=${link(node)}>${clientName(node.name)}</a><small>${describe(node)}</small>`;
+
+/** Lists the sources from which a flow is known. */
+function evidenceList(/** @type {Api.Edge} */ { evidence, groups }) {
+  const sources = evidence.filter((source) => source in EVIDENCE).map((source) => EVIDENCE[source]);
+  const links = groups.map((group) => html`group <a href=${href(["groups", group])}>${group}</a>`);
+  return commas([...sources, ...links]);
+}
+
 /** @param {{nodes: Api.PlacedNode[], edges: Api.Edge[]}} props */
 function Flows({ nodes, edges }) {
   const list = useList({ limit: 25 });
-  const end = (/** @type {Api.PlacedNode} */ node) =>
-    html`<a href=${link(node)}>${clientName(node.name)}</a><small>${describe(node)}</small>`;
-  const evidence = (/** @type {Api.Edge} */ { evidence, groups }) =>
-    commas([
-      ...evidence.filter((source) => source in EVIDENCE).map((source) => EVIDENCE[source]),
-      ...groups.map((group) => html`group <a href=${href(["groups", group])}>${group}</a>`),
-    ]);
 
   /** @type {Column<Api.Edge>[]} */
   const columns = [
-    { label: "From", cell: ({ from }) => end(nodes[from]) },
-    { label: "To", cell: ({ to }) => end(nodes[to]) },
+    { label: "From", cell: ({ from }) => endpoint(nodes[from]) },
+    { label: "To", cell: ({ to }) => endpoint(nodes[to]) },
     {
       label: "Rate",
       isNumeric: true,
       cell: ({ bytes_per_second: rate }) => (rate === null ? "not observed" : throughput(rate)),
     },
-    {
-      label: "Last request",
-      cell: ({ last_seen_ms: ms }) => (ms ? html`<${Ago} ms=${ms} />` : html`<${None} />`),
-    },
-    { label: "Evidence", isWide: true, cell: evidence },
+    { label: "Last request", cell: lastRequest },
+    { label: "Evidence", isWide: true, cell: evidenceList },
   ];
   const rows = edges.toSorted((a, b) => nodes[a.from].column - nodes[b.from].column);
 
@@ -207,12 +224,17 @@ function TopicChooser() {
     else setText(value);
   };
 
+  const openOnEnter = (/** @type {KeyboardEvent} */ { key }) => {
+    if (key === "Enter" && text.trim()) open(text.trim());
+  };
+  const suggestions = names.map((name) => html`<option value=${name} />`);
+
   return html`<div class="filter">
     <${Icon} name="search" />
     <input type="search" list=${id} aria-label="Go to a topic" placeholder="Go to a topic"
       autocomplete="off" autocapitalize="off" spellcheck=${false} value=${text} onInput=${input}
-      onKeyDown=${({ key }) => key === "Enter" && text.trim() && open(text.trim())} />
-    <datalist id=${id}>${names.map((name) => html`<option value=${name} />`)}</datalist>
+      onKeyDown=${openOnEnter} />
+    <datalist id=${id}>${suggestions}</datalist>
   </div>`;
 }
 

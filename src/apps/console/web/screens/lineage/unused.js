@@ -15,6 +15,16 @@ const POLL = { everyMs: 15_000 };
 export const Since = ({ ms }) =>
   ms && html`<small>Requests observed since <${Time} ms=${ms} /></small>`;
 
+/** A topic has a name. Only all of its fields together identify an ACL. */
+const keyOf = (/** @type {Api.UnusedTopic | Api.UnusedAcl} */ row) =>
+  "name" in row ? row.name : JSON.stringify(row);
+
+/** @param {{title: string, omissions: Api.Omission[]}} props */
+function NothingUnused({ title, omissions }) {
+  const caveat = html`<p>Topics whose leaders have no client data are not checked.</p>`;
+  return html`<${Empty} icon="good" title=${title}>${omissions.length > 0 && caveat}<//>`;
+}
+
 /**
  * @template {Api.UnusedTopic | Api.UnusedAcl} T
  * @param {object} props
@@ -25,20 +35,33 @@ export const Since = ({ ms }) =>
  * @param {string} props.empty
  */
 function Unused({ list, resource, caption, columns, empty }) {
-  const none = (/** @type {{omissions: Api.Omission[]}} */ { omissions }) => {
-    const caveat = html`<p>Topics whose leaders have no client data are not checked.</p>`;
-    return html`<${Empty} icon="good" title=${empty}>${omissions.length > 0 && caveat}<//>`;
-  };
+  /** @param {NonNullable<typeof resource.data>} page */
+  function table(page) {
+    const nothing = html`<${NothingUnused} title=${empty} omissions=${page.omissions} />`;
+    return html`<${Table} caption=${caption} columns=${columns} rowKey=${keyOf} list=${list}
+      page=${page} isLoading=${resource.isLoading} empty=${nothing} />`;
+  }
 
   return html`
     <div class="toolbar spread">
       <${Filter} list=${list} label="Filter by name" /><${Since} ms=${resource.data?.since_ms} />
     </div>
-    <${Loaded} resource=${resource}>${(page) => html`
-      <${Table} caption=${caption} columns=${columns}
-        rowKey=${(row) => ("name" in row ? row.name : JSON.stringify(row))} list=${list}
-        page=${page} isLoading=${resource.isLoading} empty=${none(page)} />`}
-    <//>`;
+    <${Loaded} resource=${resource}>${table}<//>`;
+}
+
+/** The number of writers or readers of a topic, as a link to its graph. */
+function clientCount(
+  /** @type {Api.UnusedTopic} */ row,
+  /** @type {"writers" | "readers"} */ role,
+) {
+  if (!row[role]) return html`<${None} />`;
+  return html`<a href=${href(["lineage"], { topic: row.name })}>${integer(row[role])}</a>`;
+}
+
+/** The time of the last request for a topic, or along an edge of the graph. */
+export function lastRequest(/** @type {Api.UnusedTopic | Api.Edge} */ { last_seen_ms: ms }) {
+  if (!ms) return html`<${None} />`;
+  return html`<${Ago} ms=${ms} />`;
 }
 
 /**
@@ -48,36 +71,24 @@ function Unused({ list, resource, caption, columns, empty }) {
 const topicColumns = (other, label) => [
   { label: "Topic", sort: "name", cell: ({ name }) => html`<${TopicLink} topic=${name} />` },
   { label: "Partitions", isNumeric: true, cell: (row) => integer(row.partitions) },
-  {
-    label,
-    isNumeric: true,
-    cell: (row) =>
-      row[other]
-        ? html`<a href=${href(["lineage"], { topic: row.name })}>${integer(row[other])}</a>`
-        : html`<${None} />`,
-  },
-  {
-    label: "Last request",
-    cell: ({ last_seen_ms: ms }) => (ms ? html`<${Ago} ms=${ms} />` : html`<${None} />`),
-  },
+  { label, isNumeric: true, cell: (row) => clientCount(row, other) },
+  { label: "Last request", cell: lastRequest },
 ];
+
+const aclPrincipal = (/** @type {Api.UnusedAcl} */ { principal }) =>
+  html`<a href=${href(["access", "acls"], { principal })}>${principal}</a>`;
+
+function aclTopic(/** @type {Api.UnusedAcl} */ { topic, is_prefix }) {
+  if (is_prefix) return html`${topic} <${Badge}>prefix<//>`;
+  if (topic === "*") return "all topics";
+  return html`<${TopicLink} topic=${topic} />`;
+}
 
 /** @type {Column<Api.UnusedAcl>[]} */
 const ACL_COLUMNS = [
-  {
-    label: "Principal",
-    sort: "name",
-    cell: ({ principal }) =>
-      html`<a href=${href(["access", "acls"], { principal })}>${principal}</a>`,
-  },
+  { label: "Principal", sort: "name", cell: aclPrincipal },
   { label: "Operation", cell: ({ operation }) => (operation === "read" ? "Read" : "Write") },
-  {
-    label: "Topic",
-    cell: ({ topic, is_prefix }) => {
-      if (is_prefix) return html`${topic} <${Badge}>prefix<//>`;
-      return topic === "*" ? "all topics" : html`<${TopicLink} topic=${topic} />`;
-    },
-  },
+  { label: "Topic", cell: aclTopic },
   { label: "Host", cell: ({ host }) => (host === "*" ? "any" : host) },
 ];
 

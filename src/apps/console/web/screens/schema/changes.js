@@ -43,10 +43,14 @@ export function RegisterSchema({ subject = "", base }) {
   const subjectField = html`<${Field} label="Subject" name="subject" required
     defaultValue=${subject} placeholder="orders-value" />`;
 
-  return html`<${ChangeDialog} name="register-schema"
-    title=${base ? `New version of ${subject}` : "Register a schema"} submit="Register"
-    change=${change} done=${({ subject }) => `Registered a version of ${subject}.`}
-    onApplied=${({ subject }) => navigate(href(["schemas", subject], { compare: base?.version }))}>
+  const title = base ? `New version of ${subject}` : "Register a schema";
+  const done = (/** @type {Api.Change<"register-schema">} */ { subject }) =>
+    `Registered a version of ${subject}.`;
+  const showComparison = (/** @type {Api.Change<"register-schema">} */ { subject }) =>
+    navigate(href(["schemas", subject], { compare: base?.version }));
+
+  return html`<${ChangeDialog} name="register-schema" title=${title} submit="Register"
+    change=${change} done=${done} onApplied=${showComparison}>
     <div class="pair">
       ${!base && subjectField}
       <${Select} label="Type" name="type" options=${types} defaultValue=${base?.type} />
@@ -91,9 +95,13 @@ export function SetCompatibility({ subject, current }) {
   const options = subject ? [{ value: "", label: "Default of the registry" }, ...levels] : levels;
   const name = subject ? "compatibility level" : "default compatibility level";
 
+  const change = (/** @type {Fields} */ { level }) => {
+    if (level === (current ?? "")) return null;
+    return { subject, level: level || null };
+  };
+
   return html`<${ChangeDialog} name="set-schema-compatibility" title="Set the ${name}"
-    submit="Apply"
-    change=${({ level }) => (level === (current ?? "") ? null : { subject, level: level || null })}
+    submit="Apply" change=${change}
     done="Changed the ${name} of ${subject ?? "the registry"}.">
     <${Select} label="Level" name="level" options=${options} defaultValue=${current ?? ""} />
   <//>`;

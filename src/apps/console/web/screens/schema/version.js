@@ -63,27 +63,32 @@ export function formatted(/** @type {string} */ schema) {
   return root ? indented(root) : schema.trimEnd();
 }
 
+/** The name under which a schema refers to another one, and a link to that version. */
+function referenceLine(/** @type {Api.SubjectDetails["references"][number]} */ reference) {
+  const { name, subject, version } = reference;
+  if (subject === null)
+    return html`<div><code>${name}</code> from <span class="soft">a hidden subject</span></div>`;
+
+  const link = href(["schemas", subject], { version });
+  return html`<div>
+    <code>${name}</code> from <a href=${link}>${subject}, version ${version}</a>
+  </div>`;
+}
+
 /** @param {{references: Api.SubjectDetails["references"]}} props */
-export const References = ({ references }) =>
-  references.map(({ name, subject, version }) => {
-    const source =
-      subject === null
-        ? html`<span class="soft">a hidden subject</span>`
-        : html`<a href=${href(["schemas", subject], { version })}>
-            ${subject}, version ${version}
-          </a>`;
-    return html`<div><code>${name}</code>${" from "}${source}</div>`;
-  });
+export const References = ({ references }) => references.map(referenceLine);
 
-const SUPPORTED_REGISTRIES =
-  "Any registry with the API of Confluent Schema Registry works, " +
-  "such as Karapace or Apicurio Registry.";
-
-export const NoRegistry = () =>
-  html`<div class="table"><${Empty} icon="schema" title="No schema registry is configured">
-    <p>With a registry, the console shows schemas and decodes Avro, Protobuf and JSON Schema records. Add its URL
-      to <code>server.properties</code> and restart this node.</p>
+export const NoRegistry = () => html`<div class="table">
+  <${Empty} icon="schema" title="No schema registry is configured">
+    <p>
+      With a registry, the console shows schemas and decodes Avro, Protobuf and JSON Schema records.
+      Add its URL to <code>server.properties</code> and restart this node.
+    </p>
     <${Command} text="ottla.console.schema.registry.url=http://localhost:8081"
       label="Copy the setting" />
-    <p class="section">${SUPPORTED_REGISTRIES}</p>
-  <//></div>`;
+    <p class="section">
+      Any registry with the API of Confluent Schema Registry works, such as Karapace or Apicurio
+      Registry.
+    </p>
+  <//>
+</div>`;

@@ -26,14 +26,14 @@ function Sections({ access, topic }) {
     denied=${denied(access, "alter")}>
     <${CreateAcls} access=${access} topic=${topic} />
   <//>`;
+  const empty = html`<${NoAcls} access=${access} isSelection />`;
+  const table = (/** @type {Api.Output<"acls">} */ page) =>
+    html`<${RuleTable} access=${access} list=${list} page=${page} empty=${empty} />`;
 
   return html`
     <${Section} title="ACLs" description="For this topic, a prefix of its name, or all topics."
       actions=${create}>
-      <${Loaded} resource=${acls}>${(page) => html`
-        <${RuleTable} access=${access} list=${list} page=${page}
-          empty=${html`<${NoAcls} access=${access} isSelection />`} />`}
-      <//>
+      <${Loaded} resource=${acls}>${table}<//>
     <//>
     <${Section} title="Check a permission"><${CheckForm} access=${access} topic=${topic} /><//>
     <${Section} title="Latest refusals">
@@ -41,13 +41,23 @@ function Sections({ access, topic }) {
     <//>`;
 }
 
+/**
+ * The sections, or the reason why they cannot be shown.
+ * @param {{access: Api.AccessSummary, topic: string}} props
+ */
+function Content({ access, topic }) {
+  if (!access.has_authorizer) return html`<${NoAuthorizer} />`;
+
+  const message = denied(access, "describe");
+  if (message) return html`<${ErrorState} error=${{ code: "forbidden", message }} />`;
+
+  return html`<${Sections} access=${access} topic=${topic} />`;
+}
+
 /** @param {import("../topic.js").TabProps} props */
 export default function Access({ topic }) {
   const resource = useApi("access");
-  return html`<${Loaded} resource=${resource}>${(access) => {
-    if (!access.has_authorizer) return html`<${NoAuthorizer} />`;
-    const message = denied(access, "describe");
-    if (message) return html`<${ErrorState} error=${{ code: "forbidden", message }} />`;
-    return html`<${Sections} access=${access} topic=${topic.name} />`;
-  }}<//>`;
+  return html`<${Loaded} resource=${resource}>
+    ${(access) => html`<${Content} access=${access} topic=${topic.name} />`}
+  <//>`;
 }

@@ -26,16 +26,22 @@ function parseSettings(/** @type {string} */ text) {
   return Object.fromEntries(entries);
 }
 
+/** Returns the settings of a new topic. A line under "More settings" overrides the other fields. */
+function initialSettings(/** @type {Fields} */ { retention, cleanup, settings }) {
+  /** @type {Record<string, string>} */
+  const fromFields = {};
+  if (retention) fromFields["retention.ms"] = parseSetting("retention.ms", retention);
+  if (cleanup) fromFields["cleanup.policy"] = cleanup;
+
+  return { ...fromFields, ...parseSettings(settings) };
+}
+
 export function CreateTopic() {
   const change = (/** @type {Fields} */ fields) => ({
     topic: fields.topic.trim(),
     partitions: optionalNumber(fields.partitions),
     replication_factor: optionalNumber(fields.replication_factor),
-    settings: {
-      ...(fields.retention && { "retention.ms": parseSetting("retention.ms", fields.retention) }),
-      ...(fields.cleanup && { "cleanup.policy": fields.cleanup }),
-      ...parseSettings(fields.settings),
-    },
+    settings: initialSettings(fields),
   });
   const policies = [
     { value: "", label: "Cluster default" },
@@ -81,6 +87,18 @@ export const AddPartitions = ({ topic: { name, partitions } }) =>
       hint="The topic has ${plural(partitions, "partition")}. The number can only grow." />
   <//>`;
 
+/**
+ * Returns the position before which the records are deleted.
+ * @param {string} mode
+ * @param {Fields} fields
+ * @returns {Api.Change<"trim-topic">["before"]}
+ */
+function trimPosition(mode, { time, offset }) {
+  if (mode === "time") return { time_ms: parseTime(time) };
+  if (mode === "offset") return { offset };
+  return "end";
+}
+
 /** @param {Props} props */
 export function TrimTopic({ topic: { name, partitions } }) {
   const [mode, setMode] = useState("time");
@@ -90,10 +108,10 @@ export function TrimTopic({ topic: { name, partitions } }) {
     { value: "end", label: "All records" },
   ];
   /** @type {(fields: Fields) => Api.Change<"trim-topic">} */
-  const change = ({ partition, time, offset }) => ({
+  const change = (fields) => ({
     topic: name,
-    partition: optionalNumber(partition),
-    before: { time: { time_ms: parseTime(time) }, offset: { offset } }[mode] ?? "end",
+    partition: optionalNumber(fields.partition),
+    before: trimPosition(mode, fields),
   });
   const offsetField = html`<${IntegerField} label="Offset" name="offset" required
     hint="The record at this offset is kept." />`;
@@ -145,9 +163,9 @@ export function EditSetting({ topic, name, entered }) {
       : html`<${Field} ...${field} isCode type=${setting?.is_sensitive ? "password" : "text"}
           hint=${settingHint(name)} onFocus=${(event) => event.currentTarget.select()} />`;
   const defaultValue = setting && html`<${SettingValue} name=${name} value=${setting.default} />`;
-  const resetField = html`<${Checkbox} checked=${isReset}
-    onInput=${(event) => setReset(event.currentTarget.checked)}
-    label=${html`Reset to the default: ${defaultValue}`} />`;
+  const resetLabel = html`Reset to the default: ${defaultValue}`;
+  const resetField = html`<${Checkbox} label=${resetLabel} checked=${isReset}
+    onInput=${(event) => setReset(event.currentTarget.checked)} />`;
   const warning =
     error &&
     html`<${Notice} tone="warn" title="The current value is unknown.">${error.message}<//>`;

@@ -73,12 +73,25 @@ function distribution(rows, isCompacted) {
   return { largest, isSkewed, meanRatio: ratio(total, largest) / (counts.length || 1) };
 }
 
+/** @typedef {ReturnType<typeof distribution>} Distribution */
+
+/**
+ * The records of a partition, as a bar relative to the largest partition. A mark shows the mean.
+ * @param {{records: bigint | null, spread: Distribution}} props
+ */
+function RecordsBar({ records, spread: { largest, meanRatio, isSkewed } }) {
+  const count = html`<${Count} value=${records} />`;
+  if (records === null) return html`<${Bar} ratio=${null}>${count}<//>`;
+
+  const mark = largest ? meanRatio : undefined;
+  const tone = isSkewed(records) ? "warn" : undefined;
+  return html`<${Bar} ratio=${ratio(records, largest)} mark=${mark} tone=${tone}>${count}<//>`;
+}
+
 /** @returns {Column<Row>[]} */
-function columns(/** @type {ReturnType<typeof distribution>} */ { largest, meanRatio, isSkewed }) {
-  const records = (/** @type {Row} */ { records }) =>
-    html`<${Bar} ratio=${records === null ? null : ratio(records, largest)}
-      mark=${records === null || !largest ? undefined : meanRatio}
-      tone=${isSkewed(records) ? "warn" : undefined}><${Count} value=${records} /><//>`;
+function columns(/** @type {Distribution} */ spread) {
+  const records = (/** @type {Row} */ row) =>
+    html`<${RecordsBar} records=${row.records} spread=${spread} />`;
 
   return [
     {
@@ -134,8 +147,8 @@ function columns(/** @type {ReturnType<typeof distribution>} */ { largest, meanR
 /** @param {{partition: number}} props */
 const SkewNotice = ({ partition }) =>
   html`<${Notice} title="The partitions are skewed.">
-    Partition ${partition} has more than twice as many records as the others have on average.
-    ${" "}A frequent key is the usual cause.
+    Partition ${partition} has more than twice as many records as the others have on average. A
+    frequent key is the usual cause.
   <//>`;
 
 /** @param {import("../topic.js").TabProps} props */
@@ -170,6 +183,7 @@ export default function Partitions({ topic, partitions }) {
 
   const all = columns(spread);
   const page = localPage(list, onlyProblems ? rows.filter(hasProblem) : rows, all);
+  const empty = html`<${Empty} icon="good" title="All replicas are in sync" />`;
 
   return html`
     <div class="toolbar spread">
@@ -182,6 +196,5 @@ export default function Partitions({ topic, partitions }) {
     </div>
     ${largest && html`<${SkewNotice} partition=${largest.partition} />`}
     <${Table} caption="Partitions" columns=${all} rowKey=${(row) => row.partition} list=${list}
-      page=${page}
-      empty=${html`<${Empty} icon="good" title="All replicas are in sync" />`} />`;
+      page=${page} empty=${empty} />`;
 }

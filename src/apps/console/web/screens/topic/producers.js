@@ -30,24 +30,27 @@ const COLUMNS = [
   ...WRITE_COLUMNS.map((column) => ({ ...column, isWide: false })),
 ];
 
+function transactionState(/** @type {Api.ProducerId} */ row) {
+  if (!row.has_open_transaction) return html`<${None} />`;
+  return html`<${Badge} tone="info">Open<//>`;
+}
+
 /** @type {Column<Api.ProducerId>[]} */
 const ID_COLUMNS = [
   { label: "Producer id", cell: (row) => row.producer_id },
   { label: "Partitions", isWide: true, cell: (row) => row.partitions.join(", ") },
   { label: "Last record", cell: (row) => html`<${Time} ms=${row.last_timestamp_ms} />` },
-  {
-    label: "Transaction",
-    cell: (row) =>
-      row.has_open_transaction ? html`<${Badge} tone="info">Open<//>` : html`<${None} />`,
-  },
+  { label: "Transaction", cell: transactionState },
 ];
 
 /** @param {{isComplete: boolean}} props */
-const NoProducers = ({ isComplete }) =>
-  html`<${Empty} icon="send" title=${isComplete ? "No producers" : "No known producers"}>
-    <p>The brokers ${isComplete ? "" : "with client data "}
-      have seen no write since their start or in the last 24 hours.</p>
+function NoProducers({ isComplete }) {
+  const title = isComplete ? "No producers" : "No known producers";
+  const brokers = isComplete ? "The brokers" : "The brokers with client data";
+  return html`<${Empty} icon="send" title=${title}>
+    <p>${brokers} have seen no write since their start or in the last 24 hours.</p>
   <//>`;
+}
 
 /** @param {{ids: Api.ProducerId[], partitions: number}} props */
 function ProducerIds({ ids, partitions }) {
@@ -62,40 +65,55 @@ function ProducerIds({ ids, partitions }) {
   <//>`;
 }
 
+/** @typedef {{topic: string, list: List, data: Api.Output<"topic/producers">}} Props */
+
+const searchableText = (/** @type {Api.Producer} */ row) =>
+  [row.client_id, row.principal, ...row.software].join(" ");
+
+const keyOf = (/** @type {Api.Producer} */ row) => JSON.stringify([row.principal, row.client_id]);
+
+/** @param {Props} props */
+function ProducerTable({ topic, list, data }) {
+  const page = localPage(list, data.producers, COLUMNS, searchableText);
+  const empty = html`<${NoProducers} isComplete=${data.unobserved_partitions === 0} />`;
+
+  return html`
+    <div class="toolbar spread">
+      <${Filter} list=${list} label="Filter producers" />
+      <a class="button" href=${href(["lineage"], { topic })}><${Icon} name="lineage" />Lineage</a>
+    </div>
+    <${Table} caption="Producers" columns=${COLUMNS} rowKey=${keyOf} list=${list} page=${page}
+      empty=${empty} />`;
+}
+
+/**
+ * The sections of the tab. The table and the charts need the permission to see client data.
+ * @param {Props} props
+ */
+function Sections({ topic, list, data }) {
+  const { refusals, producer_ids, unobserved_partitions, omissions } = data;
+  const isDenied = omissions.some(
+    (omission) => omission.subject === "client data" && omission.code === "forbidden",
+  );
+
+  const refusalSection = html`<${Section} title="Refusals">
+    <${RefusalTable} rows=${refusals} />
+  <//>`;
+  const ids = html`<${ProducerIds} ids=${producer_ids} partitions=${unobserved_partitions} />`;
+
+  return html`
+    ${!isDenied && html`<${ProducerTable} topic=${topic} list=${list} data=${data} />`}
+    ${refusals.length > 0 && refusalSection}
+    ${producer_ids.length > 0 && ids}
+    ${!isDenied && html`<${History} charts=${CHARTS} subject=${topic} hidesOmissions />`}`;
+}
+
 /** @param {import("../topic.js").TabProps} props */
 export default function Producers({ topic }) {
   const list = useList({ sort: "rate", order: "desc", limit: 20 });
   const resource = useApi("topic/producers", { topic: topic.name }, { everyMs: 5000 });
-  const text = (/** @type {Api.Producer} */ row) =>
-    [row.client_id, row.principal, ...row.software].join(" ");
 
-  const content = (/** @type {Api.Output<"topic/producers">} */ data) => {
-    const { producers, refusals, producer_ids, unobserved_partitions, omissions } = data;
-    const isDenied = omissions.some(
-      (omission) => omission.subject === "client data" && omission.code === "forbidden",
-    );
-
-    const table = html`
-      <div class="toolbar spread">
-        <${Filter} list=${list} label="Filter producers" />
-        <a class="button" href=${href(["lineage"], { topic: topic.name })}>
-          <${Icon} name="lineage" />Lineage
-        </a>
-      </div>
-      <${Table} caption="Producers" columns=${COLUMNS} list=${list}
-        page=${localPage(list, producers, COLUMNS, text)}
-        rowKey=${(row) => JSON.stringify([row.principal, row.client_id])}
-        empty=${html`<${NoProducers} isComplete=${unobserved_partitions === 0} />`} />`;
-    const refusalSection = html`<${Section} title="Refusals">
-      <${RefusalTable} rows=${refusals} />
-    <//>`;
-    const ids = html`<${ProducerIds} ids=${producer_ids} partitions=${unobserved_partitions} />`;
-
-    return html`
-      ${!isDenied && table}
-      ${refusals.length > 0 && refusalSection}
-      ${producer_ids.length > 0 && ids}
-      ${!isDenied && html`<${History} charts=${CHARTS} subject=${topic.name} hidesOmissions />`}`;
-  };
-  return html`<${Loaded} resource=${resource}>${content}<//>`;
+  return html`<${Loaded} resource=${resource}>
+    ${(data) => html`<${Sections} topic=${topic.name} list=${list} data=${data} />`}
+  <//>`;
 }

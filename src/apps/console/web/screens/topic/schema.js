@@ -14,36 +14,73 @@ import { formatted, levelName, NoRegistry, References, typeName } from "../schem
 const SUBJECTS_MAX = 10;
 
 /** @param {{references: Api.SubjectDetails["references"]}} props */
-const ReferenceFacts = ({ references }) =>
-  html`<${Facts} items=${[["References", html`<${References} references=${references} />`]]} />`;
+function ReferenceFacts({ references }) {
+  if (references.length === 0) return null;
+
+  const links = html`<${References} references=${references} />`;
+  return html`<${Facts} items=${[["References", links]]} />`;
+}
+
+/**
+ * The text of a schema, below the schemas that it refers to.
+ * @param {{subject: string, details: Api.SubjectDetails}} props
+ */
+const SchemaText = ({ subject, details }) => html`
+  <${ReferenceFacts} references=${details.references} />
+  <${Code} text=${formatted(details.schema)} label="Schema of ${subject}" />`;
+
+/** Returns a line such as "Avro · version 3 · id 17 · compatibility: backward". */
+function describeVersion(/** @type {Api.SubjectDetails} */ { type, version, id, compatibility }) {
+  const description = `${typeName(type)} · version ${version} · id ${id}`;
+  if (!compatibility?.level) return description;
+  return `${description} · compatibility: ${levelName(compatibility.level).toLowerCase()}`;
+}
 
 /** @param {{subject: string}} props */
-function Latest({ subject }) {
+function LatestVersion({ subject }) {
   const resource = useApi("subject", { subject });
-  const { type, version, id, compatibility } = resource.data ?? {};
-  const level = compatibility?.level
-    ? ` · compatibility: ${levelName(compatibility.level).toLowerCase()}`
-    : "";
-  const description = type && `${typeName(type)} · version ${version} · id ${id}${level}`;
+  const description = resource.data?.type && describeVersion(resource.data);
+  const allVersions = html`<a class="button" href=${href(["schemas", subject])}>All versions</a>`;
 
-  return html`<${Section} title=${subject} description=${description}
-    actions=${html`<a class="button" href=${href(["schemas", subject])}>All versions</a>`}>
-    <${Loaded} resource=${resource}>${({ schema, references }) => html`
-      ${references.length > 0 && html`<${ReferenceFacts} references=${references} />`}
-      <${Code} text=${formatted(schema)} label="Schema of ${subject}" />`}
+  return html`<${Section} title=${subject} description=${description} actions=${allVersions}>
+    <${Loaded} resource=${resource}>
+      ${(details) => html`<${SchemaText} subject=${subject} details=${details} />`}
     <//>
   <//>`;
 }
 
 /** @param {{topic: string, denied: Denial}} props */
-const NoSchema = ({ topic, denied }) =>
-  html`<div class="table"><${Empty} icon="schema" title="No schema found">
-    <p>${"The registry has no subject such as "}
-      <code>${topic}-value</code> that you may see. Subjects that are named
-      after a record type are in the <a href=${href(["schemas"])}>list of schemas</a>.</p>
-    <${Action} id="register" icon="plus" text="Register a schema" denied=${denied}>
-      <${RegisterSchema} subject="${topic}-value" /><//>
-  <//></div>`;
+function NoSchema({ topic, denied }) {
+  const subject = `${topic}-value`;
+  const register = html`<${Action} id="register" icon="plus" text="Register a schema"
+    denied=${denied}>
+    <${RegisterSchema} subject=${subject} />
+  <//>`;
+
+  return html`<div class="table">
+    <${Empty} icon="schema" title="No schema found">
+      <p>
+        The registry has no subject such as <code>${subject}</code> that you may see. Subjects that
+        are named after a record type are in the <a href=${href(["schemas"])}>list of schemas</a>.
+      </p>
+      ${register}
+    <//>
+  </div>`;
+}
+
+/**
+ * A section for each subject on the page, and a link to the full list if there are more.
+ * @param {{topic: string, page: Api.Output<"subjects">}} props
+ */
+function Subjects({ topic, page: { items, total, change_denied: denied } }) {
+  if (total === 0) return html`<${NoSchema} topic=${topic} denied=${denied} />`;
+
+  const sections = items.map(({ name }) => html`<${LatestVersion} key=${name} subject=${name} />`);
+  const listLink = html`<a href=${href(["schemas"], { filter: topic })}>All ${total} subjects</a>`;
+  return html`
+    ${sections}
+    ${total > items.length && listLink}`;
+}
 
 /** @param {import("../topic.js").TabProps} props */
 export default function Schema({ topic: { name } }) {
@@ -55,11 +92,7 @@ export default function Schema({ topic: { name } }) {
   });
   if (!hasRegistry) return html`<${NoRegistry} />`;
 
-  const allSubjects = (/** @type {number} */ total) =>
-    html`<a href=${href(["schemas"], { filter: name })}>All ${total} subjects</a>`;
-  return html`<${Loaded} resource=${subjects}>${({ items, total, change_denied: denied }) => html`
-    ${items.map((subject) => html`<${Latest} key=${subject.name} subject=${subject.name} />`)}
-    ${total === 0 && html`<${NoSchema} topic=${name} denied=${denied} />`}
-    ${total > items.length && allSubjects(total)}`}
+  return html`<${Loaded} resource=${subjects}>
+    ${(page) => html`<${Subjects} topic=${name} page=${page} />`}
   <//>`;
 }

@@ -64,35 +64,56 @@ function source(setting) {
   return html`<${Badge} tone=${isOverride(setting) ? "info" : undefined}>${label}<//>`;
 }
 
+/** @param {Api.TopicSetting} setting */
+function nameAndDoc({ name, doc }) {
+  if (!doc) return html`<code>${name}</code>`;
+  return html`<code>${name}</code><small><${Doc} text=${doc} /></small>`;
+}
+
+/** @param {{topic: string, name: string, denied: Denial}} props */
+const EditButton = ({ topic, name, denied }) =>
+  html`<${Action} id="edit:${name}" kind="quiet" icon="edit" label="Edit ${name}" denied=${denied}>
+    <${EditSetting} topic=${topic} name=${name} />
+  <//>`;
+
+/**
+ * @param {object} props
+ * @param {string} props.topic
+ * @param {Api.TopicSetting[]} props.settings
+ * @param {List} props.list
+ * @param {boolean} props.onlyOverrides
+ * @param {Denial} props.denied Why the user may not edit the settings.
+ */
+function SettingTable({ topic, settings, list, onlyOverrides, denied }) {
+  const edit = (/** @type {Api.TopicSetting} */ { name }) =>
+    html`<${EditButton} topic=${topic} name=${name} denied=${denied} />`;
+  /** @type {Column<Api.TopicSetting>[]} */
+  const columns = [
+    { label: "Setting", cell: nameAndDoc },
+    { label: "Value", isWide: true, cell: value },
+    { label: "Source", isOptional: true, cell: source },
+    { label: "Actions", isAction: true, cell: edit },
+  ];
+
+  const rows = settings
+    .filter((setting) => !onlyOverrides || isOverride(setting))
+    .sort((a, b) => rank(a) - rank(b));
+  const page = localPage(list, rows, columns, ({ name, doc }) => `${name} ${doc ?? ""}`);
+  const empty = html`<${Empty} icon="settings" title="This topic uses the cluster's defaults" />`;
+
+  return html`<${Table} caption="Settings" columns=${columns} rowKey=${({ name }) => name}
+    list=${list} page=${page} empty=${empty} />`;
+}
+
 /** @param {import("../topic.js").TabProps} props */
 export default function Settings({ topic, denied }) {
   const list = useList({ limit: 200 });
   const onlyOverrides = useRoute().query.overrides === "true";
   const resource = useApi("topic/settings", { topic: topic.name });
 
-  const edit = (/** @type {Api.TopicSetting} */ { name }) =>
-    html`<${Action} id="edit:${name}" kind="quiet" icon="edit" label="Edit ${name}"
-      denied=${denied("alter_configs")}>
-      <${EditSetting} topic=${topic.name} name=${name} />
-    <//>`;
-  /** @type {Column<Api.TopicSetting>[]} */
-  const columns = [
-    {
-      label: "Setting",
-      cell: ({ name, doc }) =>
-        html`<code>${name}</code>${doc && html`<small><${Doc} text=${doc} /></small>`}`,
-    },
-    { label: "Value", isWide: true, cell: value },
-    { label: "Source", isOptional: true, cell: source },
-    { label: "Actions", isAction: true, cell: edit },
-  ];
-
-  const page = (/** @type {Api.TopicSetting[]} */ settings) => {
-    const rows = settings
-      .filter((setting) => !onlyOverrides || isOverride(setting))
-      .sort((a, b) => rank(a) - rank(b));
-    return localPage(list, rows, columns, ({ name, doc }) => `${name} ${doc ?? ""}`);
-  };
+  const table = (/** @type {Api.Output<"topic/settings">} */ { settings }) =>
+    html`<${SettingTable} topic=${topic.name} settings=${settings} list=${list}
+      onlyOverrides=${onlyOverrides} denied=${denied("alter_configs")} />`;
 
   return html`
     <div class="toolbar">
@@ -100,10 +121,5 @@ export default function Settings({ topic, denied }) {
       <${Checkbox} label="Set on this topic" checked=${onlyOverrides}
         onChange=${(event) => list.set({ overrides: event.currentTarget.checked })} />
     </div>
-    <${Loaded} resource=${resource}>${({ settings }) => html`
-      <${Table} caption="Settings" columns=${columns} rowKey=${({ name }) => name} list=${list}
-        page=${page(settings)}
-        empty=${html`<${Empty} icon="settings" title="This topic uses the cluster's defaults" />`}
-      />`}
-    <//>`;
+    <${Loaded} resource=${resource}>${table}<//>`;
 }

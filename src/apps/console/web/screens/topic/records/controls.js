@@ -69,9 +69,11 @@ export function Choice({ label, value, options, other, onChange }) {
   const all = options.some((option) => option.value === value)
     ? options
     : [...options, { value, label: other }];
+  const elements = all.map(({ value, label }) => html`<option value=${value}>${label}</option>`);
+
   return html`<select class="choice" aria-label=${label} value=${value}
     onChange=${(event) => onChange(event.currentTarget.value)}>
-    ${all.map((option) => html`<option value=${option.value}>${option.label}</option>`)}
+    ${elements}
   </select>`;
 }
 
@@ -80,6 +82,7 @@ export function Choice({ label, value, options, other, onChange }) {
  * @param {{name: "from" | "until", label: string, url: Fields}} props
  */
 function Bound({ name, label, url }) {
+  // In the URL, "@" precedes a time in milliseconds. A number without it is an offset.
   const [, at, digits] = /^(@?)(.*)$/.exec(url[name] ?? "") ?? [];
   /** @type {(convert: (text: string) => string) => (event: FieldEvent) => void} */
   const change = (convert) => (event) => {
@@ -87,12 +90,17 @@ function Bound({ name, label, url }) {
     if (validity.valid)
       changeSearch({ [name]: value ? convert(value) : null, since: name === "until" && url.since });
   };
+  const changeTime = change((text) => `@${parseTime(text)}`);
+  const changeOffset = change((text) => text);
+
+  const timeMs = at ? digits : undefined;
+  const offset = at ? "" : digits;
 
   return html`
-    <${TimeField} key=${Boolean(at)} label="${label} time" defaultMs=${at ? digits : undefined}
-      onChange=${change((text) => `@${parseTime(text)}`)} />
-    <${IntegerField} key="${name}${at}" label="${label} offset" defaultValue=${at ? "" : digits}
-      onChange=${change(String)} />`;
+    <${TimeField} key=${Boolean(at)} label="${label} time" defaultMs=${timeMs}
+      onChange=${changeTime} />
+    <${IntegerField} key="${name}${at}" label="${label} offset" defaultValue=${offset}
+      onChange=${changeOffset} />`;
 }
 
 /** @param {{url: Fields}} props */
@@ -120,6 +128,35 @@ function Syntax() {
   return html`<dl class="card facts">${rows}</dl>`;
 }
 
+/** @param {{url: Fields}} props */
+function OrderAndRange({ url }) {
+  const ages = [
+    { value: "", label: "Any time" },
+    ...Object.entries(AGES).map(([value, label]) => ({ value, label })),
+  ];
+  const range = url.from || url.until ? "custom" : (url.since ?? "");
+
+  return html`
+    <${Segmented} label="Order" options=${ORDERS} value=${url.order ?? "newest"}
+      onChange=${(order) => changeSearch({ order: order === "oldest" && order })} />
+    <${Choice} label="Time range" options=${ages} other="Custom range" value=${range}
+      onChange=${(since) => changeSearch({ since: since || null, from: null, until: null })} />`;
+}
+
+/**
+ * A button for each column that the user has added, which removes the column.
+ * @param {{columns: import("./query.js").Path[]}} props
+ */
+function RemoveColumnButtons({ columns }) {
+  return columns.map((path) => {
+    const name = pathText(path);
+    const remove = () =>
+      setQuery({ columns: columnsText(columns.filter((other) => other !== path)) });
+    return html`<${Button} kind="quiet" icon="close" label="Remove the column ${name}"
+      onClick=${remove}><code>${name}</code><//>`;
+  });
+}
+
 /** @param {{url: Record<string, string>, partitions: Api.PartitionRow[]}} props */
 export function Options({ url, partitions }) {
   const [open, setOpen] = useState("");
@@ -128,44 +165,26 @@ export function Options({ url, partitions }) {
     onClick: () => setOpen(open === id ? "" : id),
   });
 
-  const ages = [
-    { value: "", label: "Any time" },
-    ...Object.entries(AGES).map(([value, label]) => ({ value, label })),
+  const partitionOptions = [
+    { value: "", label: "All partitions" },
+    ...partitions.map(({ partition }) => ({
+      value: String(partition),
+      label: `Partition ${partition}`,
+    })),
   ];
-  const orderAndRange = html`
-    <${Segmented} label="Order" options=${ORDERS} value=${url.order ?? "newest"}
-      onChange=${(order) => changeSearch({ order: order === "oldest" && order })} />
-    <${Choice} label="Time range" options=${ages} other="Custom range"
-      value=${url.from || url.until ? "custom" : (url.since ?? "")}
-      onChange=${(since) => changeSearch({ since: since || null, from: null, until: null })} />`;
-
-  const indexes = partitions.map(({ partition }) => ({
-    value: String(partition),
-    label: `Partition ${partition}`,
-  }));
   const moreOptions = ["key_encoding", "value_encoding", "uncommitted"];
   const activeCount = moreOptions.filter((name) => url[name]).length;
-
-  const columns = readColumns(url.columns);
-  const remove = (/** @type {import("./query.js").Path} */ path) =>
-    setQuery({ columns: columnsText(columns.filter((other) => other !== path)) });
-  const removeButtons = columns.map(
-    (path) =>
-      html`<${Button} kind="quiet" icon="close" label="Remove the column ${pathText(path)}"
-        onClick=${() => remove(path)}><code>${pathText(path)}</code><//>`,
-  );
+  const optionsText = activeCount > 0 ? `Options (${activeCount})` : "Options";
 
   return html`
     <div class="row record-choices">
-      ${!url.live && orderAndRange}
-      <${Choice} label="Partitions" options=${[{ value: "", label: "All partitions" }, ...indexes]}
+      ${!url.live && html`<${OrderAndRange} url=${url} />`}
+      <${Choice} label="Partitions" options=${partitionOptions}
         other="Partitions ${url.partitions}" value=${url.partitions ?? ""}
         onChange=${(value) => changeSearch({ partitions: value || null })} />
-      <${Button} kind="quiet" icon="settings" ...${toggle("options")}>
-        Options${activeCount > 0 && ` (${activeCount})`}
-      <//>
+      <${Button} kind="quiet" icon="settings" ...${toggle("options")}>${optionsText}<//>
       <${Button} kind="quiet" icon="info" ...${toggle("syntax")}>Syntax<//>
-      ${removeButtons}
+      <${RemoveColumnButtons} columns=${readColumns(url.columns)} />
     </div>
     ${open === "options" && html`<${MoreOptions} url=${url} />`}
     ${open === "syntax" && html`<${Syntax} />`}`;

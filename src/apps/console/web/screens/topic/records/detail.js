@@ -105,17 +105,29 @@ function Content({ part, name, url }) {
     ${/\w{4}/.test(ascii) && asciiDump}`;
 }
 
+/**
+ * Offers another encoding that also decodes the data.
+ * @param {{name: string, onChoose: () => void}} props
+ */
+function AlternativeNotice({ name, onChoose }) {
+  const button = html`<${Button} kind="quiet" onClick=${onChoose}>Use it<//>`;
+  return html`<${Notice} action=${button}>The data also fits another encoding: ${name}.<//>`;
+}
+
 /** @param {BodyProps & {name: "key" | "value", title: string}} props */
 function PartSection({ name, title, topic, record, url }) {
   const part = record[name];
   const canDownload = useSession().features.export;
   if (!part) {
-    return html`<section class="row"><h3>${title}</h3>
-      <span class="unknown">${name === "key" ? "null" : "null (tombstone)"}</span></section>`;
+    const text = name === "key" ? "null" : "null (tombstone)";
+    return html`<section class="row">
+      <h3>${title}</h3><span class="unknown">${text}</span>
+    </section>`;
   }
 
   const { schema, alternative, problem, encoding } = part;
-  const choose = (/** @type {string} */ value) => setQuery({ [`${name}_encoding`]: value || null });
+  const parameter = `${name}_encoding`;
+  const choose = (/** @type {string} */ value) => setQuery({ [parameter]: value || null });
   const format = schema
     ? `${KINDS[schema.kind]} ${schema.message ?? ""} · schema ${schema.id}`
     : ENCODINGS[encoding];
@@ -128,10 +140,8 @@ function PartSection({ name, title, topic, record, url }) {
   const copyLabel = part.form === "base64" ? `Copy the ${name} as base64` : `Copy the ${name}`;
   const alternativeNotice =
     alternative &&
-    html`<${Notice}
-      action=${html`<${Button} kind="quiet" onClick=${() => choose(alternative)}>Use it<//>`}>
-      The data also fits another encoding: ${ENCODINGS[alternative]}.
-    <//>`;
+    html`<${AlternativeNotice} name=${ENCODINGS[alternative]}
+      onChoose=${() => choose(alternative)} />`;
   const truncationNotice = html`<${Notice}>
     Only the beginning is shown. ${canDownload && "The download has all bytes."}
   <//>`;
@@ -140,7 +150,7 @@ function PartSection({ name, title, topic, record, url }) {
     <div class="row">
       <h3>${title}</h3><small>${format} · ${bytes(part.size_bytes)}</small>
       <${Choice} label="${title} encoding" options=${encodingOptions}
-        value=${url[`${name}_encoding`] ?? ""} onChange=${choose} />
+        value=${url[parameter] ?? ""} onChange=${choose} />
       ${findKey}
       ${!part.is_truncated && html`<${CopyButton} text=${part.text} label=${copyLabel} />`}
       ${canDownload && html`<${Download} topic=${topic} record=${record} name=${name} />`}
@@ -152,24 +162,34 @@ function PartSection({ name, title, topic, record, url }) {
   </section>`;
 }
 
+/**
+ * One header, with the buttons that filter by it and that add it as a column.
+ * @param {{header: Api.Header, url: Fields}} props
+ */
+function HeaderRow({ header: { name, value }, url }) {
+  const path = ["headers", name];
+  const content = value
+    ? html`<code>${partText(value)}</code>`
+    : html`<span class="unknown">null</span>`;
+
+  const text = literal(value);
+  const filterByValue = () => filterBy(`${pathText(path)} == ${text}`);
+  const filterButton = html`<${Button} kind="quiet" icon="filter" label="Filter by ${name}"
+    onClick=${filterByValue} />`;
+
+  return html`
+    <dt><code>${name}</code></dt>
+    <dd>
+      ${content}
+      ${text && filterButton}
+      <${Button} kind="quiet" icon="column" label="Add the column ${name}"
+        onClick=${() => addColumn(url, path)} />
+    </dd>`;
+}
+
 /** @param {{record: Api.RecordView, url: Record<string, string>}} props */
 function Headers({ record: { headers, header_count }, url }) {
-  const row = (/** @type {Api.Header} */ { name, value }) => {
-    const path = ["headers", name];
-    const text = literal(value);
-    const filter =
-      text &&
-      html`<${Button} kind="quiet" icon="filter" label="Filter by ${name}"
-        onClick=${() => filterBy(`${pathText(path)} == ${text}`)} />`;
-
-    return html`<dt><code>${name}</code></dt>
-      <dd>
-        ${value ? html`<code>${partText(value)}</code>` : html`<span class="unknown">null</span>`}
-        ${filter}
-        <${Button} kind="quiet" icon="column" label="Add the column ${name}"
-          onClick=${() => addColumn(url, path)} />
-      </dd>`;
-  };
+  const rows = headers.map((header) => html`<${HeaderRow} header=${header} url=${url} />`);
   const truncationNote = html`<small>
     The first ${headers.length} of ${integer(header_count)}
   </small>`;
@@ -179,7 +199,7 @@ function Headers({ record: { headers, header_count }, url }) {
       ${header_count === 0 && html`<span class="unknown">none</span>`}
       ${headers.length < header_count && truncationNote}
     </div>
-    ${headers.length > 0 && html`<dl class="facts record-headers">${headers.map(row)}</dl>`}
+    ${rows.length > 0 && html`<dl class="facts record-headers">${rows}</dl>`}
   </section>`;
 }
 
@@ -200,14 +220,13 @@ function Batch({ record }) {
     producer_id === null ? "Not idempotent" : `Id ${producer_id}, epoch ${producer_epoch}`;
   const outcome = transaction === "committed" ? "Committed" : html`<${Outcome} record=${record} />`;
 
-  return html`<section class="stack">
-    <h3>Batch</h3>
-    <${Facts} items=${[
-      ["Producer", producer],
-      ["Compression", compression === "uncompressed" ? "None" : compression],
-      ["Transaction", transaction ? outcome : "None"],
-    ]} />
-  </section>`;
+  /** @type {[string, Children][]} */
+  const facts = [
+    ["Producer", producer],
+    ["Compression", compression === "uncompressed" ? "None" : compression],
+    ["Transaction", transaction ? outcome : "None"],
+  ];
+  return html`<section class="stack"><h3>Batch</h3><${Facts} items=${facts} /></section>`;
 }
 
 /** @param {BodyProps} props */
@@ -245,20 +264,23 @@ function Actions({ topic, record, hasBytes, denied, onApplied }) {
   // topic is not compacted.
   const isDeletable = key && value && (topic.cleanup_policy?.includes("compact") ?? true);
 
+  const editDenial = denied("write") || (hasBytes && isCut && "The record is too large to edit.");
+  const deleteDenial =
+    denied("write") || (hasBytes && key?.base64 === null && "The key is too large.");
+
   const returnAction = html`<${Action} id="return-record" kind="primary" text="Return">
     <${ReturnDeadLetters} ...${props} />
   <//>`;
   const deleteAction =
     isDeletable &&
     html`<${Action} id="delete-key" kind="quiet" icon="trash" text="Delete this key"
-      denied=${denied("write") || (hasBytes && key.base64 === null && "The key is too large.")}>
+      denied=${deleteDenial}>
       <${DeleteKey} topic=${topic} record=${record} onApplied=${onApplied} />
     <//>`;
 
   return html`<div class="row record-actions">
     ${dead_letter && returnAction}
-    <${Action} id="edit-record" kind="quiet" icon="edit" text="Edit and send"
-      denied=${denied("write") || (hasBytes && isCut && "The record is too large to edit.")}>
+    <${Action} id="edit-record" kind="quiet" icon="edit" text="Edit and send" denied=${editDenial}>
       ${hasBytes && html`<${Produce} topic=${topic} original=${record} onApplied=${onApplied} />`}
     <//>
     <${Action} id="send-record" kind="quiet" icon="send" text="Send again">
@@ -286,8 +308,22 @@ function useRecord(topic, row) {
   return current;
 }
 
+/**
+ * Opens the previous record (-1) or the next one (1).
+ * @param {{navigation: import("./navigation.js").Navigation, direction: 1 | -1, icon: IconName,
+ *   label: string}} props
+ */
+function StepButton({ navigation: { canStep, step }, direction, icon, label }) {
+  const click = () => {
+    if (canStep(direction)) step(direction);
+  };
+  return html`<${Button} kind="quiet" icon=${icon} label=${label}
+    aria-disabled=${!canStep(direction) || undefined} onClick=${click} />`;
+}
+
 /** @param {Props & {navigation: import("./navigation.js").Navigation}} props */
-export function Detail({ topic, denied, navigation: { row, step, canStep, close }, onApplied }) {
+export function Detail({ topic, denied, navigation, onApplied }) {
+  const { row, close } = navigation;
   const url = useRoute().query;
   const resource = useRecord(topic.name, row);
   const record = resource.data;
@@ -304,15 +340,13 @@ export function Detail({ topic, denied, navigation: { row, step, canStep, close 
     record &&
     html`<${Actions} topic=${topic} record=${record} hasBytes=${!resource.isLoading}
       denied=${denied} onApplied=${finish} />`;
+  const offset = record ? integer(record.offset) : url.offset;
+
   const content = html`
     <div class="row panel-header">
-      <h2 aria-live="polite">
-        Partition ${url.partition}, offset ${record ? integer(record.offset) : url.offset}
-      </h2>
-      <${Button} kind="quiet" icon="up" label="Previous record"
-        aria-disabled=${!canStep(-1) || undefined} onClick=${() => canStep(-1) && step(-1)} />
-      <${Button} kind="quiet" icon="down" label="Next record"
-        aria-disabled=${!canStep(1) || undefined} onClick=${() => canStep(1) && step(1)} />
+      <h2 aria-live="polite">Partition ${url.partition}, offset ${offset}</h2>
+      <${StepButton} navigation=${navigation} direction=${-1} icon="up" label="Previous record" />
+      <${StepButton} navigation=${navigation} direction=${1} icon="down" label="Next record" />
       ${copyLink}
       <${Button} kind="quiet" icon="close" label="Close" onClick=${close} />
     </div>

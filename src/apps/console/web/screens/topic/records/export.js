@@ -137,10 +137,12 @@ function ExportDialog({ search, selected }) {
   const options = offered.map(([value, [label]]) => ({ value, label }));
   const choose = (/** @type {FieldEvent} */ event) =>
     setFormat(/** @type {typeof format} */ (event.currentTarget.value));
-  const incompleteNotice = html`<${Notice} tone=${stream.error ? "bad" : "warn"}
-    title="The export is incomplete.">
-    ${stream.error?.message ?? problem ?? LIMIT_ADVICE}
+  const tone = stream.error ? "bad" : "warn";
+  const reason = stream.error?.message ?? problem ?? LIMIT_ADVICE;
+  const incompleteNotice = html`<${Notice} tone=${tone} title="The export is incomplete.">
+    ${reason}
   <//>`;
+  const submitText = isStopped ? "Save anyway" : "Export";
 
   return html`<${Dialog} label="Export records" onClose=${closeAction}>
     <form onSubmit=${submit}>
@@ -154,7 +156,7 @@ function ExportDialog({ search, selected }) {
       <div class="sheet-footer">
         <${Button} onClick=${closeAction}>Cancel<//>
         <${Button} type="submit" kind="primary" icon="download" isBusy=${isStarted && !isStopped}
-          disabled=${isStopped && count === 0}>${isStopped ? "Save anyway" : "Export"}<//>
+          disabled=${isStopped && count === 0}>${submitText}<//>
       </div>
     </form>
   <//>`;

@@ -131,18 +131,22 @@ function coverageRow(/** @type {Api.PartitionProgress} */ partition) {
   const text = total === null ? "unknown" : `${integer(searched)} of ${integer(total)}`;
   return html`
     <dt>Partition ${partition.partition}</dt>
-    <dd><${Bar} ratio=${share(partition)}>${text}<//>${" "}${problem}</dd>`;
+    <dd><${Bar} ratio=${share(partition)}>${text}<//> ${problem}</dd>`;
+}
+
+/** One segment of the progress bar. */
+function coverageSegment(
+  /** @type {{searched: Numeric, total: Numeric | null, problem?: string | null}} */ part,
+) {
+  const width = `${(share(part) ?? 0) * 100}%`;
+  return html`<span class=${classes(part.problem && "warn")}><i style=${{ width }} /></span>`;
 }
 
 /** @param {{progress: Api.SearchProgress}} props */
 function Coverage({ progress: { partitions, fraction } }) {
   const overall = { searched: fraction, total: 1, problem: null };
   const parts = partitions.length <= SEGMENTS_MAX ? partitions : [overall];
-  const segments = parts.map(
-    (part) => html`<span class=${classes(part.problem && "warn")}>
-      <i style=${{ width: `${(share(part) ?? 0) * 100}%` }} />
-    </span>`,
-  );
+  const segments = parts.map(coverageSegment);
 
   return html`<details class="coverage">
     <summary>
@@ -153,14 +157,13 @@ function Coverage({ progress: { partitions, fraction } }) {
   </details>`;
 }
 
+const omissionNotice = (/** @type {Api.Omission} */ { partitions, message }) =>
+  html`<${Notice} tone="warn" title="${plural(partitions ?? 0, "partition")} cannot be read.">
+    ${message}
+  <//>`;
+
 /** @param {{omissions?: Api.Omission[]}} props */
-export const MissingPartitions = ({ omissions = [] }) =>
-  omissions.map(
-    ({ partitions, message }) =>
-      html`<${Notice} tone="warn" title="${plural(partitions ?? 0, "partition")} cannot be read.">
-        ${message}
-      <//>`,
-  );
+export const MissingPartitions = ({ omissions = [] }) => omissions.map(omissionNotice);
 
 /** @param {{count: bigint, progress: Api.SearchProgress}} props */
 function UndecodableNotice({ count, progress }) {
@@ -189,25 +192,23 @@ function OpenTransactionNotice({ partitionCount }) {
 
 /** @param {{endMs: string}} props */
 function EndTimeNotice({ endMs }) {
-  const opening =
-    "Each partition is read up to its first record at or after the end time. " +
-    "Records that arrived later";
+  const expression = `timestamp < ${endMs}`;
   return html`<${Notice}>
-    ${opening}${" "}
-    with an earlier timestamp are left out. To find them, use an expression such as${" "}
-    <code>${`timestamp < ${endMs}`}</code> instead.
+    Each partition is read up to its first record at or after the end time. Records that arrived
+    later with an earlier timestamp are left out. To find them, use an expression such
+    as <code>${expression}</code> instead.
   <//>`;
 }
 
 /** @param {{partitions: Api.PartitionProgress[]}} props */
 function KeyPartitionsNotice({ partitions }) {
+  const noun = partitions.length > 1 ? "partitions" : "partition";
   const indexes = partitions.map(({ partition }) => partition).join(" and ");
   const searchAll = html`<${Button} kind="quiet" onClick=${() => changeSearch({ all: true })}>
     Search all partitions
   <//>`;
   return html`<${Notice} action=${searchAll}>
-    The search covers only partition${partitions.length > 1 ? "s" : ""}${" "}
-    ${indexes}, to which producers write this key by${" "}default.
+    The search covers only ${noun} ${indexes}, to which producers write this key by default.
   <//>`;
 }
 
@@ -328,8 +329,10 @@ export function Results({ search, selection, onList, onRefresh }) {
   }
 
   const isWhole = number === 1 && Boolean(progress?.is_complete);
-  const cancelOrContinue = html`<${Button} icon=${isRunning ? "pause" : "play"}
-    onClick=${isRunning ? page.cancel : page.resume}>${isRunning ? "Cancel" : "Continue"}<//>`;
+  const cancelOrContinue = isRunning
+    ? html`<${Button} icon="pause" onClick=${page.cancel}>Cancel<//>`
+    : html`<${Button} icon="play" onClick=${page.resume}>Continue<//>`;
+  const empty = html`<${NoRecords} page=${page} search=${search} isFirst=${number === 1} />`;
   const sendActions = html`<${SendActions} search=${search} records=${records}
     selection=${selection} isWhole=${isWhole} onApplied=${onRefresh} />`;
 
@@ -346,7 +349,6 @@ export function Results({ search, selection, onList, onRefresh }) {
     </div>
     ${progress && search.filter && !url.back && html`<${Coverage} progress=${progress} />`}
     <${Caveats} page=${page} search=${search} />
-    <${RecordTable} search=${search} records=${records} selection=${selection}
-      empty=${html`<${NoRecords} page=${page} search=${search} isFirst=${number === 1} />`} />
+    <${RecordTable} search=${search} records=${records} selection=${selection} empty=${empty} />
     ${(number > 1 || page.hasNext) && html`<${Pager} page=${page} number=${number} />`}`;
 }

@@ -56,9 +56,9 @@ function useScope({ search, records, isWhole }) {
     { value: "all", label: `All results, at most ${integer(RECORDS_MAX)}` },
   ];
   const count = plural(found.records.length, "record");
-  const scopeField = html`<${Select} label="Records" options=${options}
-    onInput=${(event) => setAll(Boolean(event.currentTarget.value))}
-    hint=${stream.status === "open" && `Searching… ${count} so far.`} />`;
+  const progress = stream.status === "open" && `Searching… ${count} so far.`;
+  const scopeField = html`<${Select} label="Records" options=${options} hint=${progress}
+    onInput=${(event) => setAll(Boolean(event.currentTarget.value))} />`;
   const limitNotice = html`<${Notice} tone="warn">
     The search has stopped after ${count}. There can be more.
   <//>`;
@@ -77,14 +77,15 @@ export function SendAgain(props) {
   const { selected, fields } = useScope(props);
   const [to, setTo] = useState("");
 
-  const change = (/** @type {Fields} */ form) =>
-    selected.length && to.trim()
-      ? { topic, to: to.trim(), records: addresses(selected), partitioner: partitionerOf(form) }
-      : null;
+  const change = (/** @type {Fields} */ form) => {
+    if (selected.length === 0 || !to.trim()) return null;
+    return { topic, to: to.trim(), records: addresses(selected), partitioner: partitionerOf(form) };
+  };
+  const done = (/** @type {Api.Change<"send-again">} */ { records, to }) =>
+    `Sent ${plural(records.length, "record")} to ${to}.`;
 
   return html`<${ChangeDialog} name="send-again" title="Send again" submit="Send" change=${change}
-    done=${({ records, to }) => `Sent ${plural(records.length, "record")} to ${to}.`}
-    onApplied=${props.onApplied}>
+    done=${done} onApplied=${props.onApplied}>
     ${fields}
     <div class="record-target">
       <${Field} label="To topic" maxlength="249" value=${to}
@@ -118,11 +119,15 @@ export function ReturnDeadLetters(props) {
     Open each one, follow the link to its original, and send that again.
   <//>`;
 
+  const change = () => {
+    if (!to) return null;
+    return { topic: props.search.topic, to, records, partitioner: null };
+  };
+  const done = (/** @type {Api.Change<"return-dead-letters">} */ { records, to }) =>
+    `Returned ${plural(records.length, "record")} to ${to}.`;
+
   return html`<${ChangeDialog} name="return-dead-letters" title="Return dead letters"
-    submit="Return"
-    change=${() => (to ? { topic: props.search.topic, to, records, partitioner: null } : null)}
-    done=${({ records, to }) => `Returned ${plural(records.length, "record")} to ${to}.`}
-    onApplied=${props.onApplied}>
+    submit="Return" change=${change} done=${done} onApplied=${props.onApplied}>
     ${fields}
     ${to && topicField}
     ${incomplete > 0 && incompleteNotice}

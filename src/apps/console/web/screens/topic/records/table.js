@@ -83,30 +83,65 @@ function PartCell({ part, absent, pattern }) {
  */
 const documents = new WeakMap();
 
-/** @param {{record: Api.RecordView, path: import("./query.js").Path}} props */
-function FieldCell({ record, path: [root, ...path] }) {
-  const part =
-    root === "headers"
-      ? record.headers.findLast(({ name }) => name === path[0])?.value
-      : record[/** @type {"key" | "value"} */ (root)];
+/**
+ * Returns the text of the field at `path` in a JSON part, or undefined if there is no such field.
+ * @param {Api.Part} part
+ * @param {(string | number)[]} path
+ */
+function fieldText(part, path) {
+  if (!documents.has(part)) documents.set(part, parseJson(part.text));
 
-  let text;
-  if (root === "headers") text = part && partText(part);
-  else if (part?.is_truncated) return html`<span class="unknown">too large</span>`;
-  else if (part?.form === "json") {
-    if (!documents.has(part)) documents.set(part, parseJson(part.text));
-    const node = path.reduce(
-      (node, key) => node?.entries?.findLast(([name]) => name === key)?.[1],
-      documents.get(part),
-    );
-    text = node?.kind === "string" ? unquote(node.text) : node?.text;
-  }
+  let node = documents.get(part);
+  for (const key of path) node = node?.entries?.findLast(([name]) => name === key)?.[1];
+  return node?.kind === "string" ? unquote(node.text) : node?.text;
+}
 
+function textOrMissing(/** @type {string | null | undefined} */ text) {
   if (text == null) return html`<span class="unknown">missing</span>`;
   return html`<span class="record-text short">
     <code>${text.slice(0, CELL_LENGTH_MAX)}</code>
   </span>`;
 }
+
+/**
+ * The cell of a column that the user has added: a header, or a field of the key or the value.
+ * @param {{record: Api.RecordView, path: import("./query.js").Path}} props
+ */
+function FieldCell({ record, path: [root, ...path] }) {
+  if (root === "headers") {
+    const value = record.headers.findLast(({ name }) => name === path[0])?.value;
+    return textOrMissing(value && partText(value));
+  }
+
+  const part = record[/** @type {"key" | "value"} */ (root)];
+  if (part?.is_truncated) return html`<span class="unknown">too large</span>`;
+  return textOrMissing(part?.form === "json" ? fieldText(part, path) : null);
+}
+
+/** @typedef {{record: Api.RecordView, pattern: RegExp | null}} CellProps */
+
+/** @param {CellProps} props */
+const KeyCell = ({ record, pattern }) => html`<span class="record-text short">
+  <${PartCell} part=${record.key} absent="null" pattern=${pattern} />
+</span>`;
+
+/** @param {CellProps} props */
+const ValueCell = ({ record, pattern }) => html`<span class="record-text fill">
+  <${Outcome} record=${record} />
+  <${PartCell} part=${record.value} absent="tombstone" pattern=${pattern} />
+</span>`;
+
+/** The reason why a record became a dead letter. */
+const failure = (/** @type {Api.RecordView} */ { dead_letter }) =>
+  html`<span class="record-text short" title=${dead_letter?.reason}>
+    <span class="record-failure">${dead_letter?.reason?.slice(0, CELL_LENGTH_MAX)}</span>
+  </span>`;
+
+/** @returns {Column<Api.RecordView>} */
+const fieldColumn = (/** @type {import("./query.js").Path} */ path) => ({
+  label: pathText(path),
+  cell: (record) => html`<${FieldCell} record=${record} path=${path} />`,
+});
 
 /** A click anywhere in a row follows its link, unless the user has selected text. */
 function openRow(/** @type {ClickEvent} */ event) {
@@ -133,12 +168,12 @@ export function RecordTable({ search, records, selection, empty }) {
 
   const lastClicked = useRef(/** @type {Api.RecordView | null} */ (null));
   const select = (/** @type {Api.RecordView} */ record, /** @type {boolean} */ isRange) => {
-    const ends = [
-      records.indexOf(record),
-      records.findIndex((other) => other === lastClicked.current),
-    ];
+    const index = records.indexOf(record);
+    const anchor = records.findIndex((other) => other === lastClicked.current);
     const range =
-      isRange && ends[1] >= 0 ? records.slice(Math.min(...ends), Math.max(...ends) + 1) : [record];
+      isRange && anchor >= 0
+        ? records.slice(Math.min(index, anchor), Math.max(index, anchor) + 1)
+        : [record];
     selection.set(range, !selection.has(record));
     lastClicked.current = record;
   };
@@ -150,21 +185,14 @@ export function RecordTable({ search, records, selection, empty }) {
       aria-current=${recordId(record) === recordId(url)}>
       <${Time} ms=${record.timestamp_ms} hasMillis />
     </a>`;
-  const key = (/** @type {Api.RecordView} */ record) => html`
-    <span class="record-text short">
-      <${PartCell} part=${record.key} absent="null" pattern=${pattern} />
-    </span>`;
-  const value = (/** @type {Api.RecordView} */ record) => html`
-    <span class="record-text fill">
-      <${Outcome} record=${record} />
-      <${PartCell} part=${record.value} absent="tombstone" pattern=${pattern} />
-    </span>`;
-  const failure = (/** @type {Api.RecordView} */ { dead_letter }) => html`
-    <span class="record-text short" title=${dead_letter?.reason}>
-      <span class="record-failure">${dead_letter?.reason?.slice(0, CELL_LENGTH_MAX)}</span>
-    </span>`;
+  const key = (/** @type {Api.RecordView} */ record) =>
+    html`<${KeyCell} record=${record} pattern=${pattern} />`;
+  const value = (/** @type {Api.RecordView} */ record) =>
+    html`<${ValueCell} record=${record} pattern=${pattern} />`;
+  const copyLink = (/** @type {Api.RecordView} */ record) =>
+    html`<${CopyButton} icon="link" label="Copy the link"
+      text=${shareLink(search.topic, record, url)} />`;
 
-  const hasFailures = records.some(({ dead_letter }) => dead_letter?.reason);
   /** @type {Column<Api.RecordView>[]} */
   const columns = [
     { label: "Time", cell: time },
@@ -175,21 +203,14 @@ export function RecordTable({ search, records, selection, empty }) {
       cell: ({ offset }) => html`<${Integer} value=${offset} />`,
     },
     { label: "Key", cell: key },
-    ...readColumns(url.columns).map((path) => ({
-      label: pathText(path),
-      cell: (/** @type {Api.RecordView} */ record) =>
-        html`<${FieldCell} record=${record} path=${path} />`,
-    })),
-    ...(hasFailures ? [{ label: "Failure", isOptional: Boolean(url.offset), cell: failure }] : []),
-    { label: "Value", isWide: true, cell: value },
-    {
-      label: "Link",
-      isAction: true,
-      cell: (record) =>
-        html`<${CopyButton} icon="link" label="Copy the link"
-          text=${shareLink(search.topic, record, url)} />`,
-    },
+    ...readColumns(url.columns).map(fieldColumn),
   ];
+  if (records.some(({ dead_letter }) => dead_letter?.reason))
+    columns.push({ label: "Failure", isOptional: Boolean(url.offset), cell: failure });
+  columns.push(
+    { label: "Value", isWide: true, cell: value },
+    { label: "Link", isAction: true, cell: copyLink },
+  );
 
   return html`<div class="record-table" onClick=${openRow}>
     <${Table} caption="Records" columns=${columns} rows=${records} empty=${empty}

@@ -27,6 +27,36 @@ function stateOf(isOpen, status) {
   return status?.is_ready ? ["good", "Live"] : ["warn", "Connecting"];
 }
 
+/**
+ * Says how many records have arrived, and which ones the table lacks.
+ * @param {number} count
+ * @param {number} starts How often the stream has started. Each pause ends it.
+ * @param {Api.TailStatus | null} status
+ */
+function summary(count, starts, status) {
+  const arrived = plural(count, "new record");
+  const notes = [count > ROWS_MAX ? `${arrived}, showing the last ${ROWS_MAX}` : arrived];
+
+  if (status) {
+    const { skipped, undecodable, lag } = status;
+    if (Number(skipped) > 0) notes.push(`sampled to 100 per second, ${integer(skipped)} left out`);
+    if (Number(undecodable) > 0) notes.push(`${integer(undecodable)} not decoded`);
+    if (BigInt(lag) >= LAG_MIN) notes.push(`${plural(lag, "offset")} behind`);
+  }
+  if (starts > 1) notes.push("without those that arrived during pauses");
+
+  return notes.join(" · ");
+}
+
+/** @param {{isOpen: boolean, hasFilter: boolean}} props */
+function NoRecordsYet({ isOpen, hasFilter }) {
+  const title = isOpen ? "Waiting for new records" : "The tail is paused";
+  const subject = hasFilter ? "Matching records" : "Records";
+  return html`<${Empty} icon="clock" title=${title}>
+    <p>${subject} appear here as producers write them.</p>
+  <//>`;
+}
+
 /** @param {import("./results.js").ListProps} props */
 export function Tail({ search, selection, onList, onRefresh }) {
   const received = useRef({
@@ -64,19 +94,10 @@ export function Tail({ search, selection, onList, onRefresh }) {
 
   const isOpen = stream.status === "open";
   const [tone, state] = stateOf(isOpen, status);
-  const notes = [
-    `${plural(count, "new record")}${count > ROWS_MAX ? `, showing the last ${ROWS_MAX}` : ""}`,
-    status &&
-      Number(status.skipped) > 0 &&
-      `sampled to 100 per second, ${integer(status.skipped)} left out`,
-    status && Number(status.undecodable) > 0 && `${integer(status.undecodable)} not decoded`,
-    status && BigInt(status.lag) >= LAG_MIN && `${plural(status.lag, "offset")} behind`,
-    starts > 1 && "without those that arrived during pauses",
-  ];
-  const empty = html`<${Empty} icon="clock"
-    title=${isOpen ? "Waiting for new records" : "The tail is paused"}>
-    <p>${search.filter ? "Matching records" : "Records"} appear here as producers write them.</p>
-  <//>`;
+  const pauseOrResume = isOpen
+    ? html`<${Button} icon="pause" onClick=${stream.cancel}>Pause<//>`
+    : html`<${Button} icon="play" onClick=${stream.restart}>Resume<//>`;
+  const empty = html`<${NoRecordsYet} isOpen=${isOpen} hasFilter=${Boolean(search.filter)} />`;
   const failure =
     stream.error &&
     html`<${Notice} tone="bad" title="The tail has stopped.">${stream.error.message}<//>`;
@@ -84,9 +105,8 @@ export function Tail({ search, selection, onList, onRefresh }) {
   return html`
     <div class="row record-status">
       <span role="status"><${Status} tone=${tone}>${state}<//></span>
-      <${Button} icon=${isOpen ? "pause" : "play"}
-        onClick=${isOpen ? stream.cancel : stream.restart}>${isOpen ? "Pause" : "Resume"}<//>
-      <span>${notes.filter(Boolean).join(" · ")}</span>
+      ${pauseOrResume}
+      <span>${summary(count, starts, status)}</span>
       <span class="row">
         <${SendActions} search=${search} records=${[]} selection=${selection} isWhole
           onApplied=${onRefresh} />
