@@ -20,8 +20,9 @@ import { createStore } from "./store.js";
 
 const RECONNECT_MS = 5000;
 /**
- * Failures that may end without an action of the user. Other failures discard the data, such as a
- * deleted ACL.
+ * Failures that may end without an action of the user. After one of these, `useApi` keeps the last
+ * response. After any other failure it discards that response: if an ACL was deleted, for example,
+ * the page must stop showing the data that the ACL permitted.
  */
 const TRANSIENT = ["network", "unavailable", "too_many_requests", "internal"];
 
@@ -54,6 +55,7 @@ export function useApi(path, query, { everyMs } = {}) {
 
   useEffect(() => {
     if (path === null) return setState({});
+    // A hidden tab does not poll, but it still loads a new URL once.
     if (isPaused && state.url === url) return;
 
     const abort = new AbortController();
@@ -110,6 +112,8 @@ export function useStream(path, options) {
    */
   const [state, setState] = useState(/** @type {State} */ ({ status: "idle" }));
   const [attempt, setAttempt] = useState(0);
+  // The key of the request that the caller has cancelled. A new request or a restart has another
+  // key, so the cancellation does not apply to it.
   const [cancelled, setCancelled] = useState("");
 
   const key = JSON.stringify([path, queryString(query ?? {}), body, attempt]);

@@ -95,7 +95,8 @@ export function parseJson(source) {
     while (!accept(close)) {
       if (entries.length && !accept(",")) return null;
 
-      // At the maximum depth, `value` rejects objects and arrays.
+      // A key must be a string. Passing the maximum depth makes `value` reject an object or an
+      // array at once, instead of parsing it.
       const key = isObject ? value(DEPTH_MAX) : null;
       if (isObject && !(key?.kind === "string" && accept(":"))) return null;
 

@@ -55,7 +55,11 @@ export function useNavigation(/** @type {Selection} */ selection) {
   const index = records.findIndex((record) => recordId(record) === recordId(url));
   /** @type {Api.RecordView | undefined} */
   const row = records[index];
-  /** Direction of a step that waits for its page. */
+  /**
+   * The direction of a step past the end of the page, or 0. Such a step first loads the adjacent
+   * page. An effect below then opens the first record of the next page, or the last record of the
+   * previous one.
+   */
   const pending = useRef(0);
 
   const open = (/** @type {Api.RecordView | undefined} */ record) => {

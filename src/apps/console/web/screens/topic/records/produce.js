@@ -13,7 +13,10 @@ import { partText } from "./table.js";
 const isVerbatim = (/** @type {Api.Part} */ part) =>
   part.encoding === "json" || part.encoding === "text";
 const BINARY = /** @type {const} */ (["int32", "int64", "uuid"]);
-/** The text of JSON lacks its byte order mark. */
+/**
+ * Returns whether the text of a part reproduces its bytes. The text of JSON lacks a leading byte
+ * order mark, which is "77u/" in base64.
+ */
 const isExact = (/** @type {Api.Part} */ part) =>
   isVerbatim(part) && !part.base64?.startsWith("77u/");
 const hasSchemaId = (/** @type {Api.Part | null | undefined} */ part) =>
@@ -126,7 +129,8 @@ export function Produce({ topic, original, onApplied }) {
 
     const isSameKey = fields.key === key.text && fields.key_encoding === key.encoding;
     const partitioner = partitionerOf(fields);
-    // An edited record must replace its original, whichever partitioner has placed that.
+    // An edited record with the same key goes to the partition of its original, so that it replaces
+    // the original even if the producer has used another partitioner.
     const kept = original && isSameKey && !partitioner ? original.partition : null;
     return {
       topic: topic.name,

@@ -34,9 +34,11 @@ function point(/** @type {string | undefined} */ text) {
  * @param {Record<string, string>} url
  */
 export function readSearch(topic, url) {
+  // A filter that is exactly `key == "…"` needs to read only the partitions to which producers
+  // write that key. Producers choose the partition by the bytes of the key, so the text in the
+  // filter must be those bytes. A number, a UUID or text outside of ASCII can instead be the
+  // decoded form of other bytes, which belong to another partition.
   const key = /^key\s*==\s*("(?:[^"\\]|\\["\\])*")$/.exec(url.q ?? "")?.[1];
-  // A number, a UUID or text outside of ASCII can be the decoded form of other bytes, which have
-  // another partition.
   const isVerbatim = key && !url.key_encoding && !/^"(-?\d+|[\da-f-]{36})"$|[^ -~]/.test(key);
   const readsOnlyKeyPartitions = isVerbatim && !url.all && !url.partitions && !url.live;
 
