@@ -17,9 +17,11 @@ pub struct CommitResults {
 }
 
 impl CommitResults {
-    /// Resolves the topics by id or by name, and checks the permissions and the partitions.
-    /// `refusal` is an error of the whole request. Returns the errors, and the valid partitions for
-    /// the coordinator.
+    /// Resolves the topics by id or by name, and checks the permissions and the partitions. If
+    /// `refusal` is set, every partition gets that error.
+    ///
+    /// Returns the results so far, and the partitions that passed the checks. The caller sends
+    /// those to the coordinator and passes its response to `complete`.
     pub fn check(
         ctx: &Ctx,
         topics: impl Iterator<Item = CommitTopic>,
@@ -51,6 +53,7 @@ impl CommitResults {
                 None
             };
 
+            // Every partition gets a result, and only those without an error stay in `topic`.
             let mut errors = Vec::with_capacity(topic.partitions.len());
             topic.partitions.retain(|commit| {
                 let exists = topic_image
@@ -68,6 +71,7 @@ impl CommitResults {
                 partitions: errors,
             });
 
+            // Older metadata versions store offsets without the topic id.
             if !image.features.metadata_version().has_topic_ids_in_offsets() {
                 topic.topic_id = Uuid::nil();
             }

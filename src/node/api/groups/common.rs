@@ -73,6 +73,15 @@ pub fn task_ids(tasks: &Tasks) -> Vec<TaskIds> {
         .collect()
 }
 
+/// Adds the topics of a repeated entry for a group to those of its first entry. `None` selects all
+/// topics, so it takes precedence over a list.
+pub fn merge_topics<T>(topics: &mut Option<Vec<T>>, more: Option<Vec<T>>) {
+    match (topics.as_mut(), more) {
+        (Some(topics), Some(more)) => topics.extend(more),
+        _ => *topics = None,
+    }
+}
+
 /// The ids of the groups of one coordinator partition, and its response.
 type PartitionResult<T> = (Vec<String>, Result<T, ErrorCode>);
 

@@ -56,6 +56,8 @@ pub async fn coordinated(node: &Node) -> Coordinated {
             Err(_) => "failed",
         };
         *all.partitions.entry(state).or_default() += 1;
+
+        // A partition that is loading or has failed is counted, but has no groups to report.
         let Ok(groups) = listed else { continue };
 
         let member_counts = member_counts(node, partition, &groups).await;
@@ -73,6 +75,8 @@ pub async fn coordinated(node: &Node) -> Coordinated {
             }
 
             let members = member_counts.get(&group.group_id).copied().unwrap_or(0);
+            // The offsets of a share group are stored by the share coordinators. The query runs
+            // after the loop, so its partitions count toward the limit in advance.
             if is_share(group.group_type) {
                 let partitions = group_lag::read_by(node, &group.group_id)
                     .await

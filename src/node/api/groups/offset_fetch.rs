@@ -3,6 +3,7 @@
 //! describe. Version 10 has topic ids instead of names. Duplicate groups and partitions are
 //! returned once.
 
+use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 
 use futures::FutureExt;
@@ -20,6 +21,7 @@ use ottla_wire::messages::offset_fetch::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic,
 };
 
+use super::common::merge_topics;
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{text, topic_name};
 use crate::{Ctx, MaybeReady};
@@ -35,6 +37,8 @@ pub fn handle(ctx: &Ctx, request: OffsetFetchRequest) -> MaybeReady<EncodedRespo
     // permit is available.
     let ctx = ctx.clone();
     MaybeReady::later(async move {
+        // `respond` sends the commands as soon as it is called. The async block delays that call
+        // until `build_response` has the permit.
         let response = async { respond(&ctx, groups, request.require_stable).await };
         ctx.node.cpu_permits.build_response(response.boxed()).await
     })
@@ -131,16 +135,16 @@ fn merge_duplicate_groups(entries: &[OffsetFetchRequestGroup]) -> Vec<RequestedG
 
     for entry in entries {
         let group = requested_group(entry);
-        let position = *positions.entry(&entry.group_id).or_insert(groups.len());
-        let Some(first) = groups.get_mut(position) else {
-            groups.push(group);
-            continue;
-        };
-
-        match (&mut first.topics, group.topics) {
-            (Some(topics), Some(more)) => topics.extend(more),
-            // One of the entries selects all topics.
-            (topics, _) => *topics = None,
+        match positions.entry(&entry.group_id) {
+            Entry::Vacant(position) => {
+                position.insert(groups.len());
+                groups.push(group);
+            }
+            Entry::Occupied(position) => {
+                if let Some(first) = groups.get_mut(*position.get()) {
+                    merge_topics(&mut first.topics, group.topics);
+                }
+            }
         }
     }
 
@@ -167,9 +171,10 @@ fn requested_group(group: &OffsetFetchRequestGroup) -> RequestedGroup {
     }
 }
 
-/// Removes duplicate partitions, because the metadata of an offset can make the response a thousand
-/// times larger than the request.
+/// Removes duplicate partitions. A partition takes four bytes in the request, but its offset can
+/// have kilobytes of metadata, so repeating it would let a small request cause a huge response.
 fn without_duplicates(mut topics: Vec<FetchTopic>) -> Vec<FetchTopic> {
+    // A single partition cannot be a duplicate and needs no hash map.
     if let [topic] = &*topics
         && topic.partitions.len() == 1
     {
@@ -211,6 +216,8 @@ fn fetch(
         _ => Vec::new(),
     };
 
+    // Topics with an unknown id or without permission are not sent to the coordinator. If the group
+    // itself is denied, its error is the whole result, so the topics are not authorized.
     let mut rejected = Vec::new();
     let topics = topics.map(|mut topics| {
         if version >= 10 {
@@ -250,6 +257,7 @@ fn fetch(
             }
         };
 
+        // The request named no topics, so they can only be authorized now.
         if is_all_topics {
             topics.retain(|topic| ctx.audit(Operation::Describe, Resource::Topic, &topic.name));
             if version >= 10 {

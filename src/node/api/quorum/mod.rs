@@ -48,9 +48,10 @@ struct Leader {
 }
 
 impl Leader {
-    /// Returns the leader for a response to `requester`. If the request is rejected, the response
-    /// does not name `requester` itself as the leader, because it may have resigned in the
-    /// meantime.
+    /// Returns the leader that this node knows, for a response to `requester`.
+    ///
+    /// A rejection never names `requester` itself as the leader. The requester may have resigned
+    /// without this node knowing it yet, and the response would then contradict its state.
     fn for_requester(ctx: &Ctx, requester: BrokerId, is_refused: bool) -> Self {
         let known_leader = ctx
             .node
@@ -101,8 +102,11 @@ impl Leader {
     }
 }
 
-/// Returns the address of another controller on the listener of the request. `first_address` is its
-/// address on the first controller listener, which this node connects to.
+/// Returns the address of controller `id` on the listener on which the request arrived.
+///
+/// `first_address` is the address that this node uses to connect to that controller. It belongs to
+/// the first listener in `controller.listener.names`. For other listeners, the address comes from
+/// the voter set or else from the controller's registration.
 fn address_for_listener(ctx: &Ctx, id: i32, first_address: Option<Address>) -> Option<Address> {
     let listener = &ctx.connection.listener.name;
     if ctx.node.config.listeners.controller_names.first() == Some(listener) {
@@ -197,9 +201,11 @@ use with_endpoint;
 /// Handles Vote, BeginQuorumEpoch or EndQuorumEpoch, whose messages have the same structure but
 /// different types.
 ///
-/// `$response` is the type of the response, and `$parts` the module of its nested types. `$submit`
-/// passes the only partition of the request to the controller. `$finish` adds the fields of the
-/// partition that are specific to the API.
+/// - `$response` is the type of the response, and `$parts` the module of its nested types.
+/// - `$submit` is an async function of `(ctx, controller, request, partition)`. It passes the only
+///   partition of the request to the controller.
+/// - `$finish` is a function of `(response partition, controller result)`. It adds the fields that
+///   only this API has, such as `vote_granted`.
 macro_rules! respond {
     ($ctx:expr, $request:expr, $response:ident, $parts:ident, $submit:expr, $finish:expr) => {{
         let ctx = $ctx.clone();

@@ -18,7 +18,10 @@ pub fn handle(ctx: &Ctx, request: UpdateRaftVoterRequest) -> MaybeReady<UpdateRa
     MaybeReady::later(async move {
         let (error, leader) = match update(&ctx, request).await {
             Ok((error, leader)) => (error, leader),
-            Err(error) => (error, Leader::for_requester(&ctx, voter_id, true)),
+            Err(error) => {
+                let is_refused = true;
+                (error, Leader::for_requester(&ctx, voter_id, is_refused))
+            }
         };
 
         let (host, port) = leader.endpoint.unwrap_or_default();

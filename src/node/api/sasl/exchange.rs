@@ -1,6 +1,11 @@
 //! SASL mechanisms with the credentials of this node: PLAIN users from the configuration, SCRAM
 //! credentials and delegation tokens from the cluster metadata, trusted issuers for OAUTHBEARER,
 //! and keytabs for GSSAPI.
+//!
+//! Each client message is handled in two calls. `Exchange::verification_data` starts any slow work,
+//! such as checking a signature or a ticket, away from the reactor thread. `Exchange::step` then
+//! takes the result and advances the exchange without blocking. If the slow work of OAUTHBEARER or
+//! GSSAPI has no result, the login fails with `Failure::Undecided`, which the client may retry.
 
 use std::sync::Arc;
 
@@ -65,6 +70,7 @@ pub struct User {
 
 /// Data for verifying a client message, if obtaining it takes time.
 pub enum VerificationData {
+    /// SCRAM credential that was derived from the secret of a delegation token.
     Delegation(Token),
     /// Result of validating an OAUTHBEARER token.
     Bearer(Result<Bearer, BearerError>),
@@ -285,8 +291,9 @@ fn bearer_step(
     }
 }
 
-/// Returns the SCRAM credential of the user, or a decoy for unknown users. Both are always
-/// computed, so that the duration does not reveal whether the user exists.
+/// Returns the SCRAM credential of the user, or a decoy for unknown users. With the decoy, the
+/// client gets a normal challenge and fails only at its proof, as with a wrong password. The decoy
+/// is also computed for known users, so that the duration does not reveal whether the user exists.
 fn scram_credential(node: &Node, first: &scram::ClientFirst, mechanism: Mechanism) -> Credential {
     let user = first.user();
     let decoy = Credential::unknown_user_credential(user, mechanism, &node.logins.decoy_secret);
@@ -297,7 +304,8 @@ fn scram_credential(node: &Node, first: &scram::ClientFirst, mechanism: Mechanis
         Mechanism::Sha512 => image.scram.get(ScramMechanism::Sha512, user),
     };
 
-    // An unknown token id must not match a user with the same name.
+    // A login with a delegation token gets here only if its token was not found. It sends the token
+    // id as the user name, which must not match a SCRAM user of that name.
     match stored {
         Some(stored) if !first.is_token() => {
             password::usable(user, mechanism, stored).unwrap_or(decoy)

@@ -3,6 +3,16 @@
 //! [`Login`] decides which frames are allowed, passes the client's tokens to the [`Exchange`] of
 //! its mechanism, and tracks the end of the session. A reauthentication (KIP-368) runs through the
 //! same stages again.
+//!
+//! ```text
+//! New --SaslHandshake--> Tokens --last token--> LoggedIn
+//!                          ^                       |
+//!                          +-----SaslHandshake-----+  reauthentication ("renewal")
+//! ```
+//!
+//! A rejected token or an unsupported mechanism leads to `Failed`, which accepts no more frames. A
+//! "token" is any SASL message of the client. Only `is_by_token` and `token_end_ms` refer to a
+//! credential, that is, a delegation token or an OAUTHBEARER token.
 
 use std::time::Duration;
 
@@ -43,8 +53,8 @@ enum Stage {
     /// The client has selected a mechanism and sends its tokens.
     Tokens {
         mechanism: SaslMechanism,
-        /// `None` if the client has changed its mechanism. The error is returned for its next
-        /// token.
+        /// `None` if a reauthentication has selected another mechanism than the first login. The
+        /// handshake still succeeds, and the login fails at the first token.
         exchange: Option<Exchange>,
         /// Whether tokens are sent without a request header (SaslHandshake version 0).
         are_bare: bool,
@@ -124,7 +134,9 @@ impl Login {
         self.session_end.is_some() && !self.last_renewal.is_some_and(is_recent)
     }
 
-    /// Starts a login with `mechanism`; `None` if the listener does not support the requested one.
+    /// Handles a SaslHandshake. `mechanism` is `None` if the listener does not support the
+    /// requested mechanism. The login then fails, but the result is still `Started`, because the
+    /// handshake was allowed in this stage.
     pub fn start(&mut self, mechanism: Option<SaslMechanism>, are_bare: bool) -> Handshake {
         match &self.stage {
             Stage::New => {}
@@ -192,6 +204,8 @@ impl Login {
         node: &Node,
         connection: &ConnectionInfo,
     ) -> Result<Step, FailedLogin> {
+        // The exchange is consumed by its step, so the stage is moved out. Success sets the next
+        // stage below; after an error, `process` sets `Failed`.
         let Stage::Tokens {
             mechanism,
             exchange,
@@ -300,6 +314,8 @@ impl FailedLogin {
         }
     }
 
+    /// Decides which part of a mechanism's failure the client receives, and which part is only
+    /// logged.
     fn from_failure(failure: Failure, mechanism: SaslMechanism, is_renewal: bool) -> Self {
         let phase = if is_renewal {
             "re-authentication"
@@ -337,6 +353,7 @@ impl FailedLogin {
         }
     }
 
+    /// A reauthentication has proved another principal than the first login.
     pub fn other_principal(before: &str, now: &str) -> Self {
         let dotted = |principal: &str| principal.replacen(':', ".", 1);
         Self {

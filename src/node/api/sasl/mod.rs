@@ -42,8 +42,11 @@ use super::{Ctx, MaybeReady, Node, Response};
 pub struct Logins {
     by_listener: HashMap<String, ListenerMechanisms>,
     failure_delay: Duration,
-    /// Secret for the decoy credentials of unknown users. It changes with each start, so an
-    /// attacker who compares the salts from before and after a restart can detect unknown users.
+    /// Secret from which decoy SCRAM credentials are derived. An unknown user gets a challenge with
+    /// a decoy salt, so that the response does not reveal whether the user exists.
+    ///
+    /// The secret changes with each start, but real salts do not. An attacker who compares the
+    /// salts from before and after a restart can therefore detect unknown users.
     decoy_secret: [u8; 32],
     /// `None` if delegation tokens are disabled.
     pub token_key: Option<TokenKey>,

@@ -46,7 +46,8 @@ impl Acknowledger<'_> {
         let mut outcomes = Vec::new();
         let mut has_acknowledgements = false;
 
-        // As in Kafka, only the last entry of a partition counts.
+        // As in Kafka, only the last entry of a repeated partition counts. The loops run backwards,
+        // so that this entry is the first one they see.
         let mut seen = HashSet::new();
         for topic in topics.iter().rev() {
             let topic_error = self.topic_error(&image, topic);
@@ -124,6 +125,8 @@ impl Acknowledger<'_> {
             .partitions
             .get(&self.member.group_id, &id)
         else {
+            // The group has no share partition on this node, so no records are acquired here. This
+            // is `Applied` and not `Refused`, because the request itself is valid.
             let error = AcknowledgeError::Unwritten(ErrorCode::UnknownTopicOrPartition);
             return Outcome::Applied(ready(Err(error)).boxed());
         };

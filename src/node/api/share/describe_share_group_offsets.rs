@@ -3,6 +3,7 @@
 //! Unknown offsets are −1 and not an error, both for partitions that the group has not read and if
 //! the share coordinator does not respond.
 
+use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use futures::future::join_all;
@@ -22,7 +23,7 @@ use ottla_wire::messages::describe_share_group_offsets::{
 
 use super::common::is_share_protocol_enabled;
 use crate::authorizer::{Operation, Resource};
-use crate::groups::common::owned;
+use crate::groups::common::{merge_topics, owned};
 use crate::{Ctx, MaybeReady};
 
 /// Start offset of partitions that the group has not read, and unknown lag.
@@ -47,7 +48,7 @@ pub fn handle(
 }
 
 /// Returns each group once, with the topics of all its entries. An entry of a few bytes can request
-/// all offsets.
+/// all offsets of a group, so repeated entries would let a small request cause a huge response.
 fn merge_duplicate_groups(
     entries: Vec<DescribeShareGroupOffsetsRequestGroup>,
 ) -> Vec<DescribeShareGroupOffsetsRequestGroup> {
@@ -55,18 +56,16 @@ fn merge_duplicate_groups(
     let mut positions = HashMap::new();
 
     for entry in entries {
-        let position = *positions
-            .entry(entry.group_id.clone())
-            .or_insert(groups.len());
-        let Some(first) = groups.get_mut(position) else {
-            groups.push(entry);
-            continue;
-        };
-
-        match (&mut first.topics, entry.topics) {
-            (Some(topics), Some(more)) => topics.extend(more),
-            // One of the entries selects all topics.
-            (topics, _) => *topics = None,
+        match positions.entry(entry.group_id.clone()) {
+            Entry::Vacant(position) => {
+                position.insert(groups.len());
+                groups.push(entry);
+            }
+            Entry::Occupied(position) => {
+                if let Some(first) = groups.get_mut(*position.get()) {
+                    merge_topics(&mut first.topics, entry.topics);
+                }
+            }
         }
     }
 

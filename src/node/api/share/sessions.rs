@@ -4,6 +4,11 @@
 //!
 //! A session ends with epoch −1 or when its connection closes. The records that the member has
 //! acquired are then released to other members.
+//!
+//! Sessions are stored by member, for the whole node. The connection that opened a session holds a
+//! `SessionHandle`, which ends the session when it is dropped. A member that opens a new session
+//! replaces its old one. The old handle then has no effect, because its session id no longer
+//! matches.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -113,7 +118,9 @@ impl ShareFetchState {
         }
     }
 
-    /// Checks the session and epoch of a ShareAcknowledge request, and advances the epoch.
+    /// Checks the session and epoch of a request that changes no partitions, and advances the
+    /// epoch. The final epoch only marks the session; `close` removes it after the acknowledgements
+    /// of the request are complete.
     pub fn check(&self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
         let mut sessions = self.sessions.lock();
         match epoch {
@@ -126,8 +133,11 @@ impl ShareFetchState {
         Ok(())
     }
 
-    /// Returns which partitions the response to a request of this epoch must include. The first
-    /// response includes all.
+    /// Returns for each entry of `results` whether the response must include the partition.
+    ///
+    /// The first and the last response of a session include all partitions. The others include a
+    /// partition if it has records or an error, if it is new in the session, or if its previous
+    /// result was an error. The client thus learns that the error is gone.
     pub fn included_partitions(
         &self,
         member: &Member,
@@ -138,8 +148,8 @@ impl ShareFetchState {
             return Ok(vec![true; results.len()]);
         }
 
-        // Return an error if another request has used the session in the meantime, because this
-        // request is then a duplicate.
+        // `fetch` advanced the session to the next epoch when this request arrived. Any other epoch
+        // means that another request has used the session while this one waited for records.
         let mut sessions = self.sessions.lock();
         let session = sessions
             .by_member
@@ -148,12 +158,12 @@ impl ShareFetchState {
             .ok_or(ErrorCode::InvalidShareSessionEpoch)?;
 
         let is_included = results.iter().map(|(partition, result)| {
-            let is_due = match session.partitions.get_mut(partition) {
-                // After an error, the next response includes the partition again.
-                Some(is_due) => std::mem::replace(is_due, result.is_error),
-                None => false,
-            };
-            is_due || result.is_error || result.has_records
+            let mut must_include = false;
+            if let Some(include_next) = session.partitions.get_mut(partition) {
+                must_include = *include_next;
+                *include_next = result.is_error;
+            }
+            must_include || result.is_error || result.has_records
         });
         Ok(is_included.collect())
     }
@@ -177,6 +187,7 @@ impl ShareFetchState {
         member: &Member,
         added: Vec<TopicIdPartition>,
     ) -> Result<Vec<TopicIdPartition>, ErrorCode> {
+        // The first response includes all partitions, so the second one need not repeat any.
         let partitions: BTreeMap<_, _> = added
             .into_iter()
             .map(|partition| (partition, false))
@@ -184,38 +195,50 @@ impl ShareFetchState {
         let fetched = partitions.keys().copied().collect();
         let id = self.sessions.lock().insert(member, partitions)?;
 
-        // The connection holds a handle that ends the session when it is dropped. Handles of
-        // earlier sessions are dropped outside the lock on the connection state.
-        let opened = OpenSession {
+        let handle = SessionHandle {
             shares: Arc::clone(self),
             member: member.clone(),
             id,
         };
+
+        // Dropping a handle locks the sessions and may release records. The closure therefore
+        // returns the obsolete handles, so that they are dropped after the connection state is
+        // unlocked.
         let _obsolete = connection
             .state
-            .with(|open: &mut HashMap<Member, OpenSession>| {
-                let ended = self.remove_ended(open);
-                let replaced = open.insert(member.clone(), opened);
+            .with(|handles: &mut HashMap<Member, SessionHandle>| {
+                let ended = self.remove_ended(handles);
+                let replaced = handles.insert(member.clone(), handle);
                 (ended, replaced)
             });
 
         Ok(fetched)
     }
 
-    /// Removes the sessions that ended before their connection. Runs each time the number of
-    /// sessions reaches a power of two.
-    fn remove_ended(&self, open: &mut HashMap<Member, OpenSession>) -> Vec<(Member, OpenSession)> {
-        if !open.len().is_power_of_two() {
+    /// Removes and returns the handles of a connection whose sessions have ended. Otherwise a
+    /// connection that serves one member after another would accumulate handles.
+    ///
+    /// To limit the cost, the handles are scanned only when their number is a power of two.
+    fn remove_ended(
+        &self,
+        handles: &mut HashMap<Member, SessionHandle>,
+    ) -> Vec<(Member, SessionHandle)> {
+        if !handles.len().is_power_of_two() {
             return Vec::new();
         }
 
         let sessions = self.sessions.lock();
-        open.extract_if(|_, opened| !sessions.contains(opened))
+        handles
+            .extract_if(|_, handle| !sessions.contains(handle))
             .collect()
     }
 
-    /// Releases the records of the member synchronously. The member may return immediately, and
-    /// records that it acquires then must not be released.
+    /// Releases the records that the member has acquired. If the group then has no session left on
+    /// this node, its share partitions are ended.
+    ///
+    /// The records are released before this function returns; the spawned task only waits for the
+    /// completion. If the task released them, the member could open a new session first and would
+    /// lose the records that it acquires in that session.
     fn release(self: &Arc<Self>, member: Member) {
         // A connection may be dropped on a thread outside the runtime.
         let _runtime = self.runtime.enter();
@@ -243,9 +266,9 @@ impl ShareFetchState {
 
 impl Sessions {
     /// Returns whether the session has neither ended nor been replaced.
-    fn contains(&self, opened: &OpenSession) -> bool {
-        let session = self.by_member.get(&opened.member);
-        session.is_some_and(|session| session.id == opened.id)
+    fn contains(&self, handle: &SessionHandle) -> bool {
+        let session = self.by_member.get(&handle.member);
+        session.is_some_and(|session| session.id == handle.id)
     }
 
     fn get_mut(&mut self, member: &Member) -> Result<&mut Session, ErrorCode> {
@@ -295,14 +318,15 @@ fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
 
-/// A session opened on a connection. Dropped with the connection.
-struct OpenSession {
+/// Stored in the connection that opened a session. Ends the session when it is dropped, unless the
+/// session has already ended or been replaced.
+struct SessionHandle {
     shares: Arc<ShareFetchState>,
     member: Member,
     id: u64,
 }
 
-impl Drop for OpenSession {
+impl Drop for SessionHandle {
     fn drop(&mut self) {
         let mut sessions = self.shares.sessions.lock();
         if sessions.contains(self) {
@@ -546,7 +570,7 @@ mod tests {
 
         let known = connection
             .state
-            .with(|open: &mut HashMap<Member, OpenSession>| open.len());
+            .with(|open: &mut HashMap<Member, SessionHandle>| open.len());
         assert!(known <= 2, "{known}");
     }
 

@@ -45,7 +45,8 @@ pub fn handle(ctx: &Ctx, request: ShareFetchRequest) -> MaybeReady<Body> {
 }
 
 fn refused(error: ErrorCode) -> Body {
-    encode(ShareFetchResponseData::new(error, 0))
+    let lock_duration_ms = 0;
+    encode(ShareFetchResponseData::new(error, lock_duration_ms))
 }
 
 /// A share fetch in progress.
@@ -106,6 +107,8 @@ impl Fetch {
         })
     }
 
+    /// Responds at once if possible. Otherwise waits for the acknowledgements, and up to `wait` for
+    /// records.
     fn respond(mut self, wait: Duration) -> MaybeReady<Body> {
         let acknowledged = self.acknowledged.take();
         if acknowledged.is_none()
@@ -116,8 +119,8 @@ impl Fetch {
 
         let deadline = Instant::now() + wait;
         MaybeReady::later(async move {
-            // Acquire records last, because their lock timeout starts then and persisting the
-            // acknowledgements may take long.
+            // Wait for the acknowledgements first. Acquisition locks expire a fixed time after the
+            // records are acquired, so a slow write would use up the member's processing time.
             let acknowledged = match acknowledged {
                 Some(acknowledged) => acknowledged.await,
                 None => Vec::new(),
@@ -156,15 +159,19 @@ impl Fetch {
             .iter()
             .map(|(id, partition)| (*id, partition_result(partition)))
             .collect();
-        let is_included = shares.included_partitions(&self.member, self.epoch, &results);
-        if self.epoch == FINAL_EPOCH {
-            shares.close(&self.member);
-        }
 
+        // After a session error, the response has no records but still reports the
+        // acknowledgements.
+        let is_included = shares.included_partitions(&self.member, self.epoch, &results);
         let (error, is_included) = match is_included {
             Ok(is_included) => (ErrorCode::None, is_included),
             Err(error) => (error, vec![false; fetched.len()]),
         };
+
+        if self.epoch == FINAL_EPOCH {
+            shares.close(&self.member);
+        }
+
         let mut response = ShareFetchResponseData::new(error, self.settings.lock_duration_ms);
         for ((id, partition), is_included) in fetched.into_iter().zip(is_included) {
             if is_included {
@@ -191,11 +198,14 @@ impl Fetch {
         if partition.error != ErrorCode::None {
             self.ctx.record_read_error(&key, partition.error);
         } else if let Some(counters) = self.ctx.counters() {
+            // A share fetch has no fetch offset of its own.
+            let fetch_offset = 0;
+            let lag = 0;
             counters.record_read(
                 id.topic_id,
-                (id.partition, 0),
+                (id.partition, fetch_offset),
                 partition.records_bytes() as u64,
-                0,
+                lag,
                 ClientFlags::SHARE_GROUP,
             );
         }

@@ -1,8 +1,16 @@
 //! Reads the partitions of a share fetch: finds the available records of the group and acquires
 //! them for the member.
 //!
-//! The first pass checks whether there is enough data, and the second acquires the records. If
-//! another member has acquired them in between, the check is repeated.
+//! A `Plan` holds the partitions and limits of one request. Each attempt has two steps:
+//!
+//! 1. `Plan::read` finds the available batches without acquiring them, and returns them as a
+//!    `ReadPass`.
+//! 2. `Plan::acquire` acquires the records if the pass has found enough data, or if the request
+//!    cannot wait any longer.
+//!
+//! The steps are separate so that a request holds no acquisition locks while it waits for
+//! `min_bytes`. Another member can therefore acquire the records between the two steps. The attempt
+//! is then repeated.
 
 use std::sync::Arc;
 
@@ -80,18 +88,20 @@ struct Target {
     share: Result<Arc<SharePartition>, ErrorCode>,
 }
 
-/// Result of the check whether there is enough data, one entry for each target.
-pub struct Pass {
+/// Result of reading all partitions once, without acquiring records.
+pub struct ReadPass {
+    /// One entry for each target of the plan, in the same order.
     reads: Vec<PartitionRead>,
     /// True if there is enough data, or if the response must not wait.
     is_enough: bool,
 }
 
 enum PartitionRead {
-    /// No records of this partition can be acquired at the moment. The response leaves it out.
-    Closed,
-    /// Available data of the log, if there is any.
-    Open(Option<UnacquiredBatches>),
+    /// No records can be acquired at the moment, for example because the share partition is loading
+    /// or has reached its limit of record locks. The response leaves the partition out.
+    Skipped,
+    /// The log was read. `None` if it has no data for the group.
+    Read(Option<UnacquiredBatches>),
     Failed(ErrorCode),
 }
 
@@ -106,6 +116,7 @@ pub enum Acquisition {
 }
 
 impl Plan {
+    /// Authorizes and resolves the partitions of the session.
     pub fn new(
         ctx: &Ctx,
         member: &Member,
@@ -113,6 +124,8 @@ impl Plan {
         limits: &Limits,
         mut partitions: Vec<TopicIdPartition>,
     ) -> Self {
+        // The first partitions can use up the limits, so each request of a session starts with a
+        // different one.
         if let Ok(epoch) = usize::try_from(limits.epoch)
             && !partitions.is_empty()
         {
@@ -141,9 +154,11 @@ impl Plan {
     }
 
     /// Reads the available records of all partitions. The maximum response size is divided evenly
-    /// among the partitions with data. Returns `None` if blocking is forbidden and data is not in
+    /// among the readable partitions. Returns `None` if blocking is forbidden and data is not in
     /// memory.
-    pub fn read(&self, settings: &ShareSettings, blocking: Blocking) -> Option<Pass> {
+    pub fn read(&self, settings: &ShareSettings, blocking: Blocking) -> Option<ReadPass> {
+        // Find all read offsets first, because the size limit of each read depends on the number of
+        // readable partitions.
         let positions: Vec<Result<Option<_>, ErrorCode>> = self
             .targets
             .iter()
@@ -153,7 +168,7 @@ impl Plan {
                 Ok(offset.map(|offset| (share, offset)))
             })
             .collect();
-        let open_count = positions
+        let readable_count = positions
             .iter()
             .filter(|position| matches!(position, Ok(Some(_))))
             .count();
@@ -165,7 +180,7 @@ impl Plan {
             let (share, offset) = match position {
                 Ok(Some(position)) => position,
                 Ok(None) => {
-                    reads.push(PartitionRead::Closed);
+                    reads.push(PartitionRead::Skipped);
                     continue;
                 }
                 Err(error) => {
@@ -175,7 +190,7 @@ impl Plan {
             };
 
             let read = ShareRead {
-                max_bytes: self.limits.max_bytes / open_count.max(1),
+                max_bytes: self.limits.max_bytes / readable_count.max(1),
                 min_one_batch: total_bytes == 0,
                 records_max: self.limits.max_records,
                 response_bytes: total_bytes,
@@ -185,17 +200,17 @@ impl Plan {
                 Ok(Some(batches)) => {
                     total_bytes += batches.len_bytes();
                     has_more |= batches.has_more;
-                    reads.push(PartitionRead::Open(Some(batches)));
+                    reads.push(PartitionRead::Read(Some(batches)));
                 }
-                Ok(None) => reads.push(PartitionRead::Open(None)),
+                Ok(None) => reads.push(PartitionRead::Read(None)),
                 Err(error) if error.would_block() => return None,
                 Err(error) => reads.push(PartitionRead::Failed(error.code())),
             }
         }
 
-        let has_min_bytes = open_count > 0 && total_bytes >= self.limits.min_bytes;
+        let has_min_bytes = readable_count > 0 && total_bytes >= self.limits.min_bytes;
         let is_enough = has_more || has_min_bytes || self.needs_immediate_response(&reads);
-        Some(Pass { reads, is_enough })
+        Some(ReadPass { reads, is_enough })
     }
 
     /// Returns whether an error needs an immediate response. That is the case if a partition has
@@ -204,11 +219,11 @@ impl Plan {
     /// of its topics would retry in a tight loop.
     fn needs_immediate_response(&self, reads: &[PartitionRead]) -> bool {
         let is_unavailable = |read: &PartitionRead| match read {
-            // This is the error of a failed download from remote storage, which would repeat
-            // itself.
+            // A failed download from remote storage has this error. After an immediate response,
+            // the member would retry at once and get the same error.
             PartitionRead::Failed(ErrorCode::UnknownServerError) => false,
             PartitionRead::Failed(_) => true,
-            PartitionRead::Closed | PartitionRead::Open(_) => false,
+            PartitionRead::Skipped | PartitionRead::Read(_) => false,
         };
 
         let has_become_unavailable = self
@@ -223,7 +238,7 @@ impl Plan {
     /// wait any longer.
     pub fn acquire(
         &self,
-        pass: Pass,
+        pass: ReadPass,
         settings: &ShareSettings,
         now_ms: i64,
         is_last: bool,
@@ -244,19 +259,20 @@ impl Plan {
         let mut fetched = Vec::with_capacity(self.targets.len());
 
         for (target, read) in self.targets.iter().zip(pass.reads) {
-            has_found_records |= matches!(read, PartitionRead::Open(Some(_)));
+            has_found_records |= matches!(read, PartitionRead::Read(Some(_)));
 
             let index = target.id.partition;
             let partition = match (&target.share, read) {
-                (_, PartitionRead::Closed) => continue,
+                (_, PartitionRead::Skipped) => continue,
                 (_, PartitionRead::Failed(error)) => FetchedShare::failed(index, error),
-                (Ok(share), PartitionRead::Open(Some(batches))) if request.records_max > 0 => {
+                (Ok(share), PartitionRead::Read(Some(batches))) if request.records_max > 0 => {
                     let acquired = batches.acquire(share, &request, settings);
                     if let Some(acquired) = &acquired {
                         request.records_max -= acquired.count();
                     }
                     FetchedShare::new(index, acquired)
                 }
+                // The partition has no data, or earlier partitions have used up the record limit.
                 _ => FetchedShare::new(index, None),
             };
 
@@ -294,6 +310,7 @@ impl Plan {
                 Acquisition::Done(fetched) => return fetched,
                 Acquisition::TooLate => yield_now().await,
                 Acquisition::TooLittle => {
+                    // After the timeout, the next attempt is the last one.
                     let _ = timeout_at(deadline, changed.notified()).await;
                 }
             }
@@ -301,7 +318,7 @@ impl Plan {
     }
 
     /// Reads the partitions, on a blocking thread if disk I/O is needed.
-    async fn read_or_offload(self: &Arc<Self>, settings: ShareSettings) -> Pass {
+    async fn read_or_offload(self: &Arc<Self>, settings: ShareSettings) -> ReadPass {
         if let Some(pass) = self.read(&settings, Blocking::Forbidden) {
             return pass;
         }
@@ -312,11 +329,12 @@ impl Plan {
             return pass;
         }
 
+        // The blocking task did not complete, so all partitions fail.
         let failures = self
             .targets
             .iter()
             .map(|_| PartitionRead::Failed(ErrorCode::UnknownServerError));
-        Pass {
+        ReadPass {
             reads: failures.collect(),
             is_enough: true,
         }

@@ -108,7 +108,8 @@ impl ShareFetchResponseData {
 
 pub fn encode(mut response: ShareFetchResponseData) -> Body {
     let node_endpoints = std::mem::take(&mut response.node_endpoints);
-    let mut out = ResponseWriter::new(true);
+    let is_flexible = true;
+    let mut out = ResponseWriter::new(is_flexible);
 
     out.i32(0); // ThrottleTimeMs
     out.i16(response.error.code());

@@ -57,8 +57,12 @@ macro_rules! handler {
 }
 pub(super) use handler;
 
-/// Sends the commands to their shards before it returns. As in Kafka, a request without group or
-/// partitions gets an empty response. Without the permission, each partition gets an error.
+/// Sends the command of each partition to its shard before it returns. The future collects the
+/// responses.
+///
+/// If the client lacks CLUSTER_ACTION, nothing is sent and each partition gets an error. Otherwise,
+/// as in Kafka, a request with an empty group id or with a topic without partitions gets an empty
+/// response.
 pub fn submit_commands<Q: Request<StateOperation, Response>>(
     ctx: &Ctx,
     group_id: String,

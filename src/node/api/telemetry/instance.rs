@@ -33,9 +33,12 @@ impl TelemetryState {
         ctx.connection.state.with(run)
     }
 
-    /// Runs `f` on the state of this client instance. The state is reset if the subscription has
-    /// changed. It is replaced if the request comes from another client instance, unless `f`
-    /// rejects the request.
+    /// Runs `f`, which checks a request, on the state for this instance id and subscription.
+    ///
+    /// A connection stores the state of only one client instance. If the id or the subscription
+    /// differs from the stored one, `f` runs on a fresh state, which then replaces the stored
+    /// state. The exception is a rejected request with another instance id: it leaves the stored
+    /// state unchanged.
     fn for_subscription(
         &mut self,
         id: Uuid,
@@ -63,8 +66,8 @@ impl TelemetryState {
         }
     }
 
-    /// Checks whether the client may request its subscription now: after the push interval, or
-    /// after an error about its subscription or compression type.
+    /// Admits and records a GetTelemetrySubscriptions request. The client may send one after the
+    /// push interval, or at once after an error about its subscription or compression type.
     pub fn get(&mut self, now_ms: i64) -> Result<(), ErrorCode> {
         let must_resubscribe = matches!(
             self.last_error,
@@ -114,6 +117,7 @@ impl TelemetryState {
             return Ok(());
         }
 
+        // The last push of a terminating client is accepted even before the interval has passed.
         if terminating {
             Ok(())
         } else {

@@ -89,7 +89,8 @@ async fn change_token(
         return Err(ErrorCode::DelegationTokenAuthDisabled);
     };
 
-    // Secrets are not stored, so the search computes the secret of each token.
+    // The request identifies the token by its secret. Secrets are not stored but derived from the
+    // token id, so the search computes the secret of each token. That needs a CPU permit.
     let find_token = move |ctx: &Ctx| {
         ctx.image()
             .delegation_tokens

@@ -1,5 +1,9 @@
 //! Automatic creation of topics: the missing topics of a Metadata request, and the internal topics
 //! of streams groups.
+//!
+//! A *creation* is one background request to the controller, for the missing topics of one Metadata
+//! request. `AutoCreations` tracks the creations in flight, so that clients that retry their
+//! Metadata requests do not start another creation of the same topic.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,19 +19,22 @@ use tracing::info;
 
 use crate::Ctx;
 
-/// The controller accepts no more topics in one request.
+/// Maximum number of topics in all creations in flight. The controller accepts no more than this in
+/// one request.
 const TOPICS_MAX: usize = 10_000;
-/// Each creation keeps the client id of its request, and with it up to 64 KiB of the frame.
+/// Maximum number of creations in flight. Each holds the client id of its request, which keeps up
+/// to 64 KiB of the request frame in memory.
 const CREATIONS_MAX: usize = 256;
-/// Without a controller, a creation takes longer than the request timeout of the clients.
+/// Maximum time that a Metadata response waits for creations. If no controller is available, a
+/// creation takes longer than the request timeout of the clients.
 const WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The creations that Metadata requests have started. Their clients retry, so those beyond the
-/// limits are dropped.
+/// The creations in flight. A creation that would exceed a limit is not started; the client repeats
+/// its Metadata request anyway.
 #[derive(Default)]
 pub struct AutoCreations {
-    /// The topics of one creation share a channel without messages, which closes when the creation
-    /// ends.
+    /// Topics that are being created. The topics of one creation share a channel that carries no
+    /// messages. `end` drops its senders, which closes the channel and wakes the waiting requests.
     topics: HashMap<String, watch::Sender<()>>,
     /// Number of creations in flight.
     count: usize,
@@ -47,6 +54,8 @@ impl AutoCreations {
         }
 
         let channel = watch::Sender::new(());
+        // Register each name. `insert` returns `Some` for a name that `names` repeats, which
+        // removes the duplicate.
         names.retain(|name| self.topics.insert(name.clone(), channel.clone()).is_none());
         names.shrink_to_fit();
         self.count += 1;
@@ -93,7 +102,8 @@ pub fn start(ctx: &Ctx, mut names: Vec<String>) {
     let creation = tokio::spawn(create(ctx.clone(), names.clone()));
     let node = ctx.node.clone();
     tokio::spawn(async move {
-        // A panic also ends the creation, so that the next request repeats it.
+        // This is a second task so that the topics are also unregistered if the first one panics.
+        // Otherwise no later request could create them.
         let _ = creation.await;
         node.auto_creations.lock().end(&names);
     });

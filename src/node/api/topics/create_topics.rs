@@ -200,8 +200,12 @@ fn configs(topic: &CreateTopic, defaults: &EffectiveConfig) -> Vec<CreatableTopi
         .collect()
 }
 
-/// Unlike DescribeConfigs, Kafka's controller also reports the fallback keys in its file as the
-/// source of a value.
+/// Returns the source that the response reports for a configuration value.
+///
+/// Some topic settings have fallback keys in the broker configuration, such as
+/// `log.retention.hours` for `retention.ms`. If the configuration file sets a fallback key,
+/// DescribeConfigs reports the value as a default. Kafka's controller reports it as a static broker
+/// setting in CreateTopics, and so does this function.
 fn origin(entry: &describe::Entry, defaults: &EffectiveConfig) -> Origin {
     let fallback_keys: &[&str] = match entry.name.as_str() {
         "segment.ms" => &["log.roll.hours"],

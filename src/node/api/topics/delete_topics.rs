@@ -13,6 +13,7 @@
 //!   response is sent.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
@@ -118,15 +119,24 @@ fn resolve(
     for topic in requested {
         let result = resolve_topic(permissions, image, topic);
 
-        // A name and an id can refer to the same topic.
+        // Entries that resolve are compared by topic id, because a name and an id can refer to the
+        // same topic. Failed entries are compared as the client sent them.
         let key = match &result {
             Ok((_, id)) => (None, *id),
             Err(_) => (topic.name.clone(), topic.topic_id),
         };
-        let (position, earlier) = *positions.entry(key).or_insert((resolved.len(), topic));
-        match resolved.get_mut(position) {
-            None => resolved.push(result),
-            Some(first) => *first = Err(duplicate(topic, earlier, result)),
+        match positions.entry(key) {
+            Entry::Vacant(entry) => {
+                entry.insert((resolved.len(), topic));
+                resolved.push(result);
+            }
+            // The error replaces the result of the first entry, so the topic is not deleted.
+            Entry::Occupied(entry) => {
+                let (position, earlier) = *entry.get();
+                if let Some(first) = resolved.get_mut(position) {
+                    *first = Err(duplicate(topic, earlier, result));
+                }
+            }
         }
     }
 

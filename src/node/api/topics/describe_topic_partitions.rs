@@ -186,7 +186,13 @@ fn without_partitions(ctx: &Ctx, topic: &Topic) -> DescribeTopicPartitionsRespon
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(topic.id)
         .with_is_internal(is_internal_topic(&topic.name))
-        .with_topic_authorized_operations(operations::topic_operations(ctx, true, &topic.name))
+        .with_topic_authorized_operations(authorized_operations(ctx, &topic.name))
+}
+
+/// Unlike Metadata, this API has no flag to request the operations and always returns them.
+fn authorized_operations(ctx: &Ctx, topic: &str) -> i32 {
+    let is_requested = true;
+    operations::topic_operations(ctx, is_requested, topic)
 }
 
 fn unknown(ctx: &Ctx, name: &str) -> DescribeTopicPartitionsResponseTopic {
@@ -198,7 +204,7 @@ fn unknown(ctx: &Ctx, name: &str) -> DescribeTopicPartitionsResponseTopic {
         .with_error_code(error.code())
         .with_name(Some(topic_name(name)))
         .with_is_internal(is_internal_topic(name))
-        .with_topic_authorized_operations(operations::topic_operations(ctx, true, name))
+        .with_topic_authorized_operations(authorized_operations(ctx, name))
 }
 
 fn unauthorized(name: &str) -> DescribeTopicPartitionsResponseTopic {

@@ -43,6 +43,14 @@ const QUICK_PARTITIONS_MAX: usize = 500;
 /// them.
 const AWAITED_TOPICS_MAX: usize = 500;
 
+/// Whether building the response starts the creation of missing topics.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AutoCreation {
+    Start,
+    /// The request has already started the creation and waited for it.
+    AlreadyAwaited,
+}
+
 pub fn handle(ctx: &Ctx, request: MetadataRequest) -> MaybeReady<Response<EncodedResponse>> {
     // If the response would name a broker that has just exited as a leader, wait for the new
     // leaders.
@@ -91,7 +99,7 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
 
     let awaited = awaited_topics(ctx, &request);
     if awaited.is_empty() {
-        return describe(ctx, request, true);
+        return describe(ctx, request, AutoCreation::Start);
     }
 
     auto_create::start(ctx, awaited.clone());
@@ -99,7 +107,9 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         creations.await;
-        describe(&ctx, request, false).ready().await
+        describe(&ctx, request, AutoCreation::AlreadyAwaited)
+            .ready()
+            .await
     })
 }
 
@@ -142,17 +152,16 @@ fn awaited_topics(ctx: &Ctx, request: &MetadataRequest) -> Vec<String> {
     names
 }
 
-/// Builds and encodes the response. `starts_creations` is false if the request has already waited
-/// for the creation of its missing topics.
+/// Builds and encodes the response.
 fn describe(
     ctx: &Ctx,
     request: MetadataRequest,
-    starts_creations: bool,
+    auto_creation: AutoCreation,
 ) -> MaybeReady<Response<EncodedResponse>> {
     // A large response needs a CPU permit: on a reactor thread, it would delay heartbeats and
     // replica fetches.
     let is_large = is_large(&ctx.image(), &request);
-    let build = move |ctx: &Ctx| encoded(ctx, response(ctx, request, starts_creations));
+    let build = move |ctx: &Ctx| encoded(ctx, response(ctx, request, auto_creation));
 
     if !is_large {
         return MaybeReady::Now(build(ctx));
@@ -167,6 +176,7 @@ fn describe(
 
 /// Returns whether the response has more than [`QUICK_PARTITIONS_MAX`] partitions.
 fn is_large(image: &Image, request: &MetadataRequest) -> bool {
+    // The count runs across topics, and the search stops at the topic that exceeds the limit.
     let mut partitions = 0;
     let exceeds_limit = |topic: &Topic| {
         partitions += topic.partitions.len();
@@ -268,7 +278,8 @@ fn names_to_create(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<S
         .filter(|topic| topic.topic_id.is_nil())
         .filter_map(|topic| topic.name.as_ref())
         .filter(|name| image.topics.by_name(name).is_none())
-        // With the default number of partitions, tiered storage could not use this topic.
+        // Tiered storage could not use its metadata topic if that were created here, with the
+        // default number of partitions.
         .filter(|name| name.as_str() != REMOTE_LOG_METADATA_TOPIC)
         .map(|name| name.to_string())
         .collect()
@@ -295,11 +306,15 @@ fn missing_topics(
 
 /// Builds the response from one image, so that a topic cannot appear between its authorization and
 /// its description.
-fn response(ctx: &Ctx, mut request: MetadataRequest, starts_creations: bool) -> MetadataResponse {
+fn response(
+    ctx: &Ctx,
+    mut request: MetadataRequest,
+    auto_creation: AutoCreation,
+) -> MetadataResponse {
     let image = ctx.image();
     let hidden = remove_unauthorized(ctx, &image, &mut request);
     let (missing, errors) = missing_topics(ctx, &image, &request);
-    if starts_creations {
+    if auto_creation == AutoCreation::Start {
         auto_create::start(ctx, missing);
     }
 

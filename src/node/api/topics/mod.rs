@@ -37,8 +37,10 @@ fn check_partition_count(image: &Image, requested: usize) -> Result<(), Problem>
     Ok(())
 }
 
-/// Groups values by topic name. Adjacent partitions that share their name cost one lookup, however
-/// long it is.
+/// Groups values by topic name.
+///
+/// A request can contain a very long name with many partitions, and each map lookup compares the
+/// name. Adjacent partitions whose names are the same `Arc` therefore share one lookup.
 pub(crate) fn group_by_topic<T>(
     values: impl IntoIterator<Item = (TopicPartition, T)>,
 ) -> BTreeMap<Arc<str>, Vec<(i32, T)>> {

@@ -99,20 +99,17 @@ fn submit(
     transaction: AddPartitionsToTxnTransaction,
 ) -> impl Future<Output = AddPartitionsToTxnResult> + Send + use<> {
     let version = ctx.api_version;
-    let submitted = match admit(ctx, image, &transaction) {
-        Ok(()) => {
-            let command = command(&transaction, version);
-            Ok(ctx
-                .node
-                .transactions
-                .submit(&transaction.transactional_id, command))
-        }
-        Err(refused) => Err(refused),
-    };
+    let submitted = admit(ctx, image, &transaction).map(|()| {
+        let command = command(&transaction, version);
+        ctx.node
+            .transactions
+            .submit(&transaction.transactional_id, command)
+    });
 
     async move {
         let outcome = match submitted {
             Ok(result) => match result.await {
+                // The partitions were added. Only a verification has a result per partition.
                 Ok(None) => Outcome::for_all(ErrorCode::None),
                 Ok(Some(verified)) => verification_outcome(verified),
                 Err(error) => {

@@ -53,9 +53,14 @@ pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> MaybeReady<EndTxnResponse> {
 
 /// Ends the transaction, and returns the producer id and epoch for the next one.
 ///
-/// An abort without an epoch bump is synced to disk if the coordinator has no other replica. If a
-/// power failure removed that decision, the next commit of the producer would include the aborted
-/// records.
+/// An abort without an epoch bump is synced to disk if the coordinator has no other replica.
+/// Otherwise this could happen:
+///
+/// 1. The producer aborts a transaction, and continues with the same epoch.
+/// 2. A power failure removes the abort from the coordinator's log, so the transaction is open
+///    again.
+/// 3. The producer commits its next transaction. The coordinator cannot distinguish the two
+///    transactions, so the commit includes the aborted records.
 async fn end_transaction(node: &Node, end: EndTransaction) -> Result<(i64, i16), ErrorCode> {
     if end.committed || end.client_version >= EPOCH_BUMP_VERSION {
         return node.transactions.end_transaction(end).await;

@@ -25,13 +25,19 @@ use crate::{Ctx, MaybeReady};
 const LOAD_IN_PROGRESS_FROM: i16 = 2;
 /// First version with KIP-1319.
 const TOPIC_IDS_FROM: i16 = 6;
+const NO_PRODUCER_ID: i64 = -1;
+const NO_PRODUCER_EPOCH: i16 = -1;
+/// Offset commits have no sequence numbers.
+const NO_SEQUENCE: i32 = -1;
+/// Retention time that selects the broker's setting.
+const DEFAULT_RETENTION_MS: i64 = -1;
 
 pub fn handle(
     ctx: &Ctx,
     mut request: TxnOffsetCommitRequest,
 ) -> MaybeReady<TxnOffsetCommitResponse> {
     let version = ctx.api_version;
-    let refusal = refusal(ctx, &request);
+    let refusal = authorization_error(ctx, &request);
     let topics = std::mem::take(&mut request.topics)
         .into_iter()
         .map(commit_topic);
@@ -52,9 +58,10 @@ pub fn handle(
             Err(error) => return response(results.fail(coordinator_error(error)), version),
         };
 
-        // If the verification is disabled, no coordinator has checked the producer.
-        let has_id = request.producer_id != -1;
-        let has_epoch = request.producer_epoch != -1;
+        // A producer must send both id and epoch, or neither. If the verification is disabled, no
+        // coordinator has checked these fields yet.
+        let has_id = request.producer_id != NO_PRODUCER_ID;
+        let has_epoch = request.producer_epoch != NO_PRODUCER_EPOCH;
         if has_id != has_epoch {
             return response(results.fail(ErrorCode::InvalidRequest), version);
         }
@@ -65,7 +72,7 @@ pub fn handle(
             group_instance_id: request.group_instance_id,
             generation_id: request.generation_id_or_member_epoch,
             supports_epoch_errors: version >= TOPIC_IDS_FROM,
-            retention_ms: -1,
+            retention_ms: DEFAULT_RETENTION_MS,
             is_transactional: true,
             topics,
         };
@@ -78,7 +85,7 @@ pub fn handle(
 }
 
 /// Returns the authorization error of the whole request, if there is one.
-fn refusal(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Option<ErrorCode> {
+fn authorization_error(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Option<ErrorCode> {
     let id = &request.transactional_id;
     if !ctx.authorize(Operation::Write, Resource::TransactionalId, id) {
         return Some(ErrorCode::TransactionalIdAuthorizationFailed);
@@ -95,7 +102,9 @@ async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransac
     let index = ctx.node.groups.partition_for(&request.group_id);
     let support = Support::of_txn_offset_commit(ctx.api_version);
     let Some(partition) = ctx.node.replicas.by_name(CONSUMER_OFFSETS, index) else {
-        // In Kafka, only the verification notices that the topic does not exist.
+        // This broker has no replica of the partition, so it is not the coordinator. Kafka returns
+        // a different error if the partition does not exist at all, but only if the verification
+        // runs, because no other step notices that.
         let is_unknown = support.is_verified(&ctx.node)
             && ctx.image().partition(CONSUMER_OFFSETS, index).is_none();
         return Err(if is_unknown {
@@ -113,11 +122,12 @@ async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransac
         support,
         targets: vec![Target {
             partition,
-            base_sequence: -1,
+            base_sequence: NO_SEQUENCE,
         }],
     };
     let local_check = verification.check_locally();
     let mut results = verification.complete(local_check).await;
+    // There is one target, and therefore one result.
     let guard = results.pop().unwrap_or(Ok(None))?;
 
     Ok(InTransaction {

@@ -1,6 +1,14 @@
 //! Transaction verification before the first batch of a transaction is appended to a partition
-//! (KIP-890), for Produce and TxnOffsetCommit. The broker sends a request to the transaction
-//! coordinator.
+//! (KIP-890), for Produce and TxnOffsetCommit. Without it, a delayed batch that arrives after its
+//! transaction has ended would open a transaction that the coordinator never ends.
+//!
+//! 1. The *local check* looks at the producer state of each partition. If the transaction is
+//!    already open there, the batch can be appended. Otherwise the partition returns a *guard*.
+//! 2. For the partitions with a guard, the broker sends a request to the transaction coordinator.
+//! 3. The caller passes the guard to the append. A marker that was written since step 1 has
+//!    invalidated the guard, so the append fails if the transaction has ended in the meantime.
+//!
+//! Step 2 depends on the version of the request:
 //!
 //! | Produce  | TxnOffsetCommit | the coordinator        | error if the transaction is not open |
 //! |----------|-----------------|------------------------|--------------------------------------|
@@ -45,7 +53,8 @@ pub enum Support {
 }
 
 impl Support {
-    /// Returns whether this node verifies such requests.
+    /// Returns whether this node verifies the requests of such a client. The setting does not apply
+    /// to clients that rely on step 2 to add their partitions.
     pub fn is_verified(self, node: &Node) -> bool {
         self == Self::AddsPartitions
             || node
@@ -55,11 +64,13 @@ impl Support {
     }
 
     pub fn of_produce(version: i16) -> Self {
-        Self::for_version(version, 11)
+        const ABORTABLE_FROM: i16 = 11;
+        Self::for_version(version, ABORTABLE_FROM)
     }
 
     pub fn of_txn_offset_commit(version: i16) -> Self {
-        Self::for_version(version, 4)
+        const ABORTABLE_FROM: i16 = 4;
+        Self::for_version(version, ABORTABLE_FROM)
     }
 
     /// In both APIs, one version adds TRANSACTION_ABORTABLE, and the next one `transaction.version`
@@ -79,8 +90,12 @@ pub struct Target {
     pub base_sequence: i32,
 }
 
-/// The guard for the append, `None` if the transaction is already open in the partition; or the
-/// error that prevents the append.
+/// Verification result of one partition.
+///
+/// - `Ok(Some(guard))`: the batch opens the transaction in the partition, and the append needs the
+///   guard.
+/// - `Ok(None)`: the transaction is already open, or the verification is disabled.
+/// - `Err(error)`: the batch must not be appended.
 pub type Verified = Result<Option<VerificationGuard>, ErrorCode>;
 
 /// Results of the local check, one for each target in order. Some of them may have to wait for disk
@@ -90,8 +105,8 @@ pub struct LocalCheck {
 }
 
 impl LocalCheck {
-    /// Returns the results if they are final: none waits for a disk, and no guard requires a
-    /// request to the coordinator.
+    /// Returns the results if they are final: no check waits for a disk, and no partition has a
+    /// guard. Otherwise returns `self`, which the caller passes to `Verification::complete`.
     pub fn into_final_results(self) -> Result<Vec<Verified>, Self> {
         let is_final = self
             .jobs
@@ -104,6 +119,7 @@ impl LocalCheck {
         let results = self.jobs.into_iter().map(|job| match job {
             SubmittedJob::Done(Err(error)) => Err(error.code()),
             SubmittedJob::Done(Ok(guard)) => Ok(guard),
+            // Unreachable, because `is_final` excludes queued jobs.
             SubmittedJob::Queued(_) => Ok(None),
         });
         Ok(results.collect())
@@ -156,12 +172,16 @@ impl Verification {
         }
     }
 
-    /// Verifies the remaining partitions of [`Self::check_locally`] with the coordinator.
+    /// Waits for the local check, and verifies the partitions that have a guard with the
+    /// coordinator. Returns one result for each target, in order.
     pub async fn complete(&self, check: LocalCheck) -> Vec<Verified> {
         let mut results = check.results().await;
 
-        // Older clients get no retries. Their epoch stays the same, so the guard of a repeated
-        // check could belong to their next transaction.
+        // A retry repeats the local check and may get a new guard. That is unsafe for older
+        // clients, whose epoch is the same in all transactions:
+        // 1. The first attempt fails, and the broker waits.
+        // 2. The producer aborts the transaction and starts the next one.
+        // 3. The retry verifies the new transaction, and the aborted batch is appended to it.
         if self.support != Support::AddsPartitions {
             return self.request_verification(results).await;
         }
@@ -236,7 +256,10 @@ impl Verification {
     }
 }
 
-/// Decides when a verification is repeated.
+/// Decides when a verification is repeated. There are two reasons, each with its own backoff:
+///
+/// - Completion: the coordinator is still writing the markers of the previous transaction.
+/// - Takeover: the coordinator is unavailable, or is moving to another broker.
 struct Retries {
     /// End of all retries, after the broker's `request.timeout.ms`.
     deadline: Instant,
@@ -247,8 +270,10 @@ struct Retries {
 
     /// Next backoff while another broker takes over the coordinator. It doubles with each attempt.
     takeover_delay: Duration,
-    /// Set when the coordinator is unavailable for the first time. The first request can take long,
-    /// because a broker that hangs is fenced only when its session expires.
+    /// Counts from the first response that reports an unavailable coordinator, not from the start
+    /// of the verification. If the coordinator's broker hangs, the first request alone can take
+    /// longer than `TAKEOVER_WAIT_MAX`, because that broker is fenced only when its session
+    /// expires.
     takeover_deadline: Option<Instant>,
 }
 

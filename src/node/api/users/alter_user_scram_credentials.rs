@@ -94,7 +94,8 @@ fn record(upsertion: &ScramCredentialUpsertion) -> UserScramCredentialRecord {
     let salted = &upsertion.salted_password;
     let (stored_key, server_key) = match mechanism {
         Some(mechanism) if !salted.is_empty() => {
-            // The keys depend only on the mechanism and the salted password.
+            // The keys depend only on the mechanism and the salted password, so the user name, the
+            // salt and the iterations are placeholders.
             let credential = Credential::derive(String::new(), mechanism, salted, Vec::new(), 0);
             (credential.stored_key, credential.server_key)
         }
