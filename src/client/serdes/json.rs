@@ -152,8 +152,8 @@ impl JsonWriter {
     }
 }
 
-/// Converts a time since 1970 in units of 10^-`digits` seconds. Returns `None` beyond the year
-/// 9999.
+/// Converts a time since 1970. `digits` selects the unit: 0 for seconds, 3 for milliseconds, 6 for
+/// microseconds and 9 for nanoseconds. Returns `None` beyond the year 9999.
 pub fn date_time(units: i64, digits: u32) -> Option<DateTime> {
     let nanos = i128::from(units) * 10_i128.pow(9 - digits);
     let since_epoch = SignedDuration::try_from_nanos_i128(nanos)?;

@@ -6,6 +6,18 @@
 //!        -> avro, protobuf or JSON -> JSON text in place of the key or value
 //! ```
 //!
+//! A serializer puts the schema id either in front of the data, or in the record header
+//! `__key_schema_id` or `__value_schema_id`:
+//!
+//! ```text
+//! id in front:     data   = magic byte, id, message indexes, payload
+//! id in a header:  header = magic byte, id, message indexes
+//!                  data   = payload
+//! ```
+//!
+//! Only Protobuf has message indexes. A schema can define many messages, and the indexes select
+//! one: `[1, 0]` is the first nested message of the second top-level message.
+//!
 //! [`SchemaDecoder`] serves one command, and stops if the registry is unavailable. [`Decoder`]
 //! serves all requests of a server, and also decodes formats without a registry. [`Encoder`]
 //! converts JSON back to the wire format.
@@ -70,7 +82,7 @@ pub enum Mode {
     Always,
 }
 
-/// The [`Mode`] for keys and that for values.
+/// The decoding modes for the key and for the value of a record.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Parts {
     pub key: Mode,
@@ -280,15 +292,18 @@ impl SchemaDecoder {
             return Ok(decoded);
         }
 
-        let key_header = schema_id_header(&decoded.record, true);
-        let value_header = schema_id_header(&decoded.record, false);
+        let record = &mut decoded.record;
 
-        let record = &mut decoded.record.record;
+        let is_key = true;
+        let header = schema_id_header(record, is_key);
         decoded.key = self
-            .decode_part(self.parts.key, true, &mut record.key, key_header)
+            .decode_part(self.parts.key, is_key, &mut record.record.key, header)
             .await?;
+
+        let is_key = false;
+        let header = schema_id_header(record, is_key);
         decoded.value = self
-            .decode_part(self.parts.value, false, &mut record.value, value_header)
+            .decode_part(self.parts.value, is_key, &mut record.record.value, header)
             .await?;
         Ok(decoded)
     }
@@ -323,9 +338,10 @@ impl SchemaDecoder {
             return Ok(Decoding::None);
         }
 
-        // A larger integer begins like an id other than 0. If the registry does not have that id,
-        // or the key has the size of a `long`, a failure to decode the key is therefore not
-        // reported.
+        // A larger integer can look like a real id: the `long` 2^24 is `00 00 00 00 01 00 00 00`,
+        // which reads as the magic byte and the id 1. A key is therefore taken for a number if it
+        // fails to decode, and if the registry does not have its id or it has the size of a `long`.
+        // Such a key stays unchanged, and no failure is reported.
         let lookup = self.schema(&encoded.id).await?;
         let is_unknown_id = matches!(lookup, Ok(None));
         let has_size_of_long = data.len() == size_of::<i64>();

@@ -28,8 +28,9 @@ struct Collection {
     count: usize,
 }
 
-/// Returns whether the data begins like a map or an array with elements. Most single bytes are
-/// valid MessagePack too.
+/// Returns whether the data begins like a map or an array with elements. Detection accepts only
+/// such data as MessagePack. A scalar would prove nothing, because almost any single byte is a
+/// valid one.
 pub fn is_collection(data: &[u8]) -> bool {
     match data.first().copied() {
         // These markers have a count of zero.

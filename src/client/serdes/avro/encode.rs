@@ -12,8 +12,9 @@ use crate::input::{Budget, write_zigzag};
 use crate::json::{DECIMAL_BYTES_MAX, DECIMAL_SCALE_MAX, DEPTH_MAX, is_negative};
 use crate::json_input::{EncodeError, Json, Member, local_timestamp_nanos, timestamp_nanos};
 
-/// Attribute of a field that holds its default as JSON text. The library would reject an invalid
-/// `default`.
+/// Custom attribute to which the schema parser moves the default of a field, as JSON text.
+/// apache-avro validates the standard attribute `default`, and would reject the whole schema for an
+/// invalid default that registries accept.
 pub(super) const DEFAULT_ATTRIBUTE: &str = "defaultText";
 /// Minimum cost of a value. It bounds the number of defaults that a small input can expand to.
 const VALUE_STEPS: usize = 32;
@@ -128,8 +129,10 @@ impl Writer<'_> {
             .schema
             .select_branch(branches, json, text.len(), &mut self.budget)?;
 
-        // A default belongs to the first branch. Registries also accept one for another branch if
-        // the default or the first branch is null.
+        // In the default of a union field, the value belongs to the first branch, however well it
+        // fits the others. Registries also accept two exceptions: the default `null` for
+        // `["string", "null"]`, and a default such as `"x"` for `["null", "string"]`. In these
+        // cases, the branch is selected as for any other value.
         let is_default_of_first_branch = self.is_in_default
             && !matches!(branches.first(), None | Some(Schema::Null))
             && !matches!(json, Json::Null);
@@ -165,8 +168,10 @@ impl Writer<'_> {
                 return Err(error.in_field(&field.name));
             };
 
+            // The notation of defaults also applies to all values that are nested in a default.
             let was_in_default = self.is_in_default;
-            self.is_in_default |= value.is_none();
+            let uses_default = value.is_none();
+            self.is_in_default = was_in_default || uses_default;
             self.write(&field.schema, text, depth)
                 .map_err(|error| error.in_field(&field.name))?;
             self.is_in_default = was_in_default;

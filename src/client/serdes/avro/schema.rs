@@ -115,6 +115,7 @@ struct Reducer {
 impl Reducer {
     /// Strips one type. `namespace` is that of the enclosing definition.
     fn reduce(&mut self, json: &Value, namespace: &str, depth: usize) -> Result<Value, Invalid> {
+        // The type itself counts as an element. Its name, if it has one, is counted later.
         self.count("", depth)?;
 
         // A JSON array is a union.
@@ -195,6 +196,7 @@ impl Reducer {
                 Ok(json!({"type": kind, "name": name, "symbols": symbols}))
             }
 
+            // A `record`, or an `error`, which has the same structure.
             _ => {
                 // The types of the fields inherit the namespace of the record's full name.
                 let (namespace, _) = name.rsplit_once('.').unwrap_or_default();
@@ -216,8 +218,9 @@ impl Reducer {
         }
     }
 
-    /// Adds an element to the memory estimate and enforces the limits. It counts `depth` times,
-    /// because each enclosing type can hold a copy.
+    /// Adds a type, a field or a symbol to the memory estimate, and enforces the limits.
+    ///
+    /// The element counts `depth` times, because each of the enclosing types can hold a copy of it.
     fn count(&mut self, name: &str, depth: usize) -> Result<(), Invalid> {
         self.memory_bytes += (ELEMENT_BYTES + name.len()) * depth;
         if depth > DEPTH_MAX || self.memory_bytes > MEMORY_BYTES_MAX {

@@ -1,9 +1,16 @@
 //! Selects the branch of an Avro union for a JSON value.
 //!
-//! A plain value selects the branch that fits it best. Another branch is selected by name, as in
-//! Avro's own JSON encoding: `{"long": 1}`. The decoder uses the same rules, and prints the name
-//! only if the plain value would select another branch. The selection looks only at the outermost
-//! level of the value, so nested unions need no backtracking.
+//! A union value has two forms in JSON:
+//!
+//! - A *plain* value, such as `1`, selects the branch that fits it best (see `Fit`). Of equally
+//!   good branches, the first one wins: in `["int", "long"]`, `1` is an `int`.
+//! - A *named* value, such as `{"long": 1}`, states its branch, as in Avro's own JSON encoding.
+//!
+//! The decoder applies the same rules, and prints the named form only if the plain form would
+//! select another branch. Encoding its output thus restores the original branch.
+//!
+//! The selection looks only at the outermost level of the value, so nested unions need no
+//! backtracking.
 
 use apache_avro::schema::{RecordField, RecordSchema, Schema};
 
@@ -102,8 +109,9 @@ impl AvroSchema {
                 });
             }
 
-            // An optional type reports its own mismatch, which is more precise than that of the
-            // union.
+            // In a union such as `["null", "int"]`, the `int` is a candidate even if the value does
+            // not fit. Encoding then fails with "expected a 32-bit integer", which is more precise
+            // than "expected null or int".
             let fit = fit(branch, json);
             let is_only_type = is_optional && !matches!(branch, Schema::Null);
             let is_candidate = fit < Fit::Mismatch || is_only_type;
@@ -116,8 +124,10 @@ impl AvroSchema {
             return Ok(named);
         };
 
-        // The decoder never names the branch of an optional type. A valid value of that type is
-        // therefore plain, even if it looks like an object that names the branch.
+        // A value can be valid in both forms. For `["null", MAP]`, `{"map": 1}` is either a plain
+        // map with the key "map", or the named form of the map branch. The decoder never prints the
+        // named form for an optional type, so the plain form wins there. In all other unions, the
+        // named form wins.
         let plain = Branch::plain(index);
         if is_optional && best_fit <= Fit::Converted {
             return Ok(Some(plain));

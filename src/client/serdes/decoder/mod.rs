@@ -75,12 +75,14 @@ pub struct Payload<'a> {
 impl<'a> Payload<'a> {
     /// Returns the key of a record, or `None` if it is null.
     pub fn key(record: &'a ConsumedRecord) -> Option<Self> {
-        Some(Self::new(record, record.record.key.as_deref()?, true))
+        let is_key = true;
+        Some(Self::new(record, record.record.key.as_deref()?, is_key))
     }
 
     /// Returns the value of a record, or `None` for a tombstone.
     pub fn value(record: &'a ConsumedRecord) -> Option<Self> {
-        Some(Self::new(record, record.record.value.as_deref()?, false))
+        let is_key = false;
+        Some(Self::new(record, record.record.value.as_deref()?, is_key))
     }
 
     fn new(record: &'a ConsumedRecord, data: &'a [u8], is_key: bool) -> Self {
@@ -94,7 +96,7 @@ impl<'a> Payload<'a> {
     }
 
     /// Returns true if decoding certainly succeeds and leaves the data unchanged. A search can then
-    /// skip it, and thereby the validation of JSON.
+    /// match the raw bytes without decoding them, which saves the validation of JSON.
     pub fn is_verbatim(&self, options: &DecodeOptions) -> bool {
         if let Some(encoding) = options.encoding {
             return encoding == Encoding::Bytes;
@@ -229,6 +231,10 @@ impl Decoder {
     }
 
     /// Decodes data that has a schema id, given the result of looking up that id.
+    ///
+    /// If the id is only a guess, the data may instead be an integer or a UUID that begins with a
+    /// zero byte. The schema is tried first. Whichever reading is not used is reported as
+    /// `Decoded::alternative`.
     fn with_schema<'a>(
         &self,
         payload: &Payload<'a>,
@@ -382,6 +388,8 @@ fn detect_unusual_text(data: &[u8]) -> Option<Encoding> {
         match byte {
             b' '..=b'~' | b'\t' | b'\n' | b'\r' => {}
             0x80.. if is_utf8 => {}
+            // 0x01 and 0x1c to 0x1f separate fields, 0x1b is the escape character, and the
+            // printable characters that Latin-1 adds to ASCII start at 0xa0.
             0x01 | 0x1b..=0x1f | 0xa0.. => unusual_bytes += 1,
             _ => return None,
         }

@@ -3,6 +3,9 @@
 //! The output is that of Protobuf's own libraries: fields in the order of their numbers, and
 //! without the default values that proto3 leaves out. Equal keys thus have equal bytes, which
 //! partitioning and compaction depend on.
+//!
+//! A *short form* is the special JSON of a well-known type, such as `"1.5s"` for a `Duration`. It
+//! is first expanded to the fields of that type, which are then encoded like any other fields.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -171,6 +174,8 @@ impl Writer<'_> {
                     .collect();
                 self.fields(&packed, &fields)?
             }
+            // The schema lacks the packed type, so the only possible form is `@type` with a `value`
+            // in base64.
             None if members.len() == 2 && value().is_ok() => Json::parse(value()?)?.base64()?,
             None => {
                 let error = url.mismatch("a type that the schema defines");
@@ -178,7 +183,9 @@ impl Writer<'_> {
             }
         };
 
-        self.numbered(any, &[(1, url_text.to_owned()), (2, base64_json(&data))])
+        let type_url_field = (1, url_text.to_owned());
+        let value_field = (2, base64_json(&data));
+        self.numbered(any, &[type_url_field, value_field])
     }
 
     /// Encodes all values of a field, with their tags.
@@ -237,8 +244,9 @@ impl Writer<'_> {
         key: &str,
         value: &str,
     ) -> Result<Vec<u8>, EncodeError> {
-        // The key is the name of a JSON member. Numbers can be read from strings, but booleans
-        // cannot.
+        // A key is the name of a JSON member, so it is always a string. `Self::value` reads
+        // integers from strings, so most keys are quoted again. It reads a boolean only from a bare
+        // `true` or `false`, so a boolean key stays unquoted.
         let key_field = standard_field(entry, 1)?;
         let key = match key_field.kind() {
             Kind::Bool => key.to_owned(),
@@ -343,8 +351,8 @@ fn enum_number(enumeration: &EnumDescriptor, json: &Json<'_>) -> Result<i32, Enc
     }
 }
 
-/// Returns a field that the standard definition of a type has. A schema can replace that
-/// definition.
+/// Returns a field of a well-known type or a map entry by its standard number. The field can be
+/// missing, because a schema can bring its own definition of such a type.
 fn standard_field(
     message: &MessageDescriptor,
     number: u32,

@@ -3,6 +3,14 @@
 //! Registries accept files that `protoc` rejects, and lack imports that are only used by options.
 //! Files are therefore stripped to their messages and enums, and each file can use the types of all
 //! other files.
+//!
+//! `ProtobufSchema::link` prepares the parsed files in four steps:
+//!
+//! 1. `Reducer` strips each file. The properties of fields that only encoding needs move to
+//!    `FieldRules`. The file is renamed to its position in the list.
+//! 2. The well-known types are added in the same way.
+//! 3. The type of each field is resolved to a full name, or to the placeholder `UNDEFINED`.
+//! 4. The original imports are replaced by one generated file, which re-exports all other files.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::LazyLock;
@@ -143,6 +151,7 @@ impl ProtobufSchema {
         // Most schemas do not need the other files that registries provide, and would be several
         // times larger with them.
         let mut optional = Vec::new();
+        // A file in the package `google` can refer to `google.type.Date` as `type.Date`.
         if reducer.lacks_type_of("type.") {
             optional.push(FileDescriptorProto::decode(GOOGLE_TYPE).map_err(invalid)?);
         }
@@ -295,9 +304,12 @@ fn parse_as_proto3(text: &str) -> Option<FileDescriptorProto> {
     protox_parse::parse("", &format!("syntax = 'proto3'; {body}")).ok()
 }
 
-/// Replaces lists of extension ranges that have options by one range. protox copies the options for
-/// each range, which takes quadratic memory. Comments are removed, because they could hide such a
-/// list.
+/// Protects the parser against statements such as `extensions 1, 2, 3 [OPTIONS]`.
+///
+/// protox copies the options for each range of the list, so a hostile schema could take quadratic
+/// memory. Each such list is replaced by a single range, which is harmless because `Reducer` drops
+/// extension ranges anyway. Comments are removed first, because a comment inside a list would hide
+/// the list from the pattern.
 fn without_range_lists(text: &str) -> Result<String, Invalid> {
     static PATTERNS: LazyLock<Result<[Regex; 2], regex::Error>> = LazyLock::new(|| {
         let string_or_comment =
@@ -313,8 +325,11 @@ fn without_range_lists(text: &str) -> Result<String, Invalid> {
     Ok(text.into_owned())
 }
 
-/// Moves the generated map entry messages to the end, because the message indexes of a text schema
-/// do not count them.
+/// Moves the map entry messages behind the other nested messages.
+///
+/// The parser generates a nested message for each `map` field. The message indexes in a record
+/// count only the messages that are written in the text, so a generated message would shift the
+/// index of each message after it.
 fn move_map_entries_last(messages: &mut [DescriptorProto]) {
     // The sort is stable, so the other messages keep their order.
     messages.sort_by_key(|message| match &message.options {
@@ -468,7 +483,8 @@ impl Reducer {
     }
 
     /// Returns whether a field has a type that no file has defined so far, and whose name contains
-    /// `package`. That can be just the end of a package, because type names can be relative.
+    /// `package`. Type names can be relative, so the caller may pass only the last part of a
+    /// package name.
     fn lacks_type_of(&self, package: &str) -> bool {
         self.field_types
             .iter()

@@ -145,6 +145,8 @@ pub(super) fn is_map(field: &FieldDescriptor) -> bool {
 fn write_map(entries: &[Value], out: &mut JsonWriter) -> Result<(), Invalid> {
     out.raw("{")?;
     for entry in entries.iter().filter_map(Value::as_message) {
+        // The key goes to a writer of its own, because its text decides whether it needs quotes.
+        // The input size 0 selects the smallest size limit.
         let mut key_writer = JsonWriter::new(0);
         write_field(entry, 1, &mut key_writer)?;
         let key = key_writer.into_text();
@@ -172,7 +174,8 @@ fn write_short_form(
         "google.protobuf.Duration" => write_duration(message, out),
         "google.protobuf.FieldMask" => write_field_mask(message, out),
         "google.protobuf.Any" => write_any(message, out),
-        // Field 1 is `null_value`.
+        // A `Value` is a `oneof` with a field for each JSON type. It is null if no field is set, or
+        // only field 1, `null_value`.
         "google.protobuf.Value" => match message.fields().last() {
             Some((field, value)) if field.number() > 1 => write_value(&field, value, out),
             _ => out.raw("null"),
