@@ -250,11 +250,13 @@ impl Connect {
         Ok((config, secrets))
     }
 
-    /// Reads the definitions of the plugins that the connectors use. They are not cached, because
-    /// an upgrade of a plugin can add a password.
+    /// Returns the names of the `PASSWORD` settings of each plugin that the connectors use.
+    ///
+    /// The definitions of the plugins are read for each call, because an upgrade of a plugin can
+    /// add a password.
     pub(crate) async fn password_keys(&self, connectors: &[&Settings]) -> PasswordKeys {
-        // Each plugin starts as undescribed. If its request fails or the time runs out, it remains
-        // so, and all of its settings are masked.
+        // Each plugin starts with `None`, which masks all of its settings. If the request for its
+        // definitions fails or the time runs out, too much is therefore masked, never too little.
         let mut password_keys = PasswordKeys::new();
         for settings in connectors {
             for class in classes_by_prefix(settings).into_values() {

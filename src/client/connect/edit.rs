@@ -155,8 +155,9 @@ impl Connect {
         let mut patch = Patch::new();
         let mut changes = Vec::new();
         for (key, new) in requested {
-            // A comparison with the unmasked value would reveal whether a guessed password is
-            // correct.
+            // The new value is compared with the masked old value. A form that returns the mask
+            // unchanged thus leaves the secret as it is. Comparing with the unmasked value would
+            // let a user test passwords: a correct guess would be reported as no change.
             let old = settings.get(key).map(|old| secrets.mask_setting(key, old));
             if old == *new {
                 continue;

@@ -3,6 +3,15 @@
 //! [`Secrets::add_settings`] collects the secret settings and the values to hide. [`Secrets::mask`]
 //! then replaces these values, and anything that looks like a secret in its context. The
 //! documentation of the crate lists what counts as a secret.
+//!
+//! Terms:
+//!
+//! - A *reference* is a placeholder such as `${file:/path:key}`, which the worker resolves with a
+//!   config provider. The reference is not secret, but its resolved value can be.
+//! - A *literal* secret is written in the settings themselves, instead of coming from a reference.
+//! - An *embedded* secret is a part of a longer text, such as the password in a URL.
+//! - A *blanked* text has its references overwritten with NUL bytes, so that no pattern matches
+//!   inside them. Its length is unchanged, so a position in it also applies to the original text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -27,7 +36,8 @@ const VALUES_MAX: usize = 500;
 /// Shorter secrets occur in other words by chance, so they are masked only as whole words.
 const SUBSTRING_BYTES_MIN: usize = 6;
 
-/// A shorter segment of the path of a URL is taken for a name.
+/// Minimum length of a URL path segment that may be a token. Shorter segments count as ordinary
+/// names.
 const PATH_TOKEN_BYTES_MIN: usize = 20;
 
 /// Settings of Connect itself that are never secret.
@@ -98,8 +108,10 @@ static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
     .map(regex)
 });
 
-/// A secret HTTP header in a setting. In a message, the pattern would also match a subject such as
-/// `orders-key`.
+/// A secret HTTP header, such as `X-Api-Key: VALUE`. The capture group is the value.
+///
+/// Unlike `EMBEDDED`, the pattern is only applied to settings. In an error message, it would also
+/// match the text after a schema subject, as in `orders-key: not found`.
 static HEADER: LazyLock<Regex> = LazyLock::new(|| {
     regex(concat!(
         r"(?i)(?:\w-(?:auth|key|password|secret|signature|token)|\bapi_?key)",
@@ -203,6 +215,7 @@ impl Secrets {
         let percent_decoded = percent_decode_str(value).decode_utf8_lossy();
         let percent_encoded = utf8_percent_encode(value, ENCODED).to_string();
         let json = Value::from(value).to_string();
+        // The JSON string without its enclosing quotes.
         let escaped = json.get(1..json.len() - 1).unwrap_or_default();
         let unescaped = value.replace("\\\"", "\"").replace("\\\\", "\\");
         let forms = [
@@ -213,8 +226,9 @@ impl Secrets {
             &unescaped,
         ];
 
-        // A parser may quote one line of a PEM key, and the worker replaces the references in a
-        // value.
+        // A message may also contain only a part of the value. A parser may quote one line of a PEM
+        // key. And of `prefix${file:/path:key}`, only `prefix` appears unchanged, because the
+        // worker has resolved the reference.
         let parts = value
             .lines()
             .flat_map(|line| REFERENCE.split(line))
@@ -268,32 +282,28 @@ impl Secrets {
     fn locate(&self, text: &str) -> Vec<bool> {
         let blanked = blank_references(text);
         let mut is_secret = vec![false; text.len()];
-        let mut mark = |range: Range<usize>| {
-            let has_only_references = blanked.get(range.clone()).is_some_and(is_blank);
-            if !has_only_references {
-                is_secret[range].fill(true);
-            }
-        };
 
         for range in embedded(&blanked) {
-            mark(range);
+            mark_secret(&mut is_secret, &blanked, range);
         }
 
         for value in &self.values {
             for (start, _) in text.match_indices(value) {
                 let range = start..start + value.len();
                 if range.len() >= SUBSTRING_BYTES_MIN || is_whole_word(text, &range) {
-                    mark(range);
+                    mark_secret(&mut is_secret, &blanked, range);
                 }
             }
         }
 
-        // The resolved value of a reference is not in the settings, but this message names its key.
+        // The settings do not contain the resolved value of a reference, so `values` may lack it.
+        // If the worker rejects that value, it reports "Invalid value VALUE for configuration KEY",
+        // and the key shows that the value came from a reference.
         for captures in INVALID_VALUE.captures_iter(text) {
             if let (Some(value), Some(key)) = (captures.get(1), captures.get(2))
                 && self.reference_keys.contains(key.as_str())
             {
-                mark(value.range());
+                mark_secret(&mut is_secret, &blanked, value.range());
             }
         }
 
@@ -308,6 +318,14 @@ impl Secrets {
             Value::Object(fields) => fields.values_mut().for_each(|value| self.mask_json(value)),
             Value::Null | Value::Bool(_) | Value::Number(_) => {}
         }
+    }
+}
+
+/// Marks a range of a text as secret, unless it contains only references and separators.
+fn mark_secret(is_secret: &mut [bool], blanked: &str, range: Range<usize>) {
+    let has_only_references = blanked.get(range.clone()).is_some_and(is_blank);
+    if !has_only_references {
+        is_secret[range].fill(true);
     }
 }
 
@@ -337,7 +355,9 @@ fn may_be_password(
     classes: &BTreeMap<String, &str>,
     password_keys: &PasswordKeys,
 ) -> bool {
-    // The prefix of the connector is empty, and that of any other plugin ends with a dot.
+    // Several plugins can receive one setting. The connector, whose prefix is empty, receives
+    // `key.converter.secret` under that name, and the key converter receives it as `secret`. The
+    // key is therefore split at its start and after each dot.
     let after_dots = key.match_indices('.').map(|(dot, _)| dot + 1);
     for prefix_end in once(0).chain(after_dots) {
         let (prefix, name) = key.split_at(prefix_end);
@@ -345,6 +365,7 @@ fn may_be_password(
             continue;
         };
 
+        // Without the definitions of the plugin, any of its settings may be a password.
         let Some(Some(passwords)) = password_keys.get(*class) else {
             return true;
         };

@@ -157,8 +157,14 @@ impl StatusTopic {
 }
 
 impl RawValue {
-    /// Returns whether this record must not replace the previous one. After a rebalance, the
-    /// previous worker can write `UNASSIGNED` after the new worker has written `RUNNING`.
+    /// Returns whether this record must not replace the previous record of its key.
+    ///
+    /// 1. A rebalance moves a task from worker A to worker B.
+    /// 2. B starts the task, and writes `RUNNING`.
+    /// 3. A finishes stopping the task, and writes `UNASSIGNED`.
+    ///
+    /// Applying the last record would show a running task as unassigned. The generation counts the
+    /// rebalances, so an `UNASSIGNED` with a higher generation is current.
     fn is_stale(&self, previous: &Entry) -> bool {
         let Some(instance) = &previous.instance else {
             return false;
