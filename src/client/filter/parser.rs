@@ -26,8 +26,11 @@ const REGEX_BYTES_MAX: usize = 1 << 20;
 /// Memory of a regular expression with its forward and reverse lazy DFA, which have 2 MiB each by
 /// default.
 pub const REGEX_MEMORY_BYTES: usize = REGEX_BYTES_MAX + (4 << 20);
-/// Maximum number of [`positions`] in all regular expressions. In the worst case, each byte of a
-/// record takes one step for each position, and a match cannot be cancelled.
+/// Maximum number of positions in all regular expressions of a filter. A position is a character, a
+/// class or an assertion after repetitions are expanded: `ab{3}` has four.
+///
+/// In the worst case, matching takes one step per position for each byte of a record, and it cannot
+/// be cancelled. The limit thus bounds the time for one record.
 const POSITIONS_MAX: usize = 300;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

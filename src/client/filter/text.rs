@@ -70,7 +70,9 @@ fn spellings(character: char) -> String {
         '"' | '\\' | '/' => format!(r"\\?{literal}"),
         // Go and Gson escape the characters that are special in HTML.
         '<' | '>' | '&' | '=' | '\'' | '\u{80}'.. => {
-            // Ignoring case does not help here, because the two cases have different code points.
+            // The regex ignores the case of the literal, but cannot know that `\u00fc` and `\u00dc`
+            // are the two cases of one letter. The escape sequences of both cases are therefore
+            // listed.
             let lower = unicode_escapes(character.to_lowercase().collect());
             let upper = unicode_escapes(character.to_uppercase().collect());
             format!("(?:{literal}|{lower}|{upper})")

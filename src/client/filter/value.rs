@@ -182,7 +182,9 @@ impl<'a> Value<'a> {
 
     /// Returns whether a JSON array has this element. Elements of other types are skipped.
     fn array_contains(array: &'a str, item: &Self) -> Option<bool> {
-        // Each element reads the item again, so only a short item keeps the time linear.
+        // The item is compared with each element, and each comparison may read the whole item. If
+        // both come from the record, as in `key in value.ids`, that would take quadratic time. The
+        // limit admits every literal of an expression.
         if item.size_bytes() > FILTER_BYTES_MAX {
             return None;
         }
@@ -217,25 +219,35 @@ impl<'a> Value<'a> {
                 Self::parse(data)?.equals(list)
             }
             (Self::List(list), Self::Array(array)) | (Self::Array(array), Self::List(list)) => {
-                let mut remaining = list.iter();
-                let mut is_equal = true;
-                json::for_each(array, &mut |_, json| {
-                    if !is_equal {
-                        return;
-                    }
-                    is_equal = if let Some(expected) = remaining.next()
-                        && let Some(element) = Self::from_json(json)
-                    {
-                        element.equals(expected) == Some(true)
-                    } else {
-                        false
-                    };
-                })?;
-
-                Some(is_equal && remaining.next().is_none())
+                Self::array_equals(array, list)
             }
             _ => self.compare(other).map(Ordering::is_eq),
         }
+    }
+
+    /// Returns whether a JSON array has the same elements as a list, in the same order. Elements of
+    /// different types are unequal.
+    fn array_equals(array: &'a str, list: &[Self]) -> Option<bool> {
+        let mut remaining = list.iter();
+        let mut is_equal = true;
+
+        // `for_each` cannot stop early, so the elements after a difference are skipped.
+        json::for_each(array, &mut |_, json| {
+            if !is_equal {
+                return;
+            }
+
+            if let Some(expected) = remaining.next()
+                && let Some(element) = Self::from_json(json)
+            {
+                is_equal = element.equals(expected) == Some(true);
+            } else {
+                is_equal = false;
+            }
+        })?;
+
+        let has_same_length = remaining.next().is_none();
+        Some(is_equal && has_same_length)
     }
 
     /// Orders two numbers, strings or booleans.
