@@ -238,8 +238,9 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
         "no broker is running. Choose the controllers with --controllers"
     );
 
-    // The first broker of each rack comes before the second broker of any rack. The sort is stable,
-    // so the ids stay in order otherwise.
+    // Each broker is ranked by the number of brokers with a lower id in its rack. The first broker
+    // of each rack thus comes before the second broker of any rack. The sort is stable, so brokers
+    // of equal rank stay in the order of their ids.
     let mut candidates: Vec<_> = brokers.iter().collect();
     candidates.sort_by_key(|&(&id, broker)| {
         let lower_ids = brokers.range(..id);
@@ -278,9 +279,10 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
 
 /// Returns the problem with the login of a broker on the controller listener, if there is one.
 ///
-/// The check on the controllers reports the same problem. Brokers report it too, because the remedy
-/// changes the file of each node. `ottla check` cannot do that, because it does not know the
-/// settings of the controllers.
+/// This applies to nodes that are only brokers. The check on a controller finds the same problem in
+/// its preflight, but the remedy changes the file of every node, so the brokers must report it too.
+/// Their preflight (`ottla check`) cannot, because it does not know the settings of the
+/// controllers.
 pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
     let link = config.controller_link().ok()?;
     if config.is_controller {
@@ -316,7 +318,8 @@ pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
 fn with_advice(problem: PreflightProblem) -> String {
     let message = problem.message;
     match problem.cause {
-        // That super user would also apply to all clients without authentication.
+        // The usual advice is to add the principal to `super.users`. For the anonymous principal,
+        // that would make every unauthenticated client a super user.
         ProblemCause::NotSuperUser { principal } if principal == ANONYMOUS => {
             format!("{MUST_AUTHENTICATE}. {GUIDE}")
         }
@@ -344,8 +347,16 @@ async fn check_import_and_start(
         }
     };
 
-    // Only the findings of the plan are needed.
-    Import::plan(&config, cluster_id, &image, original_epochs, None, findings);
+    // Without an export, the plan allows for a running broker. Only its findings are needed.
+    let export = None;
+    Import::plan(
+        &config,
+        cluster_id,
+        &image,
+        original_epochs,
+        export,
+        findings,
+    );
 
     if start_error.problems.is_empty() {
         check_start(&Arc::new(config), image, findings).await;

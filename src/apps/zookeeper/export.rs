@@ -18,7 +18,8 @@ use crate::old_broker::{self, OldBroker};
 use crate::records::{Conversion, OriginalEpochs, VERSION, brokers_with_replicas};
 use crate::znodes::{BROKERS, Znodes};
 
-/// More metadata records than an idle quorum writes in a month.
+/// Distance by which each change of the registered brokers raises the first metadata offset (see
+/// `metadata_offset`). It exceeds the number of records that an idle quorum writes in a month.
 const OFFSETS_PER_REGISTRATION: i64 = 10_000_000;
 
 #[derive(clap::Args)]
@@ -132,8 +133,17 @@ fn report_undecoded_passwords(undecoded: &BTreeSet<i32>, image: &Image, findings
     }
 }
 
-/// Returns the offset at which the metadata log starts. It grows whenever a broker registers in
-/// ZooKeeper, so a voter with an older export loses the election.
+/// Returns the offset at which the metadata log starts.
+///
+/// The offset protects against an outdated export:
+///
+/// 1. The operator exports the cluster, and imports the file on one controller.
+/// 2. The old cluster runs again, and its metadata changes.
+/// 3. The operator exports again, and imports the new file on the other controllers.
+///
+/// ZooKeeper counts the changes to the children of `/brokers/ids`, so the registrations in step 2
+/// give the second export a higher offset. Raft does not elect a voter whose log is behind, so the
+/// controller of step 1 cannot become the leader.
 fn metadata_offset(znodes: &Znodes) -> i64 {
     let registrations = match znodes.all.get(BROKERS) {
         Some(brokers) => i64::from(brokers.children_version.max(0)),
@@ -188,9 +198,11 @@ pub struct Export {
     /// When the export was made. A broker that has written to its log directory since then shows
     /// that the export is outdated.
     pub time: SystemTime,
-    /// A log that has reached such an epoch shows that the export is outdated.
+    /// The leader epochs before `--min-leader-epoch` raised them. The old cluster had not reached
+    /// these epochs at the export, so a log that contains one shows that the export is outdated.
     pub original_epochs: OriginalEpochs,
-    /// Covers all but the time, so a repeated export has the same one.
+    /// Hash of all other fields except `time`, so that two exports of an unchanged cluster have the
+    /// same checksum.
     pub checksum: String,
     /// Values as in the metadata log, in Base64.
     records: Vec<String>,
@@ -242,7 +254,9 @@ impl Export {
         for text in &self.records {
             let bytes = BASE64_STANDARD.decode(text)?;
             let record = Record::decode(&bytes)?;
-            image.apply(&record, 0, &mut Delta::default())?;
+            // The records are not part of a log yet, so they have no real offsets.
+            let offset = 0;
+            image.apply(&record, offset, &mut Delta::default())?;
         }
 
         Ok(image)

@@ -2,12 +2,14 @@
 //!
 //! Each step is complete and synced in all directories before the next one starts:
 //!
-//! 1. The journal lists the following changes. Ottla does not start from here on.
+//! 1. Each directory gets a *journal*: a file with the original `meta.properties` and the list of
+//!    the partitions that step 2 changes. Ottla refuses to start between this step and step 3.
 //! 2. The partitions get their topic ids, and a controller gets the metadata snapshot.
-//! 3. `meta.properties` gets version 1. Ottla starts again, and a broker that uses ZooKeeper no
-//!    longer does.
+//! 3. `meta.properties` gets version 1, the format of KRaft. From now on Ottla accepts the
+//!    directory, and a broker that uses ZooKeeper refuses it.
 //!
-//! The undo runs them backwards, so both can be repeated after a crash.
+//! `--undo` reverts the steps in reverse order. The journal is written first and removed last, so
+//! both the import and the undo can be repeated after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -90,11 +92,13 @@ pub type OpenDisk<'a> = &'a dyn Fn(&Path) -> Disk;
 #[derive(Serialize, Deserialize)]
 struct Journal {
     export_checksum: String,
-    /// The broker compares this with its metadata, and then deletes the journal.
+    /// End offset of the imported snapshot. The node deletes the journal once its metadata has
+    /// reached this offset.
     metadata_offset: i64,
-    /// The original file; `None` in a new directory.
+    /// Text of the original `meta.properties`; `None` in a new directory.
     meta_properties: Option<String>,
-    /// The directories that had no `partition.metadata`.
+    /// Names of the partition directories that had no `partition.metadata` before the import. The
+    /// undo removes that file from them.
     partitions: BTreeSet<String>,
 }
 
@@ -112,6 +116,10 @@ impl Journal {
 
     /// Returns the journal of an earlier attempt with the same export, or else a new one. Fails if
     /// the directory has been used with KRaft.
+    ///
+    /// `is_kraft` tells whether `meta.properties` has the format of KRaft. With a journal, that is
+    /// no error: the earlier attempt has completed its last step. `export` is `None` during the
+    /// check, which never writes the journal.
     fn resume_or_start(dir: &Path, is_kraft: bool, export: Option<&Export>) -> Result<Self> {
         if let Some(journal) = Self::read(dir)? {
             check_not_started(dir, &journal)?;
@@ -348,8 +356,11 @@ fn import_locked(config: &BrokerConfig, export: &Export, open: OpenDisk<'_>) -> 
     Ok(())
 }
 
-/// Writes the image as the first snapshot of the metadata log. Unlike bootstrap records, a snapshot
-/// makes a voter with an empty log or an older export lose each election against this one.
+/// Writes the image as the first snapshot of the metadata log.
+///
+/// A new cluster starts with bootstrap records instead, but these leave the log empty until the
+/// first election. A voter without the import could then win it. The snapshot puts this voter's log
+/// ahead, so it denies its vote to a voter with an empty log or an older export.
 fn write_snapshot(disk: &Disk, image: &Image, end_offset: i64) -> Result<()> {
     let now_ms = SystemClock.now_ms();
     let id = SnapshotId {

@@ -33,9 +33,10 @@ pub struct NewConfig {
     text: String,
     /// The settings in the old file.
     entries: Vec<Property>,
-    /// The new settings as they are written.
+    /// The new settings as they are written to the file, with references to config providers.
     values: BTreeMap<String, String>,
-    /// The same with resolved references.
+    /// The settings with those references resolved. Decisions read these values, and `values` keeps
+    /// the resolved secrets out of the file.
     resolved: ClientConfig,
 }
 
@@ -98,6 +99,7 @@ impl NewConfig {
                 })?;
             }
 
+            // The leading dot lets `ssl.protocol` match like `listener.name.external.ssl.protocol`.
             let is_security = [".ssl.", ".sasl."]
                 .iter()
                 .any(|part| format!(".{key}").contains(part));
@@ -193,7 +195,8 @@ impl NewConfig {
             }
         }
 
-        // With ZooKeeper, the error for a new topic was one that all clients retry.
+        // With ZooKeeper, a client that triggers the creation of a topic gets an error that all
+        // clients retry. This setting keeps those clients working.
         self.set_default(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE.name(), "true");
     }
 
@@ -224,8 +227,8 @@ impl NewConfig {
     /// controller.
     fn add_controller_listener(&mut self, name: &str, voter: &Voter, is_broker: bool) {
         let listeners = if is_broker {
-            // An advertised address may not be a local one, so the controller binds like the
-            // inter-broker listener.
+            // `voter.host` is an advertised address, which this machine may be unable to bind. The
+            // controller listener therefore binds to the same host as the inter-broker listener.
             let address = Address {
                 host: self.inter_broker_bind_host(),
                 port: voter.port,
@@ -307,8 +310,8 @@ impl NewConfig {
             .to_owned();
         self.set_default("sasl.mechanism.controller.protocol", &mechanism);
 
-        // Without a section of its own, the listener would accept the users of the section
-        // KafkaServer.
+        // A listener without its own JAAS section falls back to the section `KafkaServer`. The
+        // controller listener would then accept other users than the inter-broker listener.
         let from = format!("{}.KafkaServer", inter_broker.to_lowercase());
         let to = format!("{}.KafkaServer", controller.to_lowercase());
         if self.resolved.has_jaas_section(&from) && !self.resolved.has_jaas_section(&to) {

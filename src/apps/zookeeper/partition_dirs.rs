@@ -1,5 +1,17 @@
-//! Compares the partition directories of a broker with the metadata from ZooKeeper. Only a log
-//! whose leader epochs may have been reset is read.
+//! Compares the partition directories of a broker with the metadata from ZooKeeper, and finds those
+//! that need a topic id.
+//!
+//! Each partition continues in the leader epoch after its epoch in ZooKeeper. A log must not
+//! contain that epoch or a later one, which can happen in two ways:
+//!
+//! - The last entry of `leader-epoch-checkpoint` is too high, for example because the cluster has
+//!   run after the export. This is an error (`check_epoch`).
+//! - The znodes of the partition were once rebuilt, so its epochs started again at 0. The batches
+//!   from before that reset have higher epochs, and precede the first entry of the checkpoint. A
+//!   new replica would stop at such a batch. This is a note (`note_epoch_reset`), and the remedy is
+//!   `--min-leader-epoch`.
+//!
+//! Only the second check reads segments.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -28,8 +40,10 @@ pub struct PartitionDirs<'a> {
 }
 
 impl PartitionDirs<'_> {
-    /// Returns the topic ids to write, by the name of the directory. An earlier attempt may have
-    /// left torn files in `attempted`.
+    /// Returns the topic ids to write, by the name of the partition directory.
+    ///
+    /// `attempted` names the directories in the journal of an earlier import. A crash may have left
+    /// their `partition.metadata` incomplete, so it is written again without being read.
     pub fn missing_ids(
         &mut self,
         log_dir: &Path,
@@ -74,6 +88,8 @@ impl PartitionDirs<'_> {
                 );
                 partition
             }
+            // The target of a move between log directories needs the id too, but is not the replica
+            // yet.
             PartitionDirName::Future(partition) => partition,
             _ => return Ok(None),
         };
@@ -130,7 +146,8 @@ impl PartitionDirs<'_> {
             .unwrap_or(exported_epoch)
     }
 
-    /// Fails if the last epoch of a log is later than that in ZooKeeper.
+    /// Fails if `epoch`, the last epoch of a log, is later than the epoch in ZooKeeper.
+    /// `original_epoch` is already one above the epoch in ZooKeeper, so equality is an error too.
     fn check_epoch(&self, epoch: i32, original_epoch: i32) -> Result<()> {
         let cause = if self.is_stopped {
             "Export again if the cluster has run since the export"
@@ -181,7 +198,9 @@ fn checkpointed_epochs(dir: &Path) -> Vec<(i32, i64)> {
     text.lines().filter_map(parse_entry).collect()
 }
 
-/// Notes a batch before the checkpointed epochs whose epoch the partition has not reached.
+/// Adds a note if the log has batches from before a reset of its leader epochs (see the module
+/// documentation). `first_cached_offset` is the start offset of the first entry in the checkpoint,
+/// and `leader_epoch` is the epoch in which the partition continues.
 fn note_epoch_reset(
     dir: &Path,
     first_cached_offset: i64,

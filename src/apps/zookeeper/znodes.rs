@@ -113,8 +113,10 @@ impl Znodes {
             }
         }
 
-        // ZooKeeper has no consistent read of a tree. A broker that has run in the meantime may
-        // have changed any znode.
+        // ZooKeeper has no consistent read of a tree. If a broker has started and stopped during
+        // the read, it may have changed znodes that were already copied. Each registration changes
+        // the version of the children of `/brokers/ids`, so reading that znode again reveals such a
+        // broker.
         session.sync().await?;
         let brokers_now = session.data(&[BROKERS.to_owned()]).await?;
         let have_brokers_changed = brokers_now != [all.get(BROKERS).cloned()];

@@ -15,8 +15,9 @@ use super::{Conversion, url_decode};
 use crate::passwords;
 use crate::znodes::parse_deletable;
 
-/// These dynamic configs lack the controller listener, so they are only in the new configuration
-/// files.
+/// Dynamic settings that go into the new configuration file of a node, and not into the metadata.
+/// Their values in ZooKeeper lack the controller listener, and as dynamic settings they would
+/// override the values in the file.
 pub const LISTENER_KEYS: [&str; 3] = [
     "listeners",
     "advertised.listeners",
@@ -165,7 +166,9 @@ impl Conversion<'_> {
                 .filter(|successor| !values.contains_key(*successor))
                 .collect(),
             Some(_) => {
-                if let Some(warning) = removal_warning(key, value, |_| false) {
+                // The setting has no successor that could be set instead.
+                let is_successor_set = |_: &str| false;
+                if let Some(warning) = removal_warning(key, value, is_successor_set) {
                     self.findings.note(format!("/config/{path}: {warning}"));
                 }
                 return Vec::new();

@@ -25,7 +25,10 @@ use crate::znodes::{CONSUMERS, Znodes};
 pub const VERSION: MetadataVersion = MetadataVersion(21);
 
 /// The leader epochs that partitions would have without `--min-leader-epoch`, by `topic-partition`.
-/// Contains only the raised ones.
+/// Contains only the partitions whose epoch that option has raised.
+///
+/// The import compares each log with the original epoch, because the raised epoch would hide that
+/// the old cluster has run after the export.
 pub type OriginalEpochs = BTreeMap<String, i32>;
 
 /// The state of a conversion. The public fields are its result.
@@ -167,7 +170,10 @@ impl<'a> Conversion<'a> {
 
         // Report a record that cannot be encoded now, while its znode is known.
         record.encode(VERSION)?;
-        self.image.apply(&record, 0, &mut Delta::default())?;
+
+        // The record is not part of a log yet, so it has no real offset.
+        let offset = 0;
+        self.image.apply(&record, offset, &mut Delta::default())?;
         Ok(())
     }
 
@@ -180,6 +186,8 @@ impl<'a> Conversion<'a> {
         let seed = format!("{} {} {name}", self.cluster_id, znode.creation_zxid);
         let mut hash = Sha256::digest(seed);
 
+        // An id is rejected if its text contains a dash. Hashing again yields the next candidate,
+        // which is also the same on all nodes.
         id_without_dash(|| {
             hash = Sha256::digest(hash);
             Uuid::from_bytes(std::array::from_fn(|index| hash[index]))
@@ -199,6 +207,8 @@ impl<'a> Conversion<'a> {
         };
 
         let next_producer_id = block_end.parse::<i64>().context(PATH)?.saturating_add(1);
+
+        // No broker owns a block yet, so the record names none.
         self.add(ProducerIdsRecord {
             broker_id: -1,
             broker_epoch: -1,

@@ -1,5 +1,7 @@
-//! ACLs, SCRAM credentials and delegation tokens. Anything that is not understood is an error,
-//! because it could deny access.
+//! Converts ACLs, SCRAM credentials and delegation tokens.
+//!
+//! An entry that cannot be converted is an error instead of being skipped. It could be an ACL that
+//! denies access, and without it the imported cluster would allow more than the old one.
 
 use std::collections::BTreeSet;
 
@@ -144,6 +146,7 @@ impl Conversion<'_> {
     pub(super) fn add_acls(&mut self, path: &str, znode: &Znode) -> Result<()> {
         // The name of a group or a transactional id may contain slashes.
         let parts: Vec<_> = path.splitn(3, '/').collect();
+        // A shorter path is a parent of the znodes with ACLs.
         let [pattern, resource, name] = parts[..] else {
             return Ok(());
         };

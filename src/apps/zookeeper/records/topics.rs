@@ -114,7 +114,9 @@ impl Conversion<'_> {
                 "partition {partition_id} lists a replica twice. Reassign it"
             );
 
-            // The controller elects a member of the ISR when its broker has registered.
+            // The partition starts without a leader (-1). The controller elects a member of the ISR
+            // once its broker has registered. The ISR and the epochs here are those of a partition
+            // that has never had a leader; otherwise, `add_partition` replaces them.
             let record = PartitionRecord {
                 partition_id,
                 topic_id,
