@@ -163,8 +163,9 @@ fn try_run(command: &Format) -> Result<Vec<String>> {
         ..arguments.to_options(&config, command.cluster_id.clone())?
     };
 
-    // Many scripts run this command before each start, and would never reach the start that reports
-    // a damaged file.
+    // Many scripts run this command with `--ignore-formatted` before each start. If a
+    // `meta.properties` is damaged, such a script fails here and never reaches the start, which
+    // would explain the damage. This command therefore runs the same check.
     if arguments.ignore_formatted {
         meta_copy::check_against_copies(&config).map_err(explain)?;
     }

@@ -83,8 +83,9 @@ fn describe(dir: &Path, mount: &str, free: &str) -> String {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Usage {
     bytes: u64,
-    /// Oldest segment of the partition with the most inactive segments.
+    /// Oldest segment of the partition whose inactive segments take the most space.
     oldest_segment: PathBuf,
+    /// Size of the inactive segments of that partition.
     largest_partition_bytes: u64,
 }
 
