@@ -37,9 +37,10 @@ pub struct Cluster {
     /// The topics with a producer that operations may change.
     pub streams: RefCell<Vec<Rc<Stream>>>,
 
-    /// Whether a node may have lost data that the cluster has not restored yet.
+    /// Whether a loss is in progress: an action from `LOSSES` may have destroyed data of a node,
+    /// and the cluster has not repaired it yet.
     pub has_loss: Cell<bool>,
-    /// Whether other actions run during that loss.
+    /// Whether faults or operations run concurrently with that loss.
     pub is_disturbed: Cell<bool>,
     /// Whether the clients start new writes.
     pub has_load: Cell<bool>,
@@ -71,10 +72,12 @@ impl Cluster {
             plan.voters
         };
         for index in 0..plan.brokers {
-            cluster.add_node(true, index < combined_nodes);
+            let is_broker = true;
+            let is_controller = index < combined_nodes;
+            cluster.add_node(is_broker, is_controller);
         }
         for _ in combined_nodes..plan.voters {
-            cluster.add_node(false, true);
+            cluster.add_controller();
         }
 
         let voters: Vec<_> = cluster
@@ -95,8 +98,23 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Adds a node. The caller formats it before the next await.
-    pub fn add_node(&'static self, is_broker: bool, is_controller: bool) -> &'static Node {
+    /// Adds a node that is only a broker. The caller formats it before the next await.
+    pub fn add_broker(&'static self) -> &'static Node {
+        let is_broker = true;
+        let is_controller = false;
+        self.add_node(is_broker, is_controller)
+    }
+
+    /// Adds a node that is only a controller. The caller formats it before the next await.
+    pub fn add_controller(&'static self) -> &'static Node {
+        let is_broker = false;
+        let is_controller = true;
+        self.add_node(is_broker, is_controller)
+    }
+
+    /// Adds a node with empty volumes. Its supervisor starts it as soon as the caller awaits, so
+    /// the caller must format it first.
+    fn add_node(&'static self, is_broker: bool, is_controller: bool) -> &'static Node {
         let next_id = if is_broker {
             &self.next_broker_id
         } else {

@@ -47,7 +47,8 @@ pub struct Node {
     /// All volumes of the machine. The first one has the metadata log.
     pub volumes: Vec<VolumeId>,
     pub log_dirs: Vec<VolumeId>,
-    /// Number of faults that entitle the node to exit.
+    /// Number of `failing_disk` faults in progress. Without one, it is a finding if the node exits
+    /// with an error after it was ready.
     pub failing_disks: Cell<usize>,
 
     /// The crash that each new process gets: see [`Self::set_pending_crash`].
@@ -59,8 +60,8 @@ pub struct Node {
     holds: Cell<usize>,
 }
 
-/// The state that a process shares with the scenario. It has no locks, because the process can end
-/// at any time.
+/// The state that a process shares with the scenario. It has no locks: a crash stops the threads of
+/// the process without running destructors, so a lock that they hold would never be released.
 #[derive(Default)]
 struct Signals {
     stop: Notify,
@@ -208,6 +209,7 @@ impl Node {
         loop {
             interval.tick().await;
 
+            // The hold is dropped at once, so the node starts again in this iteration.
             if self.take_restart_request() {
                 self.signals.borrow().is_ready.store(false, Relaxed);
                 drop(self.crash(Crash::Kill));
@@ -323,7 +325,8 @@ impl Node {
         self.crash(Crash::Kill)
     }
 
-    /// Lets this process and the next ones crash at a file call.
+    /// Makes the running process and all later ones crash at a random file call. `None` ends this
+    /// fault.
     pub fn set_pending_crash(&self, crash: Option<Crash>) {
         self.pending_crash.set(crash);
         if let Some(process) = self.process() {

@@ -26,9 +26,10 @@ use crate::kernel;
 /// Real time without a system call after which a thread is assumed to be in an endless loop.
 const STANDSTILL_MAX: Duration = Duration::from_secs(300);
 
-/// Notified when a node logs an event, with a preference for rare ones.
+/// Notified when a node executes a log statement that it has rarely executed before. The node is
+/// then probably in the middle of an unusual change, which is a good time for a fault.
 pub static RARE_EVENT: Notify = Notify::const_new();
-/// The process that has logged that event.
+/// The process that has caused the latest `RARE_EVENT`.
 pub static RARE_EVENT_PROCESS: AtomicUsize = AtomicUsize::new(kernel::SCENARIO);
 static OUTPUT: OnceLock<Output> = OnceLock::new();
 static COUNTERS: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
@@ -208,8 +209,11 @@ impl<S: Subscriber> Layer<S> for Log {
     }
 }
 
-/// Requests a restart of the calling node if it lacks disk space or file descriptors, which
-/// explains why it could not complete a truncation.
+/// Requests a restart of the calling node if it lacks disk space or file descriptors.
+///
+/// A node that cannot complete a truncation takes the log directory offline until its next start.
+/// If one of these faults explains the failure, the simulator restarts the node, as an operator
+/// would. Otherwise, the directory stays offline, and the check for recovery reports it.
 fn restart_if_exhausted() {
     kernel::with(|kernel| {
         let id = kernel.caller_id();

@@ -1,5 +1,14 @@
 //! One run: starts the cluster and its load, runs rounds of concurrent actions, and checks the
 //! result.
+//!
+//! A round is of one of three kinds:
+//!
+//! - Faults: any combination of faults and operations, none of which destroys acknowledged data.
+//! - Loss: one action destroys data of a node, and the cluster must repair it from the other
+//!   replicas. Faults and operations may run meanwhile.
+//! - Procedure: one longer task of an operator, such as a rolling restart, with its own checks.
+//!
+//! A finding is a violation of any check. The first finding ends the run.
 
 use std::time::Duration;
 
@@ -39,8 +48,9 @@ pub fn run(seed: u64, until: Option<Duration>) -> Result<()> {
     };
     kernel::with(|kernel| kernel.alarm = Some(alarm));
 
-    // This thread has already initialized its hash keys from real randomness, so the scenario needs
-    // a new one.
+    // The order of a `HashMap` depends on random keys that each thread obtains once. This thread
+    // has obtained its keys before `boot`, from the real kernel. The scenario therefore runs on a
+    // new thread, whose keys come from the seed.
     let scenario = std::thread::Builder::new()
         .stack_size(SCENARIO_STACK_BYTES)
         .spawn(move || {
@@ -145,7 +155,9 @@ async fn round(cluster: &'static Cluster) -> Result<()> {
 async fn run_loss(cluster: &'static Cluster, mut actions: Vec<&Action>) -> Result<()> {
     recovery::await_recovery(cluster).await;
 
-    // Replication covers one loss at a time. During other faults, it does so only with KIP-966.
+    // Other faults can shrink the ISR to the replica that then loses its data. Acknowledged records
+    // survive this only if a second replica had to store them (`min_isr`), and if the controller
+    // remembers that replica as eligible (ELR, KIP-966). Without both, the loss runs alone.
     let runs_alone = one_in(4)
         || cluster.plan.min_isr < 2
         || feature_level("eligible.leader.replicas.version").await? == 0;
@@ -176,6 +188,7 @@ pub async fn run_all(cluster: &'static Cluster, actions: Vec<&Action>) {
     .await;
 }
 
+/// Delays the start of an action by up to `spread_s` seconds, and sometimes until a rare event.
 async fn wait_for_start(spread_s: u64) {
     wait_up_to(spread_s).await;
 

@@ -242,6 +242,7 @@ pub async fn full_disk(cluster: &Cluster) -> Result<()> {
     };
     disturb_volume(volume, faults).await?;
 
+    // The processes differ if the node was starting, or has restarted, while the disk was full.
     if node.process() != ready_process {
         drop(node.stop().await);
     }
@@ -268,7 +269,8 @@ pub async fn failing_disk(cluster: &Cluster) -> Result<()> {
     disturb_volume(volume, faults).await?;
     let _down = node.stop().await;
 
-    // The supervisor must see an exit of the node while the fault still permits it.
+    // The supervisor notices an exit only at its next poll. If `failing_disks` were already 0 then,
+    // it would report the exit as a finding.
     sleep(Duration::from_secs(1)).await;
     node.failing_disks.update(|count| count - 1);
     Ok(())

@@ -1,5 +1,9 @@
 //! Faults and mistakes that destroy data of one node. They leave out the cases in
-//! `docs/developing/repair-limits.md`.
+//! `docs/developing/repair-limits.md`, from which a cluster is known not to recover.
+//!
+//! Most actions stop a node, change its files and sync them. The node restarts when the action
+//! drops its `Hold`. The cluster is "disturbed" if other faults run at the same time, and the
+//! actions then avoid damage that only an otherwise healthy cluster can repair.
 
 use std::fs;
 use std::io::{Seek as _, SeekFrom, Write as _};
@@ -110,6 +114,7 @@ fn sync(node: &Node) {
 /// Cuts the power of a broker, at its file calls or at once.
 pub async fn power_loss(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|node| node.is_broker)?;
+    // The power also fails at once if the broker has reached no crash point in time.
     if fastrand::bool() || !crash_repeatedly(node, Crash::PowerLoss).await {
         let _down = node.crash(Crash::PowerLoss);
         wait_up_to(DURATION_MAX_S).await;
@@ -117,7 +122,9 @@ pub async fn power_loss(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// All brokers crash at once, and each partition keeps at least one replica with its page cache.
+/// Crashes all brokers at once. Fewer brokers than the replication factor lose power, and the
+/// others are only killed. Each partition therefore keeps a replica whose page cache has survived,
+/// and the election must find that replica.
 pub async fn partial_blackout(cluster: &Cluster) -> Result<()> {
     ensure!(!cluster.is_disturbed.get(), "all replicas must be in sync");
     ensure!(
@@ -206,8 +213,8 @@ pub async fn failing_segments(cluster: &Cluster) -> Result<()> {
     let chosen = some(closed);
     ensure!(!chosen.is_empty(), "there is no closed segment");
 
-    // No other loss follows an action that has taken time, even if the broker deletes one of these
-    // segments meanwhile.
+    // The running broker may delete a chosen segment, so this action can fail after it has damaged
+    // another one. `run_one` would then start a second loss, unless simulated time has passed.
     sleep(Duration::from_millis(1)).await;
 
     sync(node);
@@ -301,7 +308,8 @@ pub async fn returned_files(cluster: &Cluster) -> Result<()> {
     let mut returned = 0;
     for (id, snapshot) in snapshots {
         for (name, inode) in snapshot.walk() {
-            // The name looks like `/stream-0/00000000000000000000.log`.
+            // The name looks like `/stream-0/00000000000000000000.log`, or like that of an index.
+            // Compacted logs are left out, because an old segment would bring back deleted keys.
             let path = format!("{}{name}", path(id));
             let is_segment = name.contains("/000") && !is_compacted(&name[1..]);
             if !is_segment || fs::exists(&path)? {
@@ -320,8 +328,8 @@ pub async fn returned_files(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Returns a broker with some of its volumes. A controller keeps its metadata log, as Raft
-/// requires.
+/// Chooses a broker, and some or all of its volumes. A broker that is also a controller keeps its
+/// first volume, because Raft requires that a voter does not lose its metadata log.
 fn replaceable_volumes(cluster: &Cluster) -> Result<(&'static Node, Vec<VolumeId>)> {
     let kept_volumes = |node: &Node| usize::from(node.is_controller);
     let candidates =
@@ -369,8 +377,11 @@ pub async fn old_volume(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Starts standby controllers of a static quorum with new disks. A majority of them needs the
-/// protection of decision 14.
+/// Restarts standby controllers of a static quorum with new, empty disks.
+///
+/// If a majority of the voters is empty, they could elect a leader without any metadata.
+/// `ottla.first.election.requires.all.voters` prevents this (decision 14). With that setting, all
+/// standby controllers lose their disks; without it, only one does.
 pub async fn empty_controllers(cluster: &Cluster) -> Result<()> {
     let plan = &cluster.plan;
     ensure!(
@@ -395,7 +406,8 @@ pub async fn empty_controllers(cluster: &Cluster) -> Result<()> {
         standby.truncate(1);
     }
 
-    // The only remaining copy may be offline when the others start.
+    // If all standby controllers lose their disks, only the leader has the metadata. It is killed
+    // too, so that the empty voters may start first and have to wait for it.
     if standby.len() > 1 {
         let leader_down = cluster
             .nodes_where(|node| node.id == leader)

@@ -86,7 +86,9 @@ pub async fn run_one(cluster: &'static Cluster, actions: &'static [Action]) {
         let start = report::now();
         let has_completed = action.run(cluster).await;
 
-        // An abandoned action that has taken time may already have had an effect.
+        // An action that does not apply fails before any simulated time has passed. An action that
+        // fails later may already have had an effect. No other one follows it, because two losses
+        // in a row could destroy all copies of a record.
         if has_completed || report::now() > start {
             return;
         }

@@ -48,11 +48,14 @@ pub async fn grow_topic(cluster: &Cluster) -> Result<()> {
     };
 
     let client = connect().await?;
-    any_result(client.add_partitions(&[partitions], false).await?)
+    let validate_only = false;
+    any_result(client.add_partitions(&[partitions], validate_only).await?)
 }
 
 /// Deletes a topic while its producer runs, and sometimes creates another one with the same name.
-/// The new topic has no checks, because delayed requests address topics by name.
+///
+/// The records of the new topic are not checked. Requests address topics by name, so a delayed
+/// request for the old topic may change the new one.
 pub async fn delete_topic(cluster: &Cluster) -> Result<()> {
     let stream = any(cluster.streams.borrow().clone())?;
     cluster
@@ -68,13 +71,15 @@ pub async fn delete_topic(cluster: &Cluster) -> Result<()> {
 
         if fastrand::bool() {
             let topic = new_topic(cluster, &stream.name);
-            client.create_topic(&topic, false).await?;
+            let validate_only = false;
+            client.create_topic(&topic, validate_only).await?;
             wait_up_to(30).await;
         }
         Ok(())
     };
     let result = replace.await;
 
+    // The producer stops even if a request has failed, because the stream is no longer listed.
     stream.stop();
     result
 }
@@ -109,13 +114,20 @@ pub async fn reassign(cluster: &Cluster) -> Result<()> {
         targets.insert(partition, Some(brokers));
     }
     info!("reassigning {targets:?}");
-    any_result(client.reassign(&targets, true).await?)?;
+    let allow_replication_factor_change = true;
+    any_result(
+        client
+            .reassign(&targets, allow_replication_factor_change)
+            .await?,
+    )?;
 
     if one_in(4) {
         wait_up_to(2).await;
         info!("cancelling the reassignments");
         targets.values_mut().for_each(|target| *target = None);
-        client.reassign(&targets, true).await?;
+        client
+            .reassign(&targets, allow_replication_factor_change)
+            .await?;
     }
     Ok(())
 }
@@ -157,7 +169,10 @@ async fn set_config(resource: &ConfigResource, key: &str, value: &str) -> Result
     info!("setting {key}={value} for {resource:?}");
     let settings = [(key.to_owned(), Some(value.to_owned()))];
     let client = connect().await?;
-    Ok(client.alter_configs(resource, &settings, false).await?)
+    let validate_only = false;
+    Ok(client
+        .alter_configs(resource, &settings, validate_only)
+        .await?)
 }
 
 async fn set_min_isr(resource: &ConfigResource, min_isr: usize) -> Result<()> {
@@ -185,7 +200,8 @@ pub async fn change_topic_settings(_: &Cluster) -> Result<()> {
     set_config(&topic, key, any(values)?).await
 }
 
-/// Raises `min.insync.replicas` of a topic or of the cluster for a while, or pins that of a broker.
+/// Raises `min.insync.replicas` of a topic or of the cluster for a while. Sometimes it instead sets
+/// the current value as a dynamic setting of one broker.
 pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
     ensure!(!cluster.has_loss.get(), "the change clears the ELR");
 
@@ -243,7 +259,7 @@ pub async fn overwrite_settings(cluster: &Cluster) -> Result<()> {
     Ok(ottla_client::check(error_code, None)?)
 }
 
-/// Upgrades features to their latest levels, or disables ELR.
+/// Upgrades features to their latest levels. If there is nothing to upgrade, it disables ELR.
 pub async fn change_features(cluster: &Cluster) -> Result<()> {
     let client = connect().await?;
     let features = client.features(None).await?;
@@ -266,7 +282,8 @@ pub async fn change_features(cluster: &Cluster) -> Result<()> {
     }
 
     info!("setting {levels:?}");
-    any_result(client.update_features(&levels, change, false).await?)
+    let dry_run = false;
+    any_result(client.update_features(&levels, change, dry_run).await?)
 }
 
 /// Passes a goal to the built-in balancer.
@@ -327,7 +344,10 @@ pub async fn toggle_remote_copies(cluster: &Cluster) -> Result<()> {
 
     let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
     let client = connect().await?;
-    Ok(client.alter_configs(&topic, &settings, false).await?)
+    let validate_only = false;
+    Ok(client
+        .alter_configs(&topic, &settings, validate_only)
+        .await?)
 }
 
 /// Scrubs all replicas, and ignores the findings.

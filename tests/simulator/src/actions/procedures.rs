@@ -19,7 +19,7 @@ use super::operations::request_goal;
 use super::{FAULTS, choose};
 use crate::checks::{RECOVERY_MAX, RETRY_INTERVAL, must, recovery};
 use crate::cluster::{BROKER_ID_MAX, Cluster, any, connect, one_in, some, wait_up_to};
-use crate::kernel::{self, Crash, Effect, Faults, Rule};
+use crate::kernel::{self, Crash, Effect, Faults, ProcessId, Rule, VolumeId};
 use crate::load::create;
 use crate::node::{CONTROLLER_LISTENER, CONTROLLER_PORT, GRACE_PERIOD, Node};
 use crate::report::{fail, now};
@@ -81,7 +81,8 @@ async fn settle() {
     sleep(2 * RETRY_INTERVAL).await;
 }
 
-/// Writes must succeed without waiting for a session or a request to time out.
+/// Checks that a write to all partitions of the probe topic succeeds within `PROMPT_WRITE_MAX`, and
+/// so has not waited for a session or a request to time out. `when` completes the finding.
 async fn write_promptly(when: &str, transactional_id: Option<&str>) {
     let write = recovery::write_to_all_partitions(transactional_id);
     let result = match timeout(PROMPT_WRITE_MAX, write).await {
@@ -94,12 +95,14 @@ async fn write_promptly(when: &str, transactional_id: Option<&str>) {
     }
 }
 
-/// A broker ends and returns. The times are those of `docs/operating/fast-failover.md`, with a wide
-/// margin.
+/// Kills a broker and lets it return. Writes must succeed promptly after its return, and with early
+/// fencing also while it is down. The time limits are those of `docs/operating/fast-failover.md`,
+/// with a wide margin.
 pub async fn failover(cluster: &'static Cluster) -> Result<()> {
     let node =
         any(cluster.nodes_where(|node| !node.is_controller && is_dispensable(cluster, node)))?;
 
+    // In half of the runs, the broker has the only replica of a partition, which cannot fail over.
     let unreplicated = NewTopic {
         name: "unreplicated".to_owned(),
         assignment: vec![vec![node.id]],
@@ -145,23 +148,10 @@ pub async fn failover(cluster: &'static Cluster) -> Result<()> {
 pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
     let node = any(cluster.nodes_where(|node| is_dispensable(cluster, node)))?;
     let process = node.process().context("the node is down")?;
-    // Without a volume, the node lacks file descriptors.
-    let volume = (!one_in(4)).then_some(*any(&node.volumes)?);
-    let set_exhausted = |is_exhausted: bool| match volume {
-        Some(volume) => {
-            let faults = Faults {
-                limit_bytes: is_exhausted.then_some(0),
-                ..Faults::default()
-            };
-            set_faults(volume, faults);
-        }
-        None => {
-            kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = is_exhausted)
-        }
-    };
+    let full_volume = (!one_in(4)).then_some(*any(&node.volumes)?);
 
     info!("exhausting {}", node.name);
-    set_exhausted(true);
+    set_exhausted(process, full_volume, Resource::Exhausted);
     wait_up_to(DURATION_MAX_S).await;
 
     must("write without a node", async || {
@@ -173,8 +163,31 @@ pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
     })
     .await;
 
-    set_exhausted(false);
+    set_exhausted(process, full_volume, Resource::Available);
     Ok(())
+}
+
+/// The state of the disk space or the file descriptors of a node.
+#[derive(PartialEq, Eq)]
+enum Resource {
+    Exhausted,
+    Available,
+}
+
+/// Exhausts or restores the space on `volume`, or without a volume the file descriptors of
+/// `process`.
+fn set_exhausted(process: ProcessId, volume: Option<VolumeId>, resource: Resource) {
+    let is_exhausted = resource == Resource::Exhausted;
+    let Some(volume) = volume else {
+        kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = is_exhausted);
+        return;
+    };
+
+    let faults = Faults {
+        limit_bytes: is_exhausted.then_some(0),
+        ..Faults::default()
+    };
+    set_faults(volume, faults);
 }
 
 /// Some brokers refuse connections for less than a session timeout. No partition may fall below its
@@ -265,6 +278,7 @@ async fn maintain_node(node: &Node) -> Result<()> {
         restart(vec![node]).await;
     }
 
+    // A request that has failed may still have taken effect, so the maintenance is always ended.
     must("end the maintenance", async || {
         let client = connect().await?;
         Ok(maintenance::end_when_in_sync(&client, &[node.id], waiting(RECOVERY_MAX)).await?)
@@ -317,7 +331,7 @@ pub async fn replace_controllers(cluster: &'static Cluster) -> Result<()> {
     ensure!(cluster.plan.has_dynamic_quorum, "the quorum is static");
 
     for old in some(cluster.nodes_where(|node| node.is_voter.get())) {
-        let new = cluster.add_node(false, true);
+        let new = cluster.add_controller();
         new.format(&cluster.plan, &[])?;
 
         with_faults(cluster, async {
@@ -327,7 +341,9 @@ pub async fn replace_controllers(cluster: &'static Cluster) -> Result<()> {
         .await;
         recovery::await_recovery(cluster).await;
 
-        // The change may not have been committed.
+        // The removal counts as done as soon as a leader no longer lists the voter. That leader may
+        // have failed before it committed the change, so the removal is repeated in the recovered
+        // cluster.
         must("remove a voter", async || set_voter(old, false).await).await;
         if !old.is_broker {
             cluster.retire(old).await;
@@ -377,7 +393,7 @@ pub async fn add_broker(cluster: &'static Cluster) -> Result<()> {
         "there are enough brokers"
     );
 
-    let node = cluster.add_node(true, false);
+    let node = cluster.add_broker();
     node.format(&cluster.plan, &[])?;
     with_faults(cluster, request_goal(Goal::Fill(node.id))).await
 }

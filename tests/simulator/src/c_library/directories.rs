@@ -81,7 +81,8 @@ replace! {
 
     fn mkdir(path: *const c_char, mode: u32) -> i32 {
         let new = locate(AT_FDCWD, text(path))?;
-        file_call(FileCall::Create, &new, |kernel| kernel.create(&new, true).map(drop))
+        let is_directory = true;
+        file_call(FileCall::Create, &new, |kernel| kernel.create(&new, is_directory).map(drop))
     }
 
     fn rename(from: *const c_char, to: *const c_char) -> i32 {
@@ -103,15 +104,15 @@ replace! {
     }
 
     fn unlink(path: *const c_char) -> i32 {
-        remove(AT_FDCWD, text(path), false)
+        remove(AT_FDCWD, text(path), 0)
     }
 
     fn rmdir(path: *const c_char) -> i32 {
-        remove(AT_FDCWD, text(path), true)
+        remove(AT_FDCWD, text(path), libc::AT_REMOVEDIR)
     }
 
     fn unlinkat(directory: Fd, path: *const c_char, flags: i32) -> i32 {
-        remove(directory, text(path), flags & libc::AT_REMOVEDIR != 0)
+        remove(directory, text(path), flags)
     }
 
     fn opendir(path: *const c_char) -> *mut Listing {
@@ -194,7 +195,8 @@ fn open(directory: Fd, path: &str, flags: i32) -> Result<Fd> {
     if path == "/dev/null" {
         return with(|kernel| kernel.add_descriptor(Object::Null));
     }
-    // The mount ids of the volumes show a power loss.
+    // The boot id never changes. A node still notices a power loss, because the mount ids of its
+    // volumes change.
     if path == "/proc/sys/kernel/random/boot_id" {
         return with(|kernel| kernel.add_descriptor(Object::Text(b"simulated\n")));
     }
@@ -211,7 +213,9 @@ fn open(directory: Fd, path: &str, flags: i32) -> Result<Fd> {
     }
 }
 
-fn remove(directory: Fd, path: &str, is_directory: bool) -> Result<()> {
+/// Removes a file, or with `AT_REMOVEDIR` in `flags` a directory.
+fn remove(directory: Fd, path: &str, flags: i32) -> Result<()> {
+    let is_directory = flags & libc::AT_REMOVEDIR != 0;
     let location = locate(directory, path)?;
     file_call(FileCall::Remove, &location, |kernel| {
         kernel.remove(&location, is_directory)

@@ -20,8 +20,11 @@ use nix::libc::{iovec, timespec};
 
 use crate::kernel::Result;
 
-/// Defines functions of the C library. A body runs if the thread is simulated and the condition
-/// holds. Its error becomes `errno`.
+/// Defines functions of the C library.
+///
+/// The body runs if the calling thread is simulated and the optional `where` condition holds.
+/// Otherwise, the call goes to the original function. The body returns a `kernel::Result`, which
+/// `ReturnValue` converts: `Ok(())` becomes 0, and an error sets `errno`.
 macro_rules! replace {
     ($(
         $(#[$doc:meta])*

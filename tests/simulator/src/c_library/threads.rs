@@ -16,9 +16,13 @@ const PR_FUTEX_HASH: i32 = 78;
 const PR_FUTEX_HASH_SET_SLOTS: u64 = 1;
 const FUTEX_HASH_SLOTS: u64 = 4096;
 const OPEN_FILES_MAX: u64 = 100_000;
-/// parking_lot passes a lock directly to a waiting thread if it has not done so for up to a
-/// millisecond. It keeps that time for each hash of an address, which differs between runs. With
-/// this delay, it always passes the lock.
+/// Simulated time that passes when a thread of parking_lot is woken. It keeps runs deterministic.
+///
+/// When parking_lot releases a lock, it either hands the lock directly to a waiting thread or lets
+/// the threads compete. It hands the lock over if a timer of up to a millisecond has expired. Locks
+/// share these timers by the hash of their addresses, which differ between runs, so the choice
+/// would differ too. After this delay, every timer has expired, and parking_lot always hands the
+/// lock over.
 const PARKING_LOT_WAKE: Duration = Duration::from_millis(1);
 
 type Routine = unsafe extern "C" fn(*mut c_void) -> *mut c_void;
@@ -54,7 +58,8 @@ replace! {
             block(Wait::Exit(thread), None);
         }
 
-        // The thread has left the simulation, so the original function needs no other turn.
+        // The original function really blocks. This cannot deadlock, because the other thread has
+        // left the simulation and ends without being scheduled again.
         Ok(with(|_| pthread_join(handle, result)))
     }
 
@@ -209,8 +214,8 @@ pub fn stay_on_core(index: Option<usize>) {
         libc::CPU_SET(core.unwrap_or(sched_getcpu().max(0) as usize), &mut set);
         libc::sched_setaffinity(0, size_of_val(&set), &raw const set);
 
-        // The threads of crashed processes wait forever, and would fill the 16 default buckets of
-        // Linux 6.17 and later.
+        // The threads of crashed processes wait on futexes forever. Since Linux 6.17, a process has
+        // its own futex hash table with only 16 buckets by default, which these threads would fill.
         libc::prctl(
             PR_FUTEX_HASH,
             PR_FUTEX_HASH_SET_SLOTS,

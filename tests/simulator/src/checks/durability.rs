@@ -1,6 +1,13 @@
-//! Checks that the checkpoint files of a log directory never promise more than is synced, and never
-//! forget a deletion. Ottla and Apache Kafka trust them at startup. A crash would show a violation
-//! only if it came at the right time.
+//! Checks the checkpoint files of each log directory, which Ottla and Apache Kafka trust at
+//! startup:
+//!
+//! - A recovery point, a cleaner offset or the marker of a clean shutdown may cover only data that
+//!   is synced. Otherwise, a power loss could damage data that the next start does not recover.
+//! - A log start offset must not decrease while the deleted records are still on disk. Otherwise, a
+//!   restart would serve these records again.
+//!
+//! A crash would show a violation only if it came at the right time. This module therefore reads
+//! the simulated volumes directly, once per second.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -66,7 +73,8 @@ fn is_lossless_stream(cluster: &Cluster, partition: &str) -> bool {
     })
 }
 
-/// Checks that no log would start below an offset that its previous checkpoint had.
+/// Checks that no log would start below its previously checkpointed start offset after a restart. A
+/// checkpoint may drop the offset only if the batches below it are gone.
 fn check_deletions(previous: &Starts, current: &Starts) {
     for (replica, start) in current {
         if let Some(before) = previous.get(replica)

@@ -44,8 +44,8 @@ pub async fn watch_for_busy_loops(cluster: &Cluster) {
 
 /// Deletes all topics of the clients, and waits until nothing is left of them.
 pub async fn check(cluster: &Cluster) -> Result<()> {
-    // Objects may remain if the brokers crash during the deletion of a topic, so only these topics
-    // count.
+    // If the brokers crash while they delete a topic, its objects may remain in the store. Topics
+    // that were deleted during the faults are therefore not checked, only those that still exist.
     let topics = connect().await?.all_topics().await?;
     let topic_ids: Vec<_> = topics
         .iter()
@@ -99,7 +99,8 @@ fn check_files(cluster: &Cluster, old_files: &BTreeSet<String>) -> Result<()> {
 fn check_store(store: VolumeId, topic_ids: &[String]) -> Result<()> {
     let mut objects = kernel::with(|kernel| kernel.volumes[store].walk());
 
-    // A former leader can complete an upload after its deletion.
+    // A known leak is ignored: a former leader is still uploading an object, the new leader tries
+    // to delete it and finds nothing, and then the upload completes.
     kernel::with(|kernel| {
         let failed_removals = &kernel.volumes[store].failed_removals;
         objects.retain(|(path, _)| !failed_removals.contains(path));

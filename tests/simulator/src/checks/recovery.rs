@@ -82,10 +82,12 @@ async fn check_quorum(cluster: &Cluster, client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Waits until a scrub finds no damage. It replaces the weekly pass.
+/// Waits until the cluster has repaired a loss, and a scrub finds no damage. The scrub stands in
+/// for the weekly pass of the background scrubber.
 pub async fn await_repair(cluster: &Cluster) {
-    // The last leader may have had the only copy of uncommitted records. The clients check that no
-    // others are dropped.
+    // During other faults, the damaged replica may have had the only copy of records that were
+    // never committed. No replica can repair these records, so an operator must accept their loss.
+    // If this drops an acknowledged record, the checks of the clients report it.
     if cluster.is_disturbed.get() {
         must("refill the ISRs", async || {
             check_nodes(cluster, None)?;
@@ -129,8 +131,11 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
     .await;
     await_recovery(cluster).await;
 
-    // Compacted replicas can differ if the repair could not use an outdated one (decision 4), or
-    // after an election without ELR.
+    // The replicas of compacted topics are not compared in two cases, in which they may differ:
+    //
+    // - A compacted log had a range that the repair could not restore, and tombstones expire. The
+    //   repair cannot use an outdated replica then (decision 4).
+    // - ELR is disabled, so the controller has elected leaders without comparing their logs.
     let tombstones_expire = cluster
         .plan
         .setting("log.cleaner.delete.retention.ms")
@@ -192,7 +197,8 @@ pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
         .collect();
     check_elections(&client, &names, absent.id).await?;
 
-    // The node may have been the last eligible replica.
+    // If the absent node was the last eligible replica of a partition, that partition has no leader
+    // until the node returns, and the remaining checks cannot pass.
     if hosted.iter().all(|partition| partition.leader.is_some()) {
         check_partitions(cluster, &client, Some(absent.id)).await?;
         write_to_all_partitions(None).await?;
@@ -282,8 +288,10 @@ async fn check_moves(cluster: &Cluster, client: &Client) -> Result<()> {
     Ok(())
 }
 
-/// Writes a record with `acks=all` to each partition of the probe topic. With an id, it does so in
-/// two transactions, of which the second needs the markers of the first.
+/// Writes a record with `acks=all` to each partition of the probe topic.
+///
+/// With a transactional id, it does so in two transactions. The second one can start only when the
+/// markers of the first are written, so a success also shows that the coordinator writes markers.
 pub async fn write_to_all_partitions(transactional_id: Option<&str>) -> Result<()> {
     let client = connect().await?;
     let mode = match transactional_id {

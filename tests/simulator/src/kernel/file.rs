@@ -119,8 +119,11 @@ impl File {
         }
     }
 
-    /// Keeps all, none or some of the unsynced sectors, with any length between the synced and the
-    /// current one.
+    /// Replaces the content with one that the disk may have after a power loss.
+    ///
+    /// The length and the data reach the disk independently. The file gets its synced length, its
+    /// current length or, if it has grown, one in between. Each unsynced sector either has the new
+    /// bytes, or keeps the synced ones, which are zeros beyond the synced length.
     pub(super) fn lose_power(&mut self, random: &mut Rng) {
         self.is_cached = false;
         let Some(from) = self.dirty_from else { return };
@@ -145,6 +148,7 @@ impl File {
             }
         }
 
+        // The surviving content is now both in the page cache and on the disk.
         self.current = Content { written, len };
         self.sync();
     }

@@ -78,7 +78,8 @@ pub fn file_call<T>(
         block(Wait::Volume(volume), None);
     }
 
-    // The call takes effect either before or after its delay.
+    // The call takes effect either before or after its delay, so a crash during the delay may or
+    // may not leave the change behind.
     let (delay, acts_first) = with(|kernel| {
         let delay = kernel.choose_delay(call, volume);
         (delay, kernel.random.bool())
@@ -102,6 +103,7 @@ pub fn file_call<T>(
         }
     });
 
+    // A failed call takes its time too.
     if acts_first {
         wait(delay);
     }
@@ -138,10 +140,12 @@ fn crash_if_due(call: FileCall, location: &Location<'_>) {
         "{crash:?} before {call:?}"
     );
     with(|kernel| kernel.crash(kernel.caller_id(), crash));
+    // The process has ended, so the scheduler never resumes this thread.
     block(Wait::Time, None);
 }
 
-/// Returns a hash of the kind of a call and of the extensions of its file.
+/// Returns a hash of the kind of a call and of the extensions of its file. For example, all syncs
+/// of `.index` files have the same signature, in any partition and segment.
 fn signature(call: FileCall, location: &Location<'_>) -> u64 {
     let name = location.label.rsplit('/').next().unwrap_or_default();
     let extensions = name
@@ -167,10 +171,12 @@ impl Kernel {
         self.up_to(usual_max + self.volumes[volume].faults.delay_max)
     }
 
-    /// Chooses crash points with a preference for rare sequences of calls. Otherwise, nearly all
-    /// would be appends.
+    /// Decides at random whether a pending crash occurs at this call.
     ///
-    /// A sequence consists of the [`signature`]s of the thread's previous call and of this one.
+    /// Nearly all calls are appends, so a uniform choice would hardly ever interrupt a rare step,
+    /// such as the renames at the end of a compaction. The kernel therefore counts each pair of
+    /// `signature`s of a thread's previous call and its current one. The n-th occurrence of a pair
+    /// is a crash point with a probability of 1 / (4 n).
     fn is_crash_point(&mut self, call: FileCall, location: &Location<'_>) -> bool {
         let current = signature(call, location);
         let previous = std::mem::replace(&mut self.thread().last_file_call, current);
@@ -283,7 +289,8 @@ impl Kernel {
 
         // With O_EXCL, `create` fails for an existing file.
         if flags & O_CREAT != 0 && (flags & O_EXCL != 0 || self.find(location).is_err()) {
-            self.create(location, false)?;
+            let is_directory = false;
+            self.create(location, is_directory)?;
         }
 
         let Status {

@@ -130,7 +130,8 @@ pub struct Kernel {
     descriptors: descriptors::Descriptors,
     /// The mapped files by the address of the map.
     maps: BTreeMap<usize, Fd>,
-    /// Number of file calls by the signatures of the thread's previous call and of the call itself.
+    /// How often each pair of consecutive file calls of a thread has occurred. The key has their
+    /// two signatures: see `is_crash_point`.
     file_calls: BTreeMap<(u64, u64), u32>,
     trace: DefaultHasher,
 }

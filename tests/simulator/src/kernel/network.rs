@@ -288,6 +288,8 @@ impl Kernel {
             return;
         };
 
+        // epoll is edge-triggered, so the owner is notified only if the ready events or the number
+        // of unread bytes have changed.
         let before = (connection.events(), connection.socket().recv_queue());
         let (sent, next_poll) = connection.poll(now, packet);
         let after = (connection.events(), connection.socket().recv_queue());
@@ -310,6 +312,7 @@ impl Kernel {
 
         match (owner, state) {
             (Owner::Descriptor(fd), _) if has_changed => self.notify(fd),
+            // No process holds this connection, and it has ended or never got a handshake.
             (Owner::Listener | Owner::Orphan, State::Closed | State::Listen) => {
                 self.network.connections.remove(&endpoints);
             }

@@ -125,13 +125,18 @@ fn lock() -> MutexGuard<'static, Kernel> {
 
 /// Starts a process, and switches its machine on. The process ends when `main` returns.
 pub fn spawn(process: Process, main: impl FnOnce() + Send + 'static) -> ProcessId {
+    // The replaced `pthread_create` registers the thread, which waits for its first turn.
     std::thread::spawn(|| {
         main();
+
+        // As at a real exit, the other threads of the process end too. No thread of it is scheduled
+        // again, so `block` does not return.
         with(|kernel| kernel.crash(kernel.caller_id(), Crash::Kill));
         block(Wait::Time, None);
     });
 
-    // The new thread still belongs to the calling process.
+    // The thread was registered as the newest thread of the calling process. It has not run yet,
+    // and now moves to the new process.
     with(|kernel| {
         let id = kernel.processes.len();
         let main_thread = kernel.next_thread() - 1;
@@ -168,7 +173,8 @@ impl Drop for Exit {
     }
 }
 
-/// Lets other threads run until this one is woken. Returns false after the timeout.
+/// Lets other threads run until this one is woken. Returns true if it was woken, and false if the
+/// timeout has expired first.
 pub fn block(wait: Wait, timeout: Option<Duration>) -> bool {
     let current = CURRENT.take();
     let mut kernel = lock();
@@ -290,7 +296,8 @@ impl Kernel {
         while woken < limit
             && let Some(thread) = self.first_waiting(wait)
         {
-            self.end_wait(thread, false);
+            let has_timed_out = false;
+            self.end_wait(thread, has_timed_out);
             woken += 1;
         }
         woken
@@ -356,6 +363,9 @@ impl Kernel {
             let index = self.random.usize(..runnable.len());
             let thread = runnable.swap_remove(index);
 
+            // Crashes and pauses do not update `runnable`. Instead, the thread of an ended process
+            // is dropped when it is chosen, and the thread of a paused process is kept for
+            // `resume`.
             let process = &mut self.processes[self.scheduler.threads[thread].process];
             if process.has_ended {
                 continue;
@@ -383,7 +393,10 @@ impl Kernel {
 
             self.now = self.now.max(at);
             match event.remove() {
-                Event::Timeout(thread) => self.end_wait(thread, true),
+                Event::Timeout(thread) => {
+                    let has_timed_out = true;
+                    self.end_wait(thread, has_timed_out);
+                }
                 Event::Packet(receiver, packet) => self.deliver(receiver, packet),
                 Event::TcpTimer(endpoints) => self.poll_connection(endpoints, None),
             }

@@ -1,7 +1,12 @@
 //! A file system in memory. When it loses power, only the synced changes are certain to survive.
 //!
 //! A sync of a file covers its content, and a sync of a directory covers its entries. A rename is
-//! atomic. Changes of directories wait in a journal until a sync commits them.
+//! atomic.
+//!
+//! Each directory has two sets of entries: those that processes see, and those on the disk. A
+//! change of a directory is visible at once, and waits in the journal until it is committed, which
+//! copies it to the entries on the disk. With an ordered journal, as in ext4, each sync commits the
+//! whole journal. Otherwise, the sync of a directory commits only the changes of that directory.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -238,7 +243,12 @@ impl Volume {
         self.commit(|_, _| true);
     }
 
-    /// Makes the selected changes durable, with all earlier changes of the same entries.
+    /// Makes the selected changes of the journal durable. `is_selected` gets each change with its
+    /// index in the journal.
+    ///
+    /// A selected change also commits all earlier changes of the same entries. For example, a file
+    /// is created as `a` and renamed to `b`. If only the rename were committed, a later commit of
+    /// the creation would bring `a` back.
     fn commit(&mut self, mut is_selected: impl FnMut(usize, &Change) -> bool) {
         // The journal is read from the newest change, so each entry keeps its last committed value.
         let mut committed: BTreeMap<Entry, Option<InodeId>> = BTreeMap::new();

@@ -58,7 +58,8 @@ pub async fn run(
         });
     }
 
-    let stream = Stream::start(cluster, TOPIC, false).await;
+    let expires = false;
+    let stream = Stream::start(cluster, TOPIC, expires).await;
     let is_done = Cell::new(false);
     let members = groups
         .iter()
@@ -92,7 +93,10 @@ async fn configure_share_group() -> Result<()> {
     let settings = settings.map(|(key, value)| (key.to_owned(), Some(value.to_owned())));
 
     let client = connect().await?;
-    Ok(client.alter_configs(&group, &settings, false).await?)
+    let validate_only = false;
+    Ok(client
+        .alter_configs(&group, &settings, validate_only)
+        .await?)
 }
 
 impl Group {
@@ -169,11 +173,13 @@ impl Group {
 
     /// Runs a member of a share group until `end`.
     ///
-    /// A record whose acceptance was confirmed must not reach a later member. Concurrent members
-    /// can both succeed, because acknowledgements below the start offset are ignored, as in Apache
-    /// Kafka.
+    /// A successful `close` confirms the records that the member has accepted. A member that starts
+    /// later must not receive them again. Two concurrent members may both accept a record without
+    /// an error, because the broker ignores acknowledgements below the start offset, as Apache
+    /// Kafka does. A member is therefore compared only with those that had closed before it
+    /// started.
     async fn consume_shared(&self, end: Instant) -> Result<()> {
-        let confirmed = self.accepted.borrow().clone();
+        let confirmed_before_start = self.accepted.borrow().clone();
         let client = connect().await?;
         let mut consumer = ShareConsumer::new(client, self.name, TOPIC);
 
@@ -192,13 +198,14 @@ impl Group {
             }
         }
 
+        // Some members crash, so their acceptances are never confirmed.
         ensure!(!one_in(4), "the member has crashed");
         consumer.close().await?;
         self.accepted.borrow_mut().extend(&accepted);
 
         let repeated = accepted
             .iter()
-            .find(|position| confirmed.contains(*position));
+            .find(|position| confirmed_before_start.contains(*position));
         if let Some(position) = repeated {
             fail(format!(
                 "the share group has accepted {position:?} of {TOPIC} twice"

@@ -63,7 +63,8 @@ impl Load {
         }
 
         for name in seed.choose("streams", &[&["stream"][..], &["stream", "stream2"]]) {
-            let stream = Stream::start(cluster, name, false).await;
+            let expires = false;
+            let stream = Stream::start(cluster, name, expires).await;
             cluster.streams.borrow_mut().push(stream);
         }
 
@@ -116,11 +117,13 @@ async fn check_history(
         seed: plan.seed.0,
         name: "checker".to_owned(),
     };
-    let (history, _, ended) = clients::run(&options).await;
+    // The error of the run is reported after the findings, which may explain it.
+    let (history, _, run_result) = clients::run(&options).await;
 
     let mut findings = judge(&history);
-    // Before version 2, a former coordinator cannot tell the end of an empty transaction from a
-    // retry of the previous one.
+    // Before version 2 of the transaction protocol, EndTxn of a fenced producer can succeed without
+    // any effect. A replaced coordinator still has the old epoch, and takes the end of an empty
+    // transaction for a retry of the previous EndTxn.
     if !has_transactions_v2 {
         findings.retain(|finding| {
             !(finding.rule == Rule::Zombie && finding.text.contains("ended transaction"))
@@ -131,7 +134,7 @@ async fn check_history(
         std::fs::write(format!("{directory}/history.txt"), history.to_string())?;
         bail!("the judge has {} findings, such as {first}", findings.len());
     }
-    ended.context("the history checker failed")
+    run_result.context("the history checker failed")
 }
 
 /// Returns whether the name of a topic or of a partition belongs to a log whose old records are
@@ -178,7 +181,8 @@ pub fn new_topic(cluster: &Cluster, name: &str) -> NewTopic {
 /// Creates a topic. It may already exist, because an attempt that has failed can take effect.
 pub async fn create(topic: &NewTopic) {
     must("create a topic", async || {
-        match connect().await?.create_topic(topic, false).await {
+        let validate_only = false;
+        match connect().await?.create_topic(topic, validate_only).await {
             Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => Ok(()),
             result => Ok(result?),
         }

@@ -212,8 +212,9 @@ fn check_sent_once(replica: &Content, place: &str) -> Result<()> {
             "{place} has a record at offset {offset} that was never sent"
         );
 
-        // After OUT_OF_ORDER_SEQUENCE_NUMBER, a producer sends its records again with a new id
-        // (decision 9).
+        // After OUT_OF_ORDER_SEQUENCE_NUMBER, a producer sends its records again with a new
+        // producer id (decision 9), and the broker cannot recognize them. A value therefore counts
+        // as a duplicate only if it occurs twice with the same id.
         let producer_id = replica.producers.get(offset);
         let is_new = seen.insert((value, producer_id));
         ensure!(is_new, "{place} has a duplicate at offset {offset}");

@@ -70,8 +70,11 @@ pub async fn run(cluster: &Cluster, name: &str, mode: Mode) -> Result<()> {
 }
 
 impl Table {
-    /// Chooses the next write. The keys in use move on, so that later writes do not hide a wrong
-    /// value.
+    /// Chooses the next write.
+    ///
+    /// Only the last value of each key is checked, so a later write would hide a wrong value. Most
+    /// writes therefore go to a window of ten keys that moves up, and older keys are rarely written
+    /// again.
     fn next_write(&mut self) -> Write {
         self.last_value += 1;
 
@@ -156,7 +159,8 @@ impl Table {
         Ok(())
     }
 
-    /// Records the outcome of writes. After an uncertain one, the error ends the producer.
+    /// Records writes as committed or as uncertain. For uncertain writes, it returns an error,
+    /// which ends the producer.
     fn record(&mut self, writes: Vec<Write>, is_committed: bool) -> Result<()> {
         tracing::debug!(is_committed, "wrote {writes:?}");
         if is_committed {
