@@ -99,6 +99,7 @@ impl Copier {
         self.zombie = previous.is_initialized().then_some(previous);
 
         let offset = self.offsets.committed(self.input).await?;
+        // The offset is -1 if the group has not committed one.
         Some(offset.max(0))
     }
 
@@ -116,7 +117,8 @@ impl Copier {
         zombie
             .send(Some(txn), partition, vec![value], vec![])
             .await?;
-        zombie.end(txn, true).await;
+        let commit = true;
+        zombie.end(txn, commit).await;
         Ok(())
     }
 
@@ -155,6 +157,9 @@ impl Copier {
         else {
             return Ok(Some(position));
         };
+
+        // If there are too many records, the next transaction starts at the first one that is left
+        // out.
         if let Some((offset, _)) = records.get(RECORDS_PER_TXN_MAX) {
             next_offset = *offset;
             records.truncate(RECORDS_PER_TXN_MAX);

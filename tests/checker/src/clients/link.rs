@@ -1,5 +1,10 @@
 //! Retries requests until there is a definite response, and distinguishes requests that failed from
 //! those with an unknown outcome.
+//!
+//! A request consists of one or more attempts. An attempt is unknown if it may have taken effect:
+//! its response was lost, or has an indefinite error such as REQUEST_TIMED_OUT. If a later attempt
+//! is rejected, the unknown one may still have succeeded, so the outcome of the request is
+//! `Unknown` and not `Failed`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -97,7 +102,7 @@ pub struct Link {
     invalidated_routes: u64,
 }
 
-/// Whether a request is sent again after an attempt that may have taken effect.
+/// Whether a request is sent again after an attempt whose response was lost.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Resend {
     /// Only for requests that are safe to repeat.
@@ -213,6 +218,8 @@ impl Link {
                 self.invalidate_route(to);
             }
 
+            // An indefinite error of this attempt is not counted yet. Unlike a lost response, it is
+            // followed by one more attempt even with `Resend::Forbidden`.
             let must_not_resend = has_unknown_attempt && resend == Resend::Forbidden;
             let is_last_attempt = Instant::now() >= deadline || must_not_resend;
 

@@ -27,6 +27,7 @@ pub async fn poll(shared: Shared) -> Result<()> {
         // those of the input partitions.
         if partition >= INPUTS && shared.one_in(READS_PER_COMMIT) {
             offset += 1;
+            // The reads so far enter the history only when they are confirmed.
             offsets.confirm().await;
             offsets.set(partition, offset).await;
         } else {

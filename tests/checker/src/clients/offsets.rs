@@ -2,7 +2,8 @@
 //!
 //! A coordinator that was frozen and has been replaced answers reads from memory until it learns of
 //! its successor; Apache Kafka's does the same. In a cluster, a read therefore counts only if the
-//! same coordinator completes a write after it.
+//! same coordinator completes a write after it, which a replaced coordinator cannot do. This write
+//! confirms the read. It commits an offset of the witness topic, which has no other purpose.
 
 use std::time::Duration;
 
@@ -185,6 +186,8 @@ impl Offsets {
         result.outcome
     }
 
+    /// Discards the unconfirmed reads if the coordinator was looked up again since they were made.
+    /// A write to the new coordinator says nothing about the reads from the old one.
     fn discard_reads_if_rerouted(&mut self) {
         if self.link.invalidated_routes() != self.invalidated_routes {
             self.unconfirmed.clear();

@@ -58,7 +58,7 @@ pub struct Producer {
 
     /// Partitions that the client added to the open transaction.
     added: BTreeSet<Partition>,
-    /// Partitions that the client added to a transaction, for the last transaction with any.
+    /// The value of `added` at the end of the last transaction in which it was not empty.
     last_added: BTreeSet<Partition>,
     /// Whether AddOffsetsToTxn has succeeded in the open transaction.
     offsets_are_added: bool,
@@ -83,6 +83,9 @@ impl Producer {
     }
 
     /// Returns a copy of this incarnation that keeps sending after the next one has started.
+    ///
+    /// The copy regards the partitions of the last transaction as added. It then skips
+    /// AddPartitionsToTxn, so its batch reaches the partition leader like a delayed request.
     pub fn zombie(&self) -> Self {
         Self {
             shared: self.shared.clone(),
@@ -135,7 +138,9 @@ impl Producer {
             self.reset_transaction();
 
             if result.has_unknown_attempt {
-                // The request is not idempotent, so that attempt is an incarnation of its own.
+                // InitProducerId is not idempotent: the attempt without a response may also have
+                // bumped the epoch, or may still do so. The history gets a separate incarnation for
+                // that attempt, before the one that has succeeded.
                 self.record_init(called, Outcome::Unknown);
                 self.name.incarnation += 1;
             }
@@ -413,10 +418,16 @@ impl Producer {
         !self.shared.one_in(3)
     }
 
-    /// Returns whether transaction requests are safe to repeat. Before KIP-890, coordinators cannot
-    /// distinguish a delayed request from one of the next transaction, and a frozen node of a
-    /// cluster may execute a request long after another node has executed its retry. Only a new
-    /// incarnation prevents this.
+    /// Returns whether transaction requests are safe to repeat. In a cluster, they are not safe
+    /// before KIP-890:
+    ///
+    /// 1. A frozen node receives a request, and the client times out.
+    /// 2. Another node executes the retry, and the client starts its next transaction.
+    /// 3. The frozen node resumes and executes the first request. The epoch has not changed, so the
+    ///    request counts for the wrong transaction.
+    ///
+    /// Only a new incarnation, which has a new epoch, prevents this. Since KIP-890, each
+    /// transaction has its own epoch.
     fn may_repeat(&self) -> bool {
         self.protocol == TxnProtocol::Since890 || !self.shared.is_cluster()
     }

@@ -104,9 +104,11 @@ impl Shared {
         self.0.pause
     }
 
-    /// Records a leader epoch and returns whether its leader may be used. Once the run is over, no
-    /// worker may have seen a newer epoch, because the final read of a partition must not use a
-    /// leader that is known to be replaced.
+    /// Records a leader epoch and returns whether its leader may be used.
+    ///
+    /// While the workers run, any leader may be used, even an outdated one. Once the run is over, a
+    /// leader is refused if any worker has seen a newer epoch. A replaced leader may lack the
+    /// newest records, and a final read from it would make them appear lost.
     pub fn observe_leader_epoch(&self, partition: Partition, leader_epoch: i32) -> bool {
         let mut epochs = self.0.epochs.borrow_mut();
         let newest = epochs.entry(partition).or_insert(leader_epoch);

@@ -14,8 +14,11 @@ pub fn judge(index: &Index, findings: &mut Findings) {
     inputs_are_copied_once(index, findings);
 }
 
-/// Compares reads and acknowledged commits by their times. The clients never commit a lower offset,
-/// but a commit without a response may be executed at any later time.
+/// An offset that is read or acknowledged must not be lower than one that was read or acknowledged
+/// before, because the clients never commit a lower offset.
+///
+/// There is one exception. A commit without a response may be executed after later commits, and so
+/// set the group back to its offset.
 fn offsets_only_rise(index: &Index, findings: &mut Findings) {
     let possibly_late: BTreeSet<(Partition, i64)> = index
         .set_offsets
@@ -114,12 +117,11 @@ fn inputs_are_copied_once(index: &Index, findings: &mut Findings) {
             let copies = copy_counts.get(value).copied().unwrap_or(0);
             let expected = if *offset < end { 1 } else { 0 };
             if copies != expected {
-                findings.add(
-Rule::Copy,
-format!(
-"input {value} at {partition}@{offset} has {copies} copies, with offset {end} committed"
-),
-);
+                let text = format!(
+                    "input {value} at {partition}@{offset} has {copies} copies, with offset {end} \
+                     committed"
+                );
+                findings.add(Rule::Copy, text);
             }
         }
     }

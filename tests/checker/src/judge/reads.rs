@@ -1,4 +1,8 @@
 //! Rules for single polls and for polls compared with each other.
+//!
+//! A limit is the high watermark or the last stable offset. Each poll reports both limits. Its
+//! records also imply a limit: a poll that returns offset 7 shows that the high watermark has
+//! reached 8. A later poll of the same leader must not report less than either value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,6 +36,8 @@ const HIGH_WATERMARK: Limit = Limit {
     name: "high watermark",
     reported: |poll| poll.high_watermark,
     implied: |poll| {
+        // The last stable offset never exceeds the high watermark. If the response has a larger
+        // one, the high watermark has reached that offset too.
         if poll.last_stable_offset > poll.high_watermark {
             poll.last_stable_offset
         } else {
@@ -102,9 +108,11 @@ fn skips_no_record(index: &Index, poll: &Poll, findings: &mut Findings) {
     }
 }
 
-/// Checked per leader, because a new leader learns the high watermark only after its election. On a
-/// single node the rule also applies across restarts. That is more than Apache Kafka guarantees:
-/// its leaders may start with the high watermark of a checkpoint (KIP-207).
+/// A poll must not report a lower limit than a poll that ended before it began.
+///
+/// The rule is checked per leader, because a new leader learns the high watermark only after its
+/// election. On a single node the rule also applies across restarts. That is more than Apache Kafka
+/// guarantees: its leaders may start with the high watermark of a checkpoint (KIP-207).
 fn limits_only_rise(index: &Index, limit: &Limit, findings: &mut Findings) {
     for ((partition, _), polls) in polls_by_leader(index) {
         let reported = spans(&polls, limit.reported);
@@ -143,9 +151,11 @@ fn nothing_lies_beyond(index: &Index, limit: &Limit, findings: &mut Findings) {
     }
 }
 
-/// The end offset of a partition never decreases, even with a new leader (KIP-207), and is not
-/// below any earlier high watermark. A replaced leader that does not know of its successor may
-/// return a lower one.
+/// The end offset that ListOffsets returns never decreases, even with a new leader (KIP-207), and
+/// is not below any earlier high watermark.
+///
+/// A replaced leader that does not know of its successor may return an outdated offset. Each result
+/// is therefore compared only with the offsets from its own leader epoch and from earlier epochs.
 fn end_offsets_only_rise(index: &Index, findings: &mut Findings) {
     let mut by_partition: BTreeMap<Partition, Vec<EndOffset>> = BTreeMap::new();
     for end in &index.end_offsets {
@@ -158,6 +168,9 @@ fn end_offsets_only_rise(index: &Index, findings: &mut Findings) {
         lower_bounds.sort_by_key(|bound| bound.operation.done);
         let mut lower_bounds = lower_bounds.into_iter().peekable();
 
+        // The requests are visited in the order of their starts. For each of them,
+        // `largest_by_epoch` first takes in the offsets that were reported before the request
+        // began.
         ends.sort_by_key(|end| end.operation.called);
         let mut largest_by_epoch: BTreeMap<i32, i64> = BTreeMap::new();
         for end in ends {
@@ -172,13 +185,12 @@ fn end_offsets_only_rise(index: &Index, findings: &mut Findings) {
             let up_to_epoch = largest_by_epoch.range(..=end.leader_epoch);
             let before = up_to_epoch.map(|(_, offset)| *offset).max();
             if before.is_some_and(|before| before > end.offset) {
-                findings.add(
-Rule::WatermarkBack,
-format!(
-"partition {partition}: it ends at {} in epoch {}, but {before:?} was reported earlier",
-end.offset, end.leader_epoch
-),
-);
+                let text = format!(
+                    "partition {partition}: it ends at {} in epoch {}, but {before:?} was \
+                     reported earlier",
+                    end.offset, end.leader_epoch
+                );
+                findings.add(Rule::WatermarkBack, text);
             }
         }
     }

@@ -175,13 +175,12 @@ fn producer_order_is_kept(index: &Index, findings: &mut Findings) {
         if let Some((previous_offset, previous_value)) = previous
             && previous_offset >= offset
         {
-            findings.add(
-Rule::Reordered,
-format!(
-"partition {}: its producer sent {previous_value} ({previous_offset}) before {value} ({offset})",
-send.partition
-),
-);
+            let text = format!(
+                "partition {}: its producer sent {previous_value} ({previous_offset}) before \
+                 {value} ({offset})",
+                send.partition
+            );
+            findings.add(Rule::Reordered, text);
         }
     }
 }
@@ -200,7 +199,8 @@ fn real_time_order_is_kept(index: &Index, findings: &mut Findings) {
 
         let done = match operation.outcome {
             Outcome::Ok => operation.done,
-            // It is unknown when the batch was written, or whether it was.
+            // The batch may have been written after the client gave up, so no other batch has to
+            // follow it.
             Outcome::Failed | Outcome::Unknown => NEVER,
         };
         let span = Span {
@@ -218,13 +218,12 @@ fn real_time_order_is_kept(index: &Index, findings: &mut Findings) {
         let spans: Vec<Span> = batches.iter().map(|(span, _)| *span).collect();
         for ((span, value), before) in batches.iter().zip(largest_before(&spans)) {
             if before.is_some_and(|before| before >= span.offset) {
-                findings.add(
-Rule::Reordered,
-format!(
-"partition {partition}: {value} got offset {} after {before:?} was acknowledged",
-span.offset
-),
-);
+                let text = format!(
+                    "partition {partition}: {value} got offset {} after {before:?} was \
+                     acknowledged",
+                    span.offset
+                );
+                findings.add(Rule::Reordered, text);
             }
         }
     }

@@ -182,8 +182,9 @@ fn stable_offsets_wait(index: &Index, findings: &mut Findings) {
             continue;
         };
 
-        // A delayed InitProducerId request may have aborted the transaction at any time, unless the
-        // producer could still end it: a fenced producer cannot.
+        // An earlier InitProducerId request without a response may arrive at any time. It fences
+        // this producer and aborts its transaction, so the last stable offset may advance. A
+        // successful EndTxn rules this out, because a fenced producer cannot end a transaction.
         let has_ended = transaction.ends().any(|end| end.outcome == Outcome::Ok);
         if !has_ended && index.has_unknown_init_before(send.producer) {
             continue;
