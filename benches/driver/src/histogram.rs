@@ -64,12 +64,16 @@ impl Histogram {
 
 /// Returns the bucket of a latency. Buckets are one nanosecond wide below
 /// `2 * BUCKETS_PER_DOUBLING`; from there on, the width doubles with each power of two.
+///
+/// The latency is shifted right until `BUCKET_BITS + 1` bits remain, which select the bucket. Each
+/// shifted bit adds `BUCKETS_PER_DOUBLING`. For example, 255 ns is in bucket 255, and both 256 ns
+/// and 257 ns are in bucket 256.
 fn bucket_of(ns: u64) -> usize {
     let shift = (u64::BITS - ns.leading_zeros()).saturating_sub(BUCKET_BITS + 1);
     shift as usize * BUCKETS_PER_DOUBLING + (ns >> shift) as usize
 }
 
-/// Returns the highest latency of a bucket, in ns.
+/// Returns the highest latency of a bucket, in ns. It reverses the steps of `bucket_of`.
 fn highest_of(bucket: usize) -> u64 {
     let shift = (bucket / BUCKETS_PER_DOUBLING).saturating_sub(1);
     let leading_bits = (bucket - shift * BUCKETS_PER_DOUBLING) as u128;

@@ -104,9 +104,11 @@ impl Pipeline {
         })
     }
 
-    /// Like `run`, but at a fixed rate until `is_over` is set. Sends short series of requests. All
-    /// series have the same schedule, so a slow response also delays the requests of the next
-    /// series.
+    /// Like `run`, but at a fixed rate until `is_over` is set.
+    ///
+    /// The requests are sent in short series, and the flag is checked after each. The due times of
+    /// all series count from the same start. If a slow response delays the next series, that delay
+    /// is therefore part of its latencies.
     pub fn run_until(
         &self,
         stream: &TcpStream,

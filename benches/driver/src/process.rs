@@ -131,6 +131,7 @@ impl Meter {
         tokio::time::sleep(duration).await;
         let cpu_after = self.processes.cpu()?;
 
+        // Both starting values move forward by the pause, which removes it from the results.
         self.cpu = self.cpu.plus(cpu_after.since(cpu_before));
         self.started_at += paused_at.elapsed();
         Ok(())
@@ -188,7 +189,8 @@ impl Cpu {
     /// Returns the CPU time that was used after the reading `before`.
     pub fn since(self, before: Self) -> Self {
         let total_s = self.user_s + self.system_s - before.user_s - before.system_s;
-        // The error of the split can exceed the parts of a short phase.
+        // The split into user and system time is an estimate, so in a short phase the difference of
+        // the user times can be negative or exceed the total.
         let user_s = (self.user_s - before.user_s).min(total_s).max(0.0);
         Self {
             user_s,

@@ -36,8 +36,9 @@ pub async fn run(options: Options) -> Result<()> {
 
     let meter = target.broker.meter()?;
     let rate = pipeline.rate.context("the traffic needs a rate")?;
-    // Each series lasts a second and has its own schedule. It waits for its last response, which
-    // must not count for the next one.
+    // The requests are sent in series of one second, and the command is checked after each. A
+    // series waits for its last response. The next one gets a new schedule, so that this wait does
+    // not add to its latencies.
     let series = Pipeline {
         requests: rate.ceil() as u64,
         ..pipeline

@@ -275,9 +275,11 @@ async fn drive_rebalance(group: &Group, members: usize, epoch: i32, absent: Opti
     let interval = interval.max(REBALANCE_INTERVAL_MIN);
 
     loop {
-        // In both of these cases, the epochs do not show which members are behind: none has the new
-        // epoch yet, or all have it and partitions are still unassigned.
-        let trigger_all = board.newest_epoch() <= epoch || board.members_at_newest() == members;
+        // Usually, only the members with an old epoch need a heartbeat. In two cases, the epochs do
+        // not show which members are behind, so all are triggered: no member has learned of the
+        // rebalance yet, or all have the new epoch while partitions are still unassigned.
+        let none_has_new_epoch = board.newest_epoch() <= epoch;
+        let trigger_all = none_has_new_epoch || board.members_at_newest() == members;
         for (member_index, member) in group.members.iter().enumerate() {
             let is_present = Some(member_index) != absent;
             if is_present && (trigger_all || !board.is_current(member_index)) {

@@ -1,7 +1,9 @@
-//! Baseline servers that only make the necessary system calls, without a protocol, as a lower bound
-//! for the brokers. Received bytes are checksummed and appended to a file, and sent to consumers
-//! with `sendfile`; a consumer that runs beside the producer receives them at once. The clients are
-//! the same as for a broker and send the same bytes.
+//! The floor of a benchmark is the lower bound for its cost on this machine.
+//!
+//! This module measures it with baseline servers that only make the necessary system calls, without
+//! a protocol. Received bytes are checksummed and appended to a file, and sent to consumers with
+//! `sendfile`; a consumer that runs beside the producer receives them at once. The clients are the
+//! same as for a broker and send the same bytes.
 //!
 //! The CPU time is that of the server threads only. Writing to memory that the machine has not used
 //! before is several times slower. Each run therefore first writes a file as large as the data that
@@ -85,8 +87,13 @@ pub struct ConsumeOptions {
     consumers: usize,
 }
 
-/// Receives requests and appends them to a file. All requests have the same length, so none is
-/// split at the end of the buffer, and data never has to be moved.
+/// Receives requests and appends them to a file. All requests have the same length, and the buffer
+/// holds a whole number of them. No request is split at its end, so data never has to be moved.
+///
+/// ```text
+/// | appended requests | incomplete request | free |
+/// 0                   appended             received
+/// ```
 struct Appender<'a> {
     log: &'a File,
     frame_bytes: usize,
@@ -99,7 +106,8 @@ struct Appender<'a> {
     position: u64,
     /// Acknowledgements that have not been sent yet.
     responses: Vec<u8>,
-    /// With TLS, one for each connection that the records pass.
+    /// With TLS, one cipher for the connection on which the records arrive, and one for each
+    /// connection on which they are forwarded. Empty without TLS.
     ciphers: Vec<Cipher>,
 }
 
@@ -142,7 +150,8 @@ fn run_producer(
 ) -> Result<(Cpu, Histogram)> {
     let (listener, address) = config.listen(0)?;
     let frame_bytes = frame.len();
-    let serve = |stream| append_all(stream, config.appender(log, frame_bytes, 1)?);
+    let connections = 1;
+    let serve = |stream| append_all(stream, config.appender(log, frame_bytes, connections)?);
 
     thread::scope(|scope| {
         let server = scope.spawn(|| metered(&listener, serve));
@@ -340,9 +349,12 @@ fn append_all(mut stream: TcpStream, mut appender: Appender<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Sends the appended data to the consumer from the buffer, in one response; for up to 100 KiB this
-/// is cheaper than `sendfile`. Reads the consumer's next request only when there is data to send,
-/// because the consumer sends it as soon as it has read the last response.
+/// Appends the producer's requests, and relays them to the consumer before it acknowledges them.
+///
+/// The data goes from the receive buffer to the consumer in one response; for up to 100 KiB this is
+/// cheaper than `sendfile`. The consumer sends its next request as soon as it has read a response.
+/// The server therefore need not watch that connection, and reads the request only when it has data
+/// to send.
 fn relay_all(
     mut producer: TcpStream,
     mut consumer: TcpStream,
@@ -562,7 +574,8 @@ impl<'a> Appender<'a> {
 }
 
 impl ServerConfig {
-    /// Returns an appender for records that pass this number of connections.
+    /// Returns an appender. With TLS, it encrypts or decrypts each record once for each of the
+    /// `connections`.
     fn appender<'a>(
         &self,
         log: &'a File,
@@ -580,8 +593,9 @@ impl ServerConfig {
 
     /// Listens on a free local port, and returns its address too.
     ///
-    /// The socket buffer must hold a complete request. The kernel uses half of the buffer itself,
-    /// and a sender whose receiver has no space left waits for a window update.
+    /// The socket buffers are enlarged to hold a complete request of `request_bytes`; 0 keeps the
+    /// configured size. The kernel uses half of a buffer itself, and a sender whose receiver has no
+    /// space left waits for a window update.
     fn listen(&self, request_bytes: usize) -> Result<(TcpListener, String)> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         if self.socket_buffer_bytes > 0 {
