@@ -177,11 +177,14 @@ impl Cluster {
         if let Some(refresh) = latest.as_ref() {
             let age = refresh.started_at.elapsed();
             let Some(outcome) = refresh.outcome.peek() else {
+                // The read is still running, so this request shares it.
                 return refresh.clone();
             };
             if age <= CURRENT_AGE_MAX {
                 return refresh.clone();
             }
+
+            // The outcome is too old to be current, but can stand in while the new read is late.
             if age < FALLBACK_AGE_MAX {
                 previous = Some(outcome.clone());
             }

@@ -1,9 +1,11 @@
 //! Threads for the work that decompresses, decodes and matches records.
 //!
-//! Each poll of a scan runs on a blocking thread and needs one of at most two permits, for which
-//! the owners of the scans take turns. A scan that waits for a broker occupies no thread, and the
-//! threads that serve Kafka clients do none of the work. The handlers of routes run in the same
-//! way, with permits of their own.
+//! A *scan* is a future that does such work. One poll of a scan is a *turn*: it runs on a blocking
+//! thread, and needs one of at most two permits. The owners of the scans (principals or client
+//! networks) get the permits in rotation. A scan that waits for a broker occupies no thread, and
+//! the threads that serve Kafka clients do none of the work.
+//!
+//! The handlers of routes run in the same way, with permits of their own.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -122,8 +124,10 @@ impl ScanThreads {
         scan: BoxFuture<'static, Result<(), Error>>,
         receiver: mpsc::Receiver<Item>,
     ) -> ItemStream {
-        // A stream is not polled while its browser does not read. Without a task, the scan could
-        // keep a permit meanwhile. Dropping the set aborts the task.
+        // The scan needs a task of its own. The server does not poll the stream while the browser
+        // does not read. If the stream drove the scan, a scan that is granted a permit during such
+        // a pause would hold it without running, and block the scans of other users. Dropping the
+        // set aborts the task.
         let mut task = JoinSet::new();
         let threads = self.clone();
         task.spawn(async move { threads.run(&owner, scan).await });

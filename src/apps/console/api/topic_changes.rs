@@ -107,7 +107,8 @@ impl Change for Create {
 
     async fn apply(&self, call: &Call, topic: NewTopic) -> Result<(), Error> {
         let client = call.client().await?;
-        Ok(client.create_topic(&topic, false).await?)
+        let validate_only = false;
+        Ok(client.create_topic(&topic, validate_only).await?)
     }
 }
 
@@ -221,7 +222,8 @@ impl Change for AddPartitions {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, ()), Error> {
-        self.send(call, true).await?;
+        let validate_only = true;
+        self.send(call, validate_only).await?;
 
         let topic = find(&call.ctx.image(), &self.topic)?;
         let options = ["--partitions".to_owned(), self.total.to_string()];
@@ -243,7 +245,8 @@ impl Change for AddPartitions {
     }
 
     async fn apply(&self, call: &Call, _plan: ()) -> Result<(), Error> {
-        self.send(call, false).await
+        let validate_only = false;
+        self.send(call, validate_only).await
     }
 }
 
@@ -479,7 +482,10 @@ impl Change for EditSettings {
     async fn apply(&self, call: &Call, changes: Self::Plan) -> Result<(), Error> {
         let client = call.client().await?;
         let resource = self.config_resource();
-        Ok(client.alter_configs(&resource, &changes, false).await?)
+        let validate_only = false;
+        Ok(client
+            .alter_configs(&resource, &changes, validate_only)
+            .await?)
     }
 }
 

@@ -34,7 +34,9 @@ pub struct Backoff(Mutex<Attempts>);
 #[derive(Default)]
 struct Attempts {
     failures: HashMap<Source, Failures>,
-    /// The networks of each user's latest logins. Failures at other networks do not delay them.
+    /// The networks of each user's latest successful logins. A login from one of these networks
+    /// ignores the count of `Source::User`, so an attacker with many addresses cannot lock the user
+    /// out.
     known_networks: HashMap<String, VecDeque<IpAddr>>,
 }
 
@@ -159,8 +161,11 @@ impl Backoff {
         Ok(())
     }
 
-    /// Forgets the failures of the user at this network. The other counts only lose this attempt,
-    /// so that one known password does not allow more guesses at others.
+    /// Forgets the failures of the user at this network, and makes the network a known one.
+    ///
+    /// The counts of the network and of the user are not reset. They only lose the failure that
+    /// `start_attempt` has added for this login. Otherwise, an attacker with one valid account
+    /// could log in between guesses at other accounts, and would never be delayed by these counts.
     pub fn record_success(&self, user: &str, network: IpAddr) {
         let mut attempts = self.0.lock();
         for source in attempts.sources(user, network) {

@@ -46,9 +46,36 @@ impl IntoResponse for BodyError {
     }
 }
 
-/// Reads the body of a request that is admitted with or without an account. The body of a refused
-/// request is read and discarded, because closing a socket with unread data resets the connection,
-/// and the client could lose the response.
+/// The destination of the chunks of a body.
+enum Sink {
+    /// Collects the body, and reserves memory for each chunk.
+    Collect {
+        bytes: Vec<u8>,
+        reservation: Reservation,
+    },
+    /// The request will fail with this error, so its body is not needed.
+    Discard(Error),
+}
+
+impl Sink {
+    /// Adds a chunk. If the budget has no room for it, discards the whole body from here on.
+    fn push(&mut self, chunk: &[u8]) {
+        let Self::Collect { bytes, reservation } = self else {
+            return;
+        };
+
+        match reservation.grow(chunk.len() * RESERVED_BYTES_PER_BYTE) {
+            Ok(()) => bytes.extend_from_slice(chunk),
+            Err(error) => *self = Self::Discard(error.into()),
+        }
+    }
+}
+
+/// Reads the body of a request. `admitted` is the account of the request, `None` for a route that
+/// needs no login, or the error with which the router has refused the request.
+///
+/// The body of a refused request is also read to its end. Closing a socket with unread data resets
+/// the connection, and the client could then lose the response with the error.
 pub(super) async fn read(
     body: Body,
     admitted: Result<Option<&Account>, &Error>,
@@ -57,41 +84,50 @@ pub(super) async fn read(
         Ok(None) => UNRESERVED_BYTES_MAX,
         _ => BYTES_MAX,
     };
+
+    // The reservation starts empty, and grows as the chunks arrive.
     let reservation = match admitted {
         Ok(Some(account)) => account.reserve(0),
         Ok(None) => Ok(Reservation::default()),
         Err(error) => Err(error.clone()),
     };
-
-    // Once this is an error, the loop discards the remaining chunks.
-    let mut buffer = reservation.map(|reservation| (Vec::new(), reservation));
-    let mut chunks = body.into_data_stream();
-    let mut size_bytes = 0;
-    let read_to_end = async {
-        while let Some(chunk) = chunks.next().await {
-            let Ok(chunk) = chunk else {
-                return false;
-            };
-            size_bytes += chunk.len();
-            if size_bytes > bytes_max {
-                return false;
-            }
-
-            if let Ok((bytes, reservation)) = &mut buffer {
-                match reservation.grow(chunk.len() * RESERVED_BYTES_PER_BYTE) {
-                    Ok(()) => bytes.extend_from_slice(&chunk),
-                    Err(error) => buffer = Err(error.into()),
-                }
-            }
-        }
-        true
+    let mut sink = match reservation {
+        Ok(reservation) => Sink::Collect {
+            bytes: Vec::new(),
+            reservation,
+        },
+        Err(error) => Sink::Discard(error),
     };
 
-    let is_complete = timeout(WAIT_MAX, read_to_end).await.unwrap_or(false);
+    let reading = read_to_end(body, bytes_max, &mut sink);
+    let is_complete = timeout(WAIT_MAX, reading).await.unwrap_or(false);
     if !is_complete {
         return Err(BodyError::TooLarge(bytes_max));
     }
 
-    let (bytes, reservation) = buffer.map_err(BodyError::Refused)?;
-    Ok(reservation.attach(bytes.into()))
+    match sink {
+        Sink::Collect { bytes, reservation } => Ok(reservation.attach(bytes.into())),
+        Sink::Discard(error) => Err(BodyError::Refused(error)),
+    }
+}
+
+/// Passes the chunks of a body to `sink`. Returns false if the body breaks off or exceeds
+/// `bytes_max`.
+async fn read_to_end(body: Body, bytes_max: usize, sink: &mut Sink) -> bool {
+    let mut chunks = body.into_data_stream();
+    let mut size_bytes = 0;
+
+    while let Some(chunk) = chunks.next().await {
+        let Ok(chunk) = chunk else {
+            return false;
+        };
+
+        size_bytes += chunk.len();
+        if size_bytes > bytes_max {
+            return false;
+        }
+        sink.push(&chunk);
+    }
+
+    true
 }

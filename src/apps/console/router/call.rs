@@ -155,8 +155,11 @@ impl Call {
         self.account.check()
     }
 
-    /// Returns whether a permission has been granted. Some handlers check theirs only after they
-    /// have validated the input.
+    /// Returns whether the user has passed at least one check of `require` or `allows_on_cluster`.
+    ///
+    /// The audit log uses this to tell a failed change from a refused one. Some handlers validate
+    /// their input before they check a permission, so any user can cause their validation errors.
+    /// Such an error counts as a refusal, and the number of logged refusals is limited.
     pub(super) fn has_grant(&self) -> bool {
         self.has_grant.load(Ordering::Relaxed)
     }
@@ -247,6 +250,8 @@ impl Call {
         scan: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
         let result = self.state.scans.run(self.account.owner(), scan).await;
+        // A throttled Fetch makes the scan fail like an unavailable broker. During a long throttle
+        // time, `wait_for_quota` returns the error that names the quota.
         if result.is_err() {
             self.wait_for_quota(Measured::FetchedBytes).await?;
         }
@@ -385,10 +390,12 @@ impl Call {
         let denial = DENIALS
             .iter()
             .find(|(_, code)| Some(*code) == error.kafka_error);
-        let relayed = self.transport.relayed();
         let Some(&(resource, _)) = denial else {
             return error;
         };
+
+        // Without a relayed request, the denial concerns the user.
+        let relayed = self.transport.relayed();
         if relayed.is_empty() {
             return error;
         }

@@ -32,8 +32,9 @@ pub trait Change: DeserializeOwned + Send + Sync + 'static {
     const NAME: &'static str;
     /// Description in the imperative, for the OpenAPI file.
     const SUMMARY: &'static str;
-    /// Whether producers and retention alter the differences. If so, the change applies even if its
-    /// preview is out of date.
+    /// Whether the differences depend on offsets or sizes, which producers and retention change all
+    /// the time. On a busy cluster, two previews of such a change are never equal, so the router
+    /// does not compare their fingerprints.
     const FOLLOWS_TRAFFIC: bool = false;
 
     /// Values that the preview has looked up and that [`Self::apply`] uses, such as offsets.
@@ -314,6 +315,7 @@ async fn prepare<'a>(
     )?;
 
     let prepared = change.plan(call.clone()).await;
+    // A failed preview counts as authorized only if the user has passed a check and failed none.
     progress.is_authorized = match &prepared {
         Ok(_) => true,
         Err(error) => call.has_grant() && !error.is_denial(),
@@ -352,6 +354,8 @@ async fn confirm_and_apply(
     let response = preview.respond(account)?;
     progress.differences.clone_from(&preview.differences);
 
+    // The preview has used the short timeouts of a page. The change gets a new call, whose timeouts
+    // outlast a leader election.
     let call = Call::authorize(
         request,
         account.clone(),

@@ -23,8 +23,8 @@ const CONFIG_TYPES: [(u8, Resource); 2] = [(2, Topic), (32, Group)];
 /// A field with a resource name or a topic id, and the permission that each of its values needs.
 type Rule = (&'static str, Operation, Resource);
 
-/// Returns the rules for a request, or `None` if its API is not relayed. APIs that need a
-/// permission on the cluster have none.
+/// Returns the rules for a request, or `None` if this table does not know its API. The table omits
+/// the APIs that need a permission on the cluster, because `check_request` needs no rules for them.
 fn request_rules(key: i16) -> Option<&'static [Rule]> {
     Some(match key {
         // Produce
@@ -141,8 +141,10 @@ fn missing_permission(
     }
 }
 
-/// Returns why a request must not be relayed. `declared` is the permission of its API. The reason
-/// names no resource, because the user may not know it.
+/// Fails if a request names a resource on which the user lacks the permission. `declared` is the
+/// permission that the API of the request needs.
+///
+/// The error names no resource, because the user may not be allowed to know that it exists.
 pub(super) fn check_request(
     acls: &dyn Acls,
     declared: Permission,
@@ -151,15 +153,16 @@ pub(super) fn check_request(
 ) -> Result<(), String> {
     let mut denied = None;
     let visited = if CONFIG_APIS.contains(&key) {
-        // The type of each resource precedes its name, and selects the rule for that name.
-        let mut rule = None;
+        // A config request lists pairs of a type and a name, and the type comes first. Each type
+        // therefore selects the rule for the name that follows it. The configs of a broker belong
+        // to the cluster, so they get no rule.
+        let mut name_rule = None;
         schema::visit_request(key, version, body, &mut |field, value| {
             if field == "ResourceType" {
-                let config_type = CONFIG_TYPES.iter().find(|(code, _)| value == [*code]);
-                rule = config_type
-                    .map(|(_, resource)| ("ResourceName", declared.operation, *resource));
+                name_rule = config_name_rule(value, declared.operation);
             }
-            denied = denied.or_else(|| missing_permission(acls, rule.as_slice(), field, value));
+            denied =
+                denied.or_else(|| missing_permission(acls, name_rule.as_slice(), field, value));
         })
     } else if declared.resource == Cluster {
         // The transport has already checked the permission on the cluster.
@@ -179,6 +182,14 @@ pub(super) fn check_request(
     }
 }
 
+/// Returns the rule for the name of a config resource, given the encoded type of that resource.
+fn config_name_rule(resource_type: &[u8], operation: Operation) -> Option<Rule> {
+    let &(_, resource) = CONFIG_TYPES
+        .iter()
+        .find(|(code, _)| resource_type == [*code])?;
+    Some(("ResourceName", operation, resource))
+}
+
 /// Returns a response without the rows that the broker would have omitted for the user, or `None`
 /// if it needs no filter. `declared` has the permissions of the route.
 pub(super) fn filter_response(
@@ -188,16 +199,20 @@ pub(super) fn filter_response(
     body: &[u8],
 ) -> Result<Option<Vec<u8>>, WireError> {
     let rules = response_rules(key);
+    if rules.is_empty() {
+        // The response has no rows to remove, but it may describe a group with a hidden topic.
+        let may_describe = |topic: &str| acls.allows(Describe, Topic, topic);
+        return described_groups::filter(&may_describe, (key, version), body);
+    }
+
     let is_exempt = match key {
         // Describe on the cluster allows listing all groups.
         LIST_GROUPS => acls.allows(Describe, Cluster, ottla_security::acls::CLUSTER),
-        // A route that aborts transactions needs the complete list, or it would mistake a hidden
-        // transaction for a hanging one. It fails later, when it describes the hidden transaction.
+        // The route that aborts hanging transactions declares Alter on the cluster. It treats a
+        // transaction that no coordinator lists as hanging. With a filtered list, it would abort a
+        // healthy transaction whose id is hidden from the user. With the complete list, it tries
+        // to describe that transaction, and `check_request` refuses the request.
         LIST_TRANSACTIONS => declared.contains(&Permission::new(Alter, Cluster)),
-        _ if rules.is_empty() => {
-            let may_describe = |topic: &str| acls.allows(Describe, Topic, topic);
-            return described_groups::filter(&may_describe, (key, version), body);
-        }
         _ => false,
     };
     if is_exempt {

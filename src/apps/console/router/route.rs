@@ -231,15 +231,18 @@ impl Route {
         body: Body,
         connection: &Arc<Connection>,
     ) -> Response {
+        // Even a refused request must have its body read. `body::read` does that, and then returns
+        // the refusal as its error.
         let admitted = self.admit(&request);
-        request.body = match body::read(body, admitted.as_ref().map(Option::as_ref)).await {
+        let admitted_ref = admitted.as_ref().map(Option::as_ref);
+        request.body = match body::read(body, admitted_ref).await {
             Ok(body) => body,
             Err(error) => return error.into_response(),
         };
 
         let _running = connection.start_request();
-        // `body::read` has failed for a refused request, so only a public route has no account
-        // here.
+
+        // A refused request has returned above, so only a public route has no account here.
         let Ok(Some(account)) = admitted else {
             return self.handle(request, None).await.into_response();
         };

@@ -65,20 +65,33 @@ struct Running {
     heartbeats: Interval,
 }
 
+/// The next line of a response.
+enum NextLine {
+    /// An item, which the handler has already encoded.
+    Item(Item),
+    /// A heartbeat, the end or an error, which is not encoded yet.
+    Control(Line<()>),
+}
+
 impl Running {
-    /// Waits for the next line. An item is already encoded; each other line is the `Err` value.
-    async fn next_line(&mut self) -> Result<Item, Line<()>> {
+    /// Waits for the next item or heartbeat.
+    async fn next_line(&mut self) -> NextLine {
         let line = tokio::select! {
-            _ = self.heartbeats.tick() => Err(Line::Heartbeat),
+            _ = self.heartbeats.tick() => NextLine::Control(Line::Heartbeat),
             item = self.items.next() => match item {
-                Some(Ok(item)) => Ok(item),
-                Some(Err(error)) => Err(Line::Error { error: self.call.explain(error) }),
-                None => Err(Line::End),
+                Some(Ok(item)) => NextLine::Item(item),
+                Some(Err(error)) => {
+                    let error = self.call.explain(error);
+                    NextLine::Control(Line::Error { error })
+                }
+                None => NextLine::Control(Line::End),
             },
         };
 
+        // The session may have ended during the wait, or an ACL may have been deleted. The user
+        // then gets the error instead of the line.
         if let Err(error) = self.call.check_again() {
-            return Err(Line::Error { error });
+            return NextLine::Control(Line::Error { error });
         }
         line
     }
@@ -86,8 +99,8 @@ impl Running {
     /// Returns the next encoded line, and the state for the following one unless the stream ends.
     async fn advance(mut self) -> Option<(Bytes, Option<Self>)> {
         let line = match self.next_line().await {
-            Ok(Item(bytes)) => return Some((bytes, Some(self))),
-            Err(line) => line,
+            NextLine::Item(Item(bytes)) => return Some((bytes, Some(self))),
+            NextLine::Control(line) => line,
         };
 
         // If this fails, the browser notices that the last line is missing.

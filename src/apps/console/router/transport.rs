@@ -1,9 +1,11 @@
 //! The path of a user's Kafka requests: in process to this node, and with the credentials of this
 //! node to other brokers (decision 24).
 //!
-//! Other brokers cannot authorize the user, so [`UserTransport`] does it for them. It relays only
-//! the APIs that the route has declared, checks the resource names in each request, filters each
-//! response, and applies the user's quotas.
+//! A request to this node is *local*, and this node authorizes it like that of any Kafka client. A
+//! request to another broker is *relayed*. That broker cannot authorize the user, so
+//! [`UserTransport`] does it instead. It relays only the APIs whose permission the route has
+//! *declared* in its `Access`, checks the resource names in each request, filters each response,
+//! and applies the user's quotas.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -95,8 +97,11 @@ pub(super) struct UserTransport {
     dedicated: Mutex<Option<BrokerPeers>>,
 
     account: Account,
+    /// Whether a Fetch waits for its throttle time, as in a stream or a change. The request of a
+    /// page does not wait; the user's next HTTP request does.
     paces_fetches: bool,
-    /// Whether `local` is muted for longer than this request may wait.
+    /// Whether this node has throttled a Fetch for longer than a page may wait. All further local
+    /// requests then fail at once.
     is_muted: AtomicBool,
 
     /// The permissions that the route has declared.
@@ -154,10 +159,12 @@ impl UserTransport {
         }
         let others = self.brokers.others.as_ref().map_err(ToString::to_string)?;
 
+        // Each permission is listed once, at the position of its latest request.
         let mut relayed = self.relayed.lock();
         relayed.retain(|earlier| *earlier != permission);
         relayed.push(permission);
 
+        // A request that only describes resources uses a shared connection.
         if permission.only_describes() {
             let epoch = self
                 .ctx
@@ -169,6 +176,8 @@ impl UserTransport {
             return Ok((peer, permission));
         }
 
+        // A request that reads records or makes a change needs current ACLs, and a dedicated
+        // connection.
         if self.has_stale_acls() {
             return Err(
                 "this broker cannot reach the controller, so its ACLs may be out of date"
@@ -187,8 +196,8 @@ impl UserTransport {
         Ok((dedicated.at(broker_id, address.clone()), permission))
     }
 
-    /// Other brokers list a producer under the principal of this node, so the client id of a write
-    /// names the user.
+    /// Returns the client id for the dedicated connections. Other brokers list a producer under the
+    /// principal of this node, so a route that writes records adds the user to its client id.
     fn client_id(&self) -> String {
         let write = Permission::new(Operation::Write, Resource::Topic);
         if self.declared.contains(&write) {
@@ -201,8 +210,10 @@ impl UserTransport {
     /// Returns whether this broker has been cut off from the controller for too long to trust its
     /// ACLs.
     ///
-    /// Such a broker loses its partitions. It must not serve those of other brokers instead,
-    /// because the user's ACLs may have been deleted meanwhile.
+    /// The controller fences such a broker and moves its leaders away, so Kafka clients can no
+    /// longer read or write through it. Its console can still reach the new leaders. If an
+    /// administrator now deletes an ACL, this broker does not learn of it, and would keep relaying
+    /// the user's requests.
     fn has_stale_acls(&self) -> bool {
         let node = &self.ctx.node;
         let session_ms = node.config.get(keys::BROKER_SESSION_TIMEOUT_MS);
@@ -272,8 +283,8 @@ impl UserTransport {
         }
 
         if permission.only_describes() {
-            // A shared connection belongs to no request, so it cannot reserve the memory before it
-            // reads.
+            // A dedicated connection reserves memory before it reads a response. A shared
+            // connection has no account to charge, so its response is charged here.
             let reservation = self
                 .account
                 .memory()
@@ -301,8 +312,9 @@ impl UserTransport {
         let (version, body) = self.local.call(address, request, limit).await?;
 
         if request.key() == PRODUCE {
-            // The broker has counted the bytes, but its throttle time applies only to this HTTP
-            // request.
+            // This node has already charged the bytes to the quota, but it throttles only the
+            // in-process connection, which ends with this HTTP request. Charging zero bytes looks
+            // up the throttle time, and remembers it for the user's next HTTP request.
             self.throttles()
                 .record(&self.ctx, Measured::ProducedBytes, 0);
         } else if request.key() == FETCH && !self.paces_fetches {
@@ -335,10 +347,17 @@ impl UserTransport {
         Ok(())
     }
 
-    /// Clears `relayed` before a local request that the route has not declared. This node may deny
-    /// that request to the user, and the denial must not be attributed to the node's principal.
+    /// Clears `relayed` before a local request whose permission the route has not declared.
+    ///
+    /// Once a request has been relayed, `Call::explain` blames a denial on the principal of this
+    /// node. That would be wrong in this sequence:
+    ///
+    /// 1. The handler relays a request, which succeeds.
+    /// 2. It sends a local request, which only this node authorizes.
+    /// 3. This node denies that request, because the user lacks the permission.
     fn forget_relayed_before(&self, key: i16) {
-        // Clients send Metadata and FindCoordinator between their other requests.
+        // A client sends Metadata and FindCoordinator between its relayed requests, so these
+        // lookups must not clear the list.
         let is_lookup = table::row(key).is_some_and(|row| row.class == table::Class::Client);
         if !is_lookup && check_declared(&self.declared, key).is_err() {
             self.relayed.lock().clear();
@@ -355,7 +374,8 @@ impl Transport for UserTransport {
         limit: Duration,
     ) -> BoxFuture<'a, Result<(i16, Bytes), PeerError>> {
         if request.key() == FETCH && self.account.check().is_err() {
-            // The client would retry a response that did not fit.
+            // An earlier reservation has failed, for example for a Fetch response. The client would
+            // retry and download that response again.
             let error = not_sent(address, "the request has reached its memory limit");
             Box::pin(std::future::ready(Err(error)))
         } else if broker_id == self.ctx.node.config.node_id {

@@ -181,6 +181,9 @@ impl Change for Edit {
 
     async fn apply(&self, call: &Call, changes: Self::Plan) -> Result<(), Error> {
         let client = call.client().await?;
-        Ok(client.alter_quotas(&self.entity, &changes, false).await?)
+        let validate_only = false;
+        Ok(client
+            .alter_quotas(&self.entity, &changes, validate_only)
+            .await?)
     }
 }

@@ -3,6 +3,10 @@
 //! A plan for some of the topics would differ from the one that the driver executes, and any
 //! message of the balancer can name a topic. These routes therefore do not filter. Like the
 //! commands, they refuse users that may not describe all topics.
+//!
+//! An *observation* is the state of the whole cluster from which the balancer plans. The *driver*
+//! is the loop on one broker that executes the plans. A *directive* is a cluster-wide config that
+//! instructs it, for example to pause or to drain a broker.
 
 mod controls;
 mod maintenance;
@@ -80,8 +84,8 @@ where
     });
     let result = task.await.map_err(|_| Error::internal())?;
 
-    // The check runs again, because the report of another broker can name a topic that has been
-    // created meanwhile.
+    // A topic may have been created while the work ran, and the result or its error can name that
+    // topic. The check therefore runs again before either is returned.
     check().await??;
     result
 }

@@ -69,7 +69,9 @@ impl Subscription {
             principal: principal.to_owned(),
         };
 
-        // Numbers and addresses have several spellings, but a removal uses only that of `name`.
+        // Numbers and addresses have several spellings, such as `7` and `007`. `remove` builds the
+        // name from the parsed fields, so it could never delete a subscription that is spelled
+        // differently.
         (parsed.name() == name).then_some(parsed)
     }
 
@@ -91,8 +93,9 @@ impl Subscription {
     /// Resets all keys, which deletes the subscription.
     async fn remove(&self, client: &Client) -> Result<(), ClientError> {
         let changes = KEYS.map(|key| (key.to_owned(), None));
+        let validate_only = false;
         client
-            .alter_configs(&self.resource(), &changes, false)
+            .alter_configs(&self.resource(), &changes, validate_only)
             .await
     }
 }
@@ -239,7 +242,10 @@ impl Change for Collect {
 
     async fn apply(&self, call: &Call, (resource, changes): Self::Plan) -> Result<(), Error> {
         let client = call.client().await?;
-        Ok(client.alter_configs(&resource, &changes, false).await?)
+        let validate_only = false;
+        Ok(client
+            .alter_configs(&resource, &changes, validate_only)
+            .await?)
     }
 }
 

@@ -58,8 +58,9 @@ struct ProblemRow {
 }
 
 async fn check(call: Call, _: NoInput) -> Result<Checked, Error> {
-    // A maintenance can end while the nodes are checked, so the directives are read both before and
-    // after.
+    // The directives tell which nodes are in maintenance. A maintenance can begin or end while the
+    // nodes are checked. The directives are therefore read here and again in `evaluate`, and a
+    // directive counts if either read has found it.
     let directives = visible_directives(&call);
 
     // Without the permission, each request would be logged as a denial, and would appear as a

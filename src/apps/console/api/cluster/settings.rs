@@ -289,7 +289,10 @@ impl Change for EditSettings {
 
     async fn apply(&self, call: &Call, (resource, values): Self::Plan) -> Result<(), Error> {
         let client = call.client().await?;
-        let applied = client.alter_configs(&resource, &values, false).await;
+        let validate_only = false;
+        let applied = client
+            .alter_configs(&resource, &values, validate_only)
+            .await;
         applied.map_err(|error| self.without_secrets(error.into()))
     }
 }
@@ -350,6 +353,9 @@ impl Change for SetLogLevel {
 
     async fn apply(&self, call: &Call, (resource, values): Self::Plan) -> Result<(), Error> {
         let client = call.client().await?;
-        Ok(client.alter_configs(&resource, &values, false).await?)
+        let validate_only = false;
+        Ok(client
+            .alter_configs(&resource, &values, validate_only)
+            .await?)
     }
 }

@@ -72,8 +72,10 @@ impl Operate {
     }
 
     /// Returns a difference for each instance that restarts. `is_selected` receives the id of a
-    /// task, or `None` for the connector instance. If it selects nothing, the error says that the
-    /// connector has no `missing`.
+    /// task, or `None` for the connector instance, and the state of the instance.
+    ///
+    /// Fails if no instance is selected. `missing` completes the message "Connector NAME has no
+    /// ...".
     fn restarts(
         &self,
         connector: &Connector,

@@ -40,7 +40,10 @@ impl<'a> HiddenTopics<'a> {
     /// tracked.
     pub fn with_connector(mut self, connector: &'a Connector, used_topics: &'a [String]) -> Self {
         self.connector_topics.extend(connector.configured_topics());
-        // A sink with `topics.regex` can fail at a record before Connect tracks its topic.
+
+        // A sink whose settings name no topic selects them with `topics.regex`. It can fail at the
+        // first record of a topic, before Connect tracks that topic. Its exception then quotes a
+        // record of a topic that is not in `used_topics`.
         let has_pattern =
             self.connector_topics.is_empty() && connector.kind != ConnectorType::Source;
 

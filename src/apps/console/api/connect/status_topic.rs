@@ -88,9 +88,10 @@ async fn read(call: Call, name: String) -> Result<(StatusTopic, Reservation), Er
         .keys()
         .map(|index| TopicPartition::new(name.as_str(), *index))
         .collect();
+    let includes_uncommitted = true;
     let request = SearchRequest {
         order: Order::OldestFirst,
-        options: scan_options(&call, true),
+        options: scan_options(&call, includes_uncommitted),
         ..SearchRequest::new(partitions, usize::MAX)
     };
     let not_a_status_topic = || {

@@ -117,7 +117,8 @@ impl ResetOffsets {
             call.require(Describe, Resource::Topic, topic)?;
             call.require(Read, Resource::Topic, topic)?;
 
-            // The name of an existing topic contains no colon.
+            // `find` fails for an unknown topic. This also rejects a name with a colon, whose end
+            // would be parsed as a list of partitions.
             let partition_count = find(&call.ctx.image(), topic)?.partitions.len();
             selection.push(self.select_partitions(view, topic, partition_count));
         }
@@ -291,8 +292,9 @@ impl Change for SkipRecord {
         let target = Target::SkipRecord(partition.clone());
         let plan = SeekPlan::new(&client, &self.group, &target).await?;
 
-        // The plan starts at the current position of the group, which must be the record that the
-        // user has seen.
+        // The plan skips the record at the group's current position. If the group has moved since
+        // the page was loaded, that is not the record that the user has seen. The plan is right
+        // only if it moves the group to the offset directly after the requested one.
         let next = offset
             .checked_add(1)
             .filter(|next| plan.largest_offset == Some(*next));

@@ -70,8 +70,9 @@ impl Survey {
             groups.push(Diagnosed { view, diagnosis });
         }
 
-        // A lag can consist of transaction markers or an open transaction. Detecting this requires
-        // reading the records.
+        // The offsets alone can make a healthy group look stuck: its lag may consist only of
+        // transaction markers, or of an open transaction that it must not read yet. `examine` reads
+        // the first unread records of the doubtful groups, and corrects their verdicts.
         let is_doubtful = |group: &&mut Diagnosed| {
             !matches!(
                 group.diagnosis.verdict,
@@ -182,7 +183,9 @@ pub(super) async fn examine(
     observations: &Observations,
     mut groups: Vec<&mut Diagnosed>,
 ) {
-    let mut reads = 0;
+    // Each partition that lacks its lag in time costs one read. A group stays if it needs reads,
+    // and if the groups before it have not reached the limit.
+    let mut earlier_reads = 0;
     groups.retain(|group| {
         let group_reads = group
             .view
@@ -190,8 +193,8 @@ pub(super) async fn examine(
             .iter()
             .filter(|partition| lacks_time_lag(partition))
             .count();
-        let has_capacity = reads < READS_MAX;
-        reads += group_reads;
+        let has_capacity = earlier_reads < READS_MAX;
+        earlier_reads += group_reads;
         has_capacity && group_reads > 0
     });
 

@@ -267,7 +267,8 @@ fn used_topics(sources: &Sources) -> BTreeMap<(&str, Direction), BTreeSet<&str>>
 fn covers_any(acl: &Acl, topics: &BTreeSet<&str>) -> bool {
     let name = acl.resource_name.as_str();
     if acl.pattern_type == PREFIXED {
-        // If any topic has the prefix, the first one from the prefix on does.
+        // The set is sorted, so the names with a prefix directly follow that prefix. Only the first
+        // name at or after the prefix needs a check.
         let mut following = topics.range::<str, _>((Bound::Included(name), Bound::Unbounded));
         return following
             .next()

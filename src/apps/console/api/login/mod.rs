@@ -1,9 +1,14 @@
 //! The routes that start and end sessions. They need no login.
+//!
+//! All handlers in this file respond with the same description of the session, from which the page
+//! learns its user, its CSRF token and the available login methods. `oidc` has the two handlers of
+//! an OpenID Connect login.
 
 mod oidc;
 
 use axum::http::{HeaderValue, Method, header};
 use axum::response::Response;
+use ottla_api::sasl::password::MatchedCredential;
 use ottla_config::{Settings as _, keys};
 use ottla_http::{Caller, Owner};
 use serde::{Deserialize, Serialize};
@@ -22,6 +27,11 @@ const NEEDS_TLS: &str = "A login needs TLS. Set ottla.console.tls.listener, or \
 const NO_METHOD: &str = "No login is configured. Enable PLAIN or SCRAM on a listener that \
                          requires no client certificates, or set ottla.console.login.listeners, \
                          ottla.console.oidc.issuer.url or ottla.console.principal.";
+
+/// The `path_attribute` of a cookie without a `Path`. The browser limits such a cookie to the
+/// directory of the request. That directory includes the prefix of a proxy, which this node may
+/// not know.
+const DEFAULT_PATH: &str = "";
 
 pub fn routes() -> Vec<Route> {
     vec![
@@ -113,20 +123,26 @@ struct NodeView<'a> {
 }
 
 impl LoginView {
+    /// Returns the login methods that this caller can use. A method must be configured, and the
+    /// connection must be private.
     fn of(state: &State, caller: &Caller) -> Self {
-        let password = state
-            .node
-            .logins
-            .accepts_passwords(&state.settings.login_listeners);
-        let (oidc, is_private) = (state.oidc.is_some(), caller.is_private());
+        let listeners = &state.settings.login_listeners;
+        let has_passwords = state.node.logins.accepts_passwords(listeners);
+        let has_oidc = state.oidc.is_some();
+        let is_private = caller.is_private();
+
+        let unavailable_reason = if !has_passwords && !has_oidc {
+            Some(NO_METHOD)
+        } else if !is_private {
+            Some(NEEDS_TLS)
+        } else {
+            None
+        };
+
         Self {
-            password: password && is_private,
-            oidc: oidc && is_private,
-            unavailable_reason: if password || oidc {
-                (!is_private).then_some(NEEDS_TLS)
-            } else {
-                Some(NO_METHOD)
-            },
+            password: has_passwords && is_private,
+            oidc: has_oidc && is_private,
+            unavailable_reason,
         }
     }
 
@@ -139,9 +155,19 @@ impl LoginView {
     }
 }
 
+/// Describes the session of `user`, which differs from `request.user` after a login or a logout.
+/// Without a user, the response reveals neither the cluster id nor the Connect clusters.
 fn describe(request: &Request, user: Option<&User>) -> Response {
-    let (state, caller) = (&*request.state, &request.caller);
-    let (node, settings) = (&state.node, &state.settings);
+    let state = &*request.state;
+    let caller = &request.caller;
+    let node = &state.node;
+    let settings = &state.settings;
+
+    let connect_clusters = match user {
+        Some(_) => settings.connect.keys().collect(),
+        None => Vec::new(),
+    };
+
     json::response(&SessionView {
         user,
         csrf_token: state.sessions.csrf_token(user),
@@ -151,7 +177,7 @@ fn describe(request: &Request, user: Option<&User>) -> Response {
             records: settings.shows_records,
             export: settings.allows_export,
             schema_registry: settings.schema_registry.is_some(),
-            connect: settings.connect.keys().filter(|_| user.is_some()).collect(),
+            connect: connect_clusters,
         },
         node: NodeView {
             id: node.config.node_id,
@@ -188,41 +214,29 @@ struct Password {
     password: String,
 }
 
+/// Checks a password, and replaces the session of the request by a new one.
 async fn log_in(request: Request) -> Result<Response, Error> {
-    let (state, address) = (&request.state, request.caller.address);
+    let state = &request.state;
+    let address = request.caller.address;
+    let network = request.caller.network();
+
     let offered = LoginView::of(state, &request.caller);
     if !offered.password {
         return Err(offered.refusal());
     }
+
     let Password { username, password } = request.json()?;
     if username.len() > USERNAME_BYTES_MAX {
         return Err(Error::invalid("The user name is too long."));
     }
-    let network = request.caller.network();
-    let attempt = state
+
+    // The attempt counts as a failure until `record_success` takes it back.
+    state
         .backoff
-        .start_attempt(&username, network, state.monotonic_ms());
-    attempt.map_err(|delay_s| Error::too_many_requests("failed logins", delay_s))?;
-    let check = {
-        let (state, username) = (state.clone(), username.clone());
-        move || {
-            let (listeners, image) = (
-                &state.settings.login_listeners,
-                state.node.image.load_full(),
-            );
-            state
-                .node
-                .logins
-                .check_password(listeners, &image, &username, &password)
-        }
-    };
-    let matched = state
-        .login_permits
-        .acquire(&Owner::Network(network))
-        .await
-        .run(check)
-        .await;
-    let Some(credential) = matched.ok_or_else(Error::internal)? else {
+        .start_attempt(&username, network, state.monotonic_ms())
+        .map_err(|delay_s| Error::too_many_requests("failed logins", delay_s))?;
+
+    let Some(credential) = check_password(&request, username.clone(), password).await? else {
         info!(user = ?username, %address, "console login failed: wrong user name or password");
         return Err(Error::new(
             Code::LoginFailed,
@@ -230,22 +244,50 @@ async fn log_in(request: Request) -> Result<Response, Error> {
         ));
     };
     state.backoff.record_success(&username, network);
+
     end_session(&request);
     let principal = format!("User:{username}");
     info!(?principal, %address, "user logged in to the console with a password");
     let user = state
         .sessions
         .start(principal, Some(credential), state.monotonic_ms())?;
+
     let mut response = describe(&request, Some(&user));
-    set_session_cookie(&mut response, &request, Some(&user), "");
+    set_session_cookie(&mut response, &request, Some(&user), DEFAULT_PATH);
     Ok(response)
+}
+
+/// Returns the credential that the password matches, or `None` if the name or the password is
+/// wrong. Hashing a password is slow, so the check runs on one of the threads for logins.
+async fn check_password(
+    request: &Request,
+    username: String,
+    password: String,
+) -> Result<Option<MatchedCredential>, Error> {
+    let state = request.state.clone();
+    let check = move || {
+        let listeners = &state.settings.login_listeners;
+        let image = state.node.image.load_full();
+        state
+            .node
+            .logins
+            .check_password(listeners, &image, &username, &password)
+    };
+
+    let owner = Owner::Network(request.caller.network());
+    let permit = request.state.login_permits.acquire(&owner).await;
+    permit.run(check).await.ok_or_else(Error::internal)
 }
 
 async fn log_out(request: Request) -> Result<Response, Error> {
     end_session(&request);
-    let guest = User::of(&request.state, &request.caller, None);
-    let mut response = describe(&request, guest.as_ref());
-    set_session_cookie(&mut response, &request, None, "");
+
+    // Without a session, the caller can still have a principal: from its client certificate, or
+    // because the console needs no login.
+    let user_without_session = User::of(&request.state, &request.caller, None);
+
+    let mut response = describe(&request, user_without_session.as_ref());
+    set_session_cookie(&mut response, &request, None, DEFAULT_PATH);
     Ok(response)
 }
 
@@ -259,18 +301,24 @@ fn end_session(request: &Request) {
     }
 }
 
-/// Sets the session cookie, or deletes it if there is no user. `path` is empty or the attribute
-/// `; Path=...`. Without it, the browser limits the cookie to the directory of the request, which
-/// includes the unknown prefix of a proxy.
-fn set_session_cookie(response: &mut Response, request: &Request, user: Option<&User>, path: &str) {
+/// Sets the session cookie, or deletes it if there is no user. `path_attribute` is `; Path=...` or
+/// `DEFAULT_PATH`.
+fn set_session_cookie(
+    response: &mut Response,
+    request: &Request,
+    user: Option<&User>,
+    path_attribute: &str,
+) {
     let name = request.state.sessions.cookie_name();
     let cookie = match user.and_then(User::session_id) {
-        Some(id) => format!("{name}={id}; SameSite=Strict{path}"),
-        None => format!("{name}=; Max-Age=0; SameSite=Strict{path}"),
+        Some(id) => format!("{name}={id}; SameSite=Strict{path_attribute}"),
+        None => format!("{name}=; Max-Age=0; SameSite=Strict{path_attribute}"),
     };
     set_cookie(response, &request.caller, &cookie);
 }
 
+/// Adds a cookie that scripts cannot read. If the caller uses HTTPS, the browser returns the cookie
+/// only over HTTPS.
 fn set_cookie(response: &mut Response, caller: &Caller, cookie: &str) {
     let secure = if caller.is_https { "; Secure" } else { "" };
     if let Ok(value) = HeaderValue::try_from(format!("{cookie}; HttpOnly{secure}")) {

@@ -48,7 +48,8 @@ pub async fn download(call: Call, download: Download) -> Result<Items<String>, E
     let found = found?;
     let is_key = download.is_key;
     Ok(Items::new(|encode| {
-        // The closure owns the whole record, and thereby its reservation.
+        // The closure keeps the whole record alive, including its reservation, so the record
+        // counts towards the budget until the last chunk is sent.
         let chunks = (0..).map_while(move |index| {
             let text = chunk(&found, is_key, index)?;
             Some(encode(&call, &text))
@@ -78,11 +79,12 @@ async fn read(call: &Call, download: &Download) -> Result<FoundRecord, Error> {
 
     let partition = TopicPartition::new(download.topic.as_str(), download.partition);
     let Long(offset) = download.offset;
+    let includes_uncommitted = true;
     let request = SearchRequest {
         from: Bound::At(Position::Offset(offset)),
         until: Bound::At(Position::Offset(offset.saturating_add(1))),
         order: Order::OldestFirst,
-        options: scan_options(call, true),
+        options: scan_options(call, includes_uncommitted),
         ..SearchRequest::new(vec![partition.clone()], 1)
     };
 

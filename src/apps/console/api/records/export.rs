@@ -159,8 +159,8 @@ impl Format for FileFormat {
         } else {
             let decoder = &call.state.decoder;
             let key = decode(decoder, Payload::key(&consumed), &encodings.key).await?;
-            // The scan can end its turn while it loads the schema of the value, so the budget must
-            // cover the decoded key.
+            // Decoding the value may wait for the schema registry. Other scans run meanwhile, and
+            // each of them can hold a decoded key too, so the budget must cover the key.
             let key_reservation = call.account.reserve(decoded_bytes(key.as_ref()))?;
             let value = decode(decoder, Payload::value(&consumed), &encodings.value).await?;
             check_size(key_reservation.bytes() + decoded_bytes(value.as_ref()))?;
@@ -244,8 +244,10 @@ fn cell_text(decoded: Option<Decoded<'_>>) -> Cow<'_, str> {
     }
 }
 
-/// Quotes a cell, escapes control characters, and puts an apostrophe in front of anything that
-/// could start a formula.
+/// Quotes a cell and escapes its control characters.
+///
+/// A spreadsheet runs a cell that starts with `=`, `+`, `-` or `@` as a formula, and a producer
+/// chooses the text of a record. Such a character therefore gets an apostrophe in front.
 fn csv_cell(text: &str) -> String {
     let mut cell = String::from('"');
     let mut is_start = true;
@@ -259,9 +261,10 @@ fn csv_cell(text: &str) -> String {
             _ => cell.push(character),
         }
 
-        // In many locales, spreadsheets split lines at semicolons and ignore the quotes.
-        let is_skipped = character == '"' || character.is_whitespace();
-        is_start = character == ';' || (is_start && is_skipped);
+        // In many locales, spreadsheets split lines at semicolons and ignore the quotes, so each
+        // semicolon can start a cell. Leading quotes and spaces do not prevent a formula.
+        let is_padding = character == '"' || character.is_whitespace();
+        is_start = character == ';' || (is_start && is_padding);
     }
 
     cell + "\""

@@ -14,7 +14,8 @@ use crate::error::{Code, Error, sentence};
 use crate::router::Call;
 use crate::state::State;
 
-/// Size of the records, before and after decoding, after which a scan ends its turn.
+/// Size of the records, before and after decoding, after which a scan ends its turn: it yields, so
+/// that another user's scan can have the thread.
 const TURN_BYTES: usize = 2 << 20;
 /// Size that is added for each record, so that a turn with empty records also ends.
 const RECORD_BYTES: usize = 100;
@@ -27,8 +28,8 @@ pub struct Encodings {
 }
 
 impl Encodings {
-    /// Without a choice, the configured Protobuf type of the topic applies, and otherwise
-    /// detection.
+    /// `key` and `value` are the user's choices. Without a choice, the configured Protobuf type of
+    /// the topic applies. Without such a type, the decoder detects the encoding of each record.
     pub fn new(state: &State, topic: &str, key: Option<Encoding>, value: Option<Encoding>) -> Self {
         let options = |is_key: bool, chosen: Option<Encoding>| {
             let configured = state.protobuf_types.find(topic, is_key).ok().flatten();
@@ -123,7 +124,9 @@ impl RecordMatcher for Matcher {
                 _ => continue,
             };
 
-            // Creating the future of `decode` takes about as long as searching a small record.
+            // A verbatim payload is one that decoding would leave unchanged. Skipping it here
+            // avoids the future of `decode`, whose creation takes as long as searching a small
+            // record.
             let is_verbatim = payload
                 .as_ref()
                 .is_none_or(|payload| payload.is_verbatim(options));
@@ -137,19 +140,25 @@ impl RecordMatcher for Matcher {
             if decoded.problem.is_some() {
                 // The filter gets the original bytes.
                 is_undecodable = true;
-            } else if let Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text)) =
+                continue;
+            }
+
+            // Only owned text is new. Any other content is already in the record.
+            let (Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text))) =
                 decoded.content
-            {
-                self.turn_bytes += text.len();
-                let record = record.to_mut();
-                if is_key {
-                    // The scan can end its turn while it loads the schema of the value, so the
-                    // budget must cover the decoded key.
-                    _key_reservation = Some(self.call.account.reserve(text.len())?);
-                    record.key = Some(text.into());
-                } else {
-                    record.value = Some(text.into());
-                }
+            else {
+                continue;
+            };
+
+            self.turn_bytes += text.len();
+            let record = record.to_mut();
+            if is_key {
+                // Decoding the value may wait for the schema registry. Other scans run meanwhile,
+                // and each of them can hold a decoded key too, so the budget must cover the key.
+                _key_reservation = Some(self.call.account.reserve(text.len())?);
+                record.key = Some(text.into());
+            } else {
+                record.value = Some(text.into());
             }
         }
 

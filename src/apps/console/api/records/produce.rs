@@ -37,7 +37,8 @@ pub struct NewRecord {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
     pub headers: Vec<(Bytes, Option<Bytes>)>,
-    /// Covers the record, unless the reservation of the request's body does.
+    /// The memory of the record in the budget. It is empty for a record that the user has entered,
+    /// because the reservation for the request's body already covers that record.
     pub reservation: Reservation,
 }
 
@@ -375,8 +376,9 @@ impl Produce {
             return partition;
         }
 
-        // Without a key, the value is hashed instead of a random choice, so that the change has the
-        // partition of its preview.
+        // A record without a key could go to any partition. But this function runs once for the
+        // preview and again for the change, and a random choice would make them differ. The value
+        // is therefore hashed in place of the key.
         let hashed = key.or(value).map_or(&[][..], |part| &part.bytes);
         let partitioner = self.partitioner.unwrap_or_default();
         partitioner.partition(hashed, topic.partitions.len())

@@ -25,7 +25,8 @@ const RECORDS_MAX: usize = 1000;
 const BYTES_MAX: usize = 32 << 20;
 /// Largest distance between two offsets that one search reads.
 const DISTANCE_MAX: u64 = 1000;
-/// Maximum number of offsets in an expression, whose size is limited.
+/// Maximum number of offsets in the `--where` expression of one command. The size of an expression
+/// is limited, so more records need several commands.
 const LISTED_OFFSETS_MAX: usize = 150;
 
 /// Records of `topic` that are written to the topic `to`.
@@ -104,6 +105,7 @@ async fn read_offsets(
         offsets: Vec::new(),
         bytes: 0,
     };
+    let includes_uncommitted = true;
     let mut records = Vec::new();
 
     for (partition, offsets) in runs {
@@ -114,18 +116,20 @@ async fn read_offsets(
             from: Bound::At(Position::Offset(first)),
             until: Bound::At(Position::Offset(last.saturating_add(1))),
             order: Order::OldestFirst,
-            options: scan_options(&call, true),
+            options: scan_options(&call, includes_uncommitted),
             ..SearchRequest::new(vec![partition.clone()], offsets.len())
         };
         matcher.offsets = offsets;
         let found = read_page(client.clone(), request, &mut matcher).await?;
 
-        // Both lists are sorted, so the first difference is the first missing record.
-        let mut found_offsets = found.iter().map(|found| found.consumed.record.offset);
-        let missing = matcher
-            .offsets
+        // Both lists are sorted, so the first difference is the first missing record. If there is
+        // no difference but `found` is shorter, the missing record follows its end.
+        let matching_count = found
             .iter()
-            .find(|offset| found_offsets.next() != Some(**offset));
+            .zip(&matcher.offsets)
+            .take_while(|(found, offset)| found.consumed.record.offset == **offset)
+            .count();
+        let missing = matcher.offsets.get(matching_count);
         if let Some(offset) = missing {
             let why =
                 format!("{partition} has no record at offset {offset}. It may have been deleted.");

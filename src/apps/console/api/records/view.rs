@@ -263,10 +263,11 @@ pub async fn get(call: Call, address: Address) -> Result<Detail, Error> {
 
     let partition = TopicPartition::new(address.topic, address.partition);
     let Long(offset) = address.offset;
+    let includes_uncommitted = true;
     let request = SearchRequest {
         from: Bound::At(Position::Offset(offset)),
         order: Order::OldestFirst,
-        options: scan_options(&call, true),
+        options: scan_options(&call, includes_uncommitted),
         ..SearchRequest::new(vec![partition.clone()], 1)
     };
     let encodings = Encodings::new(
