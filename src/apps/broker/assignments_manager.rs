@@ -61,6 +61,10 @@ impl AssignmentsManager {
 
     /// Reports replicas that become unwritable, and those that can write again, until the future is
     /// dropped.
+    ///
+    /// Three checks change whether a replica counts as writable: of the free space in each
+    /// directory, of the file descriptors of the process, and a write test of the unwritable
+    /// replicas. The replica manager signals each change, and this loop sends it to the controller.
     pub async fn report_unwritable(self) {
         // Each check runs in its own task, so that a disk that hangs does not delay the reports for
         // other disks. Dropping a set aborts its tasks.
@@ -74,13 +78,16 @@ impl AssignmentsManager {
 
         loop {
             tokio::select! {
+                // This future never completes. Polling it runs the checks.
                 () = &mut descriptor_checks => {}
                 () = self.replicas.writability_changed() => {
                     self.send(self.replicas.pending_assignments());
                 }
+                // A write test has ended, so the next one can be scheduled below.
                 Some(_) = write_checks.join_next() => {}
             }
 
+            // Keep exactly one write test scheduled while any replica is unwritable.
             if write_checks.is_empty() && self.replicas.find_unwritable() {
                 let replicas = self.replicas.clone();
                 write_checks.spawn(async move {
@@ -103,8 +110,8 @@ impl AssignmentsManager {
         let controller = self.controller.clone();
         let task = async move {
             tokio::select! {
-                        () = send_in_chunks(&controller, broker_id, &assignments) => {}
-                        () = controller.stopped() => {}
+                () = send_in_chunks(&controller, broker_id, &assignments) => {}
+                () = controller.stopped() => {}
             }
         };
         self.runtime.spawn(critical("directory assignments", task));
@@ -138,9 +145,11 @@ async fn watch_space(replicas: Arc<ReplicaManager>, dir: Arc<LogDir>) {
     }
 }
 
-/// Closes idle files if this process lacks file descriptors. If that does not help, hands over all
-/// partitions: the broker cannot accept connections, and may never see the request that would fail
-/// (decision 25). Never returns.
+/// Closes idle files if this process lacks file descriptors. Never returns.
+///
+/// If that does not help, it marks all replicas as unwritable, so that other brokers take over
+/// their partitions (decision 25). Waiting for a write to fail is not enough: without descriptors,
+/// the broker cannot accept connections, so a Produce request may never arrive.
 async fn watch_descriptors(replicas: &ReplicaManager) {
     let mut failed_checks = 0_u32;
     loop {

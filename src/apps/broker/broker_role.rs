@@ -36,8 +36,8 @@ use super::{BrokerError, LogDirSet, client_redirection};
 /// How long a shutdown waits until the controller has elected other leaders; the same limit as in
 /// Kafka.
 const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(5 * 60);
-/// Memory for each replica in the default of `ottla.broker.max.replicas`. An idle replica needs
-/// about a quarter of it.
+/// The default of `ottla.broker.max.replicas` is the available memory divided by this number. An
+/// idle replica needs about a quarter of it.
 const REPLICA_BYTES: usize = 16 << 10;
 
 /// How long a shutdown waits for the response to a heartbeat in flight.
@@ -65,6 +65,8 @@ impl Joining {
         let lifecycle =
             BrokerLifecycle::register(node.controller.clone(), self.identity.clone()).await?;
         let epoch = lifecycle.epoch();
+
+        // If the start fails or is cancelled from here on, `end` must return the new epoch.
         self.identity.previous_broker_epoch = epoch;
 
         let dirs = log_dirs.data.clone();
@@ -72,8 +74,9 @@ impl Joining {
 
         tokio::select! {
             applied = &mut self.metadata_applied => applied.map_err(io::Error::other)?,
-            // If one metadata update contains this registration and its replacement,
-            // `metadata_applied` is never signalled.
+            // Another process may register with the same id right after this one. If both
+            // registrations arrive in one metadata update, no image ever shows this process as
+            // registered, and `metadata_applied` is never signalled.
             () = lifecycle.replaced() => return Err(BrokerError::Replaced(self.identity.broker_id)),
         }
         warn_about_lower_min_isr(node);
@@ -270,7 +273,8 @@ impl BrokerRole {
         self.end_heartbeats().await;
     }
 
-    /// Waits for the heartbeat in flight, which could otherwise unfence this broker later.
+    /// Stops the heartbeats, and waits for the response to one that is in flight. If that heartbeat
+    /// reached the controller after the shutdown request, it could unfence this broker again.
     async fn end_heartbeats(&mut self) {
         self.lifecycle.end_heartbeats();
         if timeout(HEARTBEAT_MAX, &mut self.heartbeats).await.is_err() {

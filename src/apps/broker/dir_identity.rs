@@ -83,6 +83,8 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
         return Ok(NO_BROKER_EPOCH);
     }
 
+    // The epoch is known only if the directories have all writes of the previous process. After an
+    // unclean shutdown, that means that the process has crashed but the operating system has not.
     let epoch = previous_broker_epoch(dirs.dirs());
     if epoch >= 0 && dirs.dirs().iter().any(|dir| !dir.was_clean_shutdown()) {
         info!(
@@ -94,8 +96,12 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
     Ok(epoch)
 }
 
-/// Removes the journals of an import from ZooKeeper, which can no longer be undone once the
-/// partitions change. Fails if the controllers have imported an older export (decision 46). Blocks.
+/// Makes an import from ZooKeeper final, by deleting the journal that allows to undo it. An undo is
+/// no longer possible once this broker changes its partitions (decision 46). Blocks.
+///
+/// Fails if this broker has imported a newer export than the controllers. The journal has the
+/// offset at which the metadata log of its export starts, and a newer export starts at a higher
+/// offset. An offset beyond the end of the controllers' log therefore shows the mismatch.
 fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageError> {
     for dir in &config.log_dirs {
         let path = dir.join(IMPORT_JOURNAL);
@@ -120,10 +126,14 @@ fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageErro
     Ok(())
 }
 
-/// Fails if the cluster metadata contains neither this broker nor any of its partitions. The
-/// metadata has then been lost, and all partitions would be renamed as strays (decision 14).
-/// `has_deleted_any` returns whether the cluster is known to have deleted one of the topics.
-/// Blocks.
+/// Fails if the controllers seem to have lost their metadata (decision 14). Blocks.
+///
+/// Controllers that start again with empty disks know no topics. This broker would then rename all
+/// of its partitions as strays. The sign of this case is that the broker has partitions on disk,
+/// while the metadata contains neither the broker nor any of their topics.
+///
+/// The topics may also be missing because they were deleted. `has_deleted_any` returns whether the
+/// cluster is known to have deleted one of them, in which case the check passes.
 pub(super) fn check_known_to_cluster(
     config: &BrokerConfig,
     image: &Image,

@@ -16,7 +16,8 @@ use super::peer_settings::{self, PeerSettingsResult};
 /// change.
 pub(super) struct DynamicTls {
     static_config: EffectiveConfig,
-    /// The settings other than the stores, which do not change while the node runs.
+    /// The configuration that the node started with. An update takes only the TLS settings from the
+    /// metadata, and all other settings from here.
     startup_config: OnceLock<Arc<BrokerConfig>>,
     /// Selects the connection settings for the controllers, or those for the brokers.
     link: fn(&BrokerConfig) -> Result<PeerConnectionSettings, SettingError>,
@@ -41,7 +42,8 @@ impl DynamicTls {
 
     pub fn to_brokers(config: &Arc<BrokerConfig>, settings: &PeerSettingsResult) -> Self {
         Self {
-            // The first update sets it, including the dynamic login settings of that image.
+            // Connections to brokers also use the dynamic login settings, which take effect only at
+            // a start. The first call of `update` reads them from its image and fills this in.
             startup_config: OnceLock::new(),
             link: BrokerConfig::broker_link,
             ..Self::to_controllers(config, settings)
@@ -83,8 +85,9 @@ impl Subscriber for DynamicTls {
         let is_first = !self.has_applied_image;
         self.has_applied_image = true;
 
-        // Always apply the first image, because the settings used at startup may come from an
-        // uncommitted record.
+        // At startup, the settings came from the newest record on disk, which may be uncommitted
+        // and may have been truncated since. So apply the first image even if it changes no broker
+        // config.
         let is_broker_config = |resource: &ConfigResource| resource.kind == ConfigKind::Broker;
         if is_first || delta.configs.iter().any(is_broker_config) {
             self.update(image);
@@ -101,6 +104,7 @@ pub(super) fn open_to_brokers(
     let with_dynamic_stores = config
         .with_dynamic_tls(dynamic)
         .and_then(|config| peer_settings::to_brokers(&Arc::new(config)));
+    // `Ok(Ok(_))` means that the settings are usable; see `peer_settings` for the two errors.
     if matches!(with_dynamic_stores, Ok(Ok(_))) {
         return with_dynamic_stores;
     }

@@ -14,7 +14,9 @@ impl Broker {
         }
 
         let controller = &self.node.controller;
-        let created = controller.create_topics(topics.to_vec(), None, |_| Ok(()));
+        let client = None;
+        let permit_all = |_| Ok(());
+        let created = controller.create_topics(topics.to_vec(), client, permit_all);
         let results = match created.await {
             Ok(results) => results,
             Err(error) => return warn!(?error, "failed to create the initial topics"),

@@ -40,11 +40,14 @@ pub(super) fn check(
         || !config.is_controller
         || image.is_some_and(ottla_metadata::Image::has_several_brokers);
 
-    // A new node has none of the ACLs and credentials of the cluster, unless it is one of the
-    // initial voters.
+    // The checks of ACLs and SCRAM passwords need the metadata of the cluster. A newly formatted
+    // node has only its bootstrap records. On an initial voter, these become the metadata of the
+    // cluster. On any other node they say nothing about the cluster, so they are not used.
     let is_voter = config.is_controller && (stored_voters > 0 || !config.voters.is_empty());
     let stored = stored.filter(|stored| is_voter || !stored.is_new);
 
+    // The outgoing connections that this node needs, each with the key that sets its SASL
+    // mechanism.
     let mut links = Vec::new();
     if !config.is_controller || has_other_voters {
         links.push((

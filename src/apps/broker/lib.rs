@@ -131,7 +131,8 @@ pub struct Broker {
     /// Reloads key stores whose files have changed.
     key_watch: JoinHandle<()>,
     metadata_thread: std::thread::JoinHandle<()>,
-    /// Deletes old segments of the metadata log; `None` if the log manager of the broker role does.
+    /// Deletes old segments of the metadata log. `None` if that log is in one of the data
+    /// directories of a broker, whose own log manager covers it.
     metadata_log_manager: Option<LogManager>,
 
     /// Set until the broker has registered and applied the metadata; `None` on a controller-only
@@ -154,8 +155,9 @@ pub fn threads() -> io::Result<tokio::runtime::Runtime> {
     let cores = cores();
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(cores + 1)
-        // Tokio's default of 512, plus one thread for each permit for CPU work. Per core, requests
-        // have three permits and TLS has one; the rest is for tiered storage.
+        // CPU-heavy work runs on blocking threads, and permits limit it. To Tokio's default of 512
+        // threads, add five for each core: three for the permits of requests, one for the permit of
+        // TLS, and one for tiered storage.
         .max_blocking_threads(512 + 5 * cores)
         .enable_all()
         .build()
@@ -248,11 +250,12 @@ impl Broker {
             .then(tiering::subscriber(&tier, membership));
         let metadata_thread = source.start(publisher, runtime).await?;
 
-        // A broker applies the metadata only after its registration, so it waits in
-        // `serve_clients`.
+        // A broker applies the metadata only after it has registered, which happens in
+        // `serve_clients`. A controller-only node does not register, so it can wait for the
+        // metadata here.
         let joining = match membership {
             Some(membership) => Some(Joining {
-                identity: identify(&config, endpoints, &log_dirs, membership, previous_epoch),
+                identity: registration(&config, endpoints, &log_dirs, membership, previous_epoch),
                 replication,
                 metadata_applied,
             }),
@@ -293,9 +296,9 @@ impl Broker {
             self.joining = None;
             let role = self.broker_role.insert(role);
 
-            // Open the controller listener only when the metadata is known. Before that, no
-            // principal has any permissions, and other nodes would stop because their requests are
-            // denied.
+            // The only node of a cluster has not opened its controller listener yet. It does so now
+            // that the metadata is applied. Earlier, no principal would have had any permission,
+            // and a joining node would have stopped because its requests were denied.
             serve(
                 &mut self.server,
                 &self.node,
@@ -310,7 +313,8 @@ impl Broker {
             tokio::spawn(critical("sampler", sampler));
         }
 
-        serve(&mut self.server, &self.node, &self.service, |_| true)?;
+        let all_listeners = |_: &Listener| true;
+        serve(&mut self.server, &self.node, &self.service, all_listeners)?;
         if let Some(role) = &mut self.broker_role {
             role.start_balancer(&self.node, &self.brokers);
         }
@@ -384,6 +388,7 @@ impl Broker {
             sites.close().await;
         }
 
+        // The clean-shutdown files record the broker epoch. A controller-only node has none.
         let broker_epoch = match self.broker_role {
             Some(role) => Some(role.end().await),
             None => self.joining.map(Joining::end),
@@ -466,7 +471,8 @@ impl LogDirSet {
         self.metadata.as_ref().unwrap_or(&self.data)
     }
 
-    /// Starts a log manager for the metadata log, unless that of the broker role covers it.
+    /// Starts a log manager for the metadata log. Returns `None` if that log is in one of the data
+    /// directories of a broker, because the broker role starts a log manager for those.
     fn manage_metadata(&self, config: &BrokerConfig, clock: Arc<dyn Clock>) -> Option<LogManager> {
         let is_separate = self.metadata.is_some() || !config.is_broker;
         is_separate.then(|| LogManager::spawn_deferred_io(self.metadata().clone(), clock))
@@ -584,10 +590,15 @@ async fn open_listener_security(
     .await?
 }
 
-/// Returns the subscribers to metadata changes, in order: TLS clients, replicas, request handlers,
-/// coordinators. A controller-only node subscribes only its settings. `metadata_applied` is
-/// signalled when requests can be authorized and, on a broker, the replicas have applied the
-/// leaders from the metadata.
+/// Builds the chain of subscribers that receive each metadata change, in this order: the TLS
+/// settings for connections to other nodes, the replicas, the listeners, the request handlers, and
+/// on a broker the coordinators.
+///
+/// A subscriber in `subscribe_after_registration` receives nothing until the metadata contains the
+/// registration of this process. A controller-only node has no `membership`, and does not wait.
+///
+/// `metadata_applied` is signalled when all earlier subscribers have applied their first image.
+/// Requests can then be authorized, and the replicas know their leaders.
 fn publisher(
     node: &Arc<Node>,
     membership: Option<Membership>,
@@ -599,7 +610,7 @@ fn publisher(
         connections: connections.clone(),
         runtime: tokio::runtime::Handle::current(),
     };
-    let listeners = listener_settings(node, connections);
+    let listeners = listener_subscriber(node, connections);
     let request_handlers = {
         let node = node.clone();
         move |image: &Arc<Image>, delta: &Delta| node.apply(image, delta)
@@ -610,7 +621,10 @@ fn publisher(
         .retrying(move || replicas.partitions_to_retry())
         .then(controller_tls)
         .then(broker_tls)
-        .then(subscribe_after_registration(membership, partitions(node)))
+        .then(subscribe_after_registration(
+            membership,
+            replica_subscriber(node),
+        ))
         .then(subscribe_after_registration(membership, listeners))
         .then(ip_quotas)
         .then(request_handlers)
@@ -620,14 +634,17 @@ fn publisher(
         ));
 
     match membership {
-        Some(_) => publisher.then(subscribe_after_registration(membership, coordinators(node))),
+        Some(_) => publisher.then(subscribe_after_registration(
+            membership,
+            coordinator_subscriber(node),
+        )),
         None => publisher,
     }
 }
 
 /// Returns the subscriber that updates the replica manager. A controller-only node has no replicas
 /// and applies only the dynamic configs.
-fn partitions(node: &Arc<Node>) -> impl Subscriber + use<> {
+fn replica_subscriber(node: &Arc<Node>) -> impl Subscriber + use<> {
     let node = node.clone();
     move |image: &Arc<Image>, delta: &Delta| {
         if node.config.is_broker {
@@ -640,8 +657,8 @@ fn partitions(node: &Arc<Node>) -> impl Subscriber + use<> {
 
 /// Returns the subscriber that applies dynamic broker configs to the connection limits and the TLS
 /// settings of the listeners. It reads the configs from the replica manager, so it must run after
-/// [`partitions`].
-fn listener_settings(node: &Arc<Node>, connections: ConnectionCounts) -> impl Subscriber + use<> {
+/// `replica_subscriber`.
+fn listener_subscriber(node: &Arc<Node>, connections: ConnectionCounts) -> impl Subscriber + use<> {
     let node = node.clone();
     let mut limits = net_limits::ConnectionLimits::default();
 
@@ -682,8 +699,8 @@ fn signal_once(sender: oneshot::Sender<()>) -> impl Subscriber {
 }
 
 /// Returns the subscriber that loads the coordinator state of the partitions that this broker
-/// leads.
-fn coordinators(node: &Arc<Node>) -> impl Subscriber + use<> {
+/// leads, and reports the log directories of new replicas to the controller.
+fn coordinator_subscriber(node: &Arc<Node>) -> impl Subscriber + use<> {
     let mut dir_assignments = AssignmentsManager::new(node);
     let node = node.clone();
 
@@ -704,7 +721,7 @@ fn watch_keys(node: &Node) -> JoinHandle<()> {
 }
 
 /// Builds the identity that this process registers with.
-fn identify(
+fn registration(
     config: &BrokerConfig,
     endpoints: Vec<Endpoint>,
     log_dirs: &LogDirSet,

@@ -49,18 +49,18 @@ impl Source {
     }
 
     /// Waits until the cluster metadata is known. With several controllers, this requires a
-    /// majority of them to be running and connected, so `admit` first opens the controller
-    /// listeners of this node.
+    /// majority of them to be running and connected, so this first calls `serve_controllers` to
+    /// open the controller listeners of this node.
     pub async fn join(
         self,
         runtime: Handle,
-        admit: impl FnOnce() -> Result<(), BrokerError>,
+        serve_controllers: impl FnOnce() -> Result<(), BrokerError>,
     ) -> Result<Self, BrokerError> {
         let Self::Voter(controller, handle) = self else {
             return Ok(self);
         };
 
-        admit()?;
+        serve_controllers()?;
         let thread = controller.run(runtime)?;
         if !handle.is_only_voter() {
             info!("connecting to the controller quorum");
@@ -136,8 +136,10 @@ pub(super) fn open(
         open_observer(config, dirs, metadata_dir, controllers, clock)?
     };
 
-    // Replaying the log after the snapshot delays startup, so it is skipped if no dynamic security
-    // setting can apply.
+    // Dynamic TLS and SASL settings may be in records that this node does not yet know to be
+    // committed, and it may need them to reach the quorum. `stored_image` includes these records,
+    // but replays the log after the snapshot. That delays the start, so a node without security
+    // skips it.
     let is_secured =
         |listener: &Listener| listener.protocol.has_tls() || listener.protocol.has_sasl();
     let needs_tls = matches!(controllers, Ok(settings) if settings.security.has_tls());

@@ -128,15 +128,19 @@ fn admission(
     }
 }
 
-/// Returns the number of file descriptors that the broker listeners and the controller listeners
-/// may use. The rest is reserved for segments and for connections to other nodes (decision 38).
+/// Returns how many connections may be open on the broker listeners, and how many on the controller
+/// listeners (decision 38).
 fn connections_max(open_files_max: usize, is_combined: bool) -> (usize, usize) {
+    // Segments and connections to other nodes need descriptors too. They get a tenth of the limit
+    // but at least 1024, unless that is more than a third.
     let reserve = (open_files_max / 10).max(1024).min(open_files_max / 3);
     let rest = open_files_max - reserve;
 
     if is_combined {
+        // The controller listeners get a share of the same size as the reserve.
         (rest - reserve, reserve)
     } else {
+        // The node has only one kind of listener, so only one of the two limits applies.
         (rest, rest)
     }
 }

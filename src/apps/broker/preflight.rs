@@ -174,7 +174,7 @@ impl Preflight {
     /// are not checked.
     pub async fn run_for_import(config: &Arc<BrokerConfig>, image: Image) -> Self {
         let mut preflight = Self::default();
-        preflight.record(to_controllers(config));
+        preflight.ok_or_refuse(to_controllers(config));
 
         let stored = StoredMetadata {
             image,
@@ -205,7 +205,7 @@ impl Preflight {
 
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let opened = open_listener_security(config, image, &clock).await;
-        if let Some((security, _)) = self.record(opened) {
+        if let Some((security, _)) = self.ok_or_refuse(opened) {
             inter_node_access::check(config, stored.as_ref(), &security.tls, &mut self);
         }
 
@@ -214,7 +214,7 @@ impl Preflight {
 
     /// Checks that objects can be written, read and deleted, if tiered storage is enabled.
     async fn check_remote_storage(&mut self, config: &Arc<BrokerConfig>, image: &Image) {
-        self.record(check_metadata_topic(config, image));
+        self.ok_or_refuse(check_metadata_topic(config, image));
 
         if let Ok(Some(settings)) = TieredSettings::of(config)
             && let Backend::FileSystem {
@@ -234,7 +234,8 @@ impl Preflight {
         let config = config.clone();
         let opened = spawn_blocking(move || Ok(RemoteStore::open_for_tool(&config)?)).await;
         let opened = opened.map_err(BrokerError::from).flatten();
-        let Some(Some(store)) = self.record(opened) else {
+        let Some(Some(store)) = self.ok_or_refuse(opened) else {
+            // The store could not be opened, or tiered storage is disabled.
             return;
         };
 
@@ -253,35 +254,35 @@ impl Preflight {
     /// Checks the directories and the metadata log. Returns the metadata on disk, if the node is
     /// formatted and it can be read. Blocks.
     fn check_disk(&mut self, config: &Arc<BrokerConfig>) -> Option<StoredMetadata> {
-        let controllers = self.record(to_controllers(config));
+        let controllers = self.ok_or_refuse(to_controllers(config));
 
         for error in meta_copy::data_dir_errors(config) {
             self.problems
                 .push(PreflightProblem::other(error.to_string()));
         }
-        let dirs = self.record(check_directories(config))?;
-        let Some(meta) = self.record(MetaProperties::read(&config.metadata_log_dir))? else {
+        let dirs = self.ok_or_refuse(check_directories(config))?;
+        let Some(meta) = self.ok_or_refuse(MetaProperties::read(&config.metadata_log_dir))? else {
             // The node is not formatted.
             return None;
         };
 
-        let repair = self.record(RepairPlan::make(config).map_err(OpenError::from))?;
+        let repair = self.ok_or_refuse(RepairPlan::make(config).map_err(OpenError::from))?;
         if let Some(plan) = repair {
-            self.record(plan.check(config).map_err(OpenError::from))?;
+            self.ok_or_refuse(plan.check(config).map_err(OpenError::from))?;
             if let Some(path) = plan.lost_records() {
                 self.warn_about_damage(path);
                 return None;
             }
         }
-        let stored = self.record(StoredMetadata::read(config).map_err(OpenError::from))?;
+        let stored = self.ok_or_refuse(StoredMetadata::read(config).map_err(OpenError::from))?;
         let image = &stored.image;
 
         if config.is_controller
             && let Some(controllers) = controllers
         {
-            self.record(image.check_for_controller().map_err(OpenError::from));
+            self.ok_or_refuse(image.check_for_controller().map_err(OpenError::from));
             let endpoints = endpoints::registered(config, &[]).controller;
-            self.record(check_stored_voters(
+            self.ok_or_refuse(check_stored_voters(
                 config,
                 meta.directory_id,
                 image,
@@ -302,14 +303,17 @@ impl Preflight {
         // leader's metadata instead.
         let voters: BTreeSet<i32> = voters(config, image).collect();
         if voters == BTreeSet::from([config.node_id]) {
-            let checked = dir_identity::check_known_to_cluster(config, image, |_| false);
-            self.record(checked);
+            let has_deleted_any = |_: &BTreeSet<_>| false;
+            let checked = dir_identity::check_known_to_cluster(config, image, has_deleted_any);
+            self.ok_or_refuse(checked);
         }
 
         let config = effective(&EffectiveConfig::of_file(config.clone()), image);
-        let checked =
-            startup::with_load_options(&config, image, 0, |options| dirs.check_partitions(options));
-        self.record(checked);
+        let now_ms = 0;
+        let checked = startup::with_load_options(&config, image, now_ms, |options| {
+            dirs.check_partitions(options)
+        });
+        self.ok_or_refuse(checked);
     }
 
     fn warn_about_damage(&mut self, damaged: &Path) {
@@ -322,7 +326,7 @@ impl Preflight {
 
     /// Returns the value of a check that has passed. Adds the error of a failed one to the
     /// refusals.
-    fn record<T>(&mut self, result: Result<T, impl Into<BrokerError>>) -> Option<T> {
+    fn ok_or_refuse<T>(&mut self, result: Result<T, impl Into<BrokerError>>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
             Err(error) => {

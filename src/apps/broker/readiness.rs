@@ -18,8 +18,10 @@ use super::{Broker, BrokerError};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Starts the probes of a node. At `agent`, also serves Strimzi's Kafka Agent to the clients that
-/// can connect as another node.
+/// Starts the HTTP probes of a node.
+///
+/// If `agent` is set, it also serves the API of Strimzi's Kafka Agent at that address. That API
+/// uses the TLS settings of a listener between the nodes, and requires a client certificate.
 pub async fn open_probes(
     config: &Arc<BrokerConfig>,
     agent: Option<Address>,
@@ -51,9 +53,10 @@ pub async fn open_probes(
 }
 
 impl Broker {
-    /// Sets `status` to ready once this broker has been in the ISR of each of its partitions. Must
-    /// be called after [`Self::serve_clients`], by which a controller has also caught up with a
-    /// leader.
+    /// Sets `status` to ready once this broker has joined the ISR of each of its partitions.
+    ///
+    /// Must be called after [`Self::serve_clients`]. A controller has caught up with the quorum
+    /// leader by then, so a controller-only node, which has no partitions, is ready at once.
     pub async fn report_readiness(&self, status: &NodeStatus) {
         let node_id = self.node.config.node_id;
         let mut lagging = None;

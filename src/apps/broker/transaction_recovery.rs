@@ -1,16 +1,23 @@
 //! Reconciles the partitions of a single node with its transaction coordinators after a power
 //! failure (decision 4).
 //!
-//! A partition and `__transaction_state` lose their unsynced records independently, which has three
-//! effects:
+//! A power failure removes the unsynced end of each log. A data partition and
+//! `__transaction_state` can lose different amounts, and then disagree in three ways:
 //!
-//! - A transaction is open in a partition, although its coordinator has completed it or has never
-//!   stored it. It would block `read_committed` consumers, and the next commit of its producer
-//!   would include its records.
-//! - A partition has aborted a transaction that is open for its coordinator. The producer would
-//!   commit it without these records.
-//! - A partition knows a later producer epoch than the coordinator. It would reject the batches of
-//!   the next producers, or take them for duplicates.
+//! 1. The coordinator has lost a producer epoch that a partition has already seen. It would assign
+//!    that epoch or an older one again, and the partition would reject the batches of the new
+//!    producer, or take them for duplicates.
+//! 2. The partition has lost records, so log recovery has aborted its open transactions. For the
+//!    coordinator, such a transaction is still open, and the producer could commit it without the
+//!    aborted records.
+//! 3. A transaction is open in a partition, but its coordinator has completed it or has never
+//!    stored it. This hanging transaction would block `read_committed` consumers, and the next
+//!    commit of its producer would include its records.
+//!
+//! `reconcile` corrects the three cases in this order. It runs only on a node that has the only
+//! replica of `__transaction_state`, and only for partitions without other replicas. In this file,
+//! `recovered` is the state of the producers in these partitions after log recovery, before any
+//! client has connected.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Weak};
@@ -28,7 +35,8 @@ use ottla_tasks::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
-/// Maximum delay of the start. A coordinator cannot load a partition with damaged records.
+/// How long the reconciliation may delay the start before it continues in the background. It needs
+/// a limit, because a coordinator cannot load a partition with damaged records.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 const BACKGROUND_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -108,7 +116,8 @@ fn is_due(node: &Node) -> bool {
         .any(|dir| !dir.was_clean_shutdown() || dir.path().join(PENDING_FILE).exists())
 }
 
-/// Removes [`PENDING_FILE`]. After a failure, the next start only repeats the reconciliation.
+/// Removes [`PENDING_FILE`]. Errors are ignored: if the file remains, the next start merely repeats
+/// the reconciliation.
 async fn complete(node: Arc<Node>) {
     let removed = spawn_blocking(move || {
         for dir in node.replicas.log_dirs().dirs() {
@@ -132,10 +141,11 @@ fn has_all_coordinators(node: &Node, image: &Image) -> bool {
         .all(|state| state.replicas == [node.config.node_id])
 }
 
-/// Reconciles the producers that were `recovered` before the client ports were opened. Ignores
-/// later transactions, which may be newer than the response of their coordinator.
+/// Corrects the three cases of the module documentation for the `recovered` producers.
 ///
-/// The three steps correct the effects in the module documentation, from the last to the first.
+/// A retry in the background runs while clients are connected. It ignores the transactions that
+/// they have started, because these may be newer than the description from the coordinator, and
+/// would then look like hanging transactions.
 async fn reconcile(
     node: &Node,
     recovered: &[(TopicPartition, ProducerSummary)],
@@ -149,8 +159,9 @@ async fn reconcile(
         return Ok(());
     }
 
-    // This also ends the outdated transactions of these producers, so the remaining ones are those
-    // of the partitions.
+    // Case 1: raise the epochs of the coordinators above those in the partitions. This fences the
+    // affected producers, which also ends the transactions that they have open in an outdated
+    // epoch.
     node.transactions.skip_epochs(&latest_epochs).await?;
 
     let producer_ids = latest_epochs.into_keys().collect();
@@ -160,6 +171,7 @@ async fn reconcile(
         .map(|txn| (txn.producer_id, txn))
         .collect();
 
+    // Case 2: fence the producer, so that it cannot commit the rest of its transaction.
     for (partition, producer) in recovered {
         if let Some(txn) = transactions.get(&producer.producer_id)
             && is_aborted_by_recovery(node, txn, partition, producer).await
@@ -168,6 +180,7 @@ async fn reconcile(
         }
     }
 
+    // Case 3.
     abort_hanging_transactions(node, recovered, &transactions).await
 }
 
@@ -196,16 +209,23 @@ async fn abort_hanging_transactions(
     let mut result = Ok(());
     for (partition, producer) in open {
         let txn = transactions.get(&producer.producer_id);
-        let state = txn
-            .filter(|txn| includes(txn, &partition))
-            .map(|txn| txn.state);
+        let coordinator_state = match txn {
+            Some(txn) if includes(txn, &partition) => Some(txn.state),
+            _ => None,
+        };
 
-        match state {
+        match coordinator_state {
+            // The partition and the coordinator agree that the transaction is open.
             Some("Ongoing") => {}
-            // The partition rejects the marker if it belongs to an earlier transaction.
+
+            // The coordinator is writing markers, but they may belong to an earlier transaction of
+            // this producer. The partition then rejects its marker and the transaction stays open,
+            // so the caller must check again.
             Some("PrepareCommit" | "PrepareAbort") => {
                 result = Err(ErrorCode::ConcurrentTransactions)
             }
+
+            // The transaction hangs: the coordinator will write no marker for it.
             _ => {
                 // Without the fencing, the producer could commit the rest of its transaction
                 // without these records.
@@ -222,8 +242,8 @@ async fn abort_hanging_transactions(
     result
 }
 
-/// Returns whether a partition has an abort marker for a transaction that is still open. Recovery
-/// writes one at a hole.
+/// Returns whether the partition has an abort marker for a transaction that the coordinator still
+/// considers open. Log recovery writes such a marker when it finds that records are missing.
 async fn is_aborted_by_recovery(
     node: &Node,
     txn: &Description,
@@ -235,13 +255,15 @@ async fn is_aborted_by_recovery(
         return false;
     }
 
-    // After a commit marker, the coordinator has only lost its decision, and the producer can
-    // continue.
+    // Only a marker that was written after the start of the transaction can belong to it.
     let since_ms = txn.start_ms.saturating_add(1);
     let marker = node
         .markers
         .last_marker_after_loss(partition, txn.producer_id, since_ms)
         .await;
+
+    // A commit marker is harmless: the coordinator has only lost its decision to commit, and the
+    // producer can continue.
     marker == Some(EndTxn::Abort)
 }
 

@@ -1,8 +1,13 @@
-//! The built-in driver of the balancer (decision 30). Every broker has this task, and the unfenced
-//! Ottla broker with the lowest id executes the rounds.
+//! Runs the partition balancer inside the brokers (decision 30).
 //!
-//! It is an ordinary client with the inter-broker credentials of the node, so the ACLs of that
-//! principal apply. While the broker configs contain no work, it has no timer and no connection.
+//! Requests to the balancer, such as draining a broker, are stored as dynamic broker configs. The
+//! *driver* executes them in *rounds*: it reads the state of the cluster, plans, and starts or ends
+//! moves. Every broker has the task in this file, but only one is the driver: the unfenced Ottla
+//! broker with the lowest id. Brokers of Apache Kafka in the same cluster do not count.
+//!
+//! The driver is an ordinary client with the inter-broker credentials of the node, so the ACLs of
+//! that principal apply. While the configs contain no work, the task has no timer and no
+//! connection.
 
 mod triggers;
 
@@ -133,15 +138,18 @@ impl Task<'_> {
             let triggers = Triggers::of(&image);
             let lower = lower_brokers(&image, node_id);
 
-            // A broker that is unfenced meanwhile may start its own round, and one that is fenced
-            // may never respond.
-            let is_deposed = |image: &Arc<Image>| {
+            // Abandon the round if this broker is no longer active, or if the brokers with lower
+            // ids change. A newly unfenced one may become the driver and start a round of its own.
+            // A newly fenced one may never answer the request that `step` is waiting for.
+            let is_election_outdated = |image: &Arc<Image>| {
                 image.active_broker(node_id).is_none() || lower_brokers(image, node_id) != lower
             };
-            let deposed = images.wait_for(is_deposed).map(|image| image.map(drop));
+            let outdated = images
+                .wait_for(is_election_outdated)
+                .map(|image| image.map(drop));
             let result = tokio::select! {
                 result = self.step(&image, &lower) => result,
-                result = deposed => {
+                result = outdated => {
                     result?;
                     continue;
                 }
@@ -149,7 +157,8 @@ impl Task<'_> {
 
             let is_urgent = self.publish(result);
 
-            // In a large cluster, the rounds take at most half of the time.
+            // Pause for as long as the round took, so that the slow rounds of a large cluster take
+            // at most half of the time, within the limits of the interval.
             let mut earliest = start + (start.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX);
             if let Some(driver) = &self.driver {
                 earliest = earliest.max(driver.next_round());
@@ -166,6 +175,8 @@ impl Task<'_> {
                 }
             }
 
+            // Even urgent work waits until `earliest`. If no work is left, the next iteration
+            // returns.
             let is_done = images
                 .wait_for(|image| !is_needed(image, node_id))
                 .map(drop);
@@ -213,15 +224,18 @@ impl Task<'_> {
             return Ok(*is_ottla);
         }
 
-        // The request fails on a connection to a previous process, whose API versions the client
-        // would otherwise use.
+        // The client may still have a connection to the previous process of this broker, with the
+        // API versions of that process. It would judge by these versions, without sending the
+        // activity request. This request fails on such a stale connection.
         client.api_versions(Some(broker.broker_id)).await?;
 
         let report = client
             .activity(broker.broker_id, &Query::default(), REQUEST_TIMEOUT)
             .await;
         let is_ottla = match report {
+            // A broker that responds with an error code, such as a denial, knows the request.
             Err(ClientError::Api(_)) => true,
+            // `None` means that the broker does not support the request.
             report => report?.is_some(),
         };
 
@@ -262,12 +276,13 @@ impl Task<'_> {
         };
 
         let connector = Connector::Network(peers);
+        let api_timeout = Duration::ZERO;
         let settings = ClientSettings::inside_broker(
             node_id,
             address,
             connector,
             REQUEST_TIMEOUT,
-            Duration::ZERO,
+            api_timeout,
         );
         let client = Arc::new(Client::connect(settings).await?);
 

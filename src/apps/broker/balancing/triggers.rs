@@ -1,4 +1,9 @@
-//! The parts of the metadata that wake the driver.
+//! Decides from the metadata when the balancer runs: `has_work` says whether it needs rounds at
+//! all, and a change of `Triggers` starts the next round early.
+//!
+//! The balancer keeps its state in dynamic broker configs with a common prefix. Such a config is
+//! either a setting or a *directive*: a request of an operator, or a note of the balancer about a
+//! move, throttle or cordon that it has started and must clean up.
 
 use std::sync::Arc;
 
@@ -52,7 +57,8 @@ fn is_work(
     let is_active = |id: i32| image.active_broker(id).is_some();
 
     match Directive::parse(name) {
-        // Only a running broker accepts changes of its configs.
+        // The balancer has set a throttle or a cordon on this broker, and must remove it later.
+        // That is possible only while the broker runs.
         Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_)) => {
             broker_id.is_some_and(is_active)
         }
@@ -60,12 +66,16 @@ fn is_work(
         // All other configs count only if they are cluster-wide.
         _ if broker_id.is_some() => false,
 
+        // These describe a state, and request no action.
         Some(Directive::Paused | Directive::Maintenance(_) | Directive::Decommissioned(_)) => false,
 
-        // The driver deletes this directive once no key needs a confirmation.
+        // Requests that a controller of Apache Kafka may have stored are not executed until an
+        // operator confirms them. If no such request is left, the only work is to delete this
+        // directive.
         Some(Directive::Unconfirmed) => !has_key_to_confirm(),
 
-        // The directive stays until the broker returns or loses the replica.
+        // A move between the log directories of broker `id`. While that broker is down and still
+        // has the replica, the driver can only wait.
         Some(Directive::DirMove(moved, id)) => {
             let topic = image.topics.by_id(moved.topic_id);
             let partition = topic.and_then(|topic| topic.partitions.get(&moved.partition));
