@@ -213,7 +213,8 @@ impl Findings {
             }
             Ok(None) if preflight.refusals.is_empty() => {
                 for directory in &directories {
-                    // The preflight reports the others, with the command that repairs them.
+                    // Skip a directory with a damaged `meta.properties`. The preflight reports it,
+                    // with the command that repairs it.
                     if meta_copy::check(config, directory).is_ok() {
                         self.add_directory(directory);
                     }
@@ -359,8 +360,9 @@ impl Findings {
     }
 }
 
-/// Returns the settings of the metrics if the file belongs to a broker that uses ZooKeeper. Its
-/// queries are checked before the import.
+/// If the file belongs to a broker that uses ZooKeeper, returns only its `ottla.metrics.*`
+/// settings. Ottla cannot load such a file as a whole, but an operator can check the queries before
+/// the import this way.
 fn metrics_of_zookeeper_broker(arguments: &Serve) -> Option<Vec<(String, String)>> {
     let environment = |name: &str| std::env::var(name).ok();
     let old =

@@ -1,12 +1,16 @@
 //! Writes log lines to standard error on a thread of their own, so that a log collector that hangs
 //! stops no request.
 //!
-//! A caller normally waits until its line is written, so a crash loses no line. All callers share a
-//! budget for these waits. When it is used up, they only queue their lines. Lines that exceed the
-//! queue, or cannot be written, are counted.
+//! A thread that logs normally waits until its line is written, so that a crash loses no line. If
+//! the output is slow, this degrades in two steps:
 //!
-//! `tracing-appender` never waits, limits the number of lines instead of their size, and prints to
-//! the blocked output when it cannot flush.
+//! 1. All threads together may wait only for `WAIT_BUDGET` in each `BUDGET_PERIOD`. After that,
+//!    they queue their lines and continue at once.
+//! 2. When the queue is full, further lines are dropped. They are counted, like the lines whose
+//!    write fails, and a warning follows when the output works again.
+//!
+//! The crate `tracing-appender` is no alternative: it never waits, limits the number of lines
+//! instead of their size, and prints to the blocked output when it cannot flush.
 
 use std::io::{self, Write};
 use std::mem;
@@ -155,10 +159,12 @@ impl LogOutput {
             queue.renewal = now + BUDGET_PERIOD;
         }
 
-        // A warning that fails must not cause another one. This thread logs the warning, so it must
-        // not wait for it.
+        // Warn only after a successful write. Otherwise the warning would probably be dropped too,
+        // and cause another warning, without end.
         let must_warn = !has_failed && mem::take(&mut queue.has_dropped);
         if must_warn {
+            // The writing thread logs the warning itself. With any budget left, `print` would make
+            // it wait for a line that only this thread can write.
             queue.wait_left = Duration::ZERO;
         }
         must_warn

@@ -70,7 +70,9 @@ impl Serve {
     pub fn container(&self) -> Container {
         match self.file() {
             None if self.container || Container::is_image() => self.container_of_process(),
-            // An override could name a different ZooKeeper than the file does.
+            // A start script in the image may pass the file of a broker that expects ZooKeeper. It
+            // is translated only without overrides, because one of them could name a different
+            // ZooKeeper.
             Some(file) if Container::is_image() && self.overrides.is_empty() => {
                 Container::of_zookeeper_file(file).unwrap_or_default()
             }
@@ -112,6 +114,7 @@ impl Serve {
         config: &BrokerConfig,
         container: &'a Container,
     ) -> ConfigSource<'a> {
+        // A broker that expects ZooKeeper is formatted like a container, even if it has a file.
         if container.zookeeper.is_some() {
             return ConfigSource::Variables(container);
         }
@@ -191,7 +194,8 @@ pub(super) fn run_node(
     ended
 }
 
-/// Opens the node up to the point where it can register.
+/// Opens the node up to the point where it can register. Also returns its claim of ZooKeeper, which
+/// is inactive unless the node replaces a broker that expects ZooKeeper.
 ///
 /// Binds the ports before it formats new directories, so a start that fails because a port is in
 /// use leaves no directories behind.
@@ -320,6 +324,7 @@ async fn print_banner(config: &BrokerConfig, broker: &Broker) {
 async fn run_until_failure(broker: &Broker, status: &NodeStatus) {
     tokio::select! {
         () = broker.failed() => {}
+        // The report ends when the node is ready. After that, only a failure is left to wait for.
         () = broker.report_readiness(status) => broker.failed().await,
     }
 }

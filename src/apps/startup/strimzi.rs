@@ -119,7 +119,8 @@ fn start() -> Result<()> {
 fn load() -> Result<BrokerConfig> {
     let mut defaults = vec![
         (keys::OTTLA_PROBE_LISTENERS.name(), PROBES.to_owned()),
-        // Strimzi formats each empty volume, also one that replaces the lost volume of a voter.
+        // Strimzi formats each empty volume, even one that replaces the lost volume of a voter.
+        // This setting prevents such voters from electing a leader with an empty metadata log.
         (
             keys::OTTLA_FIRST_ELECTION_REQUIRES_ALL_VOTERS.name(),
             "true".to_owned(),
@@ -201,8 +202,10 @@ fn settings() -> Result<BTreeMap<String, String>> {
     Ok(entries.map(|entry| (entry.key, entry.value)).collect())
 }
 
-/// Follows a change of the volume that has `kraftMetadata`. Strimzi's script deletes the log
-/// instead, with the vote of this node.
+/// Moves the metadata log to `metadata.log.dir`, if it is in another log directory.
+///
+/// This happens after a user has set `kraftMetadata` on another volume. Strimzi's own start script
+/// deletes the old log in this case, and so loses the vote that this node has cast.
 fn move_metadata_log(config: &BrokerConfig) -> Result<()> {
     let target = config.metadata_log_dir.join(METADATA_LOG);
     let mut candidates = config.log_dirs.iter().map(|dir| dir.join(METADATA_LOG));
@@ -217,10 +220,13 @@ fn move_metadata_log(config: &BrokerConfig) -> Result<()> {
         target.display()
     );
 
-    // The parent of a log directory is the volume, where no node looks for logs.
+    // Both temporary directories are next to a log directory, not inside it. They are therefore on
+    // the right volume for a rename, but no node takes them for a partition.
     let log_dir = source.parent().unwrap_or(&source);
     let copy = config.metadata_log_dir.with_extension("moved-metadata");
     let moved = log_dir.with_extension("moved-metadata");
+
+    // Remove the remains of an interrupted move, and a target that was only formatted.
     for leftover in [&copy, &moved, &target] {
         if leftover.exists() {
             fs::remove_dir_all(leftover)?;

@@ -100,7 +100,9 @@ impl Variables {
         for listener in listeners {
             let name = &listener.name;
 
-            // `KAFKA_TLS_<LISTENER>_CLIENT_AUTH` was read like a setting.
+            // The name of `KAFKA_TLS_<LISTENER>_CLIENT_AUTH` varies, so it is not in `NAMES`. Like
+            // any other `KAFKA_*` variable, it has become a setting, `tls.<listener>.client.auth`.
+            // Replace that with the real key.
             let client_auth_key = format!("tls.{}.client.auth", name.replace('_', "."));
             if let Some(mode) = container.take(&client_auth_key) {
                 container.set_default(&format!("listener.name.{name}.ssl.client.auth"), &mode);
@@ -139,6 +141,8 @@ impl Variables {
         let static_voters = container.get("controller.quorum.voters").map(count);
         let initial_controllers = self.get("INITIAL_CONTROLLERS");
 
+        // Nothing defines the voters, so the quorum is dynamic. The controller starts a quorum of
+        // its own, unless the settings refer to other controllers.
         if is_controller && static_voters.is_none() && !container.format.has_quorum_option() {
             let is_standalone =
                 initial_controllers.is_none() && !names_other_controllers(container);
@@ -162,11 +166,12 @@ impl Variables {
             "KAFKA_TLS_TYPE must be JKS or PEM"
         );
 
+        // These two variables show that the user relies on Bitnami's file names. Without them, a
+        // missing file is no error, because `ssl.keystore.*` may name a key store elsewhere.
         let requires_files =
             self.get("TLS_TYPE").is_some() || self.get("TLS_CLIENT_AUTH").is_some();
         let key_store = match certificate_file(&format!("kafka.keystore.{kind}")) {
             Ok(path) => path,
-            // Other settings may name the key store.
             Err(_) if !requires_files => return Ok(()),
             Err(error) => return Err(error),
         };
@@ -252,7 +257,8 @@ impl Variables {
                 );
                 login_module("plain.PlainLoginModule", node_user, &users)
             } else if mechanism.starts_with("SCRAM") {
-                // A comma ends the password in a credential.
+                // The credential below separates its fields by commas, so a comma would cut the
+                // password short.
                 ensure!(
                     node_user.is_none_or(|(_, password)| !password.contains(',')),
                     "with SCRAM, KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD must \
@@ -262,6 +268,8 @@ impl Variables {
                     let credential = format!("{mechanism}=[name={name},password={password}]");
                     container.format.add_scram.push(credential);
                 }
+
+                // SCRAM users are stored in the metadata, so the login module lists none.
                 login_module("scram.ScramLoginModule", node_user, &BTreeMap::new())
             } else {
                 continue;
@@ -305,7 +313,8 @@ fn names_other_controllers(container: &Container) -> bool {
         return false;
     };
 
-    // On the host's network, the local address may belong to another controller.
+    // `localhost:9093` refers to this node only if it listens on that port. If the container uses
+    // the network of the host, the address may otherwise belong to another controller.
     let has_local_port = split(container.get("listeners")).any(|entry| entry.ends_with(":9093"));
     servers != LOCAL_CONTROLLER || !has_local_port
 }
@@ -327,7 +336,8 @@ impl Listener {
     }
 }
 
-/// Returns the listeners of this node, and that of remote controllers.
+/// Returns the listeners in `listeners` and in `controller.listener.names`. The latter adds the
+/// listener through which a broker-only node connects to the controllers.
 fn listeners(container: &Container) -> Vec<Listener> {
     let protocol_map = container
         .get("listener.security.protocol.map")

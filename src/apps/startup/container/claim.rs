@@ -1,8 +1,17 @@
 //! Ensures that only one of the brokers that share a ZooKeeper starts as a single KRaft node
 //! (decision 48).
 //!
-//! An ephemeral znode excludes other brokers while the node runs, and a persistent one while it is
-//! stopped. A file in each broker's volume keeps the outcome if ZooKeeper loses its data.
+//! A container that is configured for ZooKeeper starts as its own controller. If a Compose file has
+//! three such brokers, they would silently form three clusters. So each node first *claims* the
+//! ZooKeeper, and refuses to start if another broker has the claim. The claim has three parts:
+//!
+//! - The ephemeral znode `/ottla/running` excludes other brokers while the node runs.
+//! - The persistent znode `/ottla/owner` excludes them while it is stopped. Without it, a refused
+//!   broker would take over during a restart of the first one.
+//! - A marker file in each broker's volume records whether its claim was granted or refused, in
+//!   case ZooKeeper loses its data.
+//!
+//! A running node repeats the check, and stops if it finds another broker.
 
 use std::fmt::Display;
 use std::future::pending;
@@ -86,6 +95,8 @@ impl Claim {
         };
 
         if let Some(conflict) = client.acquire().await? {
+            // Remember a refusal in favor of another Ottla broker, so that this volume stays
+            // refused even if ZooKeeper loses its data.
             if !client.is_granted && matches!(conflict, Conflict::Owner(_) | Conflict::Running) {
                 create_marker(config, REFUSED_FILE)?;
             }
@@ -130,6 +141,7 @@ impl Claim {
     /// Closes the session, so that the next start need not wait for its timeout.
     pub async fn release(self) {
         if let Some(Renewal { conflict, ended }) = self.renewal {
+            // Dropping the receiver tells the thread to close the session and to end.
             drop(conflict);
             let _ = timeout(4 * CHECK_INTERVAL, ended).await;
         }
@@ -280,8 +292,10 @@ impl ClaimClient {
 
         loop {
             match self.check().await {
-                // The znode may belong to a killed process. ZooKeeper rounds its expiry up by at
-                // most half a timeout.
+                // Another process has the ephemeral znode. It may be a killed predecessor of this
+                // one, whose znode remains until its session expires. That takes at most one and a
+                // half session timeouts, because ZooKeeper rounds up. If the znode outlasts three
+                // timeouts, its process is alive.
                 Ok(Some(Conflict::Running)) => {
                     let session_timeout = match &self.session {
                         Some(session) => session.session_timeout,
@@ -303,7 +317,8 @@ impl ClaimClient {
                     )));
                 }
 
-                // A restart of ZooKeeper extends all sessions.
+                // ZooKeeper may be restarting, which extends all sessions. The wait for the other
+                // session must then start again.
                 Err(_) => expiry = None,
             }
 
@@ -314,6 +329,7 @@ impl ClaimClient {
     /// Repeats the check until there is a conflict, or the receiver is dropped. The node continues
     /// while ZooKeeper is unavailable.
     async fn renew(mut self, mut sender: oneshot::Sender<Conflict>) {
+        // The timeout is the pause between two checks. The loop ends when `closed` resolves first.
         while timeout(CHECK_INTERVAL, sender.closed()).await.is_err() {
             if let Ok(Some(conflict)) = self.check().await {
                 let _ = sender.send(conflict);
@@ -346,6 +362,7 @@ impl ClaimClient {
         result
     }
 
+    /// Runs one check, without a time limit. Returns `None` if this process has the claim.
     async fn try_check(&mut self) -> Result<Option<Conflict>> {
         let server = self.servers.first().context("zookeeper.connect is empty")?;
         let session = match self.session.take() {
@@ -357,6 +374,7 @@ impl ClaimClient {
         let session = self.session.insert(session);
         session.sync().await?;
 
+        // A cluster of Apache Kafka must not use this ZooKeeper.
         let paths = KAFKA_ZNODES.map(|(path, _)| path.to_owned());
         let znodes = session.data(&paths).await?;
         for (znode, (_, conflict)) in znodes.into_iter().zip(KAFKA_ZNODES) {
@@ -365,6 +383,8 @@ impl ClaimClient {
             }
         }
 
+        // The first broker creates the owner znode. A volume that was granted the claim before
+        // keeps it even if the names differ, because the name can contain a generated host name.
         const DELETED: &str = "a znode was deleted during the check";
         let name = self.name.as_bytes();
         let owner = session
@@ -376,6 +396,7 @@ impl ClaimClient {
             return Ok(Some(Conflict::Owner(owner)));
         }
 
+        // Only one process may run at a time, even if several brokers pass the check above.
         let process_id = self.process_id.as_bytes();
         let running = session
             .read_or_create(RUNNING, process_id, CreateMode::Ephemeral)

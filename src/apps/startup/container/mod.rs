@@ -156,8 +156,10 @@ impl Container {
             Some((name.into_string().ok()?, value.into_string().ok()?))
         });
 
-        // Mounted certificates also create Bitnami's directory, in the file system of the
-        // container. It counts only as a volume.
+        // If `/bitnami` exists, the data directory defaults to a path below it. But mounting only
+        // certificates there also creates the directory, in the file system of the container, where
+        // the data would not persist. So it counts as existing only if it is on another device than
+        // `/`.
         let device = |path: &str| std::fs::metadata(path).ok().map(|metadata| metadata.dev());
         let has_volume = [BITNAMI, "/bitnami/kafka"]
             .into_iter()
@@ -168,10 +170,11 @@ impl Container {
         Self::of(variables, &exists)
     }
 
-    /// Translates the file of a start script, and reads no variables. Returns `None` unless its
-    /// broker expects ZooKeeper.
+    /// Translates a `server.properties` that a start script has passed as an argument, and reads no
+    /// variables. Returns `None` unless the file is for a broker that expects ZooKeeper.
     pub(crate) fn of_zookeeper_file(file: &Path) -> Option<Self> {
-        // A pipe can be read only once.
+        // Read only a regular file here. A pipe would be empty when the configuration is loaded
+        // from it.
         let mut container = Self {
             file: file.is_file().then(|| file.to_owned()),
             ..Self::default()
@@ -257,8 +260,9 @@ impl Container {
             self.add_variable(name, value);
         }
 
-        // The last variable of a key applies. In all images, `KAFKA_LISTENERS` takes precedence
-        // over `KAFKA_CFG_LISTENERS`. The `config` of the Helm chart takes precedence over both.
+        // If several variables set one key, the last one in the list applies. `false` sorts first,
+        // so the order is `KAFKA_CFG_*`, then `KAFKA_*` as in all other images, and then
+        // `OTTLA_PROPERTIES`, which holds the `config` of the Helm chart.
         self.settings
             .variables
             .sort_by_key(|(name, ..)| (name == PROPERTIES, !name.starts_with(BITNAMI_PREFIX)));
@@ -274,7 +278,8 @@ impl Container {
 
     /// Adds the setting that a variable stands for, or records why the variable has no effect.
     fn add_variable(&mut self, name: String, value: String) {
-        // System properties and agents are read with the configuration.
+        // A JVM variable with system properties or agents does have an effect: the code that loads
+        // the configuration reads it. It must not be reported as ignored.
         let has_property_or_agent = value.contains("-D") || value.contains("-javaagent");
         if JVM_VARIABLES.contains(&name.as_str()) && has_property_or_agent {
             return;
@@ -286,8 +291,8 @@ impl Container {
             return;
         };
 
-        // Bitnami's image does not apply variables to this file, so they must not replace its
-        // security settings.
+        // Bitnami's image ignores the variables if a `server.properties` is mounted at its path. A
+        // leftover variable must not replace a setting of that file here, such as one for security.
         let has_bitnami_file = self.file.as_deref() == Some(Path::new(bitnami::MOUNTED_FILE));
         if has_bitnami_file && self.file_values.contains_key(&key) {
             self.ignore("the mounted server.properties takes precedence", name);
@@ -319,7 +324,8 @@ impl Container {
         value
     }
 
-    /// Replaces a setting. Errors name its variable, or else `origin`.
+    /// Sets `key` as if a variable had this value. Error messages about the setting name the
+    /// variable that already set the key, or `origin` if there is none.
     fn set(&mut self, key: &str, value: &str, origin: &str) {
         let variables = &mut self.settings.variables;
         match variables.iter_mut().rfind(|(_, other, _)| other == key) {

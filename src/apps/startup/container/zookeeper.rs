@@ -29,7 +29,8 @@ pub(super) fn translate(container: &mut Container) -> Result<()> {
     Ok(())
 }
 
-/// Removes the variables of the `zookeeper.*` settings, and returns them on top of the file.
+/// Removes the variables of the `zookeeper.*` settings. Returns the settings for the connection to
+/// ZooKeeper: the entries of the file, overridden by these variables.
 fn take_zookeeper_settings(container: &mut Container) -> Result<ClientConfig> {
     let settings: Vec<_> = container
         .settings
@@ -67,6 +68,7 @@ fn add_controller(container: &mut Container) {
         Some(id) if id != "-1" => id,
         _ => GENERATED_ID.to_string(),
     };
+    // The entry in the file cannot be removed, so override it to agree with `node.id`.
     if container.file_values.contains_key("broker.id") {
         container.set("broker.id", &id, "KAFKA_BROKER_ID");
     }
@@ -92,8 +94,8 @@ fn add_controller(container: &mut Container) {
     container.set("controller.quorum.voters", &voters, ORIGIN);
 }
 
-/// Returns listeners on the advertised ports, which are the default of Confluent's image but not of
-/// the others.
+/// Derives the default of `listeners` from `KAFKA_ADVERTISED_LISTENERS`, as Confluent's image does:
+/// the same names and ports, on all interfaces. Returns `None` if that variable is not set.
 fn listeners_for_advertised(container: &Container) -> Option<String> {
     let mut variables = container.settings.variables.iter();
     let (.., advertised) = variables.find(|(name, ..)| name == "KAFKA_ADVERTISED_LISTENERS")?;

@@ -1,5 +1,11 @@
 //! Log directories at startup: checks whether they are formatted, and formats the directories of a
 //! new node if that is safe.
+//!
+//! The danger is a disk that is not mounted. Its empty mount point looks like the directory of a
+//! new node, and formatting it would start the node without its data. So the node formats only if
+//! all directories are unused, and if it either cannot belong to an existing cluster or is a
+//! container that the images of Apache Kafka would format too. Otherwise it fails with the command
+//! to run.
 
 use std::io;
 use std::net::IpAddr;
@@ -49,9 +55,9 @@ impl<'a> ConfigSource<'a> {
 /// Returns the cluster id with which startup formats the log directories; `None` if they are
 /// already formatted. Writes nothing.
 ///
-/// Formatting requires that [`cluster_of`] succeeds, and that all directories are empty or have
-/// only the files of an interrupted format (decision 1). If the node has no configuration, the
-/// directories may contain other files, but no logs.
+/// Formatting requires that `cluster_id_if_may_format` succeeds, and that all directories are empty
+/// or have only the files of an interrupted format (decision 1). If the node has no configuration,
+/// the directories may contain other files, but no logs.
 pub(super) fn plan_format(
     config: &BrokerConfig,
     source: ConfigSource<'_>,
@@ -63,8 +69,8 @@ pub(super) fn plan_format(
         claim::check_node(config)?;
     }
 
-    // As in Apache Kafka, a formatted node treats a log directory that is a regular file as a
-    // failed disk.
+    // A log directory that is a regular file is a mistake in the configuration of a new node. A
+    // formatted node treats it as a failed disk instead, as in Apache Kafka.
     if !is_formatted(&config.metadata_log_dir)
         && let Some(file) = directories.iter().find(|dir| dir.exists() && !dir.is_dir())
     {
@@ -93,7 +99,8 @@ fn plan_for_formatted_node(
         check_cluster_id(dir, source)?;
     }
 
-    if cluster_of(config, source).is_ok()
+    // Complete an interrupted format, if this node is allowed to format itself.
+    if cluster_id_if_may_format(config, source).is_ok()
         && let Some(cluster_id) = interrupted_format(config, formatted)
     {
         return Ok(Some(cluster_id));
@@ -114,7 +121,7 @@ fn plan_for_new_node(
     source: ConfigSource<'_>,
     directories: &[PathBuf],
 ) -> Result<String> {
-    let cluster_id = match cluster_of(config, source)? {
+    let cluster_id = match cluster_id_if_may_format(config, source)? {
         Some(id) => id.to_owned(),
         None => uuid_to_string(ottla_base::ids::random_id()),
     };
@@ -147,11 +154,16 @@ fn check_meta_properties_not_lost(dir: &Path) -> Result<()> {
 /// Returns the cluster id of the directory `formatted`, if formatting has stopped before the last
 /// directory and no node has run since.
 fn interrupted_format(config: &BrokerConfig, formatted: &Path) -> Option<String> {
-    // The metadata log directory is formatted last.
-    let is_incomplete = !is_formatted(&config.metadata_log_dir);
-    // A dedicated controller may run without writing to its data directories, so unused ones prove
-    // nothing.
-    if !is_incomplete || !config.is_broker || !are_new(&config::directories(config), true) {
+    // The metadata log directory is formatted last, so the format was complete if it is formatted.
+    if is_formatted(&config.metadata_log_dir) {
+        return None;
+    }
+
+    // The disk of the metadata log may also just be unmounted. A broker that has run has left files
+    // in its data directories, which tells the two cases apart. A dedicated controller may never
+    // write to them, so its unused directories prove nothing.
+    let must_be_empty = true;
+    if !config.is_broker || !are_new(&config::directories(config), must_be_empty) {
         return None;
     }
 
@@ -231,12 +243,17 @@ fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
     Ok(())
 }
 
-/// Returns the cluster id for a new node; `None` if it starts a new cluster. Fails if the node may
-/// belong to an existing cluster.
+/// Fails if the node must not format its directories itself, because it may belong to an existing
+/// cluster. Otherwise returns the configured cluster id, or `None` if the caller must generate one.
 ///
 /// Quorum settings that list only this node do not prove that it is the only node: other brokers
 /// and controllers may have joined later.
-fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Option<&'a str>> {
+fn cluster_id_if_may_format<'a>(
+    config: &BrokerConfig,
+    source: ConfigSource<'a>,
+) -> Result<Option<&'a str>> {
+    // A controller without quorum settings that listens only on loopback addresses is a cluster of
+    // its own.
     let has_quorum_settings =
         !config.voters.is_empty() || config.is_set("controller.quorum.bootstrap.servers");
     let is_local = config
@@ -248,6 +265,7 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
     }
 
     let what_to_do = match source {
+        // The settings do not say whether this controller starts a quorum or joins one.
         ConfigSource::Variables(container)
             if config.is_controller
                 && config.voters.is_empty()
@@ -256,8 +274,9 @@ fn cluster_of<'a>(config: &BrokerConfig, source: ConfigSource<'a>) -> Result<Opt
             QUORUM_ADVICE.to_owned()
         }
 
-        // The images of Apache Kafka, Confluent and Bitnami format such a node automatically, and
-        // Compose files rely on that.
+        // The images of Apache Kafka, Confluent and Bitnami format a container automatically, and
+        // Compose files rely on that. All nodes need the same cluster id, so only a sole voter may
+        // generate it.
         ConfigSource::Variables(container) => {
             let is_only_voter =
                 config.is_controller && (config.voters.len() == 1 || container.format.standalone);
