@@ -317,8 +317,10 @@ impl Check {
 async fn check(client: &Client, output: Output, check: Check) -> Result<(), CommandError> {
     let question = check.into_question()?;
 
-    // Brokers do not reveal these settings. With these values, the decision shows whether they
-    // matter.
+    // Brokers do not reveal `super.users` and `allow.everyone.if.no.acl.found`. Assume that there
+    // are no super users, and that resources without ACLs are open. The decision is then
+    // `AllowedWithoutAcl` exactly if it depends on the second setting, which the message below
+    // explains.
     let settings = AuthorizerSettings {
         allows_without_acls: true,
         ..AuthorizerSettings::default()

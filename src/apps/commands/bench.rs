@@ -144,6 +144,8 @@ impl Bench {
                     // behind.
                     let mut signals = Signals::new()?;
                     let topic = bench.create_topic(&client).await?;
+
+                    // Delete the topic even if the measurement fails.
                     let result = bench
                         .measure(client.clone(), settings, &topic, &mut signals)
                         .await;
@@ -169,7 +171,8 @@ impl Produce {
             replication_factor: self.replicas,
             ..NewTopic::default()
         };
-        client.create_topic(&topic, false).await?;
+        let validate_only = false;
+        client.create_topic(&topic, validate_only).await?;
         Ok(topic.name)
     }
 
@@ -237,6 +240,8 @@ impl Produce {
                 continue;
             }
 
+            // Each value starts one byte later than the previous one, so that they differ. `text`
+            // is more than twice as long as a value, so the slice always fits.
             let value_start = sent as usize % (self.size + 1);
             let record = Record {
                 value: text.as_bytes().get(value_start..value_start + self.size),

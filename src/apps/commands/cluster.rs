@@ -162,13 +162,15 @@ impl HealthCheck {
                 Ok(state) => {
                     self.check_node(&state)?;
                     let health = Health::of(&state);
-                    match self.failure(&health) {
-                        Some(failure) if !is_last_attempt => with_problems(failure, &health),
-                        failure => {
-                            output.print(&health, || self.print(&health))?;
-                            return fail_if_any(failure.as_slice());
-                        }
+                    let Some(failure) = self.failure(&health) else {
+                        return output.print(&health, || self.print(&health));
+                    };
+
+                    if is_last_attempt {
+                        output.print(&health, || self.print(&health))?;
+                        return fail_if_any(&[failure]);
                     }
+                    with_problems(failure, &health)
                 }
                 Err(error) if !is_last_attempt && may_recover(&error) => error.to_string(),
                 Err(error) => return Err(error.into()),
@@ -215,7 +217,9 @@ impl HealthCheck {
             }
         }
 
-        // Scripts use these options before they stop the next node.
+        // A node that is stopped for maintenance is normally only a warning. But scripts use
+        // `--wait` and `--can-stop` to decide when to stop the next node, so with these options the
+        // check fails until the node is back in sync.
         if let Some(id) = health.restarting_node()
             && (self.wait.is_some() || self.can_stop.is_some())
         {
@@ -256,7 +260,8 @@ fn may_recover(error: &ClientError) -> bool {
 }
 
 async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
-    let nodes = client.describe_nodes(true).await?;
+    let with_fenced = true;
+    let nodes = client.describe_nodes(with_fenced).await?;
     let broker_ids = |is_fenced: bool| {
         let mut ids: Vec<i32> = nodes
             .iter()
@@ -300,7 +305,8 @@ async fn info(client: &Client, output: Output) -> Result<(), CommandError> {
 }
 
 async fn brokers(client: &Client, output: Output) -> Result<(), CommandError> {
-    let nodes = client.describe_nodes(true).await?;
+    let with_fenced = true;
+    let nodes = client.describe_nodes(with_fenced).await?;
     let directives = balancer::read_directives(client).await?;
 
     let mut brokers = Vec::new();

@@ -223,8 +223,9 @@ async fn alter(
     let dry_run = confirm.is_dry_run();
     let own_source = own_source(&resource.resource);
 
-    // Setting `min.insync.replicas` for the cluster clears the ELRs of all partitions, even if the
-    // value stays the same.
+    // Skip a change that sets `min.insync.replicas` to the value it already has. It would not be
+    // harmless: whenever this config is set for the cluster, the controller clears the eligible
+    // leader replicas (ELR) of all partitions.
     let mut needed = changes.clone();
     needed.retain(|(key, value)| {
         let is_same = |config: &ConfigEntry| {
@@ -233,8 +234,9 @@ async fn alter(
         key != "min.insync.replicas" || !current.iter().any(is_same)
     });
     if !dry_run && !needed.is_empty() {
+        let validate_only = false;
         client
-            .alter_configs(&resource.resource, &needed, false)
+            .alter_configs(&resource.resource, &needed, validate_only)
             .await?;
     }
 
@@ -267,7 +269,8 @@ fn changed_entry(
         None => source_after_reset(current, &key, own_source),
     };
 
-    // The suffix also matches keys with a listener prefix.
+    // Compare the end of the key, so that `listener.name.internal.ssl.key.password` is hidden like
+    // `ssl.key.password`.
     let is_sensitive = ottla_config::is_secret_name(&key)
         || current
             .iter()

@@ -27,6 +27,7 @@ pub async fn check(
             eprintln!("warning: {loss}");
         }
     } else if !checked.losses.is_empty() {
+        // Outside a dry run, `ask` returns true or fails, so its value needs no check.
         confirm.ask(client, output, changes, &checked.losses)?;
     }
 

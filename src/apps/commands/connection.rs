@@ -236,6 +236,9 @@ fn given<'a, T: AsRef<OsStr>>(variable: &str, value: &'a Option<T>) -> Option<&'
 }
 
 /// Returns whether a value is from the command line, and not from the environment variable.
+///
+/// clap stores both in the same field, so the value is compared with the variable. An option that
+/// repeats the value of the variable counts as the variable.
 fn is_option(variable: &str, value: impl AsRef<OsStr>) -> bool {
     std::env::var_os(variable).is_none_or(|set| set != value.as_ref())
 }

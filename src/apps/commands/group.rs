@@ -180,18 +180,23 @@ async fn describe(
         views = describe_each(client, ids).await?;
     }
 
+    // Filter no topics in advance: the brokers check the permissions of the user.
+    let may_read = |_: &str| true;
+    let may_describe_configs = |_: &str| true;
     let query = Observations::query();
     let ((), activity) = tokio::join!(
         groups::add_time_lag(
             client,
             &mut views,
             groups::RESPONSE_TIMEOUT,
-            |_| true,
-            |_| true
+            may_read,
+            may_describe_configs
         ),
         ClusterActivity::read(client, &query, |_| {}),
     );
-    // Without the permission for the brokers' observations, the verdict depends on the samples.
+
+    // Ottla's brokers observe the groups themselves, but reading their observations requires
+    // Describe on the cluster. If that fails, the diagnosis uses only the samples of `--observe`.
     let observations = Observations::from(activity.unwrap_or_default());
 
     let mut described = Vec::new();

@@ -166,7 +166,10 @@ async fn set(
         .iter()
         .map(|(name, value)| (name.clone(), Some(*value)))
         .collect();
-    client.alter_quotas(&entity, &changes, false).await?;
+    let validate_only = false;
+    client
+        .alter_quotas(&entity, &changes, validate_only)
+        .await?;
 
     let owner = describe(&entity);
     let limits = limits.into_iter().collect();
@@ -223,7 +226,10 @@ async fn delete(
         return Ok(());
     }
 
-    client.alter_quotas(&entity, &changes, false).await?;
+    let validate_only = false;
+    client
+        .alter_quotas(&entity, &changes, validate_only)
+        .await?;
     output.print(&deleted, || println!("deleted the limits of {owner}"))
 }
 

@@ -224,7 +224,9 @@ async fn move_throttled(
         started => started,
     };
 
-    // Wait even after a failure, because some moves may have started.
+    // Do not return the error of `started` yet. The start may have failed halfway, with some moves
+    // running and their throttles set. Follow these moves to their end first, so that the throttles
+    // are removed.
     let end = follow(client, driver, |progress| {
         balancer::throttled_stage(targets, progress)
     })
@@ -307,11 +309,11 @@ async fn cancel(
     output.print(&cancelled, || println!("cancelled"))
 }
 
-/// Removes the throttles of `apply` in a cluster without an Ottla broker, which would do it
-/// otherwise.
+/// Removes the throttles that `apply --throttle` has set for moves that are now cancelled.
 ///
-/// It does nothing while the balancer has a request or moves of its own, because following the
-/// balancer would continue that work.
+/// An Ottla broker removes them by itself. In a cluster without one, this command runs the balancer
+/// until it has cleaned up. That is skipped while the balancer has requests or moves of its own,
+/// because running it would also continue that work.
 async fn remove_throttles(client: &Client) -> Result<(), CommandError> {
     let Ok(state) = balance::observe(client).await else {
         return Ok(());
@@ -321,6 +323,7 @@ async fn remove_throttles(client: &Client) -> Result<(), CommandError> {
         return Ok(());
     }
 
+    // An empty request is complete as soon as the balancer has nothing left to do.
     let driver = Driver::for_command(&state.observation, &[]);
     follow(client, driver, |progress| {
         Request::default().stage(progress)

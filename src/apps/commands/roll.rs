@@ -91,7 +91,8 @@ impl RollOptions {
             nodes: self.nodes,
             by_rack: self.by_rack,
             terms: Terms {
-                // The maintenance covers two waits.
+                // The maintenance must last through two waits: for the restart, and for the node to
+                // catch up.
                 duration: self.timeout * 2,
                 allows_unavailable: self.allow_unavailable,
             },
@@ -125,7 +126,8 @@ impl RollOptions {
         };
         let signal = StopSignal::listen(None)?;
         let result = tokio::select! {
-            // Ctrl-C also ends the command, whose failure is then not the cause.
+                    // Ctrl-C also reaches the shell commands and makes them fail. Check the signal
+                    // first, so that the interruption is reported instead of that failure.
             biased;
             code = signal.wait() => Err(CommandError::Interrupted(code)),
             result = runner.run() => result,
@@ -175,8 +177,9 @@ impl Runner<'_> {
             }
         }
 
-        // The nodes are observed while the commands run, because the only sign of the restart of
-        // Apache Kafka is the interruption.
+        // Observe the nodes while the commands run, not afterwards. A node of Apache Kafka shows
+        // its restart only by being unreachable for a while, and it may be back by the time its
+        // command ends.
         let commands_ended = async {
             match timeout(limit, wait_for_exits(&mut self.children)).await {
                 Ok(result) => result,
@@ -206,7 +209,11 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Ends the maintenance, unless a command may still stop its node.
+    /// Cleans up after a roll that has stopped early, and prints how to continue it.
+    ///
+    /// The maintenance ends only if no command is pending, or if all pending commands have failed
+    /// by themselves. Otherwise, a node may still go down, and its maintenance must keep other
+    /// nodes from being stopped at the same time.
     async fn clean_up(&mut self, is_interrupted: bool) {
         let _ = timeout(EXIT_TIMEOUT, wait_for_exits(&mut self.children)).await;
 
@@ -326,12 +333,14 @@ fn substitute(template: &str, node: &RollNode) -> Result<String, String> {
         command.push_str(before);
 
         let is_shell_variable = before.ends_with('$');
-        let (name, value) = match values.iter().find(|(name, _)| from_brace.starts_with(name)) {
+        let placeholder = values.iter().find(|(name, _)| from_brace.starts_with(name));
+        let (consumed, replacement) = match placeholder {
             Some(&(name, value)) if !is_shell_variable => (name, safe_value(name, value, node.id)?),
+            // This brace starts no placeholder, so it is copied unchanged.
             _ => ("{", "{"),
         };
-        command.push_str(value);
-        rest = from_brace.strip_prefix(name).unwrap_or_default();
+        command.push_str(replacement);
+        rest = from_brace.strip_prefix(consumed).unwrap_or_default();
     }
 
     Ok(command + rest)

@@ -66,8 +66,9 @@ impl RemoveController {
 
         for voter in removed {
             match client.remove_voter(voter.id, voter.directory).await {
-                // Either a retry has followed the removal, or the directory id is outdated. The
-                // check below detects the latter.
+                // This error has two causes. If the first attempt succeeded and the client retried
+                // it, the voter is gone as intended. If the node is now a voter with another
+                // directory id, it was not removed, which the check below reports.
                 Err(error) if error.code() == Some(ErrorCode::VoterNotFound) => {}
                 result => result?,
             }
@@ -141,8 +142,8 @@ impl AddController {
             return Ok(voters);
         }
 
-        // The leader also lists the previous directory of the node for a while, so the entry with
-        // the latest fetch is the current one.
+        // A node whose metadata directory was replaced is listed twice for a while, with its old
+        // and its new directory id. The entry with the latest fetch is the current one.
         let observer = quorum
             .observers
             .iter()
@@ -192,8 +193,9 @@ pub async fn make_dynamic(client: &Client, output: Output) -> Result<(), Command
 
     if is_static {
         let levels = BTreeMap::from([(KRAFT_VERSION.to_owned(), 1)]);
+        let validate_only = false;
         let results = client
-            .update_features(&levels, FeatureChange::Upgrade, false)
+            .update_features(&levels, FeatureChange::Upgrade, validate_only)
             .await?;
         for result in results.into_values() {
             result.map_err(ClientError::from)?;

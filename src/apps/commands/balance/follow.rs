@@ -1,5 +1,12 @@
-//! Submits a request to the balancer and waits for it. Without a built-in driver, the command
-//! itself executes the rounds.
+//! Submits a request to the balancer and waits for it.
+//!
+//! A request is stored in the cluster as *directives*, such as "drain broker 4". A *driver* works
+//! on them in *steps*: each step observes the cluster, and may start moves. Normally an Ottla
+//! broker does this, as the *built-in driver*, and the steps of the command only observe. In a
+//! cluster without an Ottla broker, the command itself starts the moves, and must keep running.
+//!
+//! An *obstacle* is a reason why a move cannot start or finish. Many obstacles and errors are
+//! temporary, so the command fails only if they persist for one of the time limits below.
 
 use std::time::Duration;
 
@@ -21,7 +28,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(500);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The command fails if an obstacle that needs the operator persists for this time.
 const OBSTACLE_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The balancer deletes a directive shortly before the last step of its request.
+/// The command fails if its request looks cancelled for this time. A successful request can look
+/// cancelled for a moment, because the balancer deletes a directive shortly before the last step.
 const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(3);
 /// `balance stop` fails after this time even without a known obstacle. A built-in driver may need
 /// several rounds.
@@ -168,10 +176,12 @@ impl Follower {
             let start = Instant::now();
             match self.driver.step(client).await {
                 Ok(progress) => {
-                    // Another of Apache Kafka's brokers may show the new directives later than the
-                    // one that has received them. Without a built-in driver, the first step
-                    // therefore does not count as the completion.
-                    let is_current = self.is_driving.is_some() || progress.driver.is_some();
+                    // Apache Kafka's brokers learn of new directives at different times. The first
+                    // step may read from a broker that does not have the request yet, find nothing
+                    // to do, and report completion. Without a built-in driver, the result of the
+                    // first step is therefore not trusted.
+                    let is_first_step = self.is_driving.is_none();
+                    let is_current = !is_first_step || progress.driver.is_some();
                     let stage = stage(&progress);
                     if stage == Stage::Complete && is_current {
                         return Ok(progress);
@@ -251,7 +261,9 @@ impl Follower {
 
     /// Fails unless the next step may succeed, for example after a failover.
     fn tolerate(&mut self, error: ClientError) -> Result<(), CommandError> {
-        // A rejected action may have lost a race, such as one with the deletion of a topic.
+        // Even an error that is not temporary is retried for a while. For example, a move is
+        // rejected if its topic was deleted just before, and the next step plans without that
+        // topic.
         let limit = if error.is_temporary() {
             OUTAGE_MAX
         } else {

@@ -200,10 +200,16 @@ impl Verbs for Verb {
                 confirm,
             } => rebalance(client, output, &scope, moves, confirm).await,
             Self::Status { watch } => status(client, output, watch).await,
-            Self::Enable { kinds } => automate(client, output, kinds, true).await,
-            Self::Disable { kinds } => automate(client, output, kinds, false).await,
-            Self::Pause => pause(client, output, true).await,
-            Self::Resume => pause(client, output, false).await,
+            Self::Enable { kinds } => {
+                let is_enabled = true;
+                automate(client, output, kinds, is_enabled).await
+            }
+            Self::Disable { kinds } => {
+                let is_enabled = false;
+                automate(client, output, kinds, is_enabled).await
+            }
+            Self::Pause => set_paused(client, output, true).await,
+            Self::Resume => set_paused(client, output, false).await,
             Self::Approve { confirm } => approve(client, output, confirm).await,
             Self::Stop { purge, confirm } => stop(client, output, purge, confirm).await,
         }
@@ -341,7 +347,7 @@ async fn automate(
     })
 }
 
-async fn pause(client: &Client, output: Output, is_paused: bool) -> Result<(), CommandError> {
+async fn set_paused(client: &Client, output: Output, is_paused: bool) -> Result<(), CommandError> {
     balancer::set_paused(client, is_paused).await?;
     output.print(&json!({ "is_paused": is_paused }), || {
         if is_paused {
@@ -356,7 +362,8 @@ async fn pause(client: &Client, output: Output, is_paused: bool) -> Result<(), C
 async fn approve(client: &Client, output: Output, confirm: Confirm) -> Result<(), CommandError> {
     let progress = observe(client).await?;
     if !balancer::is_unconfirmed(&progress.observation.cluster) {
-        return output.print(&[""; 0], || println!("Nothing needs a confirmation."));
+        let no_changes: [&str; 0] = [];
+        return output.print(&no_changes, || println!("Nothing needs a confirmation."));
     }
 
     let changes = progress.effects_of_confirmation();
@@ -364,7 +371,9 @@ async fn approve(client: &Client, output: Output, confirm: Confirm) -> Result<()
         return Ok(());
     }
 
-    // Apache Kafka's controller may have been active again during the prompt.
+    // While the prompt was open, Apache Kafka's controller may have become active again and stored
+    // further requests without checking their author. Confirm only the requests that the user has
+    // seen.
     if observe(client).await?.effects_of_confirmation() != changes {
         return Err(CommandError::Failed(
             "the requests have changed, so nothing was confirmed. Run the command again".to_owned(),

@@ -24,7 +24,7 @@ const NOTE_INTERVAL: Duration = Duration::from_secs(60);
 pub struct ProgressBar {
     /// The remaining bytes within [`RATE_WINDOW`], the oldest first.
     samples: VecDeque<(Instant, u64)>,
-    /// The most bytes and moves that have remained.
+    /// The largest remaining work seen so far, which counts as 100 %.
     total_bytes: u64,
     total_moves: usize,
     /// The latest progress line, if standard error is not a terminal.
@@ -101,6 +101,10 @@ impl ProgressBar {
     }
 
     /// Prints the `notes` that the previous call did not have.
+    ///
+    /// A note often contains figures that change with every call. To keep it from flooding the
+    /// output, notes that differ only in their digits count as the same note, which is printed
+    /// again at most once per `NOTE_INTERVAL`.
     pub fn note(&mut self, notes: Vec<Obstacle>) {
         let mut previous = std::mem::take(&mut self.notes);
         for obstacle in notes {

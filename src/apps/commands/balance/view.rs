@@ -65,7 +65,8 @@ pub fn bytes(bytes: u64) -> String {
 
 /// Describes each broker before and after a plan, and the cost of the plan.
 pub fn plan(plan: &Plan, observation: &Observation) -> Vec<String> {
-    let mut lines = brokers(&plan.brokers, true).lines();
+    let with_plan = true;
+    let mut lines = brokers(&plan.brokers, with_plan).lines();
     lines.push(String::new());
     lines.push(plan_summary(plan));
 
@@ -204,7 +205,8 @@ pub fn status(progress: &Progress) -> Vec<String> {
     let throttle = |broker: &BrokerBalance| {
         or_dash(progress.throttles.get(&broker.broker).copied().map(bytes))
     };
-    let table = brokers(&status.plan.brokers, false).column("THROTTLE/S", throttle);
+    let with_plan = false;
+    let table = brokers(&status.plan.brokers, with_plan).column("THROTTLE/S", throttle);
     lines.extend(table.lines());
 
     if !status.running.is_empty() {

@@ -71,7 +71,8 @@ struct Outcome<'a> {
 impl Decommission {
     pub async fn run(mut self, client: &Client, output: Output) -> Result<(), CommandError> {
         if let Some(first) = self.from_id {
-            let registered = client.describe_nodes(true).await?;
+            let with_fenced = true;
+            let registered = client.describe_nodes(with_fenced).await?;
             self.brokers = registered
                 .into_iter()
                 .map(|(node, _)| node.id)
@@ -126,7 +127,8 @@ impl Decommission {
             .map(|id| Drain::new(*id, self.log_dir.as_deref()))
     }
 
-    /// Ends the decommissions after confirmation, and waits until their cordons are removed.
+    /// Ends the decommissions after confirmation, and waits until the balancer has removed their
+    /// cordons, which keep new replicas off a broker or log directory.
     async fn cancel(
         &self,
         client: &Client,
@@ -167,6 +169,8 @@ impl Decommission {
             if goals.iter().any(|goal| goal.has_cordon(cluster)) {
                 return Stage::Running;
             }
+
+            // An empty request is complete as soon as the command has no work left to wait for.
             Request::default().stage(progress)
         };
         follow(client, Driver::for_command(&observation, &[]), stage).await?;

@@ -53,36 +53,21 @@ impl Consume {
             GroupConsumer::new(client.clone(), settings, &config, Some(group), subscription)?;
         spawn_outage_warnings(client.clone(), &consumer);
 
-        let result = self
+        let read = self
             .follow_group(&client, &mut consumer, printer, &stop)
             .await;
+
+        // Flush even after an error, because the offsets of the buffered records are about to be
+        // committed. An error of the flush takes precedence.
         let flushed = printer.flush().map_err(CommandError::from);
-        let result = flushed.and(result);
-        if let Err(CommandError::Io(_)) = result {
-            // The output has failed. Leave without committing, so that the group reads the
-            // unprinted records again.
-            consumer.leave().await;
-            return result;
-        }
-
-        let Err(error) = consumer.close().await else {
-            return result;
-        };
-
-        // A failed commit is the error of the command, unless an earlier error has ended it.
-        let failure = format!(
-            "failed to commit the offsets, so group {group} reads the last records again: {error}"
-        );
-        if let Ok(()) | Err(CommandError::Interrupted(_)) = result {
-            return Err(CommandError::Failed(failure));
-        }
-        eprintln!("warning: {failure}");
-        result
+        leave_group(group, consumer, flushed.and(read)).await
     }
 
     /// Prints records until the end offsets or `--count` are reached, or a signal arrives.
-    /// [`GroupConsumer::next`] may commit the offsets of all records that it has returned, so the
-    /// output is flushed before each call.
+    ///
+    /// While the consumer waits for more records, it may commit the offsets of all records that it
+    /// has returned. The output is therefore flushed before each wait. Otherwise, a record could be
+    /// committed while it is still in the output buffer, and never be printed if the output fails.
     async fn follow_group(
         &self,
         client: &Client,
@@ -112,6 +97,8 @@ impl Consume {
                             Some(event) => event,
                             None => break,
                         },
+                        // A member without partitions has no end offsets to reach, so `--exit`
+                        // would wait forever.
                         () = unassigned, if self.exit && ends.is_empty() => {
                             eprintln!(
                                 "warning: the group has assigned all partitions to other members"
@@ -142,6 +129,34 @@ impl Consume {
         }
         Ok(())
     }
+}
+
+/// Leaves the group, and commits the offsets unless the output has failed. `result` is the outcome
+/// of reading and printing. Returns the result of the command.
+async fn leave_group(
+    group: &str,
+    consumer: GroupConsumer,
+    result: Result<(), CommandError>,
+) -> Result<(), CommandError> {
+    if let Err(CommandError::Io(_)) = result {
+        // Leave without committing, so that the group reads the unprinted records again.
+        consumer.leave().await;
+        return result;
+    }
+
+    let Err(error) = consumer.close().await else {
+        return result;
+    };
+
+    // A failed commit is the error of the command, unless an earlier error has ended it.
+    let failure = format!(
+        "failed to commit the offsets, so group {group} reads the last records again: {error}"
+    );
+    if let Ok(()) | Err(CommandError::Interrupted(_)) = result {
+        return Err(CommandError::Failed(failure));
+    }
+    eprintln!("warning: {failure}");
+    result
 }
 
 /// Starts a task that warns of unresponsive leaders and of a deleted topic.

@@ -266,10 +266,20 @@ impl Consume {
         let latest = Bound::At(Position::Latest);
         let until = if self.exit { Some(latest) } else { self.until };
 
-        // Look up the high watermarks before the range. In the opposite order, records written
-        // between the two lookups would be mistaken for an open transaction.
-        let watched = if self.exit { &partitions[..] } else { &[] };
-        let ends = records::offsets(&client, watched, latest, Isolation::ReadUncommitted).await?;
+        // With `--exit` and `read_committed`, the range stops at the last stable offsets. If one of
+        // them is below the high watermark, an open transaction hides records, and the command
+        // warns at the end.
+        //
+        // Look up the high watermarks first. In the opposite order, a record written between the
+        // two lookups would put the high watermark above the stop, and cause a false warning.
+        let checked_partitions = if self.exit { &partitions[..] } else { &[] };
+        let high_watermarks = records::offsets(
+            &client,
+            checked_partitions,
+            latest,
+            Isolation::ReadUncommitted,
+        )
+        .await?;
         let range =
             RecordRange::new(&client, &partitions, self.from, until, settings.isolation).await?;
         if let Some(Bound::At(Position::Offset(offset))) = until {
@@ -289,7 +299,7 @@ impl Consume {
         }
 
         if !self.is_limit_reached(printer) {
-            warn_of_open_transactions(&range.stops, &ends);
+            warn_of_open_transactions(&range.stops, &high_watermarks);
         }
         Ok(())
     }
@@ -398,8 +408,8 @@ async fn check_start_offset(
     Ok(())
 }
 
-/// Fails if a signal has arrived. Loops must call this for each record, because they do not yield
-/// while records are buffered.
+/// Fails if a signal has arrived. Loops must call this for each record: while records are buffered,
+/// a loop never yields, so the `select!` around it cannot notice the signal.
 fn check_stop(stop: &StopSignal) -> Result<(), CommandError> {
     match stop.received() {
         Some(code) => Err(CommandError::Interrupted(code)),

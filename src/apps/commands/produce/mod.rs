@@ -158,8 +158,11 @@ struct Writer {
     /// process exits.
     sending: Mutex<()>,
     is_transactional: bool,
-    /// Set directly in the signal handler. Ctrl-C also ends the process that writes to the input
-    /// pipe, so the end of the input can arrive before any task sees the signal.
+    /// Whether SIGINT or SIGTERM has arrived. The signal handler sets this directly.
+    ///
+    /// In `generate | ottla produce`, Ctrl-C also ends `generate`. This command may then read the
+    /// end of its input before `finish_after_signal` wakes up. Without the flag, it would take the
+    /// truncated input as complete, and commit the transaction.
     is_interrupted: Arc<AtomicBool>,
 }
 
@@ -210,6 +213,8 @@ impl Produce {
         }
         let signal_task = tokio::spawn(finish_after_signal(writer.clone(), self.output, signals));
 
+        // After an invalid line, the earlier records are still flushed. `finish` then reports the
+        // error, and aborts the transaction if there is one.
         let input_result = self.write_all(&writer).await;
         writer.producer.flush().await;
         if writer.is_interrupted.load(Ordering::SeqCst) {
@@ -511,7 +516,8 @@ async fn finish_after_signal(writer: Arc<Writer>, output: Output, mut signals: S
         _ = signals.next() => None,
     };
 
-    if sending.is_none() {
+    let has_given_up = sending.is_none();
+    if has_given_up {
         writer.progress.give_up();
         if writer.is_transactional {
             writer.progress.discard();

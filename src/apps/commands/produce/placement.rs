@@ -1,5 +1,9 @@
 //! The options that determine the bytes and the partition of a key, and the warnings for a
-//! tombstone that may miss it.
+//! tombstone that may not delete its key.
+//!
+//! A tombstone deletes a key only in a compacted topic, and only in its own partition. The Java
+//! client and librdkafka hash keys differently, so the right partition depends on which client has
+//! written the key.
 
 use clap::ValueEnum;
 use ottla_client::Client;
@@ -57,7 +61,9 @@ pub async fn check_tombstone(
         return Ok(());
     };
 
-    // A denied request would appear in the broker's log. Old brokers do not report the operations.
+    // Request the cleanup policy only if the user may read it, because a denied request would
+    // appear in the broker's log. Old brokers do not report the authorized operations, so the
+    // request is sent to them anyway.
     let may_describe = topic.authorized_operations == OPERATIONS_UNKNOWN
         || topic.authorized_operations & DESCRIBE_CONFIGS != 0;
     if may_describe && is_compacted(client, name).await == Some(false) {

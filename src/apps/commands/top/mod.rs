@@ -103,6 +103,7 @@ impl Top {
                                 history.add(measurement);
                                 problem = None;
                             }
+                            // The previous figures stay on the screen, below the error.
                             Err(error) => problem = Some(error),
                         }
                         is_measured = true;

@@ -337,7 +337,10 @@ impl Alter {
             fail_if_any(&failures)?;
         }
         if !configs.is_empty() && !dry_run {
-            client.alter_configs(&resource, &configs, false).await?;
+            let validate_only = false;
+            client
+                .alter_configs(&resource, &configs, validate_only)
+                .await?;
         }
 
         let altered = Altered {

@@ -38,7 +38,8 @@ impl Selection {
     /// Returns those of the selected topics that exist.
     pub async fn existing(&self, client: &Client) -> Result<Vec<Topic>, CommandError> {
         if !self.regex {
-            return describe(client, &self.names, true).await;
+            let skips_missing = true;
+            return describe(client, &self.names, skips_missing).await;
         }
 
         let mut topics = matching(client, &self.names.join("|")).await?;
@@ -73,7 +74,8 @@ pub async fn matching(client: &Client, pattern: &str) -> Result<Vec<Topic>, Comm
 
 /// Returns the topics, or an error that names those that do not exist or have an invalid name.
 pub async fn find(client: &Client, names: &[String]) -> Result<Vec<Topic>, CommandError> {
-    describe(client, names, false).await
+    let skips_missing = false;
+    describe(client, names, skips_missing).await
 }
 
 /// Returns the topics with these names, or one error that lists all failures. With `skips_missing`,
