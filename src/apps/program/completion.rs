@@ -140,8 +140,11 @@ fn format_candidate(
     }
 }
 
-/// Joins the words that bash has split at `:` and `=`, as in `localhost:9092`. Also returns the
-/// length of the part of the last word that bash does not replace.
+/// Joins the words that bash has split at `:` and `=`. For example, bash passes `localhost:90` as
+/// the three words `localhost`, `:` and `90`.
+///
+/// Bash replaces only the last of these pieces with a candidate, and keeps `localhost:`. The second
+/// result is the length of that kept prefix, which must be cut from each candidate.
 fn join_words(split: Vec<OsString>) -> (Vec<OsString>, usize) {
     let mut words: Vec<OsString> = Vec::new();
     let mut follows_separator = false;

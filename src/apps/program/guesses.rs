@@ -6,6 +6,9 @@ use clap::error::ErrorKind;
 
 use super::OnlyCommands;
 
+/// Index of the first argument after the program name and a command of one word.
+const AFTER_COMMAND: usize = 2;
+
 /// Aliases and the Ottla commands that they expand to. The first match applies.
 const ALIASES: &[(&str, &str)] = &[
     ("topic produce", "produce"),
@@ -102,7 +105,7 @@ pub(super) fn resolve(arguments: &mut Vec<String>) -> Result<(), String> {
         move_topic_first(arguments);
     }
     if has_command(arguments, "balance") && lacks_verb(arguments) {
-        arguments.insert(2, "status".to_owned());
+        arguments.insert(AFTER_COMMAND, "status".to_owned());
     }
 
     Ok(())
@@ -142,7 +145,7 @@ fn move_topic_first(arguments: &mut Vec<String>) {
     {
         let topic = arguments.remove(index + 1);
         arguments.remove(index);
-        arguments.insert(2, topic);
+        arguments.insert(AFTER_COMMAND, topic);
     }
 }
 

@@ -181,6 +181,7 @@ fn move_command_first(arguments: &mut [String]) {
         };
     }
 
+    // The rotation turns `-b HOST:PORT topic` into `topic -b HOST:PORT`.
     if let Some(words) = arguments.get_mut(1..=command_index) {
         words.rotate_right(1);
     }

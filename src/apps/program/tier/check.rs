@@ -1,4 +1,9 @@
 //! `ottla tier check`: compares the objects in the store with `__remote_log_metadata`.
+//!
+//! An object is *missing* if the metadata lists its segment, but the store does not have it. It is
+//! *orphaned* if the store has it, but the metadata does not list its segment. The metadata itself
+//! can be incomplete too: a partition then has offsets that are neither in its local log nor in a
+//! listed segment.
 
 use std::sync::Arc;
 
@@ -113,7 +118,9 @@ async fn check_topic(
         .await
         .map_err(failed)?;
 
-    // Brokers keep copying and deleting segments during the comparison.
+    // Brokers keep copying and deleting segments during the comparison. A segment that was copied
+    // after the metadata was read would look orphaned, and a deleted segment would look missing.
+    // Ignore all segments that have new metadata records.
     let changed_segments = metadata.changes().await?;
     comparison.ignore(&changed_segments);
 
@@ -122,7 +129,8 @@ async fn check_topic(
         None => Vec::new(),
     };
     if !without_metadata.is_empty() {
-        // These objects may be the only copy of the records.
+        // The objects that look orphaned may be the segments that the metadata has lost, and thus
+        // the only copy of their records. Do not report them, or the operator might delete them.
         comparison.orphaned.clear();
     }
     if !is_in_cluster {
@@ -169,7 +177,12 @@ async fn partitions_without_metadata(
             .await
     };
 
-    // In this order, neither a copy nor a deletion in the meantime looks like a gap.
+    // Brokers keep working between these three reads, so the order matters:
+    //
+    // - A broker records the copy of a segment before it deletes the local file. A catalog that is
+    //   read after the local log start offset therefore covers the offsets below it.
+    // - A broker advances the log start offset before it deletes a remote segment. A log start
+    //   offset that is read after the catalog is therefore past the segments deleted from it.
     let local_starts = list_offsets(OffsetSpec::EarliestLocal).await;
     let catalog = metadata.current().await?;
     let log_starts = list_offsets(OffsetSpec::Earliest).await;

@@ -16,7 +16,8 @@ use ottla_tier::Catalog;
 use parking_lot::Mutex;
 use tokio::time::timeout;
 
-/// A response must arrive within the request timeout, also on a slow link.
+/// Size limit of a fetch response. It is small, so that a response arrives within the request
+/// timeout even on a slow link.
 const FETCH_BYTES: i32 = 256 << 10;
 
 /// Builds a [`Catalog`] of the remote segments from the records of the topic, and updates it on
@@ -36,7 +37,7 @@ impl MetadataReader {
             end_offsets: BTreeMap::new(),
             catalog: Catalog::default(),
         };
-        reader.catch_up(drop).await?;
+        reader.catch_up(|_segment_id| {}).await?;
         Ok(reader)
     }
 
@@ -47,7 +48,7 @@ impl MetadataReader {
 
     /// Reads the new records, and returns the updated catalog.
     pub async fn current(&mut self) -> Result<&Catalog, CommandError> {
-        self.catch_up(drop).await?;
+        self.catch_up(|_segment_id| {}).await?;
         Ok(&self.catalog)
     }
 
@@ -86,10 +87,14 @@ impl MetadataReader {
         let request_timeout = self.client.settings().request_timeout;
         let stalled =
             |_| CommandError::Failed(format!("{TOPIC} cannot be read: a leader does not respond"));
-        while let Some(next) = timeout(request_timeout, consumer.next())
-            .await
-            .map_err(stalled)??
-        {
+        loop {
+            let fetched = timeout(request_timeout, consumer.next())
+                .await
+                .map_err(stalled)?;
+            let Some(next) = fetched? else {
+                break;
+            };
+
             let value = next.record.value.unwrap_or_default();
             if let Some(segment_id) = self.catalog.apply(&value) {
                 on_change(segment_id);

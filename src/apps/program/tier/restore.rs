@@ -1,11 +1,16 @@
 //! `ottla tier restore`: creates a topic from the segments in the store (decision 35).
 //!
-//! The progress is in the cluster, so the same command continues after an interruption:
+//! The *source* is a topic whose segments are in the store, for example a topic of a lost cluster.
+//! The *target* is a new topic, which receives a copy of each segment. The source is never changed.
 //!
-//! 1. The topic is created with [`CLOSED`] and [`COPYING`].
-//! 2. The segments are copied and recorded in the metadata topic.
-//! 3. [`COPYING`] is removed, and the replicas move to the end of the segments.
-//! 4. The open transactions are aborted, and [`CLOSED`] is removed.
+//! The command keeps no state of its own. Two settings of the target, [`CLOSED`] and [`COPYING`],
+//! show how far the restore is, so the same command continues after an interruption:
+//!
+//! 1. The target is created with both settings.
+//! 2. The segments are copied and recorded in `__remote_log_metadata`.
+//! 3. [`COPYING`] is removed. The replicas then move their empty logs to the offset after the last
+//!    restored segment.
+//! 4. The open transactions are aborted, and [`CLOSED`] is removed. Clients can now produce.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -30,9 +35,10 @@ use tokio::time::{Instant, sleep};
 use super::metadata_topic::{MetadataReader, MetadataWriter};
 use super::{StoreOptions, failed, size};
 
-/// Rejects all records, which would take the offsets of the restored ones.
+/// Setting that makes the target reject all records. A record that a client produced during the
+/// restore would get an offset that belongs to a restored record.
 const CLOSED: (&str, &str) = ("max.message.bytes", "0");
-/// Shows the leaders that the list of segments is incomplete.
+/// Setting that shows the leaders of the target that its list of segments is still incomplete.
 const COPYING: (&str, &str) = ("remote.log.copy.disable", "true");
 /// Settings of the new topic. Its retention is unlimited, because the store does not record the
 /// retention of the source, and the default could delete the restored records at once.
@@ -41,6 +47,7 @@ const CONFIGS: [(&str, &str); 6] = [
     ("cleanup.policy", "delete"),
     ("retention.ms", "-1"),
     ("retention.bytes", "-1"),
+    // -2 means the same limit as the total retention.
     ("local.retention.ms", "-2"),
     ("local.retention.bytes", "-2"),
 ];
@@ -131,8 +138,9 @@ impl Restore {
             None => None,
         };
 
-        // The target of an interrupted restore has segments in the store too, and may have the name
-        // of the source.
+        // An interrupted restore has already copied segments for its target, which by default has
+        // the name of the source. Exclude the target, or the store would seem to have two sources
+        // with this name.
         let target_id = unfinished.as_ref().map(|target| target.topic.id);
         let sources = self.sources(&store, target_id).await?;
         let (source, listing) = match <[_; 1]>::try_from(sources) {
@@ -270,7 +278,8 @@ impl Restore {
             configs,
             ..NewTopic::default()
         };
-        if let Err(error) = client.create_topic(&new_topic, false).await {
+        let validate_only = false;
+        if let Err(error) = client.create_topic(&new_topic, validate_only).await {
             // Apache Kafka rejects this setting as unknown.
             if error.to_string().contains(INITIAL_LEADER_EPOCH) {
                 eprintln!("A restore needs Ottla on all controllers and brokers.");
@@ -278,7 +287,7 @@ impl Restore {
             return Err(error.into());
         }
 
-        // Another broker may not have the topic yet.
+        // The broker that answers the Metadata request may not have learned of the topic yet.
         let topic = wait_for("the topic is created", async || {
             find_topic(client, name).await
         })
@@ -416,12 +425,15 @@ fn print_plan(plan: &RestorePlan, output: Output) -> Result<(), CommandError> {
     })
 }
 
-/// Describes the partitions whose `offsets` have a gap.
+/// Describes the partitions that have a gap. `offsets` returns the contiguous ranges of offsets
+/// that the segments of a partition cover.
 fn gaps(plan: &RestorePlan, offsets: impl Fn(i32) -> Vec<Range<i64>>) -> Vec<String> {
     let mut gaps = Vec::new();
     for &partition in plan.partitions.keys() {
-        // Several ranges have gaps between them.
-        if let [.., _, last] = offsets(partition).as_slice() {
+        let ranges = offsets(partition);
+        if ranges.len() > 1
+            && let Some(last) = ranges.last()
+        {
             gaps.push(format!(
                 "partition {partition} lacks segments before offset {}. Consumers stop at the \
                  missing offsets until they seek past them, or until 'ottla topic trim' deletes \
@@ -453,27 +465,29 @@ impl RestoreJob {
             return Err(self.source_mismatch());
         }
 
+        // Step 2.
         let mut problems = self.copy(&metadata, is_copying, concurrency).await?;
         let catalog = metadata.current().await?;
         let gaps = gaps(&self.plan, |partition| {
             catalog.offsets(self.topic.id, partition)
         });
-        let is_complete = gaps.is_empty();
+        let has_gaps = !gaps.is_empty();
         problems.extend(gaps);
 
+        // Steps 3 and 4.
         self.remove_config(COPYING).await?;
         for &index in self.plan.partitions.keys() {
             let partition = TopicPartition::new(&*self.topic.name, index);
             let Some(end_offset) = catalog.restored_end(self.topic.id, index) else {
                 return Err(self.source_mismatch());
             };
-            self.wait_for_replicas(&partition, end_offset, is_complete)
+            self.wait_for_replicas(&partition, end_offset, has_gaps)
                 .await?;
 
             // The abort markers must reach all replicas too.
             let has_aborted = self.abort_transactions(&partition).await?;
             if has_aborted {
-                self.wait_for_replicas(&partition, end_offset, is_complete)
+                self.wait_for_replicas(&partition, end_offset, has_gaps)
                     .await?;
             }
         }
@@ -520,11 +534,15 @@ impl RestoreJob {
         ))
     }
 
-    /// Copies the segments, newest first, so that the retention of a live source causes no gap.
-    /// Returns a message for each segment that was deleted before its copy.
+    /// Copies the segments. Returns a message for each segment that was deleted before its copy.
     ///
-    /// Without `is_copying`, only replaces missing objects of recorded segments. An earlier attempt
-    /// may have written them to the wrong store.
+    /// The newest segments are copied first. If the source still belongs to a running cluster, its
+    /// retention deletes the oldest segments meanwhile. In this order, the target then only starts
+    /// at a later offset, instead of having a gap in the middle.
+    ///
+    /// If `is_copying` is false, an earlier attempt has finished step 2, and no segment is added to
+    /// the metadata. Recorded segments whose objects are missing are still copied again, because
+    /// that attempt may have written them to the wrong store.
     async fn copy(
         &self,
         metadata: &MetadataReader,
@@ -532,6 +550,9 @@ impl RestoreJob {
         concurrency: usize,
     ) -> Result<Vec<String>, CommandError> {
         let target = &self.target;
+
+        // Mark the target in the store until all copies are done. If it ever becomes the source of
+        // another restore, the mark shows that it lacks segments.
         self.store
             .set_incomplete(target, true)
             .await
@@ -595,6 +616,7 @@ impl RestoreJob {
             writer.write(partition, value).await
         };
 
+        // The argument is `is_finished`: the first record only announces the copy.
         write_record(false).await?;
         let copied = self
             .store
@@ -612,18 +634,22 @@ impl RestoreJob {
         }
     }
 
-    /// Waits until all replicas have the same log end offset, at least `end`. A lagging replica
-    /// could become the leader and assign the restored offsets again. Brokers report a gap as an
-    /// error, so their errors are ignored unless `is_complete`.
+    /// Waits until all replicas have the same log end offset, at least `end`.
+    ///
+    /// Waiting for the leader is not enough. If a follower whose log still ends at offset 0 became
+    /// the leader, it would give new records the offsets of the restored ones.
+    ///
+    /// The wait fails early if the brokers report an error for the topic. That check is skipped if
+    /// the restore `has_gaps`, because the brokers report a gap as an error too.
     async fn wait_for_replicas(
         &self,
         partition: &TopicPartition,
         end: i64,
-        is_complete: bool,
+        has_gaps: bool,
     ) -> Result<(), CommandError> {
         let mut checked_at = Instant::now();
         let has_moved = async || {
-            if is_complete && checked_at.elapsed() > BROKER_ERROR_DELAY {
+            if !has_gaps && checked_at.elapsed() > BROKER_ERROR_DELAY {
                 self.check_brokers().await?;
                 checked_at = Instant::now();
             }
@@ -631,6 +657,7 @@ impl RestoreJob {
             let end_offsets = match self.replica_end_offsets(partition).await {
                 Ok(end_offsets) => end_offsets,
                 Err(error) if error.is_denied() => return Err(error.into()),
+                // The next poll tries again.
                 Err(_) => return Ok(None),
             };
 
@@ -670,6 +697,7 @@ impl RestoreJob {
             .client
             .retry(|| self.client.producers(partition, None))
             .await?;
+        // The start offset is -1 for a producer without an open transaction.
         producers.retain(|producer| producer.current_txn_start_offset >= 0);
 
         for producer in &producers {
@@ -713,8 +741,9 @@ impl RestoreJob {
     async fn remove_config(&self, (key, _): (&str, &str)) -> Result<(), CommandError> {
         let resource = ConfigResource::new(ResourceKind::Topic, &self.topic.name);
         let removal = [(key.to_owned(), None)];
+        let validate_only = false;
         self.client
-            .alter_configs(&resource, &removal, false)
+            .alter_configs(&resource, &removal, validate_only)
             .await?;
         Ok(())
     }
