@@ -166,7 +166,7 @@ impl Options {
         let description = format!("{description}\n\nCommands:{command_list}");
 
         // Options can precede the subcommand, so the arguments are first read with the options of
-        // all subcommands.
+        // all subcommands. `take_command` then rejects options that the chosen subcommand lacks.
         let shared: Vec<Entry> = shared
             .iter()
             .chain(&[COMMAND_HELP])
@@ -200,6 +200,7 @@ impl Options {
         }
         let name = self.rest.remove(0);
 
+        // The options of a subcommand are the entries between its line and the next subcommand.
         let mut entries = commands
             .iter()
             .skip_while(|entry| !(entry.is_command() && entry.name == name));
@@ -266,8 +267,10 @@ impl Options {
             };
 
             // The old and the new name cannot be used together.
+            // Repeating the same name is allowed.
+            let is_deprecated_name = deprecated_name.is_some();
             let had_deprecated_name = self.deprecated().any(|(_, new)| new == name);
-            if self.has(name) && deprecated_name.is_some() != had_deprecated_name {
+            if self.has(name) && is_deprecated_name != had_deprecated_name {
                 return Err(self.usage(format!(
                     "--{name} and its deprecated name exclude each other."
                 )));

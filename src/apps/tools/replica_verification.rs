@@ -1,4 +1,9 @@
 //! `kafka-replica-verification`: compares the replicas of partitions until it is stopped.
+//!
+//! The tool keeps one offset for each partition. In each round, it fetches from that offset on all
+//! replicas, compares the batches one by one, and advances the offset past the compared batches.
+//! The reported "lag" is the distance from that offset to the highest high watermark among the
+//! replicas. It grows if a replica falls behind or does not respond.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +34,7 @@ const OPTIONS: &str = "\
 /// Pause before the next request to a broker that has returned only errors or no records.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Replicas of one partition, by broker.
+/// The records that each replica of one partition has returned, by broker id.
 type Replicas = BTreeMap<i32, ReplicaRecords>;
 
 /// The next offset to compare in each partition.
@@ -55,7 +60,9 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         let client = Client::connect(ClientSettings::new(brokers, &config)?).await?;
 
         let topics = client.all_topics().await?;
-        let topics = TopicFilter::select(topics, options.value("topics-include"), false)?;
+        let exclude_internal = false;
+        let topics =
+            TopicFilter::select(topics, options.value("topics-include"), exclude_internal)?;
         if topics.is_empty() {
             bail!("No topics found.");
         }
@@ -196,8 +203,11 @@ fn compare_partitions(
     Ok(max_lag)
 }
 
-/// Compares the batches up to the lowest high watermark. Returns the offset after the last one that
-/// all replicas have.
+/// Compares the fetched batches, which start at `offset`, until a replica has no more batches below
+/// its high watermark. Returns the offset at which the next round continues.
+///
+/// A different checksum is only reported. A different last offset ends the tool, because the
+/// following batches of the replicas no longer line up.
 fn compare_replicas(
     partition: &TopicPartition,
     mut replicas: Replicas,
@@ -205,21 +215,21 @@ fn compare_replicas(
 ) -> Result<i64, Stop> {
     loop {
         // The batch of the first replica is the reference for the others.
-        let mut first: Option<(i32, Batch)> = None;
+        let mut reference: Option<(i32, Batch)> = None;
         for (broker, records) in &mut replicas {
-            let Some(batch) = next_batch(records) else {
+            let Some(batch) = take_batch(records) else {
                 return Ok(offset);
             };
 
-            let Some((other, expected)) = &first else {
-                first = Some((*broker, batch));
+            let Some((reference_broker, expected)) = &reference else {
+                reference = Some((*broker, batch));
                 continue;
             };
 
             if expected.last_offset != batch.last_offset {
                 println!(
-                    "{}: partition {partition}: replica {other}'s offset {} doesn't match replica \
-                     {broker}'s offset {}",
+                    "{}: partition {partition}: replica {reference_broker}'s offset {} doesn't \
+                     match replica {broker}'s offset {}",
                     now(),
                     expected.last_offset,
                     batch.last_offset
@@ -229,7 +239,7 @@ fn compare_replicas(
             if expected.checksum != batch.checksum {
                 println!(
                     "{}: partition {partition} has unmatched checksum at offset {}; replica \
-                     {other}'s checksum {}; replica {broker}'s checksum {}",
+                     {reference_broker}'s checksum {}; replica {broker}'s checksum {}",
                     now(),
                     batch.last_offset,
                     expected.checksum,
@@ -238,7 +248,7 @@ fn compare_replicas(
             }
         }
 
-        match first {
+        match reference {
             Some((_, batch)) => offset = batch.last_offset + 1,
             None => return Ok(offset),
         }
@@ -252,7 +262,7 @@ struct Batch {
 }
 
 /// Removes the first batch. Returns `None` at the high watermark and before an incomplete batch.
-fn next_batch(records: &mut ReplicaRecords) -> Option<Batch> {
+fn take_batch(records: &mut ReplicaRecords) -> Option<Batch> {
     let header = AnyBatch::parse(&records.batches).ok()?;
     let is_incomplete = header.size_bytes() > records.batches.len();
     if is_incomplete || header.last_offset() >= records.high_watermark {

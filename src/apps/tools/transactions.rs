@@ -164,6 +164,8 @@ async fn abort(options: &Options) -> Result<(), Stop> {
         let transaction = open_transaction_at(&client, partition, start).await?;
         AbortTarget::from(&transaction)
     } else {
+        // The check above guarantees a producer id here. The coordinator epoch of a producer is -1
+        // until its first marker is written; 0, the lowest valid epoch, is sent instead.
         AbortTarget {
             partition,
             producer_id: producer_id.unwrap_or(-1),

@@ -71,8 +71,8 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, Stop> {
     let mut configs = BTreeMap::new();
     for (item, number) in split_outside_brackets(text, ',').into_iter().zip(1..) {
         let [key, value] = split_outside_brackets(item, '=')[..] else {
-            // The item may be the part of a password after a comma, so the message does not quote
-            // it.
+            // The message gives the number of the item instead of its text. In
+            // `ssl.key.password=ab,cd`, the invalid item `cd` is a part of the password.
             bail!(
                 "Invalid entity config in item {number}: expected key=value, or key=[value,value] \
                  for a value with commas"
@@ -84,17 +84,25 @@ fn parse(text: &str) -> Result<BTreeMap<String, String>, Stop> {
     Ok(configs)
 }
 
+/// Splits `text` at each `separator` that is not between `[` and `]`. Brackets do not nest.
 fn split_outside_brackets(text: &str, separator: char) -> Vec<&str> {
-    let mut is_inside = false;
-    let is_separator = |c: char| {
-        match c {
-            '[' => is_inside = true,
-            ']' => is_inside = false,
+    let mut parts = Vec::new();
+    let mut part_start = 0;
+    let mut is_in_brackets = false;
+    for (index, character) in text.char_indices() {
+        match character {
+            '[' => is_in_brackets = true,
+            ']' => is_in_brackets = false,
             _ => {}
         }
-        c == separator && !is_inside
-    };
-    text.split(is_separator).collect()
+        if character == separator && !is_in_brackets {
+            parts.extend(text.get(part_start..index));
+            part_start = index + separator.len_utf8();
+        }
+    }
+
+    parts.extend(text.get(part_start..));
+    parts
 }
 
 #[cfg(test)]

@@ -5,19 +5,28 @@ const UNQUOTED_MAX: usize = 24;
 
 /// Splits a line. Values can be in quotes, with doubled quotes inside.
 pub fn parse(line: &str) -> Vec<String> {
-    let mut cells = vec![String::new()];
+    let mut cells = Vec::new();
+    let mut cell = String::new();
     let mut is_quoted = false;
     let mut characters = line.chars().peekable();
 
     while let Some(character) = characters.next() {
-        let Some(cell) = cells.last_mut() else { break };
         match character {
-            '"' if is_quoted && characters.next_if_eq(&'"').is_some() => cell.push('"'),
-            '"' if is_quoted || cell.is_empty() => is_quoted = !is_quoted,
-            ',' if !is_quoted => cells.push(String::new()),
+            '"' if is_quoted => {
+                // A doubled quote stands for one quote. A single quote ends the quoted text.
+                if characters.next_if_eq(&'"').is_some() {
+                    cell.push('"');
+                } else {
+                    is_quoted = false;
+                }
+            }
+            '"' if cell.is_empty() => is_quoted = true,
+            ',' if !is_quoted => cells.push(std::mem::take(&mut cell)),
             character => cell.push(character),
         }
     }
+
+    cells.push(cell);
     cells
 }
 

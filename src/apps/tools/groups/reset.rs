@@ -1,5 +1,9 @@
 //! `--reset-offsets` of the group tools: parses the options, computes the new offsets, and prints
 //! them as a table or CSV.
+//!
+//! A *scenario* is the option that selects the new offsets, such as `--to-earliest`. A *plan* holds
+//! the new offsets of each group. `--export` writes a plan as CSV and `--from-file` reads it back.
+//! Each line is `GROUP,TOPIC,PARTITION,OFFSET`; the plan of a single group can omit the group.
 
 use std::collections::BTreeMap;
 
@@ -44,10 +48,13 @@ pub const CURRENT_AND_EXPORT: &str = "\
 --to-current             Reset to the committed offsets.
 --export                 With --reset-offsets: print the new offsets as CSV, for --from-file.";
 
+/// Number of columns in a CSV line that names its group.
+const COLUMNS_WITH_GROUP: usize = 4;
+
 /// New offsets for each group.
 pub type Plan = BTreeMap<String, BTreeMap<TopicPartition, i64>>;
 
-/// Checks the combination of options.
+/// Rejects `--dry-run` together with `--execute`, and more than one scenario.
 pub fn check_options(options: &Options) -> Result<(), Stop> {
     options.exclude("dry-run", &["execute"])?;
     for (index, used) in SCENARIOS.iter().enumerate() {
@@ -57,7 +64,10 @@ pub fn check_options(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
-/// Finds the new offsets of a group for these partitions, unless the offsets are in a file.
+/// Computes the new offsets of `group` for `partitions`, without committing them.
+///
+/// With `--from-file`, the result has the partitions that the file lists for the group instead.
+/// Even then, all of `partitions` must exist and have a leader.
 pub async fn new_offsets(
     client: &Client,
     options: &Options,
@@ -249,7 +259,8 @@ async fn check_partitions(client: &Client, partitions: &[TopicPartition]) -> Res
     Ok(())
 }
 
-/// Fails if a file contains a topic that does not exist.
+/// Fails if the metadata of a topic in `offsets` is unavailable, for example because the topic does
+/// not exist.
 async fn check_topics(
     client: &Client,
     offsets: &BTreeMap<TopicPartition, i64>,
@@ -275,7 +286,9 @@ async fn check_topics(
 
 /// Reads new offsets from a CSV file without a column for the group.
 pub fn read_offsets(file: &str) -> Result<BTreeMap<TopicPartition, i64>, Stop> {
-    let plan = parse_plan(file, &read_csv(file)?, Some(""))?;
+    // All lines are stored under one placeholder group, whose name is not used.
+    let placeholder_group = Some("");
+    let plan = parse_plan(file, &read_csv(file)?, placeholder_group)?;
     Ok(plan.into_values().next().unwrap_or_default())
 }
 
@@ -285,7 +298,9 @@ fn read_plan(options: &Options, file: &str) -> Result<Plan, Stop> {
     let groups: Vec<&str> = options.values("group").collect();
 
     // The group column is optional if `--group` selects a single group.
-    let lacks_group_column = lines.first().is_some_and(|line| line.len() < 4);
+    let lacks_group_column = lines
+        .first()
+        .is_some_and(|line| line.len() < COLUMNS_WITH_GROUP);
     match groups[..] {
         [group] if lacks_group_column => parse_plan(file, &lines, Some(group)),
         _ => parse_plan(file, &lines, None),

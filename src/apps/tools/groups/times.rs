@@ -38,8 +38,8 @@ fn parse_timestamp(text: &str) -> Option<i64> {
     Some(local_ms - parse_zone_minutes(zone)? * 60_000)
 }
 
-/// Parses `Z`, `+hh:mm` or `+hh`, and returns minutes. Java ignores everything after it, even
-/// minutes without a colon.
+/// Parses the time zone `Z`, `+hh:mm` or `+hh`, and returns its offset from UTC in minutes. As in
+/// Java, text after the zone is ignored: `+0230` is read as `+02`.
 fn parse_zone_minutes(text: &str) -> Option<i64> {
     let sign = match text.chars().next()? {
         'Z' => return Some(0),

@@ -1,4 +1,7 @@
-//! `kafka-reassign-partitions --execute` and `--cancel`
+//! `kafka-reassign-partitions --execute` and `--cancel`.
+//!
+//! A plan has two kinds of changes. A *reassignment* changes which brokers have the replicas of a
+//! partition. A *move* transfers one replica to another log directory of the same broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,7 +55,7 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
         to_json(&Plan::new(&current, &current_dirs))?
     );
 
-    throttle(client, options, &plan, &current).await?;
+    set_throttles(client, options, &plan, &current).await?;
     start_reassignments(client, options, targets).await?;
     start_moves(client, options, target_dirs).await
 }
@@ -110,7 +113,8 @@ async fn cancel_reassignments(
         return Ok(());
     }
 
-    let results = client.reassign(&active, true).await?;
+    let allow_factor_change = true;
+    let results = client.reassign(&active, allow_factor_change).await?;
     let errors = error_lines(&results);
     if !errors.is_empty() {
         let plural = plural(errors.len());
@@ -149,7 +153,7 @@ async fn cancel_moves(
 }
 
 /// Sets the replication throttles that the options request, if any.
-async fn throttle(
+async fn set_throttles(
     client: &Client,
     options: &Options,
     plan: &Plan,
@@ -208,8 +212,11 @@ async fn current_replicas(
     Ok(current)
 }
 
-/// Starts moves between log directories. A replica that is new on its broker can only be moved once
-/// the broker has created it, so the request is repeated.
+/// Starts moves between log directories.
+///
+/// The plan may move a replica that its reassignment has only just added to a broker. Until the
+/// broker has created that replica, it responds with REPLICA_NOT_AVAILABLE. Such a replica stays in
+/// `moves`, and its move is requested again until `--timeout` expires.
 async fn start_moves(
     client: &Client,
     options: &Options,

@@ -76,6 +76,9 @@ async fn print_log_dirs(
         let Replica { broker, partition } = replica;
         let name = replica_name(replica);
         let dirs = dirs.remove(replica).unwrap_or_default();
+
+        // `future` is the destination of a move in progress. A replica that is in no live directory
+        // also counts as moving, so the throttles stay in place.
         is_moving |= dirs.current.is_none() || dirs.future.is_some();
 
         lines.push(match (dirs.current, dirs.future) {
@@ -109,8 +112,10 @@ pub fn replica_name(replica: &Replica) -> String {
     format!("{}-{}", replica.partition, replica.broker)
 }
 
-/// Removes the topic and broker throttles. All brokers are cleared, because the replicas before the
-/// reassignment are unknown.
+/// Removes the topic and broker throttles.
+///
+/// `--execute` also throttles the brokers that a partition leaves. The plan lists only the target
+/// replicas, so those brokers are unknown here, and the throttles of all brokers are cleared.
 pub async fn clear_throttles(
     client: &Client,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,

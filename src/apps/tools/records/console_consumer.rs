@@ -305,15 +305,15 @@ struct Printer {
 }
 
 impl Printer {
-    /// Returns false if a record could not be written.
+    /// Flushes the output. Returns false if this flush or an earlier write has failed.
     fn flush(&mut self) -> bool {
         if !self.is_closed && self.out.flush().is_err() {
-            self.close();
+            self.mark_closed();
         }
         !self.is_closed
     }
 
-    fn close(&mut self) {
+    fn mark_closed(&mut self) {
         self.is_closed = true;
         output_closed();
     }
@@ -341,7 +341,7 @@ impl Printer {
             match self.formatter.write(&record, None, &mut self.out) {
                 Ok(()) => {}
                 Err(FormatError::OutputClosed) => {
-                    self.close();
+                    self.mark_closed();
                     return Ok(());
                 }
                 Err(FormatError::Record(why)) if self.skip_invalid => {
@@ -360,8 +360,9 @@ impl Printer {
         source: &mut Source,
         interrupted: &mut JoinHandle<u8>,
     ) -> Result<Option<ConsumedRecord>, Stop> {
-        // Flush first, because `source.next()` may commit the offsets of all records returned so
-        // far.
+        // `source.next()` may commit the offsets of all records returned so far. If some of those
+        // records were still in the output buffer and the write failed later, the group would skip
+        // records that were never printed. So the buffer is flushed first.
         if !self.flush() {
             return Ok(None);
         }

@@ -98,20 +98,24 @@ impl LineReader {
             (null, header_key),
         ];
 
-        match pairs.iter().find(|((_, a), (_, b))| a == b) {
-            Some(((a, _), (b, _))) => Err(LineReaderError::EqualProperties(a, b)),
-            None => Ok(()),
+        for ((name, value), (other_name, other_value)) in pairs {
+            if value == other_value {
+                return Err(LineReaderError::EqualProperties(name, other_name));
+            }
         }
+        Ok(())
     }
 
     /// Parses the next line.
     pub fn read<'a>(&mut self, line: &'a str) -> Result<Line<'a>, LineReaderError> {
         self.line_number += 1;
 
+        // The headers and then the key are removed from the front. The remainder is the value.
+        let rest = line;
         let (headers, rest) = if self.parse_headers {
-            self.split(line, line, &self.headers_delimiter, "headers delimiter")?
+            self.split(line, rest, &self.headers_delimiter, "headers delimiter")?
         } else {
-            (None, line)
+            (None, rest)
         };
         let (key, value) = if self.parse_key {
             self.split(line, rest, &self.key_separator, "key separator")?
@@ -161,8 +165,9 @@ impl LineReader {
             .collect()
     }
 
-    /// Splits headers at `headers.separator`. Like Java's `split`, this ignores an empty separator
-    /// at the start and all separators at the end.
+    /// Splits headers at the matches of `headers.separator`, like Java's `split`. A match of length
+    /// zero at the start does not split, and empty items at the end are dropped: `a:1,b:2,,` has
+    /// two headers.
     fn split_headers<'a>(&self, headers: &'a str) -> Result<Vec<&'a str>, MatchError> {
         let mut pairs = Vec::new();
         let mut start = 0;

@@ -1,4 +1,8 @@
 //! Limits how many records a tool writes per second.
+//!
+//! The tool calls `Throttle::wait` after each record. While the tool is ahead of the limit, each
+//! call adds a pause of `1 / limit` seconds. A tool that has fallen behind does not pause until its
+//! average rate since the start has reached the limit again.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +18,7 @@ pub struct Throttle {
     /// Records per second; negative without a limit.
     limit: f64,
     /// Pauses that are due but have not been slept yet.
-    debt: Duration,
+    pending_pause: Duration,
 }
 
 impl Throttle {
@@ -22,7 +26,7 @@ impl Throttle {
         Self {
             start: Instant::now(),
             limit,
-            debt: Duration::ZERO,
+            pending_pause: Duration::ZERO,
         }
     }
 
@@ -42,9 +46,9 @@ impl Throttle {
         }
 
         let interval = Duration::try_from_secs_f64(1.0 / self.limit).unwrap_or(Duration::MAX);
-        self.debt = self.debt.saturating_add(interval);
-        if self.debt >= PAUSE_MIN {
-            sleep(std::mem::take(&mut self.debt)).await;
+        self.pending_pause = self.pending_pause.saturating_add(interval);
+        if self.pending_pause >= PAUSE_MIN {
+            sleep(std::mem::take(&mut self.pending_pause)).await;
         }
     }
 }

@@ -16,29 +16,34 @@ const SINK: i8 = 3;
 
 /// Prints the topology of each group. Fails at the end if one of them was not available.
 pub async fn describe(client: &Client, groups: &[&str]) -> Result<(), Stop> {
-    let mut result = Ok(());
+    let mut is_any_missing = false;
     for id in groups {
         let stored = client
             .streams_topology(id)
             .await
             .map_err(|error| Stop::Failed(exception(error)))?;
-        let problem = match stored {
-            StoredTopology::Available(topology) => {
-                println!("{}", topology_text(&topology)?);
-                continue;
-            }
+        match stored {
+            StoredTopology::Available(topology) => println!("{}", topology_text(&topology)?),
             StoredTopology::NotStored => {
-                format!("No topology description is stored for streams group '{id}'.")
+                print_error(&format!(
+                    "No topology description is stored for streams group '{id}'."
+                ));
+                is_any_missing = true;
             }
-            StoredTopology::PluginFailed => format!(
-                "The broker failed to fetch the topology description for streams group '{id}'. \
-                 See the broker logs for details."
-            ),
-        };
-        print_error(&problem);
-        result = Err(Stop::Code(1));
+            StoredTopology::PluginFailed => {
+                print_error(&format!(
+                    "The broker failed to fetch the topology description for streams group \
+                     '{id}'. See the broker logs for details."
+                ));
+                is_any_missing = true;
+            }
+        }
     }
-    result
+
+    if is_any_missing {
+        return Err(Stop::Code(1));
+    }
+    Ok(())
 }
 
 fn topology_text(topology: &TopologyDescription) -> Result<String, Stop> {
@@ -66,11 +71,11 @@ fn subtopology_text(title: &str, nodes: &[&TopologyDescriptionNode]) -> Result<S
 
         text += &match node.node_type {
             SOURCE => {
-                let topics = sorted(&node.source_topics);
+                let topics = join_sorted(&node.source_topics);
                 format!("    Source: {name} (topics: [{topics}])\n{outputs}")
             }
             PROCESSOR => {
-                let stores = sorted(&node.stores);
+                let stores = join_sorted(&node.stores);
                 format!("    Processor: {name} (stores: [{stores}])\n{outputs}{inputs}")
             }
             SINK => {
@@ -86,12 +91,12 @@ fn subtopology_text(title: &str, nodes: &[&TopologyDescriptionNode]) -> Result<S
 
 /// Formats the line with the successors or predecessors of a node.
 fn edges<'a>(arrow: &str, names: impl IntoIterator<Item = &'a String>) -> String {
-    let names = sorted(names);
+    let names = join_sorted(names);
     let names = if names.is_empty() { "none" } else { &names };
     format!("      {arrow} {names}\n")
 }
 
-fn sorted<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
+fn join_sorted<'a>(names: impl IntoIterator<Item = &'a String>) -> String {
     join(BTreeSet::from_iter(names), ", ")
 }
 

@@ -98,7 +98,7 @@ fn plan(options: &Options) -> Result<Plan, Stop> {
         return Err(options.usage("--warmup-records should be less than --num-records."));
     }
 
-    // These two are only validated here.
+    // These two options are read elsewhere. The calls only reject values that are not positive.
     positive("record-size", 1)?;
     positive("transaction-duration-ms", TRANSACTION_MS)?;
     Ok(Plan {
@@ -111,7 +111,10 @@ fn plan(options: &Options) -> Result<Plan, Stop> {
     })
 }
 
-/// Reads the configuration of the producer. `--command-property` takes several arguments.
+/// Reads the configuration of the producer.
+///
+/// One `--command-property` can be followed by several properties, as in `--command-property a=1
+/// b=2`. The parser takes only `a=1` as the value, and leaves `b=2` in `options.rest`.
 fn config(options: &Options) -> Result<ClientConfig, Stop> {
     options.warn_deprecated();
 
@@ -189,7 +192,8 @@ async fn measure(
             value: Some(value),
             ..Record::default()
         };
-        let sent = measurements.sent(value.len(), number >= plan.warmup);
+        let is_steady = number >= plan.warmup;
+        let sent = measurements.sent(value.len(), is_steady);
         topic.send(record, sent).await;
 
         if let Some(start) = transaction_start

@@ -1,4 +1,11 @@
 //! Latency and throughput of the records, in the format that scripts read.
+//!
+//! The latency of a record is the time from its send to its acknowledgement. A *window* is one
+//! reporting interval, which ends with a progress line.
+//!
+//! With `--warmup-records`, the records after the warmup form the *steady state*. They are counted
+//! twice: in the statistics of all records, and in separate steady-state statistics. Both print a
+//! summary at the end, but only one of them prints progress lines at a time.
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,7 +20,8 @@ const SAMPLES_MAX: u64 = 500_000;
 /// Send time and size of a record in flight.
 #[derive(Clone, Copy)]
 pub struct Sent {
-    /// Milliseconds since the start of the test. The value wraps around.
+    /// Milliseconds since the start of the test. The value wraps around after 49 days, so
+    /// latencies are computed with a wrapping subtraction.
     at_ms: u32,
     bytes: u32,
     /// Whether the record was sent after the warmup.
@@ -30,19 +38,23 @@ pub struct Measurements {
 
 impl Measurements {
     pub fn new(records: u64, warmup: u64, reporting_ms: u64) -> Self {
-        let steady =
-            (warmup > 0).then(|| Mutex::new(Stats::new(records - warmup, reporting_ms, true)));
+        let all = Stats::new(records, reporting_ms);
+        let steady = (warmup > 0).then(|| Stats {
+            is_steady: true,
+            ..Stats::new(records - warmup, reporting_ms)
+        });
+
         Self {
             start: OnceLock::new(),
             failed: AtomicU64::new(0),
-            all: Mutex::new(Stats::new(records, reporting_ms, false)),
-            steady,
+            all: Mutex::new(all),
+            steady: steady.map(Mutex::new),
         }
     }
 
     /// Starts the clock.
     pub fn start(&self) {
-        self.now_ms();
+        self.start.get_or_init(Instant::now);
     }
 
     /// Milliseconds since the start.
@@ -75,18 +87,19 @@ impl Measurements {
 
         let mut all = self.all.lock();
         for sent in records {
-            all.record(sent, now_ms);
+            all.add(sent, now_ms);
         }
         drop(all);
 
         if let Some(steady) = &self.steady {
             let mut steady = steady.lock();
             for sent in records.iter().filter(|sent| sent.is_steady) {
-                steady.record(sent, now_ms);
+                steady.add(sent, now_ms);
             }
         }
     }
 
+    /// Counts the records of a failed batch, and prints the error.
     pub fn fail(&self, records: usize, error: &ClientError) {
         self.failed.fetch_add(records as u64, Ordering::Relaxed);
         eprintln!("{records} records failed: {error}");
@@ -169,25 +182,27 @@ struct Stats {
     total: Sums,
     /// Totals since the last progress line.
     window: Sums,
-    /// Latency of one in `sampling` records.
+    /// Latency of one in `records_per_sample` records.
     latencies: Vec<u32>,
-    sampling: u64,
+    records_per_sample: u64,
     reporting_ms: u64,
+    /// Whether these are the steady-state statistics.
     is_steady: bool,
+    /// Whether the first record after the warmup was sent. Only used for the steady state.
     has_started: bool,
-    /// Whether progress lines are suppressed.
+    /// Whether progress lines are suppressed, because the steady-state statistics print them.
     is_silent: bool,
 }
 
 impl Stats {
-    fn new(records: u64, reporting_ms: u64, is_steady: bool) -> Self {
+    fn new(records: u64, reporting_ms: u64) -> Self {
         Self {
             total: Sums::default(),
             window: Sums::default(),
             latencies: Vec::new(),
-            sampling: records / records.clamp(1, SAMPLES_MAX),
+            records_per_sample: records / records.clamp(1, SAMPLES_MAX),
             reporting_ms,
-            is_steady,
+            is_steady: false,
             has_started: false,
             is_silent: false,
         }
@@ -199,9 +214,14 @@ impl Stats {
         self.window.start_ms = now_ms;
     }
 
-    fn record(&mut self, sent: &Sent, now_ms: u64) {
+    /// Counts an acknowledged record, and ends the window if the reporting interval has passed.
+    fn add(&mut self, sent: &Sent, now_ms: u64) {
         let latency_ms = (now_ms as u32).wrapping_sub(sent.at_ms);
-        if self.total.count.is_multiple_of(self.sampling.max(1)) {
+        if self
+            .total
+            .count
+            .is_multiple_of(self.records_per_sample.max(1))
+        {
             self.latencies.push(latency_ms);
         }
         self.total.add(latency_ms, sent.bytes);
@@ -209,7 +229,8 @@ impl Stats {
 
         // Another thread may have started the window after `now_ms` was read.
         if now_ms.saturating_sub(self.window.start_ms) >= self.reporting_ms {
-            if self.is_steady && self.total.count == self.window.count {
+            let is_first_window = self.total.count == self.window.count;
+            if self.is_steady && is_first_window {
                 println!("In steady state.");
             }
             if !self.is_silent {
