@@ -111,7 +111,8 @@ pub struct BrokerConfig {
     /// Whether these are the settings of a client, converted to the keys of a node. Errors then
     /// name no listener, because the user has configured none.
     pub(super) is_client: bool,
-    /// The configuration without the dynamic values that apply at the start, if there are any.
+    /// Set only in a copy to which dynamic TLS or SASL values were added (see `sasl::changed`). It
+    /// is the original configuration, which controller listeners continue to use.
     pub(super) without_dynamic: Option<Arc<Self>>,
     notices: StartupWarnings,
 }
@@ -219,7 +220,7 @@ impl BrokerConfig {
         let mut originals = read_sources(source, container)?;
         resolve_references(&mut originals, source.environment)?;
 
-        // The warning depends on which of the two ids is set, so it must precede the copy.
+        // Check for the deprecated `broker.id` first, because `copy_node_id` also sets that key.
         let deprecation = startup_warnings::of_broker_id(&originals);
         copy_node_id(&mut originals);
         jmx::add_defaults(&mut originals, source.environment);
@@ -496,6 +497,7 @@ pub(super) fn insert(originals: &mut Originals, key: &str, value: &str, location
 /// these variables into a `server.properties`, whose parser does the same.
 fn unescaped(key: &str, value: &str) -> String {
     let mut entries = properties::parse(&format!("{key}={value}")).unwrap_or_default();
+    // A value with a line break can parse as several entries. It is then used unchanged.
     match entries.pop() {
         Some(entry) if entries.is_empty() => entry.value,
         _ => value.to_owned(),

@@ -239,8 +239,11 @@ fn migration_problem(config: &BrokerConfig) -> Option<SettingError> {
     Some(SettingError::new(KEY, why))
 }
 
-/// Validates the values of listeners with a dot in their name, whose keys cannot be recognized
-/// without that name.
+/// Validates the values of listeners with a dot in their name.
+///
+/// The general validation assumes that a listener name ends at its first dot. It therefore finds no
+/// definition for `listener.name.my.net.ssl.client.auth` of the listener `MY.NET`, and skips the
+/// key.
 fn dotted_listener_problems(config: &BrokerConfig) -> Vec<SettingError> {
     let mut problems = Vec::new();
     for listener in &config.listeners.all {
@@ -250,7 +253,7 @@ fn dotted_listener_problems(config: &BrokerConfig) -> Vec<SettingError> {
 
         let prefix = format!("listener.name.{}.", listener.name.to_lowercase());
         for (key, value) in config.raw_values() {
-            // The definition is found under a listener name without a dot.
+            // Look up the definition with a placeholder name that has no dot.
             if let Some(base) = key.strip_prefix(&prefix)
                 && let Some(def) = definition(&format!("listener.name.any.{base}"))
                 && let Err(error) = parse_value(def, value)

@@ -1,7 +1,7 @@
 //! Errors for settings that name a Java class which Ottla does not implement.
 //!
-//! The errors never suggest removing the setting. The default that would apply instead accepts what
-//! the class rejects.
+//! The errors never suggest removing the setting. Such a class usually enforces a rule, as a topic
+//! policy does, and the default behaviour would accept the requests that the class rejects.
 
 use std::collections::BTreeSet;
 

@@ -54,7 +54,9 @@ impl ClientConfig {
             originals.entry(MECHANISM.to_owned()).or_insert(mechanism);
         }
 
-        // An override also replaces the settings of the file that would take precedence over it.
+        // `sasl.username` and `sasl.password` take precedence over `sasl.jaas.config`, and a trust
+        // store over `ssl.ca.location`. Remove them from the file's values, or they would hide the
+        // override.
         if overrides.iter().any(|(key, _)| key == JAAS) {
             originals.retain(|key, _| key != USERNAME && key != PASSWORD);
         }
@@ -64,7 +66,8 @@ impl ClientConfig {
 
         for (key, value) in overrides {
             let key = if key == MECHANISMS { MECHANISM } else { key };
-            // The location of server options, `--override`, would be wrong.
+            // `BuiltIn` makes errors omit the location. `Override` would name `--override`, which
+            // is an option of the server.
             broker::insert(&mut originals, key, value, ValueLocation::BuiltIn);
         }
 
@@ -169,7 +172,7 @@ impl ClientConfig {
     }
 
     /// Returns the TLS settings for a service that is not a broker, or `None` if there are none.
-    /// Their keys are those of clients after `prefix`.
+    /// They are the usual `ssl.*` keys of a client, preceded by `prefix`.
     pub fn tls_with_prefix(&self, prefix: &str) -> Result<Option<TlsClientSettings>, StartError> {
         let mut config = Self {
             java: self.java.clone(),
@@ -244,8 +247,8 @@ impl ClientConfig {
         )))
     }
 
-    /// Returns the settings for encryption and authentication with the keys that a node has for
-    /// them.
+    /// Translates the client's TLS and SASL settings to the keys of a node. For example,
+    /// `ssl.keystore.location` becomes `listener.name.client.ssl.keystore.location`.
     fn node_settings(&self) -> Originals {
         // The defaults of a single node provide the keys that every node requires.
         let mut settings = Originals::new();

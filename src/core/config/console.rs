@@ -1,6 +1,12 @@
 //! Settings of the web console: listeners, logins, and the services whose data it shows.
 //!
-//! Without a login, the console by default shows only data that every client can read.
+//! Without a login, the console by default shows only data that every client can read. A cluster is
+//! called open if the node has no authorizer and only PLAINTEXT listeners. Requests without a login
+//! then run as the anonymous principal. Other clusters require a login, unless a principal is
+//! configured.
+//!
+//! The console has no users of its own for password logins. It accepts the passwords of some of the
+//! node's Kafka listeners, which are called login listeners.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -153,8 +159,9 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
     reader.findings
 }
 
-/// Binds the console to the host of the first listener if its built-in default is to listen on all
-/// addresses. The console is then no more exposed than the node.
+/// Narrows a built-in console address without a host, such as `:9644`, to the host of the node's
+/// first listener. If the user binds that listener to `localhost`, the console is then not
+/// reachable from other machines either.
 pub(super) fn restrict_default_listener(originals: &mut Originals) {
     const KEY: &str = "ottla.console.listeners";
 
@@ -182,8 +189,11 @@ fn first_listener_host(originals: &Originals) -> Option<&str> {
     Some(host)
 }
 
-/// Returns the name under which a key with a variable part is defined: a key of a Kafka Connect
-/// cluster, or a TLS key of a service.
+/// Maps a key with a variable part to the name of its definition:
+///
+/// - `ottla.console.connect.east.url` is defined as `ottla.console.connect.NAME.url`.
+/// - A TLS key of a service, such as `ottla.console.oidc.ssl.truststore.type`, is defined as the
+///   broker key `ssl.truststore.type`.
 pub(super) fn defined_name(key: &str) -> Option<String> {
     if let Some((_cluster, rest)) = connect_key(key) {
         if rest.starts_with("ssl.") {
@@ -442,8 +452,9 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Returns the claim that contains the user name: that of the first login listener with signed
-    /// tokens, otherwise the general setting.
+    /// Returns the claim of an ID token that contains the user name. The first login listener that
+    /// validates signed tokens determines the claim. Without such a listener,
+    /// `sasl.oauthbearer.sub.claim.name` applies.
     fn subject_claim(&mut self, login_listeners: &[String]) -> String {
         let config = self.config;
         let token_rules = login_listeners
@@ -456,8 +467,9 @@ impl<'a> Reader<'a> {
                 TokenRules::Signed(rules, _) => return rules.subject_claim,
                 TokenRules::Strimzi(rules, _) => match rules.usernames.first() {
                     Some(name) if name.prefix.is_empty() => return name.claim.clone(),
-                    // The console cannot add the prefix, and the bare name could be that of another
-                    // principal.
+                    // The listener puts a prefix before the user name, which the console cannot do.
+                    // Without the prefix, the user could get the name and the permissions of
+                    // another principal.
                     _ => self.reject(
                         keys::OTTLA_CONSOLE_OIDC_ISSUER_URL,
                         "cannot be combined with a login listener that has oauth.username.prefix",

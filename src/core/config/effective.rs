@@ -90,8 +90,9 @@ impl EffectiveConfig {
         let broker = self.broker_pairs().map(|pair| (Layer::Broker, pair));
         let mut pending: Vec<_> = cluster.chain(broker).collect();
 
-        // A value may become valid only after a later one was added, so repeat until a pass adds
-        // nothing.
+        // A value may become valid only after a later one was added. For example, a longer
+        // heartbeat interval is rejected until its raised maximum is in place. Retry the rejected
+        // values until a pass accepts none of them.
         let mut valid = Self::of_file(self.node.clone());
         loop {
             let mut rejected = Vec::new();
@@ -251,8 +252,8 @@ impl EffectiveConfig {
             }
         }
 
-        // Skip synonyms with a higher precedence than the key itself. For example, a
-        // listener-specific key does not apply to the general key.
+        // As in Kafka, the list starts at the first value that is set under the requested name. For
+        // example, the synonyms of `log.retention.hours` do not start with `log.retention.ms`.
         synonyms
             .into_iter()
             .skip_while(|synonym| synonym.name != name)
@@ -388,7 +389,9 @@ fn is_applicable(layer: Layer, key: &str, value: &str) -> bool {
 
     let is_per_broker = layer == Layer::Broker;
     match (base, def.update_mode) {
+        // A key with a listener prefix.
         (Some(base), _) => is_per_broker || super::alter::is_cluster_listener_key(base),
+        // The remaining keys have no prefix.
         (None, UpdateMode::ReadOnly) => false,
         (None, _) if super::alter::is_security_key(key) => false,
         (None, UpdateMode::PerBroker) => is_per_broker,

@@ -139,8 +139,8 @@ impl Options {
     }
 }
 
-/// Replaces each `${name}` with the value of that system property. The error is the name of an
-/// undefined one.
+/// Replaces each `${name}` with the value of that system property. The error is the name of the
+/// first property that is not defined.
 fn expand<'a>(text: &'a str, properties: &BTreeMap<String, String>) -> Result<String, &'a str> {
     let mut expanded = String::new();
     let mut rest = text;
@@ -375,7 +375,9 @@ impl<'a> Tokens<'a> {
                 }
             };
 
-            // Another word without a value may be a part of a password that lacks its quotes.
+            // An unquoted `password=two words` makes `words` look like the name of an option. The
+            // error therefore quotes only names that are known, and gives advice in place of the
+            // others.
             let is_known = key.starts_with("user") || key == "password";
             let shown = if is_known {
                 key.as_str()

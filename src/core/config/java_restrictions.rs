@@ -1,9 +1,12 @@
-//! Options of the JVM with which Apache Kafka admits fewer clients. Those that Ottla cannot apply
-//! prevent the start.
+//! Rejects JVM options that restrict access in Apache Kafka, but would have no effect in Ottla.
 //!
-//! All properties of a family such as `jdk.tls.` count as restrictions, except for values whose
-//! rule is known to hold in Ottla. A property of a later Java release is therefore refused, not
-//! ignored.
+//! For example, a service definition sets `-Djdk.tls.server.protocols=TLSv1.3`, so Apache Kafka
+//! refuses TLS 1.2 clients. If Ottla ignored the option, it would admit those clients after the
+//! migration. The node therefore does not start until its own settings are at least as strict.
+//!
+//! A family is a set of properties with a common prefix, such as `jdk.tls.`. Every property of a
+//! family counts as a restriction, unless Ottla is known to satisfy its value. A property that a
+//! later Java release adds is therefore refused, not ignored.
 
 use std::path::Path;
 
@@ -137,15 +140,15 @@ fn property_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<St
             revocation_problem(config)
         }
         _ if starts_with_any(name, &ONLY_IN_FILE) => None,
-        _ if starts_with_any(name, &FAMILIES) && !holds(config, name, value) => {
+        _ if starts_with_any(name, &FAMILIES) && !is_satisfied(config, name, value) => {
             Some(NOT_APPLIED.to_owned())
         }
         _ => None,
     }
 }
 
-/// Returns whether Ottla admits no client that this property excludes.
-fn holds(config: &BrokerConfig, name: &str, value: &str) -> bool {
+/// Returns whether Ottla already refuses every client that this property would exclude in Java.
+fn is_satisfied(config: &BrokerConfig, name: &str, value: &str) -> bool {
     let has_tls = protocols(config).any(|protocol| protocol.has_tls());
     if !has_tls && starts_with_any(name, &TLS_FAMILIES) {
         return true;
@@ -174,7 +177,7 @@ fn holds(config: &BrokerConfig, name: &str, value: &str) -> bool {
             let excludes_tls13 = !has_version("TLSv1.3") && tls::offers(config, TlsVersion::Tls13);
             !excludes_tls12 && !excludes_tls13
         }
-        // The defaults of Java.
+        // A limit at or above Java's default adds no restriction.
         "jdk.tls.maxCertificateChainLength" => is_at_least(10),
         "jdk.tls.maxHandshakeMessageSize" => is_at_least(32_768),
         _ => false,
@@ -212,7 +215,7 @@ fn security_file_problem(config: &BrokerConfig, location: &str) -> Option<String
 
     let entry = entries.iter().find(|entry| {
         let is_harmless = starts_with_any(&entry.key, &HARMLESS_IN_FILE);
-        !is_harmless && !holds(config, &entry.key, &entry.value)
+        !is_harmless && !is_satisfied(config, &entry.key, &entry.value)
     })?;
     Some(format!(
         "{path}:{}: {}: {NOT_APPLIED}",

@@ -145,7 +145,9 @@ fn parse_protocol_map(text: &str) -> Result<Protocols, SettingError> {
         .map(java_trim)
         .filter(|entry| !entry.is_empty());
 
-    // In Apache Kafka, the last entry wins only among names with the same spelling.
+    // As in Apache Kafka, a repeated name replaces the earlier entry only if it has the same
+    // spelling. `a:SSL,a:PLAINTEXT` selects PLAINTEXT, whereas `a:SSL,A:PLAINTEXT` is rejected
+    // below.
     let mut by_spelling = BTreeMap::new();
     for entry in entries {
         let Some((name, protocol_name)) = entry.rsplit_once(':') else {

@@ -59,11 +59,15 @@ pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
 }
 
 impl BrokerConfig {
-    /// Returns this configuration with the dynamic stores of all listeners. They also apply to
-    /// connections to other nodes (KAFKA-8336). Blocks if they refer to a config provider, and
-    /// fails if that cannot resolve them.
+    /// Returns this configuration with the dynamic key stores and trust stores of all listeners,
+    /// which also apply to connections to other nodes (KAFKA-8336). If a secret refers to a config
+    /// provider, the call blocks, and returns the provider's error.
     pub fn with_dynamic_tls(&self, dynamic: &EffectiveConfig) -> Result<Self, SettingError> {
-        let values: Vec<_> = dynamic.dynamic_tls("").collect::<Result<_, _>>()?;
+        const ALL_LISTENERS: &str = "";
+
+        let values: Vec<_> = dynamic
+            .dynamic_tls(ALL_LISTENERS)
+            .collect::<Result<_, _>>()?;
         let values: Vec<_> = values
             .iter()
             .map(|(key, value)| (*key, value.as_str()))

@@ -4,9 +4,10 @@
 //! Three of Kafka's providers are supported: environment variables, a properties file, and a
 //! directory of files. So are Strimzi's providers for Secrets and ConfigMaps, and
 //! `ottla.KubernetesNodeConfigProvider` for the labels of a node. They are only used if
-//! `config.providers` in the file names them. Of the dynamic values, only the secrets of TLS may
-//! refer to them. Other values appear in responses and errors, so a client could read any file of
-//! the node.
+//! `config.providers` in the file names them.
+//!
+//! Among the dynamic values, only TLS secrets may refer to a provider. Other values appear in
+//! responses and errors, so a client could set one to a reference and read any file of the node.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -247,8 +248,10 @@ pub(super) fn resolve_tls_secret(
         .map_err(|error| SettingError::new(key, error))
 }
 
-/// Rejects a secret that authenticates clients if it contains an unresolved reference. Otherwise,
-/// the text of the reference would be accepted as the secret.
+/// Rejects a secret that authenticates clients if it contains an unresolved reference.
+///
+/// If the variable in `user_admin="${env:PASSWORD}"` is not defined, the reference stays in the
+/// value. Without this check, a client could log in with the literal password `${env:PASSWORD}`.
 pub(super) fn check_resolved(
     config: &BrokerConfig,
     key: &str,

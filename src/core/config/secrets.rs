@@ -1,8 +1,14 @@
 //! Removes secrets from messages that quote a key or a value.
 //!
-//! The type of a setting is not enough. A stray backslash appends the next line to a harmless
-//! value, a missing one turns the lines of a private key into settings, and a URL can contain a
-//! password.
+//! Hiding only the settings of the type PASSWORD is not enough:
+//!
+//! - A stray backslash at the end of a line appends the next line to a harmless value. The error
+//!   about that value would quote `8ssl.key.password=secret`.
+//! - A missing backslash in a multi-line private key turns each following line into an unknown
+//!   setting, whose name a warning would quote.
+//! - A URL can contain a password or a signature.
+//!
+//! This module therefore searches the text of the message for the names of secret settings.
 
 use crate::balancer;
 use crate::defs::{self, Scope};
@@ -10,7 +16,8 @@ use crate::synonyms::listener_base;
 
 const HIDDEN: &str = "[hidden]";
 
-/// Ends of the names of secret settings and JAAS options, in lower case.
+/// Suffixes of the names of secret settings and JAAS options, in lower case. In a message, the text
+/// after such a suffix and `=` is hidden.
 const SECRET_NAMES: [&str; 8] = [
     "password",
     "secret",
@@ -22,7 +29,8 @@ const SECRET_NAMES: [&str; 8] = [
     "credentials.json",
 ];
 
-/// Ends of the names that also count before a colon or white space. The shorter ones occur in
+/// Suffixes after which a colon or white space also starts a secret, because a properties file
+/// allows both in place of `=`. `SECRET_NAMES` is too general for this purpose: it would also match
 /// sentences and file names, as in `server.key: not found`.
 const SECRET_SETTINGS: [&str; 12] = [
     ".password",
@@ -42,14 +50,14 @@ const SECRET_SETTINGS: [&str; 12] = [
 /// Words that follow the name of a setting in a sentence, as in `ssl.key.password is not given`.
 const SENTENCE_WORDS: [&str; 7] = ["is", "has", "does", "must", "for", "of", "or"];
 
-/// A Kerberos option that is no secret.
+/// A Kerberos option that contains `key=`, but is not a secret.
 const STORE_KEY: &str = "storekey=true";
 
-/// The parser of JSON quotes a misplaced string after this text, such as credentials that were
-/// encoded twice.
+/// Start of the JSON parser's error for a string in an unexpected place. The error goes on to quote
+/// the string, which can be a secret, such as credentials that were encoded as JSON twice.
 const QUOTED_JSON: &str = "invalid type: string ";
 
-/// Starts of the examples with which advice follows such a name.
+/// Prefixes of placeholder values in advice such as `add password=... here`. They are not hidden.
 const PLACEHOLDERS: [&str; 3] = ["...", "\"...", "<"];
 
 /// Returns the message without the credentials and queries of URLs, and without the text after the
@@ -67,7 +75,8 @@ pub fn without_secrets(message: &str) -> String {
 
 /// Returns the part of a message before the first value that may be a secret.
 fn before_first_secret(message: &str) -> Option<&str> {
-    // The replacement has the same length, so the positions also apply to the message.
+    // Mask `STORE_KEY`, so that it is not taken for a secret. Neither step changes the length, so
+    // positions in `lower_case` also apply to `message`.
     let lower_case = message
         .to_ascii_lowercase()
         .replace(STORE_KEY, &"-".repeat(STORE_KEY.len()));
@@ -151,7 +160,8 @@ fn without_credentials(word: &str) -> String {
     };
 
     let rest = match rest.rsplit_once('@') {
-        // The `@` may be in the query, or the `?` in the password.
+        // The URL is ambiguous: either the `@` is part of the query, or the `?` is part of the
+        // password. Both sides of the `@` may be secret.
         Some((before, _)) if before.contains('?') => HIDDEN.to_owned(),
         Some((_, host)) => format!("{HIDDEN}@{host}"),
         None => rest.to_owned(),
@@ -165,8 +175,11 @@ fn without_credentials(word: &str) -> String {
 /// Returns the key of an unknown setting, or a placeholder if the line may be a part of a password
 /// or a private key.
 pub(super) fn shown_key<'a>(key: &'a str, value: &str) -> &'a str {
-    // Base64 ends with up to two equals signs.
+    // Base64 ends with up to two equals signs. The parser takes the first one for the separator, so
+    // the last line of a private key can have the value `=`.
     let has_value = !value.trim().trim_start_matches('=').is_empty();
+
+    // Real keys start with a word such as `log.`, whereas Base64 contains no dots.
     let is_lower_case = |word: &str| word.bytes().all(|byte| byte.is_ascii_lowercase());
     let has_prefix = key
         .split_once('.')

@@ -28,7 +28,8 @@ const INVALID: &str = "Invalid dynamic configuration";
 /// Checks that the operation is allowed for the key.
 pub fn validate_broker_op(change: &Change) -> Result<(), ConfigError> {
     let verb = match change.op {
-        // The next start would refuse the setting, and a stopped cluster cannot delete it.
+        // Reject settings of other distributions that prevent a start. Once stored, such a setting
+        // would make the next start fail, and it cannot be deleted while the cluster is stopped.
         Op::Set => return check_vendor(&change.key, change.value.as_deref().unwrap_or_default()),
         Op::Delete => return Ok(()),
         Op::Append => "append",
@@ -394,7 +395,8 @@ fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
 /// Rejects SASL settings that prevent all logins. They take effect at the next restart, after which
 /// no client could log in to revert the change.
 fn check_logins(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    // A change is not rejected for a problem that already exists.
+    // A problem that existed before the change must not block the change. This applies to both
+    // checks.
     if before.of_logins().is_err() {
         return None;
     }

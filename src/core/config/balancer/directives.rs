@@ -1,4 +1,8 @@
-//! Requests to the balancer, and its record of the changes that it owns.
+//! Directives: the state of the balancer, stored as dynamic broker configs.
+//!
+//! A directive is either a request to the balancer, such as draining a broker, or a record that the
+//! balancer owns a change. It owns the reassignments, throttles and cordons that it has made
+//! itself, as opposed to those of an operator or another tool.
 
 use std::fmt::{self, Write};
 
@@ -7,8 +11,8 @@ use ottla_base::{TopicIdPartition, Uuid};
 
 use super::PREFIX;
 
-/// A config whose name is its content, because Apache Kafka's brokers hide the values of unknown
-/// configs.
+/// A dynamic config that carries its data in its name, as in `ottla.balancer.drain.3`. The value is
+/// unsuitable for this, because Apache Kafka's brokers hide the values of unknown configs.
 ///
 /// The `Owns…` directives are configs of one broker. All others are cluster-wide defaults.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,16 +51,17 @@ pub enum Directive {
     /// `dir.move.<topic id>.<partition>.<broker>`: the balancer has started this move between log
     /// directories.
     DirMove(TopicIdPartition, i32),
-    /// `owns.<name of a rate>.<bytes per second>`: the balancer has set this throttle rate, if it
-    /// still has this value.
+    /// `owns.<name of a rate>.<bytes per second>`: the balancer has set this throttle rate. It owns
+    /// the throttle only as long as the config still has this value.
     OwnsRate(String, u64),
     /// `owns.cordon.<path in hexadecimal>`: the balancer has added this path, or `*`, to
     /// `cordoned.log.dirs`.
     OwnsCordon(String),
 }
 
-/// A reassignment that the balancer owns while it has this target. In the name, `-` separates
-/// broker ids.
+/// A reassignment that the balancer has started. The balancer owns the partition's reassignment
+/// only as long as its target replicas equal `target`. In the config name, `-` separates broker
+/// ids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct MoveDirective {
     pub partition: TopicIdPartition,
@@ -102,7 +107,8 @@ impl Directive {
                 Self::DirMove(partition(topic, index)?, id(broker)?)
             }
             ["owns", "cordon", path] => Self::OwnsCordon(from_hex(path)?),
-            // The name of the rate contains dots.
+            // The words between `owns` and the number are the key of the throttle, such as
+            // `leader.replication.throttled.rate`. Each such key ends with `rate` or `second`.
             ["owns", .., "rate" | "second", rate] => {
                 let key = words.get(1..words.len() - 1)?.join(".");
                 Self::OwnsRate(key, rate.parse().ok()?)

@@ -3,6 +3,10 @@
 //! - Values without a listener prefix take effect at the next start, and only on broker listeners.
 //! - Values with a listener prefix, including login modules, are stored and described, but never
 //!   take effect.
+//!
+//! This module calls the file, combined with the dynamic values of the first kind, the start
+//! configuration. It is validated when a value changes, because a mistake would otherwise show only
+//! after the next restart, when no client may be able to log in and revert it.
 
 use std::sync::Arc;
 
@@ -17,9 +21,12 @@ use crate::synonyms::store_key;
 use crate::{classes, java_restrictions, keys, peer_connections, tls};
 
 impl EffectiveConfig {
-    /// Returns the startup configuration with the dynamic values that take effect at a start. The
-    /// error names one that Ottla cannot apply. An unusable inter-broker mechanism is ignored,
-    /// because it does not affect which clients can log in.
+    /// Returns the validated start configuration. The error names a setting that Ottla cannot
+    /// apply.
+    ///
+    /// If the configuration is valid only without the dynamic
+    /// `sasl.mechanism.inter.broker.protocol`, that value is left out. It does not affect which
+    /// clients can log in.
     pub fn of_logins(&self) -> Result<Arc<BrokerConfig>, SettingError> {
         let mechanism = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL.name();
         let first_error = match validated(self.at_start()) {
@@ -29,7 +36,8 @@ impl EffectiveConfig {
 
         match validated(self.at_start_without(Some(mechanism))) {
             Ok(config) => Ok(config),
-            // The mechanism alone would be ignored, so report the problem that remains.
+            // The first error blames the mechanism, which on its own would not be fatal. Report the
+            // problem that remains without the mechanism.
             Err(second_error) if first_error.key == mechanism => Err(second_error),
             Err(_) => Err(first_error),
         }
@@ -47,6 +55,7 @@ impl EffectiveConfig {
         self.at_start_without(None)
     }
 
+    /// Builds the start configuration, without the dynamic value of the key `ignored`.
     fn at_start_without(&self, ignored: Option<&str>) -> Arc<BrokerConfig> {
         let applies = |key: &str| {
             let is_security = key.starts_with("ssl.")
@@ -79,8 +88,9 @@ impl EffectiveConfig {
     }
 }
 
-/// Returns whether a dynamic key of a listener or of the authorizer has no effect. Of the keys of a
-/// listener, only the stores and the limits have one.
+/// Returns whether a dynamic key of a listener or of the authorizer has no effect. The only dynamic
+/// listener keys that take effect are key stores, trust stores and the limits in
+/// `is_cluster_listener_key`.
 fn never_takes_effect(key: &str) -> bool {
     let Some(rest) = key.strip_prefix("listener.name.") else {
         return key == SUPER_USERS || key == ALLOW_EVERYONE;
@@ -96,8 +106,8 @@ fn never_takes_effect(key: &str) -> bool {
     !is_store && !is_limit
 }
 
-/// Checks the security settings if they include dynamic values. Those of the file were checked when
-/// it was loaded.
+/// Checks the security settings of a start configuration. Without dynamic values it equals the
+/// file, which was checked when it was loaded.
 fn validated(config: Arc<BrokerConfig>) -> Result<Arc<BrokerConfig>, SettingError> {
     if config.without_dynamic.is_none() {
         return Ok(config);
@@ -116,7 +126,8 @@ fn validated(config: Arc<BrokerConfig>) -> Result<Arc<BrokerConfig>, SettingErro
 }
 
 impl BrokerConfig {
-    /// Returns the configuration that has the security settings of a listener.
+    /// Returns the configuration from which to read the security settings of a listener. Dynamic
+    /// values apply only to broker listeners, so a controller listener uses the file alone.
     pub(crate) fn for_listener(&self, listener: &Listener) -> &Self {
         match &self.without_dynamic {
             Some(file) if listener.is_controller => file,
