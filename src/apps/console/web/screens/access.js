@@ -20,11 +20,10 @@ const TABS = [
 function mode({ has_authorizer, allows_without_acls }) {
   if (!has_authorizer) return html`<${Badge} tone="warn">No authorizer<//>`;
   if (allows_without_acls === null) return null;
-  return allows_without_acls
-    ? html`<${Badge} tone="warn" title="allow.everyone.if.no.acl.found=true">
-        Resources without ACLs are open
-      <//>`
-    : html`<${Badge} tone="good">ACLs enforced<//>`;
+  if (!allows_without_acls) return html`<${Badge} tone="good">ACLs enforced<//>`;
+  return html`<${Badge} tone="warn" title="allow.everyone.if.no.acl.found=true">
+    Resources without ACLs are open
+  <//>`;
 }
 
 /** @param {{tab?: string}} props */

@@ -9,16 +9,21 @@ import { Loaded, Notice } from "../ui/feedback.js";
 import { PageHeader, Stat, Stats } from "../ui/page.js";
 import { Problems } from "../ui/problems.js";
 import { Badge, Doc } from "../ui/value.js";
-import { Automate, KINDS, Pause, BalanceNow, Stop } from "./balance/changes.js";
+import { Automate, automationName, BalanceNow, Pause, Resume, Stop } from "./balance/changes.js";
 import { Brokers, Planned, Running } from "./balance/tables.js";
 import { brokerHref } from "./cluster/findings.js";
 import { useCluster } from "./cluster/summary.js";
 
-/** Each response is a new plan, which takes seconds in a cluster with more partitions. */
+/**
+ * Above this number of partitions, the screen refreshes less often. Each request makes the node
+ * compute a new plan, which takes seconds in such a cluster.
+ */
 const SMALL_PARTITIONS_MAX = 10_000;
+const SMALL_CLUSTER_REFRESH_MS = 3000;
+const LARGE_CLUSTER_REFRESH_MS = 15_000;
 
 /**
- * Tone and title of each reason. `bad` means that waiting does not help.
+ * Tone and title of each reason why moves are blocked. `bad` means that waiting does not help.
  * @type {Lookup<string, [Problem["tone"], string]>}
  */
 const REASONS = {
@@ -36,7 +41,8 @@ const REASONS = {
   waiting: ["warn", "Moves are waiting"],
 };
 
-function affected(/** @type {Api.Obstacle} */ { partitions, examples }) {
+/** Returns a sentence that names the partitions of an obstacle, with a leading space. */
+function affectedPartitions(/** @type {Api.Obstacle} */ { partitions, examples }) {
   if (partitions === 0) return "";
   const names = examples.join(", ");
   const isComplete = partitions === examples.length;
@@ -44,35 +50,55 @@ function affected(/** @type {Api.Obstacle} */ { partitions, examples }) {
   return ` This concerns ${subject}.`;
 }
 
-/** @returns {Problem[]} */
-function findings(/** @type {Api.Balance} */ { driver, driver_error: error, blocked }) {
-  const ofDriver = {
-    href: driver === null ? href(["cluster"]) : brokerHref(driver),
-    area: "Broker",
-  };
-  /** @type {Lookup<string, typeof ofDriver>} */
-  const links = {
-    "foreign-move": { href: href(["cluster", "reassignments"]), area: "Reassignments" },
-    rejected: ofDriver,
-  };
+/** Links to the driver, which is the broker that runs the balancer, or else to the cluster. */
+function driverLink(/** @type {number | null} */ driver) {
+  if (driver === null) return { href: href(["cluster"]), area: "Broker" };
+  return { href: brokerHref(driver), area: "Broker" };
+}
 
-  const obstacles = blocked.items.filter(({ reason }) => reason !== "paused");
-  const problems = obstacles.map((obstacle) => {
-    const [tone, title] = REASONS[obstacle.reason] ?? ["warn", obstacle.reason];
-    const cause = html`<${Doc} text=${obstacle.message} />${affected(obstacle)}`;
-    return {
-      tone,
-      title,
-      cause,
-      ...(links[obstacle.reason] ?? { href: href(["cluster"]), area: "Cluster" }),
-    };
-  });
+/**
+ * Links to the screen on which the user can investigate an obstacle.
+ * @param {Api.Obstacle} obstacle
+ * @param {number | null} driver
+ */
+function obstacleLink({ reason }, driver) {
+  if (reason === "rejected") return driverLink(driver);
+  if (reason === "foreign-move") {
+    return { href: href(["cluster", "reassignments"]), area: "Reassignments" };
+  }
+  return { href: href(["cluster"]), area: "Cluster" };
+}
 
+/**
+ * @param {Api.Obstacle} obstacle
+ * @param {number | null} driver
+ * @returns {Problem}
+ */
+function obstacleProblem(obstacle, driver) {
+  const [tone, title] = REASONS[obstacle.reason] ?? ["warn", obstacle.reason];
+  const cause = html`<${Doc} text=${obstacle.message} />${affectedPartitions(obstacle)}`;
+  const link = obstacleLink(obstacle, driver);
+  return { tone, title, cause, href: link.href, area: link.area };
+}
+
+/** @returns {Problem} */
+function driverProblem(/** @type {Api.Balance} */ { driver, driver_error: error }) {
   const title =
     driver === null ? "No broker runs the balancer" : `The balancer on broker ${driver} fails`;
-  /** @type {Problem} */
-  const failure = { tone: "bad", title, cause: error, ...ofDriver };
-  return error ? [failure, ...problems] : problems;
+  const link = driverLink(driver);
+  return { tone: "bad", title, cause: error, href: link.href, area: link.area };
+}
+
+/** Lists what prevents moves: first a failure of the balancer itself, then the obstacles. */
+function findings(/** @type {Api.Balance} */ balance) {
+  const problems = [];
+  if (balance.driver_error) problems.push(driverProblem(balance));
+
+  for (const obstacle of balance.blocked.items) {
+    // A pause has its own notice.
+    if (obstacle.reason !== "paused") problems.push(obstacleProblem(obstacle, balance.driver));
+  }
+  return problems;
 }
 
 /** @param {{balance: Api.Balance}} props */
@@ -80,91 +106,139 @@ function State({ balance }) {
   if (balance.driver_error) return html`<${Badge} tone="bad">Failing<//>`;
   if (balance.is_paused) return html`<${Badge} tone="warn">Paused<//>`;
   if (balance.remaining_moves > 0) return html`<${Badge} tone="info">Moving<//>`;
-  if (findings(balance).some(({ tone }) => tone === "bad"))
-    return html`<${Badge} tone="bad">Blocked<//>`;
-  return balance.is_idle
-    ? html`<${Badge} tone="good">Idle<//>`
-    : html`<${Badge} tone="warn">Waiting<//>`;
+
+  const isBlocked = findings(balance).some(({ tone }) => tone === "bad");
+  if (isBlocked) return html`<${Badge} tone="bad">Blocked<//>`;
+  if (balance.is_idle) return html`<${Badge} tone="good">Idle<//>`;
+  return html`<${Badge} tone="warn">Waiting<//>`;
 }
 
-/** @param {{balance: Api.Balance, denied: Denial}} props */
-function Figures({ balance, denied }) {
-  const { remaining_moves: moves, duration_ms: ms, automation, driver } = balance;
-  const isUneven = Math.round(balance.deviation_percent) > balance.tolerance_percent;
-  const time = ms >= 1000 ? `, at least ${duration(ms)}` : "";
-  const enabled = automation.map((kind) => KINDS[kind]?.[0] ?? kind).join(", ");
-  const automate = html`<${Action} id="automate" kind="quiet" icon="edit"
-    label="Edit the automation" denied=${denied}>
-    <${Automate} enabled=${automation} />
-  <//>`;
-  const evenness = isUneven
+/** @param {{balance: Api.Balance}} props */
+function LargestDeviation({ balance }) {
+  const deviation = Math.round(balance.deviation_percent);
+  const isUneven = deviation > balance.tolerance_percent;
+  const tone = isUneven ? "warn" : undefined;
+  const detail = isUneven
     ? `Above the tolerance of ${balance.tolerance_percent}%`
     : "The brokers are even";
 
-  return html`<${Stats}>
-    <${Stat} label="Largest deviation" tone=${isUneven ? "warn" : undefined} detail=${evenness}>
-      ${integer(Math.round(balance.deviation_percent))}%
-    <//>
-    <${Stat} label="Remaining moves"
-      detail=${moves ? `${bytes(balance.remaining_bytes)} to copy${time}` : "Nothing to copy"}>
-      ${integer(moves)}
-    <//>
-    <${Stat} label="Automation" detail=${enabled || "Nothing moves without a request"}
-      action=${automate}>
-      ${automation.length ? "On" : "Off"}
-    <//>
-    <${Stat} label="Runs on" tone=${driver === null ? "bad" : undefined}
-      detail=${driver === null ? "Only commands execute moves" : "Executes the moves"}>
-      ${driver === null ? "No broker" : `Broker ${driver}`}
-    <//>
+  return html`<${Stat} label="Largest deviation" tone=${tone} detail=${detail}>
+    ${integer(deviation)}%
   <//>`;
 }
 
-/** @param {Api.Drained} props */
-function Drained({ broker, log_dir: path, steps }) {
-  const title = path ? `${path} of broker ${broker} is empty.` : `Broker ${broker} is empty.`;
-  return html`<${Notice} tone="good" title=${title}>
-    ${steps.length > 1 ? html`<ol>${steps.map((step) => html`<li>${step}</li>`)}</ol>` : steps[0]}
+/** Describes the bytes that remain to be copied, and the time if it is at least a second. */
+function remainingWork(/** @type {Api.Balance} */ balance) {
+  if (!balance.remaining_moves) return "Nothing to copy";
+
+  const toCopy = `${bytes(balance.remaining_bytes)} to copy`;
+  if (balance.duration_ms >= 1000) return `${toCopy}, at least ${duration(balance.duration_ms)}`;
+  return toCopy;
+}
+
+/**
+ * Shows which kinds of work the balancer starts without a request.
+ * @param {{kinds: string[], denied: Denial}} props
+ */
+function Automation({ kinds, denied }) {
+  const isOn = kinds.length > 0;
+  const state = isOn ? "On" : "Off";
+  const detail = isOn ? kinds.map(automationName).join(", ") : "Nothing moves without a request";
+  const edit = html`<${Action} id="automate" kind="quiet" icon="edit"
+    label="Edit the automation" denied=${denied}>
+    <${Automate} enabled=${kinds} />
   <//>`;
+
+  return html`<${Stat} label="Automation" detail=${detail} action=${edit}>${state}<//>`;
+}
+
+/** @param {{driver: number | null}} props */
+function RunsOn({ driver }) {
+  if (driver === null) {
+    return html`<${Stat} label="Runs on" tone="bad" detail="Only commands execute moves">
+      No broker
+    <//>`;
+  }
+  return html`<${Stat} label="Runs on" detail="Executes the moves">Broker ${driver}<//>`;
 }
 
 /** @param {{balance: Api.Balance, denied: Denial}} props */
-function Content({ balance, denied }) {
-  const { requests, blocked } = balance;
-  const problems = findings(balance);
-  const omitted = blocked.total - blocked.items.length;
+const Figures = ({ balance, denied }) =>
+  html`<${Stats}>
+    <${LargestDeviation} balance=${balance} />
+    <${Stat} label="Remaining moves" detail=${remainingWork(balance)}>
+      ${integer(balance.remaining_moves)}
+    <//>
+    <${Automation} kinds=${balance.automation} denied=${denied} />
+    <${RunsOn} driver=${balance.driver} />
+  <//>`;
 
-  const paused =
-    balance.is_paused &&
-    html`<${Notice} tone="warn" title="Paused.">No move starts. Running moves continue.<//>`;
+/**
+ * Announces that a broker or log directory is empty, with the steps that remain for the operator.
+ * @param {Api.Drained} props
+ */
+function Drained({ broker, log_dir: path, steps }) {
+  const title = path ? `${path} of broker ${broker} is empty.` : `Broker ${broker} is empty.`;
+  if (steps.length <= 1) return html`<${Notice} tone="good" title=${title}>${steps[0]}<//>`;
+
+  const items = steps.map((step) => html`<li>${step}</li>`);
+  return html`<${Notice} tone="good" title=${title}><ol>${items}</ol><//>`;
+}
+
+/**
+ * The problems, and the number of obstacles that the response omits.
+ * @param {{balance: Api.Balance}} props
+ */
+function Obstacles({ balance }) {
+  const problems = findings(balance);
+  if (problems.length === 0) return null;
+
+  const omitted = balance.blocked.total - balance.blocked.items.length;
   const more =
     omitted > 0 &&
     html`<li>
       <p>And ${integer(omitted)} more. <code>ottla balance status</code> lists all.</p>
     </li>`;
+  return html`<${Problems} problems=${problems}>${more}<//>`;
+}
+
+const PausedNotice = () =>
+  html`<${Notice} tone="warn" title="Paused.">No move starts. Running moves continue.<//>`;
+
+/** @param {{balance: Api.Balance, denied: Denial}} props */
+function Content({ balance, denied }) {
+  const { requests, running, planned } = balance;
+  const drainedNotices = balance.drained.map((drained) => html`<${Drained} ...${drained} />`);
   const warnings = balance.warnings.map(
     (warning) => html`<${Notice} tone="warn"><${Doc} text=${warning} /><//>`,
   );
 
   return html`
     <${Figures} balance=${balance} denied=${denied} />
-    ${paused}
+    ${balance.is_paused && html`<${PausedNotice} />`}
     ${requests.length > 0 && html`<${Notice} title="Requested:">${requests.join("; ")}<//>`}
-    ${balance.drained.map((drained) => html`<${Drained} ...${drained} />`)}
-    ${problems.length > 0 && html`<${Problems} problems=${problems}>${more}<//>`}
+    ${drainedNotices}
+    <${Obstacles} balance=${balance} />
     ${warnings}
     <${Brokers} balance=${balance} />
-    ${balance.running.total > 0 && html`<${Running} moves=${balance.running} />`}
-    ${balance.planned.total > 0 && html`<${Planned} moves=${balance.planned} />`}`;
+    ${running.total > 0 && html`<${Running} moves=${running} />`}
+    ${planned.total > 0 && html`<${Planned} moves=${planned} />`}`;
+}
+
+/** @param {{isPaused: boolean, denied: Denial}} props */
+function PauseOrResume({ isPaused, denied }) {
+  if (isPaused) {
+    return html`<${Action} id="resume" icon="play" text="Resume" denied=${denied}>
+      <${Resume} />
+    <//>`;
+  }
+  return html`<${Action} id="pause" icon="pause" text="Pause" denied=${denied}><${Pause} /><//>`;
 }
 
 /** @param {{isPaused: boolean, denied: Denial}} props */
 const Controls = ({ isPaused, denied }) => html`
   <${Action} id="stop" icon="stop" text="Stop" denied=${denied}><${Stop} /><//>
-  <${Action} id=${isPaused ? "resume" : "pause"} icon=${isPaused ? "play" : "pause"}
-    text=${isPaused ? "Resume" : "Pause"} denied=${denied}>
-    <${Pause} isPaused=${!isPaused} />
-  <//>
+  <${PauseOrResume} isPaused=${isPaused} denied=${denied} />
   <${Action} id="balance" kind="primary" icon="balance" text="Balance now" denied=${denied}>
     <${BalanceNow} />
   <//>`;
@@ -172,16 +246,19 @@ const Controls = ({ isPaused, denied }) => html`
 export default function Balance() {
   const { cluster, deniedBalancing: denied } = useCluster();
   const isLarge = Number(cluster.data?.partitions) > SMALL_PARTITIONS_MAX;
-  const resource = useApi("balance", {}, { everyMs: isLarge ? 15_000 : 3000 });
+  const everyMs = isLarge ? LARGE_CLUSTER_REFRESH_MS : SMALL_CLUSTER_REFRESH_MS;
+  const resource = useApi("balance", {}, { everyMs });
   const balance = resource.data;
-  // If the status is unavailable, the user must still be able to pause and stop.
+
+  // Only a lack of permission hides the controls. If the status is unavailable for another reason,
+  // the user must still be able to pause and stop.
   const isForbidden = resource.error?.code === "forbidden";
   const isPaused = balance?.is_paused ?? false;
+  const controls = !isForbidden && html`<${Controls} isPaused=${isPaused} denied=${denied} />`;
+  const status = balance && html`<${State} balance=${balance} />`;
 
   return html`
-    <${PageHeader} title="Balance" status=${balance && html`<${State} balance=${balance} />`}>
-      ${!isForbidden && html`<${Controls} isPaused=${isPaused} denied=${denied} />`}
-    <//>
+    <${PageHeader} title="Balance" status=${status}>${controls}<//>
     <${Loaded} resource=${resource}>
       ${(balance) => html`<${Content} balance=${balance} denied=${denied} />`}
     <//>`;

@@ -9,38 +9,59 @@ import { PageHeader, Stat, Stats, Tabs } from "../ui/page.js";
 import { ElectLeaders } from "./cluster/changes.js";
 import { useCluster } from "./cluster/summary.js";
 
+/** @type {(brokers: Api.Broker[], field: "out_of_sync" | "electable" | "replicas") => number} */
+const sum = (brokers, field) => brokers.reduce((total, broker) => total + broker[field], 0);
+
+/** @param {{brokers: Api.Broker[]}} props */
+function BrokerCount({ brokers }) {
+  const fenced = brokers.filter(({ state }) => state === "fenced");
+  if (fenced.length === 0) {
+    const racks = new Set(brokers.map(({ rack }) => rack).filter(Boolean)).size;
+    const placement = racks ? `In ${plural(racks, "rack")}` : "No racks";
+    return html`<${Stat} label="Brokers" detail=${placement}>${brokers.length}<//>`;
+  }
+
+  // A broker that is fenced during its maintenance has not failed.
+  const hasFailure = fenced.some(({ directives }) => !directives?.maintenance_until_ms);
+  const tone = hasFailure ? "bad" : undefined;
+  return html`<${Stat} label="Brokers" tone=${tone} detail="${fenced.length} fenced">
+    ${brokers.length - fenced.length} of ${brokers.length}
+  <//>`;
+}
+
+/** @param {{id: number | null}} props */
+function ActiveController({ id }) {
+  const tone = id === null ? "bad" : undefined;
+  const name = id === null ? "None" : `Node ${id}`;
+  return html`<${Stat} label="Active controller" tone=${tone} detail="Leader of the quorum">
+    ${name}
+  <//>`;
+}
+
+/** @param {{brokers: Api.Broker[], movingPartitions: number}} props */
+function OutOfSync({ brokers, movingPartitions }) {
+  const outOfSync = sum(brokers, "out_of_sync");
+  const tone = outOfSync ? "warn" : undefined;
+  const replicas = plural(sum(brokers, "replicas"), "replica");
+  const moves = movingPartitions ? `; ${plural(movingPartitions, "partition")} moving` : "";
+
+  return html`<${Stat} label="Replicas out of sync" tone=${tone} detail="Of ${replicas}${moves}">
+    ${integer(outOfSync)}
+  <//>`;
+}
+
 /** @param {Api.Brokers} props */
 function Figures({ brokers, controller, partitions, moving }) {
-  const sum = (/** @type {"out_of_sync" | "electable" | "replicas"} */ field) =>
-    brokers.reduce((total, broker) => total + broker[field], 0);
-  const fenced = brokers.filter(({ state }) => state === "fenced").length;
-  const hasFailure = brokers.some(
-    ({ state, directives }) => state === "fenced" && !directives?.maintenance_until_ms,
-  );
-  const racks = new Set(brokers.map(({ rack }) => rack).filter(Boolean)).size;
-  const placement = racks ? `In ${plural(racks, "rack")}` : "No racks";
-
-  const behind = sum("out_of_sync");
-  const electable = sum("electable");
+  const electable = sum(brokers, "electable");
   const election = electable
     ? `${integer(electable)} can return to the preferred leader`
     : "No election is needed";
-  const moves = moving ? `; ${plural(moving, "partition")} moving` : "";
 
   return html`<${Stats}>
-    <${Stat} label="Brokers" tone=${hasFailure ? "bad" : undefined}
-      detail=${fenced ? `${fenced} fenced` : placement}>
-      ${fenced ? `${brokers.length - fenced} of ${brokers.length}` : brokers.length}
-    <//>
-    <${Stat} label="Active controller" tone=${controller === null ? "bad" : undefined}
-      detail="Leader of the quorum">
-      ${controller === null ? "None" : `Node ${controller}`}
-    <//>
+    <${BrokerCount} brokers=${brokers} />
+    <${ActiveController} id=${controller} />
     <${Stat} label="Partitions" detail=${election}>${integer(partitions)}<//>
-    <${Stat} label="Replicas out of sync" tone=${behind ? "warn" : undefined}
-      detail="Of ${plural(sum("replicas"), "replica")}${moves}">
-      ${integer(behind)}
-    <//>
+    <${OutOfSync} brokers=${brokers} movingPartitions=${moving} />
   <//>`;
 }
 

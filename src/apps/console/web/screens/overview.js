@@ -30,6 +30,7 @@ import { Connection } from "./overview/connection.js";
 import { connectorFindings, groupFindings, refusalFindings } from "./overview/findings.js";
 
 /**
+ * A request whose response is checked for problems.
  * @typedef {object} Source
  * @property {string} subject What it checks, in lower case.
  * @property {Resource<Partial<Pick<Api.Reports, "omissions"> & Pick<Api.Health, "unchecked">>>}
@@ -63,12 +64,37 @@ const subjects = (/** @type {Source[]} */ sources) =>
  * cluster.
  */
 function limitations(/** @type {Source[]} */ sources) {
-  const notes = sources.flatMap(({ subject, resource: { data, error } }) => [
-    ...(error ? [`Failed to check ${subject}. ${error.message}`] : []),
-    ...(data?.omissions ?? []).map((omission) => omission.message),
-    ...(data?.unchecked ?? []).map((what) => `Not checked: ${what}.`),
-  ]);
-  return [...new Set(notes)];
+  const notes = new Set(/** @type {string[]} */ ([]));
+  for (const { subject, resource } of sources) {
+    const { data, error } = resource;
+    if (error) notes.add(`Failed to check ${subject}. ${error.message}`);
+    for (const omission of data?.omissions ?? []) notes.add(omission.message);
+    for (const what of data?.unchecked ?? []) notes.add(`Not checked: ${what}.`);
+  }
+  return [...notes];
+}
+
+/** @param {{checked: Source[]}} props */
+const ClearRow = ({ checked }) =>
+  html`<li class="good">
+    <${Icon} name="good" />
+    <div><strong>No problems found</strong><p>Checked ${subjects(checked)}.</p></div>
+  </li>`;
+
+/** @param {{pending: Source[]}} props */
+const PendingRow = ({ pending }) =>
+  html`<li>
+    <${Icon} name="clock" />
+    <div><p role="status">Checking ${subjects(pending)}…</p></div>
+  </li>`;
+
+/** @param {{notes: string[]}} props */
+function LimitationsRow({ notes }) {
+  const paragraphs = notes.map((note) => html`<p>${note}</p>`);
+  return html`<li>
+    <${Icon} name="info" />
+    <div><details><summary>Some checks are incomplete</summary>${paragraphs}</details></div>
+  </li>`;
 }
 
 /** @param {{sources: Source[], problems: Problem[], health?: Api.Health}} props */
@@ -79,34 +105,74 @@ function Findings({ sources, problems, health }) {
   const notes = limitations(sources);
   const isClear = problems.length === 0 && pending.length === 0 && checked.length > 0;
 
-  const clearRow =
-    isClear &&
-    html`<li class="good">
-      <${Icon} name="good" />
-      <div><strong>No problems found</strong><p>Checked ${subjects(checked)}.</p></div>
-    </li>`;
   const restartRows = restarting.map(
     ({ message }) => html`<li><${Icon} name="info" /><div><p>${message}</p></div></li>`,
   );
-  const pendingRow =
-    pending.length > 0 &&
-    html`<li>
-      <${Icon} name="clock" />
-      <div><p role="status">Checking ${subjects(pending)}…</p></div>
-    </li>`;
-  const notesRow =
-    notes.length > 0 &&
-    html`<li>
-      <${Icon} name="info" />
-      <div><details>
-        <summary>Some checks are incomplete</summary>
-        ${notes.map((note) => html`<p>${note}</p>`)}
-      </details></div>
-    </li>`;
 
   return html`<${Problems} problems=${problems}>
-    ${clearRow}${restartRows}${pendingRow}${notesRow}
+    ${isClear && html`<${ClearRow} checked=${checked} />`}
+    ${restartRows}
+    ${pending.length > 0 && html`<${PendingRow} pending=${pending} />`}
+    ${notes.length > 0 && html`<${LimitationsRow} notes=${notes} />`}
   <//>`;
+}
+
+/**
+ * The label of a tile, as a link to the screen at `path`.
+ * @type {(path: string, label: string) => Children}
+ */
+const tileLink = (path, label) =>
+  html`<a href=${href([path])}>${label}<${Icon} name="right" /></a>`;
+
+/**
+ * A tile whose value is being loaded or is unknown.
+ * @type {(label: Children, resource: Resource<unknown>) => Children}
+ */
+const pendingTile = (label, resource) =>
+  html`<${Stat} label=${label}><${Pending} resource=${resource} /><//>`;
+
+/** @param {{health: Resource<Api.Health>}} props */
+function BrokersTile({ health }) {
+  const label = tileLink("cluster", "Brokers");
+  if (!health.data) return pendingTile(label, health);
+
+  const { brokers, fenced_brokers: fenced, problems } = health.data;
+  const hasFailure = problems.some(({ kind }) => kind === "fenced");
+  const tone = hasFailure ? "bad" : undefined;
+  const count = fenced ? `${brokers} of ${brokers + fenced}` : brokers;
+  const detail = fenced ? `${fenced} fenced` : "None fenced";
+  return html`<${Stat} label=${label} tone=${tone} detail=${detail}>${count}<//>`;
+}
+
+/** @param {{health: Resource<Api.Health>}} props */
+function TopicsTile({ health }) {
+  const label = tileLink("topics", "Topics");
+  if (!health.data) return pendingTile(label, health);
+
+  const detail = plural(health.data.partitions, "partition");
+  return html`<${Stat} label=${label} detail=${detail}>${integer(health.data.topics)}<//>`;
+}
+
+/** @param {{reports: Resource<Api.Reports>}} props */
+function DiskTile({ reports }) {
+  const disks = reports.data?.reports.flatMap((report) => report.disks ?? []) ?? [];
+  const fullest = fullestDisk(disks);
+  if (!fullest) return pendingTile("Fullest disk", reports);
+
+  const storedBytes = disks.reduce((sum, disk) => sum + BigInt(disk.used_bytes), 0n);
+  const bound = reports.data?.omissions.length ? "At least " : "";
+  const detail = `${bound}${bytes(storedBytes)} in all replicas`;
+  return html`<${Stat} label="Fullest disk" tone=${diskTone(fullest)} detail=${detail}>
+    ${percent(Number(diskUsage(fullest)))}
+  <//>`;
+}
+
+/** The length of a list. If the response is incomplete, a "+" marks it as a lower bound. */
+function listLength(/** @type {Resource<Api.Output<"groups" | "connectors">>} */ resource) {
+  const { data } = resource;
+  if (data && data.omissions.length === 0) return integer(data.total);
+  if (data && data.total > 0) return `${integer(data.total)}+`;
+  return html`<${Pending} resource=${resource} />`;
 }
 
 /**
@@ -117,80 +183,75 @@ function Findings({ sources, problems, health }) {
  * @param {Resource<Api.ConnectorList> | false} props.connectors
  */
 function Figures({ health, reports, groups, connectors }) {
-  const pending = (/** @type {Resource<unknown>} */ resource) =>
-    html`<${Pending} resource=${resource} />`;
-
-  const fenced = health.data?.fenced_brokers;
-  const hasFailure = health.data?.problems.some(({ kind }) => kind === "fenced");
-  const brokerCount = (/** @type {Api.Health} */ { brokers }) =>
-    fenced ? `${brokers} of ${brokers + fenced}` : brokers;
-
-  const disks = reports.data?.reports.flatMap((report) => report.disks ?? []) ?? [];
-  const disk = fullestDisk(disks);
-  const stored = disks.reduce((sum, one) => sum + BigInt(one.used_bytes), 0n);
-  const bound = reports.data?.omissions.length ? "At least " : "";
-
-  const count = (/** @type {Resource<Api.Output<"groups" | "connectors">>} */ resource) => {
-    const { data } = resource;
-    if (!data) return pending(resource);
-    if (data.omissions.length === 0) return integer(data.total);
-    return data.total > 0 ? `${integer(data.total)}+` : pending(resource);
-  };
-  const link = (/** @type {string} */ path, /** @type {string} */ label) =>
-    html`<a href=${href([path])}>${label}<${Icon} name="right" /></a>`;
-  const connectorStat =
+  const connectorsTile =
     connectors &&
-    html`<${Stat} label=${link("connect", "Connectors")} detail="Sources and sinks">
-      ${count(connectors)}
+    html`<${Stat} label=${tileLink("connect", "Connectors")} detail="Sources and sinks">
+      ${listLength(connectors)}
     <//>`;
 
   return html`<${Stats}>
-    <${Stat} label=${link("cluster", "Brokers")} tone=${hasFailure ? "bad" : undefined}
-      detail=${health.data && (fenced ? `${fenced} fenced` : "None fenced")}>
-      ${health.data ? brokerCount(health.data) : pending(health)}
+    <${BrokersTile} health=${health} />
+    <${TopicsTile} health=${health} />
+    <${Stat} label=${tileLink("groups", "Groups")} detail="Consumer, share and streams">
+      ${listLength(groups)}
     <//>
-    <${Stat} label=${link("topics", "Topics")}
-      detail=${health.data && plural(health.data.partitions, "partition")}>
-      ${health.data ? integer(health.data.topics) : pending(health)}
-    <//>
-    <${Stat} label=${link("groups", "Groups")} detail="Consumer, share and streams">
-      ${count(groups)}
-    <//>
-    ${connectorStat}
-    <${Stat} label="Fullest disk" tone=${disk && diskTone(disk)}
-      detail=${disk && `${bound}${bytes(stored)} in all replicas`}>
-      ${disk ? percent(Number(diskUsage(disk))) : pending(reports)}
-    <//>
+    ${connectorsTile}
+    <${DiskTile} reports=${reports} />
   <//>`;
+}
+
+/** @type {(topic: Api.TopicRow, highestRate: number) => Children} */
+function recordRate({ records_per_second: value }, highestRate) {
+  if (value === null) return html`<${Unknown} />`;
+  return html`<${Bar} ratio=${ratio(value, highestRate)}>${rate(value)}<//>`;
+}
+
+function traffic(/** @type {Api.TopicRow} */ { bytes_per_second: value }) {
+  if (value === null) return html`<${Unknown} />`;
+  return bytesPerSecond(Math.ceil(value));
+}
+
+/**
+ * The number of a topic's producers or groups. If there are any, it links to the tab that lists
+ * them.
+ */
+function clientCount(
+  /** @type {Api.TopicRow} */ topic,
+  /** @type {"producers" | "groups"} */ field,
+) {
+  const count = topic[field];
+  if (!count) return html`<${Count} value=${count} />`;
+
+  const tab = field === "groups" ? "consumers" : "producers";
+  return html`<a class="figure" href=${href(["topics", topic.name, tab])}
+    aria-label="${count} ${field} of ${topic.name}">${integer(count)}</a>`;
 }
 
 /** @returns {Column<Api.TopicRow>[]} */
 function topicColumns(/** @type {Api.TopicRow[]} */ topics) {
-  const highest = Math.max(0, ...topics.map((topic) => topic.records_per_second ?? 0));
-  const records = (/** @type {Api.TopicRow} */ { records_per_second: value }) =>
-    value === null
-      ? html`<${Unknown} />`
-      : html`<${Bar} ratio=${ratio(value, highest)}>${rate(value)}<//>`;
-  const traffic = (/** @type {Api.TopicRow} */ { bytes_per_second: value }) =>
-    value === null ? html`<${Unknown} />` : bytesPerSecond(Math.ceil(value));
-  /** @type {(id: string, field: "producers" | "groups") => (topic: Api.TopicRow) => Children} */
-  const tab = (id, field) => (topic) =>
-    topic[field]
-      ? html`<a class="figure" href=${href(["topics", topic.name, id])}
-          aria-label="${topic[field]} ${field} of ${topic.name}">${integer(topic[field])}</a>`
-      : html`<${Count} value=${topic[field]} />`;
+  const highestRate = Math.max(0, ...topics.map((topic) => topic.records_per_second ?? 0));
 
   return [
     { label: "Topic", cell: ({ name }) => html`<a href=${href(["topics", name])}>${name}</a>` },
-    { label: "Records", isNumeric: true, cell: records },
+    { label: "Records", isNumeric: true, cell: (topic) => recordRate(topic, highestRate) },
     { label: "Written", isNumeric: true, cell: traffic },
     {
       label: "Size",
       isNumeric: true,
       cell: (topic) => html`<${Bytes} value=${topic.size_bytes} />`,
     },
-    { label: "Producers", isNumeric: true, isOptional: true, cell: tab("producers", "producers") },
-    { label: "Groups", isNumeric: true, isOptional: true, cell: tab("consumers", "groups") },
+    {
+      label: "Producers",
+      isNumeric: true,
+      isOptional: true,
+      cell: (topic) => clientCount(topic, "producers"),
+    },
+    {
+      label: "Groups",
+      isNumeric: true,
+      isOptional: true,
+      cell: (topic) => clientCount(topic, "groups"),
+    },
   ];
 }
 
@@ -202,27 +263,50 @@ function NoTopics() {
   <//>`;
 }
 
+/** @param {{title: string, topics: Resource<Api.Output<"topics">>, empty: Children}} props */
+function TopicTable({ title, topics: { data, error, reload }, empty }) {
+  if (data) {
+    return html`<${Table} caption=${title} columns=${topicColumns(data.items)} rows=${data.items}
+      rowKey=${({ name }) => name} empty=${empty} />`;
+  }
+  if (error) return html`<${ErrorState} error=${error} onRetry=${reload} level="3" />`;
+  return html`<${Loading} />`;
+}
+
 /** @param {{empty: Children}} props */
 function BusiestTopics({ empty }) {
   const busiest = useApi("topics", { ...BUSIEST_TOPICS, limit: 8 }, POLL);
-  // Topics with a leader on Apache Kafka have no rate, and would rank below the idle ones.
+  // Topics with a leader on Apache Kafka have no rate, and would rank below idle topics. In that
+  // case, the section shows the largest topics instead.
   const lacksRates = busiest.data?.omissions.some((omission) => omission.code === "unsupported");
   const largest = useApi(lacksRates ? "topics" : null, { ...LARGEST_TOPICS, limit: 8 }, POLL);
-  const { data, error, reload } = lacksRates ? largest : busiest;
 
-  const [title, order] = lacksRates
-    ? ["Largest topics", LARGEST_TOPICS]
-    : ["Busiest topics", BUSIEST_TOPICS];
-  const all = html`<a class="button" href=${href(["topics"], order)}>All topics</a>`;
-  const placeholder = error
-    ? html`<${ErrorState} error=${error} onRetry=${reload} level="3" />`
-    : html`<${Loading} />`;
-  const content = data
-    ? html`<${Table} caption=${title} columns=${topicColumns(data.items)} rows=${data.items}
-        rowKey=${({ name }) => name} empty=${empty} />`
-    : placeholder;
+  const topics = lacksRates ? largest : busiest;
+  const title = lacksRates ? "Largest topics" : "Busiest topics";
+  const order = lacksRates ? LARGEST_TOPICS : BUSIEST_TOPICS;
+  const allTopics = html`<a class="button" href=${href(["topics"], order)}>All topics</a>`;
 
-  return html`<${Section} title=${title} actions=${all}>${content}<//>`;
+  return html`<${Section} title=${title} actions=${allTopics}>
+    <${TopicTable} title=${title} topics=${topics} empty=${empty} />
+  <//>`;
+}
+
+/**
+ * The sections below the figures. Without topics, the settings for connecting a client come first.
+ * @param {{isEmpty: boolean, connection: Children}} props
+ */
+function Sections({ isEmpty, connection }) {
+  const noTopics = html`<${NoTopics} />`;
+  if (isEmpty) {
+    return html`
+      ${connection}
+      <${Section} title="Topics"><div class="table">${noTopics}</div><//>`;
+  }
+
+  return html`
+    <${History} title="Traffic" charts=${[CHARTS.throughput, CHARTS.produce]} />
+    <${BusiestTopics} empty=${noTopics} />
+    ${connection}`;
 }
 
 export default function Overview() {
@@ -237,10 +321,11 @@ export default function Overview() {
   const sources = [
     source("brokers and partitions", health, healthFindings),
     source("groups", groups, groupFindings),
-    ...(hasConnect ? [source("connectors", connectors, connectorFindings)] : []),
-    source("refused clients", refusals, refusalFindings),
-    source("disks and certificates", reports, reportFindings),
   ];
+  if (hasConnect) sources.push(source("connectors", connectors, connectorFindings));
+  sources.push(source("refused clients", refusals, refusalFindings));
+  sources.push(source("disks and certificates", reports, reportFindings));
+
   const problems = sources.flatMap(({ problems }) => problems);
   const tone = problems.some((problem) => problem.tone === "bad") ? "bad" : "warn";
 
@@ -255,17 +340,10 @@ export default function Overview() {
     html`<span class="soft">Bootstrap server</span><code>${address}</code>
       <${CopyButton} text=${address} label="Copy the address" />`;
 
-  const noTopics = html`<${NoTopics} />`;
-  const content =
-    health.data?.topics === 0
-      ? html`${connection}<${Section} title="Topics"><div class="table">${noTopics}</div><//>`
-      : html`<${History} title="Traffic" charts=${[CHARTS.throughput, CHARTS.produce]} />
-          <${BusiestTopics} empty=${noTopics} />${connection}`;
-
   return html`
     <${PageHeader} title="Overview" status=${status}>${bootstrapServer}<//>
     <${Findings} sources=${sources} problems=${problems} health=${health.data} />
     <${Figures} health=${health} reports=${reports} groups=${groups}
       connectors=${hasConnect && connectors} />
-    ${content}`;
+    <${Sections} isEmpty=${health.data?.topics === 0} connection=${connection} />`;
 }

@@ -17,20 +17,37 @@ import { formatted, levelName, LEVELS, References, typeName } from "./schema/ver
 /** @typedef {{subject: string, selected: Api.SubjectDetails}} Props */
 
 /** @param {Props} props */
-function Figures({
-  subject,
-  selected: { version, versions, id, compatibility, topic, references, change_denied },
-}) {
+function Compatibility({ subject, selected: { compatibility, change_denied: denied } }) {
   const { level, is_default: isDefault } = compatibility;
+  const label = isDefault ? "Compatibility (default)" : "Compatibility";
+  const meaning = level && Object.hasOwn(LEVELS, level) && LEVELS[level];
+  const value = level
+    ? levelName(level)
+    : html`<${Unknown} reason="The registry reports no level" />`;
+
+  const ownLevel = isDefault ? null : level;
   const edit = html`<${Action} id="compatibility" kind="quiet" icon="edit"
-    label="Edit the compatibility level" denied=${change_denied}>
-    <${SetCompatibility} subject=${subject} current=${isDefault ? null : level} />
+    label="Edit the compatibility level" denied=${denied}>
+    <${SetCompatibility} subject=${subject} current=${ownLevel} />
   <//>`;
+
+  return html`<${Stat} label=${label} action=${edit} detail=${meaning}>${value}<//>`;
+}
+
+/** @param {Props} props */
+function Figures({ subject, selected }) {
+  const { version, versions, id, topic, references } = selected;
   const age = version === versions.at(-1) ? "Latest" : "Older";
-  const facts = [
-    topic && ["Topic", html`<a href=${href(["topics", topic])}>${topic}</a>`],
-    references.length > 0 && ["References", html`<${References} references=${references} />`],
-  ].filter((fact) => Array.isArray(fact));
+
+  const facts = [];
+  if (topic) {
+    const link = html`<a href=${href(["topics", topic])}>${topic}</a>`;
+    facts.push(["Topic", link]);
+  }
+  if (references.length > 0) {
+    const links = html`<${References} references=${references} />`;
+    facts.push(["References", links]);
+  }
 
   return html`
     <${Stats}>
@@ -38,48 +55,58 @@ function Figures({
         ${integer(version)}
       <//>
       <${Stat} label="Schema id" detail="Written into each record">${id}<//>
-      <${Stat} label=${isDefault ? "Compatibility (default)" : "Compatibility"} action=${edit}
-        detail=${level && Object.hasOwn(LEVELS, level) && LEVELS[level]}>
-        ${level ? levelName(level) : html`<${Unknown} reason="The registry reports no level" />`}
-      <//>
+      <${Compatibility} subject=${subject} selected=${selected} />
     <//>
     ${facts.length > 0 && html`<${Facts} items=${facts} />`}`;
 }
 
+/** The options of a menu of versions, the latest first. */
+const versionOptions = (/** @type {number[]} */ versions) =>
+  versions.map((version) => ({ value: String(version), label: `Version ${version}` })).reverse();
+
+/**
+ * The differences between two versions, always from the older to the newer one.
+ * @param {{selected: Api.SubjectDetails, compared: Api.SubjectDetails}} props
+ */
+function Changes({ selected, compared }) {
+  const isComparedOlder = compared.version < selected.version;
+  const older = isComparedOlder ? compared : selected;
+  const newer = isComparedOlder ? selected : compared;
+  const label = `Changes from version ${older.version} to ${newer.version}`;
+
+  return html`
+    <h2>${label}</h2>
+    <${Diff} old=${formatted(older.schema)} text=${formatted(newer.schema)} label=${label} />`;
+}
+
 /** @param {Props} props */
-function Text({ subject, selected: { version, versions, schema } }) {
+function Text({ subject, selected }) {
+  const { version, versions, schema } = selected;
   const { compare = "" } = useRoute().query;
   const other = useApi(compare ? "subject" : null, { subject, version: compare });
 
-  const options = (/** @type {number[]} */ numbers) =>
-    numbers.map((number) => ({ value: String(number), label: `Version ${number}` })).reverse();
-  const others = [
-    { value: "", label: "Nothing" },
-    ...options(versions.filter((other) => other !== version)),
-  ];
-  const show = (/** @type {FieldEvent} */ { currentTarget: { value } }) =>
-    setQuery({ version: value, ...(value === compare && { compare: null }) });
+  const otherVersions = versions.filter((candidate) => candidate !== version);
+  const others = [{ value: "", label: "Nothing" }, ...versionOptions(otherVersions)];
+  const show = (/** @type {FieldEvent} */ { currentTarget: { value } }) => {
+    // A version is not compared with itself.
+    if (value === compare) setQuery({ version: value, compare: null });
+    else setQuery({ version: value });
+  };
   const compareField =
     versions.length > 1 &&
     html`<${Select} label="Compare with" options=${others} value=${compare}
       onChange=${(event) => setQuery({ compare: event.currentTarget.value || null })} />`;
 
   const text = formatted(schema);
-  const diff = (/** @type {Api.SubjectDetails} */ compared) => {
-    const texts = [formatted(compared.schema), text];
-    const [old, next] = compared.version < version ? texts : texts.reverse();
-    const from = Math.min(compared.version, version);
-    const to = Math.max(compared.version, version);
-    const label = `Changes from version ${from} to ${to}`;
-    return html`<h2>${label}</h2><${Diff} old=${old} text=${next} label=${label} />`;
-  };
+  const diff = (/** @type {Api.SubjectDetails} */ compared) =>
+    html`<${Changes} selected=${selected} compared=${compared} />`;
   const content = compare
     ? html`<${Loaded} resource=${other}>${diff}<//>`
     : html`<${Code} text=${text} label="Schema" />`;
 
   return html`
     <div class="toolbar inline-fields section">
-      <${Select} label="Show" options=${options(versions)} value=${String(version)}
+      <${Select} label="Show" options=${versionOptions(versions)} value=${String(version)}
         onChange=${show} />
       ${compareField}
       <${CopyButton} text=${text} label="Copy the schema" />
@@ -87,24 +114,26 @@ function Text({ subject, selected: { version, versions, schema } }) {
     ${content}`;
 }
 
+/** @param {Props} props */
+const Actions = ({ subject, selected }) => html`
+  <${Action} id="register" icon="plus" text="New version" denied=${selected.change_denied}>
+    <${RegisterSchema} subject=${subject} base=${selected} />
+  <//>
+  <${Action} id="delete" icon="trash" text="Delete" denied=${selected.change_denied}>
+    <${DeleteSchema} subject=${subject} selected=${selected} />
+  <//>`;
+
 /** @param {{subject: string}} props */
 export default function Subject({ subject }) {
   const resource = useApi("subject", { subject, version: useRoute().query.version });
   const selected = resource.data;
 
-  const actions =
-    selected &&
-    html`
-      <${Action} id="register" icon="plus" text="New version" denied=${selected.change_denied}>
-        <${RegisterSchema} subject=${subject} base=${selected} />
-      <//>
-      <${Action} id="delete" icon="trash" text="Delete" denied=${selected.change_denied}>
-        <${DeleteSchema} subject=${subject} selected=${selected} />
-      <//>`;
+  const status = selected && html`<${Badge}>${typeName(selected.type)}<//>`;
+  const actions = selected && html`<${Actions} subject=${subject} selected=${selected} />`;
 
   return html`
     <${PageHeader} title=${subject} crumbs=${[{ label: "Schemas", href: href(["schemas"]) }]}
-      status=${selected && html`<${Badge}>${typeName(selected.type)}<//>`}>
+      status=${status}>
       ${actions}
     <//>
     <${Loaded} resource=${resource}>${(selected) => html`

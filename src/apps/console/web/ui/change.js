@@ -15,9 +15,14 @@ import { Field } from "./form.js";
 import { toast } from "./toast.js";
 import { SettingValue } from "./value.js";
 
+/** A table with more differences starts folded. */
 const UNFOLDED_ROWS_MAX = 6;
+/** The preview is requested once the input has not changed for this long. */
 const PREVIEW_DELAY_MS = 300;
-/** A change reaches this node's metadata shortly after the controller has committed it. */
+/**
+ * The screen reloads a second time this long after a change, because the change reaches this node's
+ * metadata shortly after the controller has committed it.
+ */
 const PROPAGATION_MS = 1000;
 
 /**
@@ -60,20 +65,26 @@ function usePreview(name, draft, retryKey) {
   return { ...state, isCurrent: state.draft === draft, retry: () => setAttempt(attempt + 1) };
 }
 
+/** @param {{difference: Api.PreviewBody["differences"][number], hasOldColumn: boolean}} props */
+function DifferenceRow({ difference: { name, old, new: next }, hasOldColumn }) {
+  const newValue =
+    next === null
+      ? html`<span class="soft">removed</span>`
+      : html`<${SettingValue} name=${name} value=${next} />`;
+
+  return html`<tr>
+    <th scope="row">${name}</th>
+    ${hasOldColumn && html`<td class="old"><${SettingValue} name=${name} value=${old} /></td>`}
+    <td class="new">${newValue}</td>
+  </tr>`;
+}
+
 /** @param {{differences: Api.PreviewBody["differences"]}} props */
 function Differences({ differences }) {
   const hasOld = differences.some((difference) => difference.old !== null);
-  const rows = differences.map(({ name, old, new: next }) => {
-    const newValue =
-      next === null
-        ? html`<span class="soft">removed</span>`
-        : html`<${SettingValue} name=${name} value=${next} />`;
-    return html`<tr>
-      <th scope="row">${name}</th>
-      ${hasOld && html`<td class="old"><${SettingValue} name=${name} value=${old} /></td>`}
-      <td class="new">${newValue}</td>
-    </tr>`;
-  });
+  const rows = differences.map(
+    (difference) => html`<${DifferenceRow} difference=${difference} hasOldColumn=${hasOld} />`,
+  );
 
   const table = html`<table class="differences">
     <thead>
@@ -103,6 +114,39 @@ function PreviewDetails({ preview: { summary, differences, consequences, command
     ${differences.length > 0 && html`<${Differences} differences=${differences} />`}
     ${warnings.length > 0 && html`<${Notice} tone="warn">${warnings}<//>`}
     ${equivalent}`;
+}
+
+/**
+ * The preview, the error of its request, or a prompt while the form describes no change.
+ * @param {object} props
+ * @param {ReturnType<typeof usePreview>} props.state
+ * @param {boolean} props.hasDraft
+ * @param {string} props.inputError
+ */
+function PreviewSection({ state: { preview, error, isCurrent, retry }, hasDraft, inputError }) {
+  const isPending = hasDraft && !isCurrent;
+  const retryButton = html`
+    <${Button} kind="quiet" icon="reload" label="Try again" onClick=${retry} />`;
+  const prompt = inputError || "Fill in the form to see what will change.";
+
+  return html`<section class="preview" aria-label="Preview" aria-busy=${isPending}>
+    <h3>Preview${isPending && html`<span class="spinner" />`}</h3>
+    ${preview && html`<${PreviewDetails} preview=${preview} />`}
+    ${error && html`<${Notice} tone="bad" action=${retryButton}>${error.message}<//>`}
+    ${!hasDraft && html`<p class="soft" role="status">${prompt}</p>`}
+  </section>`;
+}
+
+/**
+ * The field in which the user types `expected` to confirm a destructive change.
+ * @param {{expected: string | null, typed: string, onType: (text: string) => void}} props
+ */
+function Confirmation({ expected, typed, onType }) {
+  const label = html`Type <code>${expected}</code> to confirm`;
+  return html`<div class="fields">
+    <${Field} label=${label} isCode value=${typed}
+      onInput=${(event) => onType(event.currentTarget.value)} />
+  </div>`;
 }
 
 /**
@@ -142,14 +186,16 @@ export function ChangeDialog({
   const [outcome, setOutcome] = useState(
     /** @type {{draft?: string, isBusy?: boolean, error?: Error}} */ ({}),
   );
-  const { preview, error, isCurrent, retry } = usePreview(name, draft, retryKey);
+  const previewState = usePreview(name, draft, retryKey);
+  const { preview, isCurrent, retry } = previewState;
 
-  const read = () => {
+  const updateDraft = () => {
     if (!form.current) return;
     try {
       const data = new FormData(form.current);
       const fields = /** @type {Fields} */ (Object.fromEntries(data));
-      const value = form.current.querySelector(".fields :invalid") ? null : change(fields, data);
+      const hasInvalidField = form.current.querySelector(".fields :invalid") !== null;
+      const value = hasInvalidField ? null : change(fields, data);
       setDraft(value ? JSON.stringify(value) : "");
       setInputError("");
     } catch (error) {
@@ -158,7 +204,7 @@ export function ChangeDialog({
     }
   };
   // A render of the parent can add or remove fields.
-  useLayoutEffect(read, [children, change]);
+  useLayoutEffect(updateDraft, [children, change]);
 
   const isDestructive = preview != null && preview.confirm !== null;
   const isReady = preview != null && isCurrent && (!isDestructive || typed === preview.confirm);
@@ -178,7 +224,11 @@ export function ChangeDialog({
     } catch (thrown) {
       const error = /** @type {import("../lib/api.js").ApiError} */ (thrown);
       if (error.code === "conflict") retry();
-      return form.current ? setOutcome({ draft, error }) : toast(error.message, "bad");
+
+      // The user may have closed the dialog while the request was running.
+      if (form.current) setOutcome({ draft, error });
+      else toast(error.message, "bad");
+      return;
     }
 
     toast(typeof done === "string" ? done : done(applied));
@@ -190,41 +240,29 @@ export function ChangeDialog({
     setTimeout(reloadAll, PROPAGATION_MS);
   };
 
-  const isPending = draft !== "" && !isCurrent;
-  const retryButton = html`
-    <${Button} kind="quiet" icon="reload" label="Try again" onClick=${retry} />`;
-  const prompt = inputError || "Fill in the form to see what will change.";
-  const previewSection = html`<section class="preview" aria-label="Preview" aria-busy=${isPending}>
-    <h3>Preview${isPending && html`<span class="spinner" />`}</h3>
-    ${preview && html`<${PreviewDetails} preview=${preview} />`}
-    ${error && html`<${Notice} tone="bad" action=${retryButton}>${error.message}<//>`}
-    ${!draft && html`<p class="soft" role="status">${prompt}</p>`}
-  </section>`;
-
   const confirmation =
     isDestructive &&
-    html`<div class="fields">
-      <${Field} label=${html`Type <code>${preview.confirm}</code> to confirm`} isCode value=${typed}
-        onInput=${(event) => setTyped(event.currentTarget.value)} />
-    </div>`;
+    html`<${Confirmation} expected=${preview.confirm} typed=${typed} onType=${setTyped} />`;
+  const submitKind = isDestructive ? "danger" : "primary";
   const failure =
     outcome.error &&
     outcome.draft === draft &&
     html`<${Notice} tone="bad">${outcome.error.message}<//>`;
 
   return html`<${Dialog} label=${title} onClose=${onClose}>
-    <form ref=${form} onInput=${read} onSubmit=${apply}>
+    <form ref=${form} onInput=${updateDraft} onSubmit=${apply}>
       <div class="sheet-title"><h2>${title}</h2><${ClusterName} /></div>
       <div class="sheet-body">
         ${children && html`<div class="fields">${children}</div>`}
-        ${previewSection}
+        <${PreviewSection} state=${previewState} hasDraft=${draft !== ""}
+          inputError=${inputError} />
         ${confirmation}
       </div>
       <div class="sheet-footer">
         ${failure}
         <${Button} onClick=${onClose}>Cancel<//>
         ${action}
-        <${Button} type="submit" kind=${isDestructive ? "danger" : "primary"} disabled=${!isReady}
+        <${Button} type="submit" kind=${submitKind} disabled=${!isReady}
           isBusy=${outcome.isBusy}>${submit}<//>
       </div>
     </form>

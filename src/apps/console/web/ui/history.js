@@ -22,6 +22,7 @@ import { Section } from "./page.js";
  */
 
 const REFRESH_MS = 10_000;
+/** A chart keeps at least this many time steps when its empty beginning is cut off. */
 const STEPS_MIN = 7;
 const RANGES = [
   { value: "hour", label: "1 h" },
@@ -37,13 +38,19 @@ export const bytesPerSecond = (/** @type {number} */ rate) => `${bytes(rate)}/s`
  * @param {Chart["metrics"]} metrics
  */
 function lines(series, metrics) {
-  const own = series.filter(({ metric }) => metric in metrics);
-  const hasBrokers = new Set(own.map(({ broker }) => broker)).size > 1;
+  const selected = series.filter(({ metric }) => metric in metrics);
+  const hasBrokers = new Set(selected.map(({ broker }) => broker)).size > 1;
   const hasLabels = Object.keys(metrics).length > 1;
 
-  return own.map(({ metric, broker, directory, values }) => {
-    const parts = [hasLabels && metrics[metric], hasBrokers && `Broker ${broker}`, directory];
-    return { label: parts.filter(Boolean).join(" · ") || metrics[metric] || metric, values };
+  // A label names only what distinguishes the lines of the chart.
+  return selected.map(({ metric, broker, directory, values }) => {
+    const parts = [];
+    if (hasLabels && metrics[metric]) parts.push(metrics[metric]);
+    if (hasBrokers) parts.push(`Broker ${broker}`);
+    if (directory) parts.push(directory);
+
+    if (parts.length === 0) return { label: metrics[metric] || metric, values };
+    return { label: parts.join(" · "), values };
   });
 }
 
@@ -64,6 +71,7 @@ function fromFirstValue(timesMs, series) {
   };
 }
 
+/** Returns a mark for each time step in which one of the metrics in `marks` counted an event. */
 function events(
   /** @type {Pick<Api.History, "series" | "times_ms">} */ { series, times_ms },
   /** @type {Chart["metrics"]} */ marks,

@@ -27,7 +27,9 @@ import { Icon } from "./icon.js";
  * @property {(field: JsonField) => boolean} [when]
  */
 
+/** An object or array shows this many entries at first, and as many more with each click. */
 const ENTRIES_STEP = 100;
+/** A text shows this many characters at first, and ten times as many with each click. */
 const TEXT_STEP = 2000;
 /** Larger values start folded, which bounds the number of elements for any document. */
 const OPEN_LENGTH_MAX = 2000;
@@ -97,8 +99,9 @@ function Entry({ node, path, tree }) {
     </button>`;
   const isArray = node.kind === "array";
   const count = size ? plural(size, isArray ? "item" : "field") : "";
+  const summary = isArray ? `[${count}]` : `{${count}}`;
   const value = node.entries
-    ? html`<span class="soft">${isArray ? `[${count}]` : `{${count}}`}</span>`
+    ? html`<span class="soft">${summary}</span>`
     : html`<${Text} text=${node.text} kind=${node.kind} />`;
 
   return html`<li>

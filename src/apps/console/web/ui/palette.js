@@ -11,6 +11,7 @@ import { Dialog } from "./dialog.js";
 import { Omissions, Notice } from "./feedback.js";
 import { Icon } from "./icon.js";
 
+/** The search starts once the input has not changed for this long. */
 const SEARCH_DELAY_MS = 100;
 const SUBJECTS_MAX = 5;
 
@@ -76,11 +77,17 @@ export function Palette({ entries, onClose }) {
   }, [isSubmitted, isPending]);
 
   const keydown = (/** @type {KeyboardEvent} */ event) => {
-    const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
-    if (event.isComposing || !(step || event.key === "Enter")) return;
-    event.preventDefault();
-    if (!step) setSubmitted(true);
-    else if (results.length) setPosition((active + step + results.length) % results.length);
+    if (event.isComposing) return;
+
+    if (event.key === "Enter") {
+      event.preventDefault();
+      setSubmitted(true);
+    } else if (event.key === "ArrowDown" || event.key === "ArrowUp") {
+      event.preventDefault();
+      const step = event.key === "ArrowDown" ? 1 : -1;
+      // The selection wraps around at both ends.
+      if (results.length) setPosition((active + step + results.length) % results.length);
+    }
   };
   const input = (/** @type {FieldEvent} */ event) => {
     setText(event.currentTarget.value);
@@ -94,12 +101,16 @@ export function Palette({ entries, onClose }) {
     </li>`,
   );
 
+  const indicator = isPending ? html`<span class="spinner" />` : html`<${Icon} name="search" />`;
+  const activeId = active < 0 ? undefined : `result-${active}`;
+  const count = isPending || error ? "" : plural(results.length, "result");
+
   return html`<${Dialog} kind="palette" label="Search" onClose=${onClose}>
     <div class="palette-input">
-      ${isPending ? html`<span class="spinner" />` : html`<${Icon} name="search" />`}
+      ${indicator}
       <input role="combobox" aria-label="Search" placeholder="Search the cluster"
         aria-expanded=${results.length > 0} aria-controls="results" aria-autocomplete="list"
-        aria-activedescendant=${active < 0 ? undefined : `result-${active}`}
+        aria-activedescendant=${activeId}
         autocomplete="off" autocapitalize="off" spellcheck=${false} value=${text}
         onInput=${input} onKeyDown=${keydown} />
       <${Button} kind="quiet" icon="close" label="Close" onClick=${onClose} />
@@ -110,7 +121,7 @@ export function Palette({ entries, onClose }) {
       ${options}
     </ul>
     <div class="palette-footer">
-      <span role="status">${isPending || error ? "" : plural(results.length, "result")}</span>
+      <span role="status">${count}</span>
       <span aria-hidden="true"><kbd>↑</kbd> <kbd>↓</kbd> select <kbd>Enter</kbd> open</span>
     </div>
   <//>`;

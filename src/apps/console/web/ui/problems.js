@@ -13,24 +13,28 @@ import { Icon } from "./icon.js";
  */
 
 /**
+ * One row of the list. Screen readers get the severity as a word.
+ * @param {Problem} problem
+ */
+function problemRow({ tone, title, cause, href, area }) {
+  const severity = tone === "bad" ? "Error. " : "Warning. ";
+  return html`<li class=${tone}>
+    <${Icon} name=${tone} />
+    <div>
+      <a class="problem-title" href=${href}>${title}</a>
+      <p><span class="sr-only">${severity}</span>${cause}</p>
+    </div>
+    <small aria-hidden="true">${area}<${Icon} name="right" /></small>
+  </li>`;
+}
+
+/**
  * Shows the most severe problems first. The children are further rows.
  * @param {{problems: Problem[], children?: Children}} props
  */
 export function Problems({ problems, children }) {
-  const sorted = ["bad", "warn"].flatMap((tone) =>
-    problems.filter((problem) => problem.tone === tone),
-  );
-  return html`<ul class="problems" aria-label="Problems">
-    ${sorted.map(
-      ({ tone, title, cause, href, area }) => html`<li class=${tone}>
-        <${Icon} name=${tone} />
-        <div>
-          <a class="problem-title" href=${href}>${title}</a>
-          <p><span class="sr-only">${tone === "bad" ? "Error. " : "Warning. "}</span>${cause}</p>
-        </div>
-        <small aria-hidden="true">${area}<${Icon} name="right" /></small>
-      </li>`,
-    )}
-    ${children}
-  </ul>`;
+  const errors = problems.filter(({ tone }) => tone === "bad");
+  const warnings = problems.filter(({ tone }) => tone === "warn");
+  const rows = [...errors, ...warnings].map(problemRow);
+  return html`<ul class="problems" aria-label="Problems">${rows}${children}</ul>`;
 }

@@ -28,6 +28,7 @@ import { Icon } from "./icon.js";
  *   A column of buttons: like `isBesideName`, and without a visible label.
  */
 
+/** The filter is written to the URL once the input has not changed for this long. */
 const FILTER_DELAY_MS = 200;
 
 /**
@@ -60,6 +61,23 @@ export function useList({ sort, order = "asc", limit = 50, prefix = "" } = {}) {
 }
 
 /**
+ * Compares two sort keys. Null comes last in either order.
+ * @param {Numeric | null} a
+ * @param {Numeric | null} b
+ * @param {string} order
+ */
+function compareKeys(a, b, order) {
+  if (a === null && b === null) return 0;
+  if (a === null) return 1;
+  if (b === null) return -1;
+
+  const sign = order === "desc" ? -1 : 1;
+  if (a > b) return sign;
+  if (a < b) return -sign;
+  return 0;
+}
+
+/**
  * Filters, sorts and pages rows that the API returns all at once. Unknown values sort last.
  * @template T
  * @param {List} list
@@ -69,26 +87,26 @@ export function useList({ sort, order = "asc", limit = 50, prefix = "" } = {}) {
  * @returns {import("../lib/api.js").Page<T>}
  */
 export function localPage({ query: { filter, sort, order, offset, limit } }, rows, columns, text) {
-  const found = rows.filter(
-    (row) => !filter || !text || text(row).toLowerCase().includes(filter.toLowerCase()),
-  );
-
-  const value = columns.find((column) => column.sort === sort)?.value;
-  const compare = (/** @type {Numeric | null} */ a, /** @type {Numeric | null} */ b) => {
-    if (a === null || b === null) return Number(a === null) - Number(b === null);
-    const ascending = Number(a > b) - Number(a < b);
-    return order === "desc" ? -ascending : ascending;
+  const matches = (/** @type {T} */ row) => {
+    if (!filter || !text) return true;
+    return text(row).toLowerCase().includes(filter.toLowerCase());
   };
-  if (value) found.sort((a, b) => compare(value(a), value(b)));
+  const found = rows.filter(matches);
+
+  const sortKey = columns.find((column) => column.sort === sort)?.value;
+  if (sortKey) found.sort((a, b) => compareKeys(sortKey(a), sortKey(b), order));
 
   return { items: found.slice(offset, offset + limit), total: found.length, offset };
 }
 
 /** @param {{list: List, label: string}} props */
 export function Filter({ list, label }) {
+  // The text as the user typed it. The URL gets it later and without the surrounding spaces.
   const [draft, setDraft] = useState(/** @type {string | null} */ (null));
   const timer = useRef(0);
   useEffect(() => () => clearTimeout(timer.current), []);
+
+  // If the filter in the URL changes to something else than the draft, the field follows the URL.
   useLayoutEffect(
     () => setDraft((draft) => (draft?.trim() === (list.query.filter ?? "") ? draft : null)),
     [list.query.filter],
@@ -132,11 +150,13 @@ function Heading({ column, list }) {
   }
 
   const isSorted = list.query.sort === column.sort;
-  const order = isSorted ? reverse(list.query.order) : firstOrder(column);
-  return html`<th scope="col" class=${cellClass(column)}
-    aria-sort=${isSorted ? direction(list.query.order) : undefined}>
-    <button type="button" onClick=${() => list.set({ sort: column.sort, order })}>
-      ${column.label}<${Icon} name=${direction(isSorted ? list.query.order : order)} />
+  const nextOrder = isSorted ? reverse(list.query.order) : firstOrder(column);
+  const ariaSort = isSorted ? direction(list.query.order) : undefined;
+  const icon = direction(isSorted ? list.query.order : nextOrder);
+
+  return html`<th scope="col" class=${cellClass(column)} aria-sort=${ariaSort}>
+    <button type="button" onClick=${() => list.set({ sort: column.sort, order: nextOrder })}>
+      ${column.label}<${Icon} name=${icon} />
     </button>
   </th>`;
 }
@@ -211,6 +231,22 @@ function NoRows({ page, list, empty }) {
  */
 
 /**
+ * One row of the table. Its first cell is the heading of the row.
+ * @template T
+ * @param {T} row
+ * @param {Column<T>[]} columns
+ * @param {string | number} key
+ */
+function tableRow(row, [first, ...others], key) {
+  const heading = html`<th scope="row" class=${cellClass(first)}>${first.cell(row)}</th>`;
+  const cells = others.map(
+    (column) =>
+      html`<td class=${cellClass(column)} data-label=${column.label}>${column.cell(row)}</td>`,
+  );
+  return html`<tr key=${key}>${heading}${cells}</tr>`;
+}
+
+/**
  * Shows `page` of a `list`, or all `rows` of a short table.
  * @template T
  * @param {TableProps<T>} props
@@ -220,16 +256,8 @@ export function Table({ caption, columns, rowKey, rows = [], page, list, isLoadi
   if (page.items.length === 0)
     return html`<div class="table"><${NoRows} page=${page} list=${list} empty=${empty} /></div>`;
 
-  const [first, ...others] = columns;
   const headings = columns.map((column) => html`<${Heading} column=${column} list=${list} />`);
-  const body = page.items.map((row) => {
-    const heading = html`<th scope="row" class=${cellClass(first)}>${first.cell(row)}</th>`;
-    const cells = others.map(
-      (column) =>
-        html`<td class=${cellClass(column)} data-label=${column.label}>${column.cell(row)}</td>`,
-    );
-    return html`<tr key=${rowKey(row)}>${heading}${cells}</tr>`;
-  });
+  const body = page.items.map((row) => tableRow(row, columns, rowKey(row)));
   const hasPages = list && page.total > page.items.length;
 
   return html`<div class="table" aria-busy=${isLoading}>

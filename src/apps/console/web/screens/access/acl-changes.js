@@ -23,11 +23,18 @@ function grant(type, text, ...operations) {
   return { resource: { resource_type: type, name, pattern_type }, operations };
 }
 
-/** @type {(type: Api.ResourceType, text: string | undefined, operation: string) => Grant[]} */
-const optionalGrant = (type, text, operation) =>
-  text?.trim() ? [grant(type, text.trim(), operation)] : [];
+/**
+ * Returns one grant, or none if the field is empty or absent.
+ * @type {(type: Api.ResourceType, text: string | undefined, operation: string) => Grant[]}
+ */
+function optionalGrant(type, text, operation) {
+  const name = text?.trim();
+  if (!name) return [];
+  return [grant(type, name, operation)];
+}
 
 /**
+ * Returns a grant for each topic in a comma-separated list.
  * @param {string} text
  * @param {string} operation
  */
@@ -76,6 +83,7 @@ function CustomFields({ access, topic, type, onType }) {
 }
 
 /**
+ * The presets of the dialog. Each has its own form fields, and turns their values into grants.
  * @type {Record<string, {
  *   label: string,
  *   Fields: typeof CustomFields,
@@ -129,6 +137,8 @@ const PRESETS = {
   },
 };
 
+const PRESET_OPTIONS = Object.entries(PRESETS).map(([value, { label }]) => ({ value, label }));
+
 /** @param {{access: Api.AccessSummary, principal?: string, topic?: string}} props */
 export function CreateAcls({ access, principal = "", topic }) {
   const [preset, setPreset] = useState("consumer");
@@ -137,9 +147,11 @@ export function CreateAcls({ access, principal = "", topic }) {
 
   const change = (/** @type {Fields} */ fields, /** @type {FormData} */ form) => {
     const grants = PRESETS[preset].grants(fields, form);
-    const { principal, host } = fields;
+    if (grants.length === 0) return null;
+
     const permission = /** @type {Api.Permission} */ (fields.permission ?? "allow");
-    return grants.length ? { principal, permission, host: host.trim() || "*", grants } : null;
+    const host = fields.host.trim() || "*";
+    return { principal: fields.principal, permission, host, grants };
   };
 
   return html`<${ChangeDialog} name="create-acls" title="Create ACLs" change=${change}
@@ -149,7 +161,7 @@ export function CreateAcls({ access, principal = "", topic }) {
         placeholder="alice, or * for all" />
       <${Select} label="Preset" value=${preset}
         onInput=${(event) => setPreset(event.currentTarget.value)}
-        options=${Object.entries(PRESETS).map(([value, { label }]) => ({ value, label }))} />
+        options=${PRESET_OPTIONS} />
     </div>
     <${PresetFields} key=${preset} access=${access} topic=${topic} type=${type}
       onType=${setType} />
@@ -161,6 +173,26 @@ export function CreateAcls({ access, principal = "", topic }) {
 }
 
 /**
+ * A client stops at its first denial, which is usually Describe. If the user allowed only that
+ * operation, the client's next request would be denied too. A role covers those later requests. It
+ * is offered if the denial concerns one of its `operations` on one of its `types` of resources.
+ */
+const ROLES = [
+  {
+    value: "produce",
+    label: "Everything that a producer needs",
+    operations: ["describe", "write", "create"],
+    types: ["topic", "transactional_id"],
+  },
+  {
+    value: "consume",
+    label: "Everything that a consumer needs",
+    operations: ["describe", "read"],
+    types: ["topic", "group"],
+  },
+];
+
+/**
  * Explains a denial, and allows the operation.
  * @param {{question: import("./parts.js").Question}} props
  */
@@ -169,22 +201,10 @@ export function Allow({ question }) {
   const [scope, setScope] = useState(/** @type {string} */ (operation));
   const { data: answer } = useApi("acls/check", { ...question, host: host || null });
 
-  // A client stops at its first denial, which is usually Describe. A role also covers its next
-  // requests.
-  const roles = [
-    {
-      value: "produce",
-      label: "Everything that a producer needs",
-      fits: ["describe", "write", "create"],
-    },
-    { value: "consume", label: "Everything that a consumer needs", fits: ["describe", "read"] },
-  ];
-  /** @type {Record<string, Api.ResourceType[]>} */
-  const types = { produce: ["topic", "transactional_id"], consume: ["topic", "group"] };
-  const scopes = [
-    { value: operation, label: `Only ${operationName(operation)}` },
-    ...roles.filter(({ value, fits }) => fits.includes(operation) && types[value].includes(type)),
-  ];
+  const roles = ROLES.filter(
+    (role) => role.operations.includes(operation) && role.types.includes(type),
+  );
+  const scopes = [{ value: operation, label: `Only ${operationName(operation)}` }, ...roles];
 
   /** @type {(fields: Fields) => Api.Change<"create-acls">} */
   const change = ({ group, topics = "", from }) => ({

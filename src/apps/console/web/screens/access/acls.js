@@ -30,20 +30,30 @@ const ruleKey = (/** @type {Api.AclRule} */ { principal, permission, resource, h
   ]);
 
 /**
+ * The button that deletes some or all operations of a rule.
+ * @param {{access: Api.AccessSummary, rule: Api.AclRule}} props
+ */
+function DeleteAction({ access, rule }) {
+  const user = userName(rule.principal);
+  const resource = resourceText(rule.resource.resource_type, rule.resource.name);
+
+  return html`<${Action} id="delete:${ruleKey(rule)}" kind="quiet" icon="trash"
+    denied=${denied(access, "alter")} label="Delete ACLs of ${user} for ${resource}">
+    <${DeleteAcls} rule=${rule} />
+  <//>`;
+}
+
+function hostCell(/** @type {Api.AclRule} */ { host }) {
+  if (host === "*") return html`<span class="soft">any host</span>`;
+  return host;
+}
+
+/**
  * Other props go to `Table`.
  * @param {{access: Api.AccessSummary} &
  *   Partial<import("../../ui/table.js").TableProps<Api.AclRule>>} props
  */
 export function RuleTable({ access, ...rest }) {
-  const remove = (/** @type {Api.AclRule} */ rule) => {
-    const { resource_type, name } = rule.resource;
-    return html`<${Action} id="delete:${ruleKey(rule)}" kind="quiet" icon="trash"
-      denied=${denied(access, "alter")}
-      label="Delete ACLs of ${userName(rule.principal)} for ${resourceText(resource_type, name)}">
-      <${DeleteAcls} rule=${rule} />
-    <//>`;
-  };
-
   /** @type {Column<Api.AclRule>[]} */
   const columns = [
     {
@@ -60,9 +70,13 @@ export function RuleTable({ access, ...rest }) {
     { label: "Operations", cell: (rule) => html`<${Operations} rule=${rule} />` },
     {
       label: "From",
-      cell: ({ host }) => (host === "*" ? html`<span class="soft">any host</span>` : host),
+      cell: hostCell,
     },
-    { label: "Actions", isAction: true, cell: remove },
+    {
+      label: "Actions",
+      isAction: true,
+      cell: (rule) => html`<${DeleteAction} access=${access} rule=${rule} />`,
+    },
   ];
   return html`<${Table} caption="ACLs" columns=${columns} rowKey=${ruleKey} ...${rest} />`;
 }
@@ -81,21 +95,34 @@ export function NoAcls({ access, isSelection }) {
   <//>`;
 }
 
-/** @param {Record<"principal" | "resource_type" | "resource", string | null>} props */
+/**
+ * Names the selected resource, or all resources of the type if no name is selected.
+ * @param {string} type
+ * @param {string | null} name
+ */
+function selectedResource(type, name) {
+  if (name || type === "cluster") return resourceText(type, name ?? "");
+  return `${words(type)}s`;
+}
+
+/**
+ * Tells to which user or resource the URL restricts the list.
+ * @param {Record<"principal" | "resource_type" | "resource", string | null>} props
+ */
 function Selection({ principal, resource_type: type, resource }) {
   const clear = () =>
     setQuery({ principal: null, resource_type: null, resource: null, operation: null, host: null });
-  const subjects = [
-    principal && `user ${userName(principal)}`,
-    type &&
-      (resource || type === "cluster" ? resourceText(type, resource ?? "") : `${words(type)}s`),
-  ];
+
+  const subjects = [];
+  if (principal) subjects.push(`user ${userName(principal)}`);
+  if (type) subjects.push(selectedResource(type, resource));
+
   const showAll = html`
     <${Button} kind="quiet" icon="close" label="Show all ACLs" onClick=${clear} />`;
   const checkHref = href(["access", "check"], { principal, resource_type: type, resource });
 
   return html`<${Notice} action=${showAll}>
-    ACLs that apply to <strong>${subjects.filter(Boolean).join(" and ")}</strong>.${" "}
+    ACLs that apply to <strong>${subjects.join(" and ")}</strong>.${" "}
     <a href=${checkHref}>Check a permission</a>
   <//>`;
 }
@@ -104,10 +131,11 @@ function Selection({ principal, resource_type: type, resource }) {
 export default function Acls({ access }) {
   const list = useList({ sort: "principal" });
   const { dialog, principal, operation, resource_type, resource, host } = useRoute().query;
+  const hasResourceName = resource && resource_type !== "cluster";
   const selection = {
     principal: principal || null,
     resource_type: resource_type || null,
-    resource: (resource_type !== "cluster" && resource) || null,
+    resource: hasResourceName ? resource : null,
   };
   const isSelection = Boolean(principal || resource_type);
 
@@ -125,7 +153,9 @@ export default function Acls({ access }) {
     resource,
     host,
   });
+  // The link "Allow" of a refusal opens this dialog, with the denied operation in the URL.
   const isAllowOpen = dialog === "allow" && principal && operation && resource_type;
+  const empty = html`<${NoAcls} access=${access} isSelection=${isSelection} />`;
 
   return html`
     <div class="toolbar spread">
@@ -139,6 +169,6 @@ export default function Acls({ access }) {
     ${isSelection && html`<${Selection} ...${selection} />`}
     <${Loaded} resource=${acls}>${(page) => html`
       <${RuleTable} access=${access} list=${list} page=${page} isLoading=${acls.isLoading}
-        empty=${html`<${NoAcls} access=${access} isSelection=${isSelection} />`} />`}
+        empty=${empty} />`}
     <//>`;
 }

@@ -4,6 +4,7 @@ import { html } from "../../lib/preact.js";
 import { Notice } from "../../ui/feedback.js";
 import { operationName, Principal, Resource, resourceText, userName } from "./parts.js";
 
+/** A list shows this many ACLs, and only counts the rest. */
 const RULES_MAX = 5;
 
 const REASONS = {
@@ -17,19 +18,22 @@ const REASONS = {
 /** @param {Api.AclRule} rule */
 function ruleItem({ principal, permission, operations, resource, host }) {
   const names = operations.map(operationName).join(", ");
+  const origin = host !== "*" && ` · from ${host}`;
   return html`<li>
     <${Principal} principal=${principal} />: ${permission} ${names} ·${" "}
-    <${Resource} pattern=${resource} />${host !== "*" && ` · from ${host}`}
+    <${Resource} pattern=${resource} />${origin}
   </li>`;
 }
 
 /** @param {{rules: Api.AclRule[]}} props */
-const Rules = ({ rules }) =>
-  rules.length > 0 &&
-  html`<ul>
-    ${rules.slice(0, RULES_MAX).map(ruleItem)}
-    ${rules.length > RULES_MAX && html`<li>and ${rules.length - RULES_MAX} more</li>`}
-  </ul>`;
+function Rules({ rules }) {
+  if (rules.length === 0) return null;
+
+  const items = rules.slice(0, RULES_MAX).map(ruleItem);
+  const omitted = rules.length - RULES_MAX;
+  const more = omitted > 0 && html`<li>and ${omitted} more</li>`;
+  return html`<ul>${items}${more}</ul>`;
+}
 
 /** @param {{question: import("./parts.js").Question, answer: Api.AccessCheck}} props */
 export function Explanation({
@@ -39,10 +43,12 @@ export function Explanation({
   const { decision, is_allowed, acls, other_hosts } = answer;
   const origin = host ? ` from ${host}` : "";
   const what = `${operationName(operation)} on ${resourceText(resource_type, resource)}${origin}`;
+  const verb = is_allowed ? "has" : "lacks";
+  const title = `${userName(principal)} ${verb} the permission ${what}.`;
+  const tone = is_allowed ? "good" : "warn";
   const isClosedByAcls = decision === "not_allowed" && acls.length > 0;
 
-  return html`<${Notice} tone=${is_allowed ? "good" : "warn"}
-    title="${userName(principal)} ${is_allowed ? "has" : "lacks"} the permission ${what}.">
+  return html`<${Notice} tone=${tone} title=${title}>
     ${REASONS[decision]}
     ${isClosedByAcls && " The resource is not open to all users, because it has ACLs:"}
     <${Rules} rules=${acls} />

@@ -11,28 +11,73 @@ import { Allow } from "./acl-changes.js";
 import { Explanation } from "./answer.js";
 import { denied, NoAuthorizer, operationName, typeOptions } from "./parts.js";
 
+/** The authorizer is asked once the input has not changed for this long. */
 const INPUT_DELAY_MS = 200;
 
 /**
- * @param {{access: Api.AccessSummary, topic?: string}} props With a topic, the resource is fixed.
+ * Reads the form's values from the URL, and replaces invalid ones with defaults.
+ * @param {Record<string, string>} query
+ * @param {Api.AccessSummary} access
+ * @param {string} [topic]
  */
-export function CheckForm({ access, topic }) {
-  const { query } = useRoute();
-  const type =
-    !topic && Object.hasOwn(access.resource_types, query.resource_type)
-      ? query.resource_type
-      : "topic";
-  /** @type {string[]} */
-  const operations = access.resource_types[/** @type {Api.ResourceType} */ (type)] ?? [];
+function readInput(query, access, topic) {
+  const isTypeChosen = !topic && Object.hasOwn(access.resource_types, query.resource_type);
+  const type = isTypeChosen ? query.resource_type : "topic";
+  const operations = operationsOf(access, type);
   const resource = type === "cluster" ? "kafka-cluster" : (query.resource ?? "");
-  const input = {
+
+  return {
     principal: query.principal?.trim() ?? "",
     operation: operations.includes(query.operation) ? query.operation : operations[0],
     resource_type: type,
     resource: topic ?? resource,
     host: query.host?.trim() || undefined,
   };
+}
 
+/** @type {(access: Api.AccessSummary, type: string) => string[]} */
+const operationsOf = (access, type) =>
+  access.resource_types[/** @type {Api.ResourceType} */ (type)] ?? [];
+
+/** @param {{needsResource: boolean}} props */
+function Prompt({ needsResource }) {
+  const missing = needsResource ? "a user and a resource" : "a user";
+  return html`<p class="soft">
+    Name ${missing} to see the authorizer's decision, and which ACLs cause it.
+  </p>`;
+}
+
+/**
+ * The decision, a button that adds the missing ACL, and the command that asks the same question.
+ * @param {object} props
+ * @param {Api.AccessSummary} props.access
+ * @param {import("./parts.js").Question} props.question
+ * @param {Api.AccessCheck} props.answer
+ */
+function Answer({ access, question, answer }) {
+  const allow =
+    answer.decision === "not_allowed" &&
+    html`<div class="row">
+      <${Action} id="allow" icon="plus" text="Allow this" denied=${denied(access, "alter")}>
+        <${Allow} question=${question} />
+      <//>
+    </div>`;
+
+  return html`
+    <${Explanation} question=${question} answer=${answer} />
+    ${allow}
+    <div><p class="hint">Equivalent command</p><${Command} text=${answer.command} /></div>`;
+}
+
+/**
+ * @param {{access: Api.AccessSummary, topic?: string}} props With a topic, the resource is fixed.
+ */
+export function CheckForm({ access, topic }) {
+  const { query } = useRoute();
+  const input = readInput(query, access, topic);
+  const type = input.resource_type;
+
+  // `input` is a new object in each render, so its JSON text is debounced instead.
   /** @type {import("./parts.js").Question} */
   const question = JSON.parse(useDebounced(JSON.stringify(input), INPUT_DELAY_MS));
   const isComplete = question.principal && question.resource;
@@ -40,6 +85,7 @@ export function CheckForm({ access, topic }) {
   // An answer must never appear beside the words of another question.
   const answer = isComplete && !isLoading ? data : undefined;
 
+  /** Returns the props that keep a field's value in the URL parameter `name`. */
   const bind = (/** @type {string} */ name, value = query[name] ?? "") => ({
     value,
     onInput: (/** @type {FieldEvent} */ event) =>
@@ -54,41 +100,28 @@ export function CheckForm({ access, topic }) {
     type !== "cluster" &&
     html`<${Field} label="Name" placeholder="orders" ...${bind("resource")} />`;
 
-  const andResource = !topic && " and a resource";
-  const prompt = html`<p class="soft">
-    Name a user${andResource} to see the authorizer's decision, and which ACLs cause it.
-  </p>`;
-  const allow =
-    answer?.decision === "not_allowed" &&
-    html`<div class="row">
-      <${Action} id="allow" icon="plus" text="Allow this" denied=${denied(access, "alter")}>
-        <${Allow} question=${question} />
-      <//>
-    </div>`;
-  const command =
-    answer &&
-    html`<div><p class="hint">Equivalent command</p><${Command} text=${answer.command} /></div>`;
+  const operationOptions = operationsOf(access, type).map((value) => ({
+    value,
+    label: operationName(value),
+  }));
 
   return html`<div class="card stack">
     <div class="fields inline">
       <${Field} label="User" placeholder="alice" ...${bind("principal")} />
       <${Select} label="Operation" ...${bind("operation", input.operation)}
-        options=${operations.map((value) => ({ value, label: operationName(value) }))} />
+        options=${operationOptions} />
       ${typeField}
       ${nameField}
       <${Field} label="From address" placeholder="Optional" ...${bind("host")} />
     </div>
-    ${!isComplete && prompt}
+    ${!isComplete && html`<${Prompt} needsResource=${!topic} />`}
     ${error && html`<${Notice} tone="bad">${error.message}<//>`}
-    ${answer && html`<${Explanation} question=${question} answer=${answer} />`}
-    ${allow}
-    ${command}
+    ${answer && html`<${Answer} access=${access} question=${question} answer=${answer} />`}
   </div>`;
 }
 
 /** @param {{access: Api.AccessSummary}} props */
 export default function Check({ access }) {
-  return access.has_authorizer
-    ? html`<${CheckForm} access=${access} />`
-    : html`<${NoAuthorizer} />`;
+  if (!access.has_authorizer) return html`<${NoAuthorizer} />`;
+  return html`<${CheckForm} access=${access} />`;
 }

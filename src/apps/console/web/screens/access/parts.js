@@ -42,9 +42,10 @@ export const typeOptions = (access) =>
   Object.keys(access.resource_types).map((value) => ({ value, label: capitalized(words(value)) }));
 
 /** @param {{principal: string}} props */
-export const Principal = ({ principal }) =>
-  html`<a href=${href(["access", "acls"], { principal })}>
-    ${principal === "User:*" ? "All users" : userName(principal)}</a>`;
+export function Principal({ principal }) {
+  const name = principal === "User:*" ? "All users" : userName(principal);
+  return html`<a href=${href(["access", "acls"], { principal })}>${name}</a>`;
+}
 
 /** @param {{pattern: Api.ResourcePattern}} props */
 export function Resource({ pattern: { resource_type: type, name, pattern_type } }) {
@@ -55,19 +56,23 @@ export function Resource({ pattern: { resource_type: type, name, pattern_type } 
   /** @type {Lookup<Api.ResourceType, string[]>} */
   const screens = { topic: ["topics", name, "access"], group: ["groups", name] };
   const screen = screens[type];
-  return html`<span class="soft">${capitalized(words(type))}${isPrefix && " prefix"}</span>${" "}
-    ${screen && !isPrefix ? html`<a href=${href(screen)}>${name}</a>` : name}`;
+  const value = screen && !isPrefix ? html`<a href=${href(screen)}>${name}</a>` : name;
+  const typeName = capitalized(words(type));
+  const label = isPrefix ? `${typeName} prefix` : typeName;
+  return html`<span class="soft">${label}</span> ${value}`;
+}
+
+/** @type {(permission: Api.Permission, operation: string) => Children} */
+function operationBadge(permission, operation) {
+  if (permission === "allow") return html`<${Badge}>${operationName(operation)}<//>`;
+  return html`<${Badge} tone="bad">Deny ${operationName(operation)}<//>`;
 }
 
 /** @param {{rule: Api.AclRule}} props */
-export const Operations = ({ rule: { permission, operations } }) =>
-  html`<span class="chips">
-    ${operations.map((operation) =>
-      permission === "allow"
-        ? html`<${Badge}>${operationName(operation)}<//>`
-        : html`<${Badge} tone="bad">Deny ${operationName(operation)}<//>`,
-    )}
-  </span>`;
+export function Operations({ rule: { permission, operations } }) {
+  const badges = operations.map((operation) => operationBadge(permission, operation));
+  return html`<span class="chips">${badges}</span>`;
+}
 
 const AUTHORIZER_ADVICE =
   "This cluster has no authorizer, so it has no ACLs. To use them, add these settings to each " +
@@ -77,15 +82,15 @@ const AUTHORIZER_SETTINGS =
   "super.users=User:admin";
 const SUPER_USERS_ADVICE =
   "Super users may always do everything. List yourself and the principal of the brokers, " +
-  "separated by semicolons. On";
+  "separated by semicolons. On PLAINTEXT listeners, that is";
 
 export const NoAuthorizer = () =>
   html`<div class="table"><${Empty} icon="access" title="Every client may do everything">
     <p>${AUTHORIZER_ADVICE}</p>
     <${Command} text=${AUTHORIZER_SETTINGS} />
-    <p>${SUPER_USERS_ADVICE}${" "}PLAINTEXT listeners, that is <code>User:ANONYMOUS</code>.</p>
+    <p>${SUPER_USERS_ADVICE} <code>User:ANONYMOUS</code>.</p>
     <p>
       <a href=${href(["access", "users"])}>Users</a>${" and "}
-      <a href=${href(["access", "quotas"])}>quotas</a> work without an${" "}authorizer.
+      <a href=${href(["access", "quotas"])}>quotas</a> work without an authorizer.
     </p>
   <//></div>`;

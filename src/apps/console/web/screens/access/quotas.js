@@ -13,10 +13,12 @@ import { Filter, Table, useList } from "../../ui/table.js";
 import { capitalized, denied, userName } from "./parts.js";
 
 /**
- * Names by `user`, `client_id` and `ip`. Null is the default.
+ * To whom a quota applies: a name for each of the kinds `user`, `client_id` and `ip` that the quota
+ * uses. The name null is Kafka's default entity, which covers all names without their own quota.
  * @typedef {Record<string, string | null>} Entity
  */
 
+/** The dialog loads the current limits once the names have not changed for this long. */
 const INPUT_DELAY_MS = 200;
 
 /** @type {Record<string, {label: string, one: string, many: string}>} */
@@ -65,14 +67,23 @@ const LIMITS = {
   },
 };
 
-const entityText = (/** @type {Entity} */ entity) =>
-  Object.entries(entity)
-    .map(([kind, name]) =>
-      name === null ? `all other ${KINDS[kind].many}` : `${KINDS[kind].one} ${name}`,
-    )
-    .join(", ");
+/** Describes an entity, such as "user alice, all other clients". */
+function entityText(/** @type {Entity} */ entity) {
+  const parts = Object.entries(entity).map(([kind, name]) => {
+    if (name === null) return `all other ${KINDS[kind].many}`;
+    return `${KINDS[kind].one} ${name}`;
+  });
+  return parts.join(", ");
+}
+
+/** An IP address has only the connection limit. Users and client ids have all other limits. */
+function offeredLimits(/** @type {string} */ scope) {
+  if (scope === "ip") return ["connection_creation_rate"];
+  return Object.keys(LIMITS).filter((name) => name !== "connection_creation_rate");
+}
 
 /**
+ * Returns the number in the field of a limit, or null if the field is empty.
  * @param {string} name
  * @param {string} text
  */
@@ -95,18 +106,19 @@ function SetQuota({ initial, isFixed }) {
   const query = JSON.stringify(Object.fromEntries(kinds.map((kind) => [kind, names[kind] ?? ""])));
   const { data } = useApi("quotas", JSON.parse(useDebounced(query, INPUT_DELAY_MS)));
   const current = data?.items[0]?.limits ?? {};
-  const offered = Object.keys(LIMITS).filter(
-    (name) => (name === "connection_creation_rate") === (scope === "ip"),
-  );
+  const offered = offeredLimits(scope);
 
   const change = () => {
-    const parse = (/** @type {string} */ name) => parseLimit(name, edits[name]);
-    const changed = offered.filter(
-      (name) => name in edits && parse(name) !== (current[name] ?? null),
-    );
-    return changed.length
-      ? { entity, limits: Object.fromEntries(changed.map((name) => [name, parse(name)])) }
-      : null;
+    /** @type {Record<string, number | null>} */
+    const limits = {};
+    for (const name of offered) {
+      if (!(name in edits)) continue;
+      const value = parseLimit(name, edits[name]);
+      if (value !== (current[name] ?? null)) limits[name] = value;
+    }
+
+    if (Object.keys(limits).length === 0) return null;
+    return { entity, limits };
   };
 
   const nameField = (/** @type {string} */ kind) =>
@@ -124,8 +136,10 @@ function SetQuota({ initial, isFixed }) {
         onInput=${(event) => setScope(event.currentTarget.value)} />
       <div class="pair">${kinds.map(nameField)}</div>`;
 
+  const title = isFixed ? `Quota of ${entityText(entity)}` : "Set a quota";
+
   return html`<${ChangeDialog} name="edit-quota"
-    title=${isFixed ? `Quota of ${entityText(entity)}` : "Set a quota"}
+    title=${title}
     submit="Apply" change=${change} done="Changed the quota of ${entityText(entity)}."
     onClose=${() => setQuery({ dialog: null, user: null, client_id: null })}>
     ${entityFields}
@@ -134,7 +148,7 @@ function SetQuota({ initial, isFixed }) {
 }
 
 /** @param {Api.Quota} quota */
-function name({ entity }) {
+function entityCell({ entity }) {
   const { user, client_id } = entity;
   const text = capitalized(entityText(entity));
   if (!user && !client_id) return text;
@@ -164,19 +178,31 @@ function actions({ entity, limits }, reason) {
     <//>`;
 }
 
-/** @type {(quotas: Api.Quota[], reason: string | null) => Column<Api.Quota>[]} */
-const columns = (quotas, reason) => [
-  { label: "Applies to", sort: "entity", cell: name },
-  ...Object.entries(LIMITS)
-    .filter(([key]) => key.endsWith("_byte_rate") || quotas.some(({ limits }) => key in limits))
-    .map(([key, { label, format }]) => ({
-      label,
-      isNumeric: true,
-      cell: (/** @type {Api.Quota} */ { limits }) =>
-        key in limits ? format(limits[key]) : html`<span class="soft">not set</span>`,
-    })),
-  { label: "Actions", isAction: true, cell: (quota) => actions(quota, reason) },
-];
+/** @returns {Column<Api.Quota>} */
+function limitColumn(/** @type {string} */ name) {
+  const { label, format } = LIMITS[name];
+  const cell = (/** @type {Api.Quota} */ { limits }) => {
+    if (name in limits) return format(limits[name]);
+    return html`<span class="soft">not set</span>`;
+  };
+  return { label, isNumeric: true, cell };
+}
+
+/**
+ * The byte rates always have a column, and any other limit only if one of `quotas` sets it.
+ * @type {(quotas: Api.Quota[], reason: string | null) => Column<Api.Quota>[]}
+ */
+function columns(quotas, reason) {
+  const isShown = (/** @type {string} */ name) =>
+    name.endsWith("_byte_rate") || quotas.some(({ limits }) => name in limits);
+  const limitColumns = Object.keys(LIMITS).filter(isShown).map(limitColumn);
+
+  return [
+    { label: "Applies to", sort: "entity", cell: entityCell },
+    ...limitColumns,
+    { label: "Actions", isAction: true, cell: (quota) => actions(quota, reason) },
+  ];
+}
 
 const PURPOSE =
   "A quota limits the traffic of a user, a client id or an address. Each broker delays the " +
@@ -195,7 +221,18 @@ export default function Quotas({ access }) {
   const { user, client_id } = useRoute().query;
   const quotas = useApi("quotas", list.query, { everyMs: 10_000 });
   const reason = denied(access, "alter_configs");
-  const initial = { ...(user && { user: userName(user) }), ...(client_id && { client_id }) };
+
+  // Links from other screens name the user or client id for which the dialog opens.
+  /** @type {Entity} */
+  const initial = {};
+  if (user) initial.user = userName(user);
+  if (client_id) initial.client_id = client_id;
+
+  const table = (/** @type {Api.Output<"quotas">} */ page) => html`
+    <${Table} caption="Quotas" columns=${columns(page.items, reason)}
+      rowKey=${({ entity }) => JSON.stringify(entity)} list=${list} page=${page}
+      isLoading=${quotas.isLoading} empty=${html`<${NoQuotas} />`} />
+    ${page.total > 0 && html`<p class="hint">${SCOPE_HINT}</p>`}`;
 
   return html`
     <div class="toolbar spread">
@@ -203,10 +240,5 @@ export default function Quotas({ access }) {
       <${Action} id="set" kind="primary" icon="plus" text="Set a quota" denied=${reason}>
         <${SetQuota} initial=${initial} /><//>
     </div>
-    <${Loaded} resource=${quotas}>${(page) => html`
-      <${Table} caption="Quotas" columns=${columns(page.items, reason)}
-        rowKey=${({ entity }) => JSON.stringify(entity)} list=${list} page=${page}
-        isLoading=${quotas.isLoading} empty=${html`<${NoQuotas} />`} />
-      ${page.total > 0 && html`<p class="hint">${SCOPE_HINT}</p>`}`}
-    <//>`;
+    <${Loaded} resource=${quotas}>${table}<//>`;
 }

@@ -9,20 +9,31 @@ import { Filter, Table, useList } from "../../ui/table.js";
 import { Time } from "../../ui/value.js";
 import { Principal, userName } from "./parts.js";
 
+function ownerCell(/** @type {Api.TokenRow} */ { owner, requester }) {
+  const note = requester !== owner && html`<small>Requested by ${userName(requester)}</small>`;
+  return html`<${Principal} principal=${owner} />${note}`;
+}
+
+function renewersCell(/** @type {Api.TokenRow} */ { renewers }) {
+  const names = renewers.map(userName).join(", ");
+  if (!names) return html`<span class="soft">none</span>`;
+  return names;
+}
+
+function expireAction(/** @type {Api.TokenRow} */ { id, may_expire: mayExpire }) {
+  const denied = !mayExpire && "Only the owner and the renewers can expire a token.";
+  return html`<${Action} id="expire:${id}" kind="quiet" icon="trash" label="Expire token ${id}"
+    denied=${denied}>
+    <${ChangeDialog} name="expire-token" title="Expire token" change=${() => ({ token: id })}
+      done="Expired token ${id}." />
+  <//>`;
+}
+
 /** @type {Column<Api.TokenRow>[]} */
 const COLUMNS = [
   { label: "Token", cell: ({ id }) => html`<code>${id}</code>` },
-  {
-    label: "Owner",
-    sort: "owner",
-    cell: ({ owner, requester }) => html`<${Principal} principal=${owner} />
-      ${requester !== owner && html`<small>Requested by ${userName(requester)}</small>`}`,
-  },
-  {
-    label: "Renewers",
-    cell: ({ renewers }) =>
-      renewers.map(userName).join(", ") || html`<span class="soft">none</span>`,
-  },
+  { label: "Owner", sort: "owner", cell: ownerCell },
+  { label: "Renewers", cell: renewersCell },
   {
     label: "Expires",
     sort: "expires_ms",
@@ -37,12 +48,7 @@ const COLUMNS = [
   {
     label: "Actions",
     isAction: true,
-    cell: ({ id, may_expire }) => html`
-      <${Action} id="expire:${id}" kind="quiet" icon="trash" label="Expire token ${id}"
-        denied=${!may_expire && "Only the owner and the renewers can expire a token."}>
-        <${ChangeDialog} name="expire-token" title="Expire token" change=${() => ({ token: id })}
-          done="Expired token ${id}." />
-      <//>`,
+    cell: expireAction,
   },
 ];
 

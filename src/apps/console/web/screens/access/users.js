@@ -20,10 +20,11 @@ function SetPassword({ user }) {
   };
   const done = (/** @type {{user: string}} */ applied) =>
     user ? `Changed the password of ${user}.` : `Created user ${applied.user}.`;
+  const changeName = user ? "change-password" : "create-user";
+  const title = user ? "Change password" : "Create user";
   const secret = { type: "password", required: true, autocomplete: "new-password" };
 
-  return html`<${ChangeDialog} name=${user ? "change-password" : "create-user"} change=${change}
-    title=${user ? "Change password" : "Create user"} done=${done}>
+  return html`<${ChangeDialog} name=${changeName} change=${change} title=${title} done=${done}>
     ${!user && html`<${Field} label="Name" name="name" required placeholder="alice" />`}
     <div class="pair">
       <${Field} label="Password" name="password" ...${secret} />
@@ -40,6 +41,31 @@ function quotaLink({ principal }) {
     aria-label="Edit the quota of ${user}">Edit</a>`;
 }
 
+function loginCell(/** @type {Api.UserRow} */ { mechanisms }) {
+  if (mechanisms.length === 0) return html`<span class="soft">Not managed here</span>`;
+  return mechanisms.join(", ");
+}
+
+/**
+ * The buttons of a user with a SCRAM password. Other users have none.
+ * @type {(row: Api.UserRow, reason: string | null) => Children}
+ */
+function actions({ principal, mechanisms }, reason) {
+  if (mechanisms.length === 0) return null;
+
+  const user = userName(principal);
+  return html`
+    <${Action} id="password:${user}" kind="quiet" icon="edit"
+      label="Change the password of ${user}" denied=${reason}>
+      <${SetPassword} user=${user} />
+    <//>
+    <${Action} id="delete:${user}" kind="quiet" icon="trash" label="Delete user ${user}"
+      denied=${reason}>
+      <${ChangeDialog} name="delete-user" title="Delete user" change=${() => ({ user })}
+        done="Deleted user ${user}." />
+    <//>`;
+}
+
 /** @type {(reason: string | null) => Column<Api.UserRow>[]} */
 const columns = (reason) => [
   {
@@ -50,8 +76,7 @@ const columns = (reason) => [
   {
     label: "Login",
     isWide: true,
-    cell: ({ mechanisms }) =>
-      mechanisms.join(", ") || html`<span class="soft">Not managed here</span>`,
+    cell: loginCell,
   },
   { label: "ACLs", sort: "acls", isNumeric: true, cell: ({ acls }) => integer(acls) },
   {
@@ -62,34 +87,20 @@ const columns = (reason) => [
   {
     label: "Actions",
     isAction: true,
-    cell: ({ principal, mechanisms }) => {
-      if (mechanisms.length === 0) return false;
-
-      const user = userName(principal);
-      return html`
-        <${Action} id="password:${user}" kind="quiet" icon="edit"
-          label="Change the password of ${user}" denied=${reason}>
-          <${SetPassword} user=${user} />
-        <//>
-        <${Action} id="delete:${user}" kind="quiet" icon="trash" label="Delete user ${user}"
-          denied=${reason}>
-          <${ChangeDialog} name="delete-user" title="Delete user" change=${() => ({ user })}
-            done="Deleted user ${user}." />
-        <//>`;
-    },
+    cell: (row) => actions(row, reason),
   },
 ];
 
 const LOGIN_ADVICE =
   "Users with a SCRAM password or with ACLs appear here. To log in with a password, a client " +
-  "needs a listener that";
+  "needs a listener that enables SCRAM-SHA-256 or SCRAM-SHA-512.";
 const OTHER_USERS_HINT =
   "The console manages SCRAM passwords. Other users are listed because they have ACLs; they may " +
-  "log in";
+  "log in with PLAIN, a certificate, Kerberos or OAuth.";
 
 const NoUsers = () =>
   html`<${Empty} icon="user" title="No users yet">
-    <p>${LOGIN_ADVICE}${" "}enables SCRAM-SHA-256 or SCRAM-SHA-512.</p>
+    <p>${LOGIN_ADVICE}</p>
     <${Command} text="ottla user create alice" />
   <//>`;
 
@@ -109,6 +120,6 @@ export default function Users({ access }) {
     <${Loaded} resource=${users}>${(page) => html`
       <${Table} caption="Users" columns=${columns(reason)} rowKey=${({ principal }) => principal}
         list=${list} page=${page} isLoading=${users.isLoading} empty=${html`<${NoUsers} />`} />
-      <p class="hint">${OTHER_USERS_HINT}${" "}with PLAIN, a certificate, Kerberos or OAuth.</p>`}
+      <p class="hint">${OTHER_USERS_HINT}</p>`}
     <//>`;
 }

@@ -10,7 +10,7 @@ import { Checkbox, Field, Select } from "../../ui/form.js";
  * Name and effect of each kind of automation.
  * @type {Record<string, [string, string]>}
  */
-export const KINDS = {
+const KINDS = {
   "new-brokers": ["New brokers", "Fill a broker some minutes after it has joined."],
   "dead-brokers": ["Dead brokers", "Replace the replicas of a broker or disk that stays offline."],
   disks: ["Disks", "Move replicas off a disk that is almost full."],
@@ -18,6 +18,13 @@ export const KINDS = {
   leaders: ["Leaders", "Even out the leaders."],
   load: ["Load", "Even out disk usage, traffic and replicas."],
 };
+
+/** Returns the name of a kind of automation for display. An unknown kind is shown as it is. */
+export function automationName(/** @type {string} */ kind) {
+  if (!KINDS[kind]) return kind;
+  const [name] = KINDS[kind];
+  return name;
+}
 
 const SCOPES = [
   { value: "all", label: "Even out replicas and leaders" },
@@ -31,52 +38,64 @@ const showProgress = () => navigate(href(["balance"]));
  * Converts text with a unit to its number. `suffix` is `.ms` or `.bytes`.
  * @param {string} suffix
  * @param {string} text
- * @param {string} problem
+ * @param {string} problem The message of the error if `text` is invalid.
  */
-function amount(suffix, text, problem) {
+function parseAmount(suffix, text, problem) {
   const value = parseSetting(suffix, text);
   if (!/^\d{1,18}$/.test(value)) throw new Error(problem);
   return value;
 }
 
-const rateOf = (/** @type {Fields} */ { rate = "" }) =>
-  rate.trim()
-    ? amount(".bytes", rate.replace(/\/s\s*$/, ""), "Enter a rate such as 100MiB.")
-    : null;
+/** Returns the bytes per second in `RateField`, or null if the field is empty. */
+function rateOf(/** @type {Fields} */ { rate = "" }) {
+  if (!rate.trim()) return null;
+  const size = rate.replace(/\/s\s*$/, "");
+  return parseAmount(".bytes", size, "Enter a rate such as 100MiB.");
+}
 
 const RateField = () =>
   html`<${Field} label="Maximum rate" name="rate" placeholder="Default"
     hint="Per broker and second, such as 100MiB. It applies until all requests are complete." />`;
 
+const BrokersField = () =>
+  html`<${Field} label="Brokers" name="brokers" required
+    pattern="[0-9]{1,9}([, ]+[0-9]{1,9})*[, ]*"
+    hint="Ids such as 7, 8. Replicas move only to these brokers." />`;
+
+/** Returns the distinct ids in a text such as "7, 8". */
+function parseBrokerIds(/** @type {string} */ text) {
+  const ids = text.match(/\d+/g) ?? [];
+  return [...new Set(ids.map(Number))];
+}
+
 export function BalanceNow() {
   const [scope, setScope] = useState("all");
-  const change = (/** @type {Fields} */ fields) => ({
-    scope: fields.brokers
-      ? { fill: [...new Set(fields.brokers.match(/\d+/g)?.map(Number))] }
-      : /** @type {"all" | "leaders"} */ (fields.scope),
-    rate_bytes_per_s: rateOf(fields),
-  });
-  const brokersField =
-    scope === "fill" &&
-    html`<${Field} label="Brokers" name="brokers" required
-      pattern="[0-9]{1,9}([, ]+[0-9]{1,9})*[, ]*"
-      hint="Ids such as 7, 8. Replicas move only to these brokers." />`;
+
+  const change = (/** @type {Fields} */ fields) => {
+    if (fields.scope === "fill" && !fields.brokers) return null;
+
+    const goal = fields.brokers
+      ? { fill: parseBrokerIds(fields.brokers) }
+      : /** @type {"all" | "leaders"} */ (fields.scope);
+    return { scope: goal, rate_bytes_per_s: rateOf(fields) };
+  };
 
   return html`<${ChangeDialog} name="balance" title="Balance the brokers" submit="Start"
-    done="Requested the moves."
-    change=${(fields) => (fields.scope === "fill" && !fields.brokers ? null : change(fields))}>
+    done="Requested the moves." change=${change}>
     <${Select} label="Goal" name="scope" options=${SCOPES}
       onInput=${(event) => setScope(event.currentTarget.value)} />
-    ${brokersField}
+    ${scope === "fill" && html`<${BrokersField} />`}
     ${scope !== "leaders" && html`<${RateField} />`}
   <//>`;
 }
 
-/** @param {{isPaused: boolean}} props The state after the change. */
-export const Pause = ({ isPaused }) =>
-  html`<${ChangeDialog} name="pause-balancer" title="${isPaused ? "Pause" : "Resume"} the balancer"
-    submit=${isPaused ? "Pause" : "Resume"} change=${() => ({ is_paused: isPaused })}
-    done="${isPaused ? "Paused" : "Resumed"} the balancer." />`;
+export const Pause = () =>
+  html`<${ChangeDialog} name="pause-balancer" title="Pause the balancer" submit="Pause"
+    change=${() => ({ is_paused: true })} done="Paused the balancer." />`;
+
+export const Resume = () =>
+  html`<${ChangeDialog} name="pause-balancer" title="Resume the balancer" submit="Resume"
+    change=${() => ({ is_paused: false })} done="Resumed the balancer." />`;
 
 export const Stop = () =>
   html`<${ChangeDialog} name="stop-balancer" title="Stop the balancer" submit="Stop"
@@ -84,11 +103,11 @@ export const Stop = () =>
 
 /** @param {{enabled: string[]}} props */
 export function Automate({ enabled }) {
-  const checkboxes = Object.entries(KINDS).map(
-    ([kind, [name, effect]]) =>
-      html`<${Checkbox} name="kind" value=${kind} defaultChecked=${enabled.includes(kind)}
-        label=${html`<strong>${name}.</strong> ${effect}`} />`,
-  );
+  const checkboxes = Object.entries(KINDS).map(([kind, [name, effect]]) => {
+    const label = html`<strong>${name}.</strong> ${effect}`;
+    return html`<${Checkbox} name="kind" value=${kind} defaultChecked=${enabled.includes(kind)}
+      label=${label} />`;
+  });
 
   return html`<${ChangeDialog} name="automate-balancer" title="Automation" submit="Apply"
     done="Changed the automation."
@@ -126,10 +145,12 @@ export const CancelDecommission = ({ broker, path }) =>
 export function BeginMaintenance({ broker }) {
   const problem = "Enter a duration such as 30min or 8h.";
   const change = (/** @type {Fields} */ fields) => {
-    if (/^[\d\s]*$/.test(fields.duration)) throw new Error(problem);
+    const lacksUnit = /^[\d\s]*$/.test(fields.duration);
+    if (lacksUnit) throw new Error(problem);
+
     return {
       broker,
-      duration_ms: amount(".ms", fields.duration, problem),
+      duration_ms: parseAmount(".ms", fields.duration, problem),
       allows_unavailable: "allow" in fields,
     };
   };

@@ -52,30 +52,32 @@ function signed(/** @type {number} */ value) {
  * @param {Exclude<keyof Api.Load, "deviation_of">} field
  * @param {(value: number) => string} format
  */
-function change({ before, after }, field, format) {
+function beforeAndAfter({ before, after }, field, format) {
   const old = format(before[field]);
   const next = format(after[field]);
   return old === next ? old : html`<span class="soft">${old} →</span> ${next}`;
 }
 
 /**
+ * Makes a sortable column for one figure of the brokers' load.
  * @param {string} label
  * @param {Exclude<keyof Api.Load, "deviation_of">} field
  * @param {(value: number) => string} format
  * @param {Partial<BrokerColumn>} [options]
  * @returns {BrokerColumn}
  */
-const figure = (label, field, format, options) => ({
+const figureColumn = (label, field, format, options) => ({
   label,
   sort: field,
   isNumeric: true,
   value: ({ before }) => before[field],
-  cell: (broker) => change(broker, field, format),
+  cell: (broker) => beforeAndAfter(broker, field, format),
   ...options,
 });
 
 /**
- * The line in the middle of the bar is the share of the broker.
+ * Shows how far a broker is from its share of the load. The bar spans −100% to +100%, so the line
+ * in its middle marks a broker that has exactly its share.
  * @param {Api.BrokerBalance} broker
  * @param {number} tolerance
  */
@@ -88,63 +90,82 @@ function deviation(broker, tolerance) {
   const figureName = figure === "clients" ? "client traffic" : figure;
   const tone = Math.round(Math.abs(value)) > tolerance ? "warn" : undefined;
 
+  const afterPlan = old !== next && ` → ${next}`;
+
   return html`<${Bar} ratio=${0.5 + value / 200} mark=${0.5} tone=${tone}>
-    <span class="deviation">${old} ${figureName}${old !== next && ` → ${next}`}</span>
+    <span class="deviation">${old} ${figureName}${afterPlan}</span>
   <//>`;
 }
 
-/** @returns {BrokerColumn[]} */
-function brokerColumns(
-  /** @type {Api.Balance} */ { brokers, throttles, tolerance_percent: tolerance },
-) {
-  /** @type {BrokerColumn} */
-  const rack = {
-    label: "Rack",
-    sort: "rack",
-    isOptional: true,
-    value: (row) => row.rack,
-    cell: (row) => row.rack ?? NONE,
-  };
-  const isThrottled = Object.keys(throttles).length > 0;
-  /** @type {BrokerColumn} */
-  const throttle = {
-    label: "Throttle",
-    isOptional: true,
-    isNumeric: true,
-    cell: ({ broker }) => (broker in throttles ? perSecond(throttles[broker]) : NONE),
-  };
+/** @type {BrokerColumn} */
+const NAME_COLUMN = {
+  label: "Broker",
+  sort: "broker",
+  value: ({ broker }) => broker,
+  cell: ({ broker }) => html`<a href=${brokerHref(broker)}>Broker ${broker}</a>`,
+};
 
-  return [
-    {
-      label: "Broker",
-      sort: "broker",
-      value: ({ broker }) => broker,
-      cell: ({ broker }) => html`<a href=${brokerHref(broker)}>Broker ${broker}</a>`,
-    },
-    { label: "State", isBesideName: true, cell: ({ state }) => STATES[state] ?? state },
-    ...(brokers.some((broker) => broker.rack) ? [rack] : []),
-    figure("Replicas", "replicas", integer),
-    figure("Leaders", "leaders", integer),
-    figure("Size", "size_bytes", bytes, { isWide: true }),
-    figure("Writes", "written_bytes_per_s", perSecond, { isOptional: true, isExtra: isThrottled }),
-    ...(isThrottled ? [throttle] : []),
-    figure("Deviation", "deviation_percent", signed, {
-      isWide: true,
-      value: ({ state, before }) =>
-        state === "active" ? Math.abs(before.deviation_percent) : null,
-      cell: (broker) => deviation(broker, tolerance),
+/** @type {BrokerColumn} */
+const STATE_COLUMN = {
+  label: "State",
+  isBesideName: true,
+  cell: ({ state }) => STATES[state] ?? state,
+};
+
+/** @type {BrokerColumn} */
+const RACK_COLUMN = {
+  label: "Rack",
+  sort: "rack",
+  isOptional: true,
+  value: (row) => row.rack,
+  cell: (row) => row.rack ?? NONE,
+};
+
+/** @returns {BrokerColumn} */
+const throttleColumn = (/** @type {Api.Balance["throttles"]} */ throttles) => ({
+  label: "Throttle",
+  isOptional: true,
+  isNumeric: true,
+  cell: ({ broker }) => (broker in throttles ? perSecond(throttles[broker]) : NONE),
+});
+
+/** Sorts by the distance from the share, whether a broker has too much or too little. */
+const deviationColumn = (/** @type {number} */ tolerance) =>
+  figureColumn("Deviation", "deviation_percent", signed, {
+    isWide: true,
+    value: ({ state, before }) => (state === "active" ? Math.abs(before.deviation_percent) : null),
+    cell: (broker) => deviation(broker, tolerance),
+  });
+
+/** Racks and throttles have a column only if some broker has one. */
+function brokerColumns(/** @type {Api.Balance} */ { brokers, throttles, tolerance_percent }) {
+  const hasRacks = brokers.some((broker) => broker.rack);
+  const isThrottled = Object.keys(throttles).length > 0;
+
+  const columns = [NAME_COLUMN, STATE_COLUMN];
+  if (hasRacks) columns.push(RACK_COLUMN);
+  columns.push(
+    figureColumn("Replicas", "replicas", integer),
+    figureColumn("Leaders", "leaders", integer),
+    figureColumn("Size", "size_bytes", bytes, { isWide: true }),
+    figureColumn("Writes", "written_bytes_per_s", perSecond, {
+      isOptional: true,
+      isExtra: isThrottled,
     }),
-  ];
+  );
+  if (isThrottled) columns.push(throttleColumn(throttles));
+  columns.push(deviationColumn(tolerance_percent));
+  return columns;
 }
 
 /** @param {{balance: Api.Balance}} props */
 export function Brokers({ balance }) {
   const { brokers, remaining_moves: moves } = balance;
   const isLong = brokers.length > BROKERS_PER_PAGE;
-  const first = isLong
+  const defaultSort = isLong
     ? { sort: "deviation_percent", order: /** @type {const} */ ("desc") }
     : { sort: "broker" };
-  const list = useList({ ...first, limit: BROKERS_PER_PAGE });
+  const list = useList({ ...defaultSort, limit: BROKERS_PER_PAGE });
   const columns = brokerColumns(balance);
   const searchText = (/** @type {Api.BrokerBalance} */ { broker, rack, state }) =>
     `${broker} ${rack ?? ""} ${state}`;
@@ -152,9 +173,10 @@ export function Brokers({ balance }) {
   const meaning =
     "The deviation names the figure that is farthest from the broker's share: −50% leaders means " +
     "half as many leaders as its share.";
-  return html`<${Section} title="Brokers"
-    description=${moves ? `Now, and after the remaining moves. ${meaning}` : meaning}
-    actions=${isLong && html`<${Filter} list=${list} label="Filter brokers" />`}>
+  const description = moves ? `Now, and after the remaining moves. ${meaning}` : meaning;
+  const filter = isLong && html`<${Filter} list=${list} label="Filter brokers" />`;
+
+  return html`<${Section} title="Brokers" description=${description} actions=${filter}>
     <${Table} caption="Load of the brokers" columns=${columns} rowKey=${({ broker }) => broker}
       list=${list} page=${localPage(list, brokers, columns, searchText)} />
   <//>`;
@@ -167,12 +189,21 @@ export function Brokers({ balance }) {
 const without = (ids, others) => ids.filter((id) => !others.includes(id));
 const links = (/** @type {number[]} */ ids) => (ids.length ? brokerLinks(ids) : NONE);
 
+/** Shows where a move goes: to other brokers, to another log directory, or to another leader. */
 function destination(/** @type {AnyMove} */ { from, to, dirs = [], cause }) {
   const added = without(to, from);
   if (added.length) return brokerLinks(added);
-  if (dirs.length) return html`<code>${dirs[0][1]}</code> of ${brokerLinks([dirs[0][0]])}`;
+
+  if (dirs.length) {
+    const [broker, path] = dirs[0];
+    return html`<code>${path}</code> of ${brokerLinks([broker])}`;
+  }
   if (cause === "leaders") return html`Leader ${brokerLinks([to[0]])}`;
-  return from.length === to.length && !cause ? "Another log directory" : NONE;
+
+  // Only planned moves have a cause and `dirs`, so the directory of a running move is unknown.
+  const isRunning = !cause;
+  if (isRunning && from.length === to.length) return "Another log directory";
+  return NONE;
 }
 
 /** @type {Column<AnyMove>[]} */
@@ -225,7 +256,7 @@ function Moves({ title, prefix, columns, moves: { items, total } }) {
     html`The first ${integer(items.length)} of ${integer(total)}${". "}
       <code>ottla balance status -o json</code> lists all.`;
 
-  // The list shrinks while its last page is open.
+  // Moves leave the list as they proceed. If the open page no longer exists, show the last one.
   const lastOffset = Math.floor((items.length - 1) / MOVES_PER_PAGE) * MOVES_PER_PAGE;
   const shown = {
     ...list,

@@ -29,36 +29,61 @@ function SetLevel({ broker, logger: { name, level: current } }) {
 }
 
 /** @param {Api.Logger} logger */
-const level = ({ level }) =>
-  level === "DEBUG" || level === "TRACE"
-    ? html`<${Badge} tone="warn">${level}<//>`
-    : html`<span class="soft">${level}</span>`;
+function levelCell({ level }) {
+  const isVerbose = level === "DEBUG" || level === "TRACE";
+  if (isVerbose) return html`<${Badge} tone="warn">${level}<//>`;
+  return html`<span class="soft">${level}</span>`;
+}
+
+/** @param {{broker: number, logger: Api.Logger, denied: Denial}} props */
+const EditAction = ({ broker, logger, denied }) =>
+  html`<${Action} id="level:${logger.name}" kind="quiet" icon="edit"
+    label="Change the level of ${logger.name}" denied=${denied}>
+    <${SetLevel} broker=${broker} logger=${logger} />
+  <//>`;
+
+/**
+ * The loggers that pass the filter, with the root logger first.
+ * @param {object} props
+ * @param {number} props.broker
+ * @param {Api.Logger[]} props.loggers
+ * @param {import("../../ui/table.js").List} props.list
+ * @param {Denial} props.denied
+ */
+function LoggerTable({ broker, loggers, list, denied }) {
+  /** @type {Column<Api.Logger>[]} */
+  const columns = [
+    { label: "Logger", cell: ({ name }) => html`<code>${name}</code>` },
+    { label: "Level", isBesideName: true, cell: levelCell },
+    {
+      label: "Actions",
+      isAction: true,
+      cell: (logger) => html`<${EditAction} broker=${broker} logger=${logger} denied=${denied} />`,
+    },
+  ];
+
+  const root = loggers.filter(({ name }) => name === ROOT);
+  const others = loggers.filter(({ name }) => name !== ROOT);
+  const page = localPage(
+    list,
+    [...root, ...others],
+    columns,
+    ({ name, level }) => `${name} ${level}`,
+  );
+
+  return html`<${Table} caption="Log levels" columns=${columns} rowKey=${({ name }) => name}
+    list=${list} page=${page} />`;
+}
 
 /** @param {import("../broker.js").TabProps} props */
 export default function Loggers({ broker, denied }) {
   const list = useList();
-
-  const edit = (/** @type {Api.Logger} */ logger) =>
-    html`<${Action} id="level:${logger.name}" kind="quiet" icon="edit"
-      label="Change the level of ${logger.name}" denied=${denied("alter_configs")}>
-      <${SetLevel} broker=${broker.id} logger=${logger} />
-    <//>`;
-  /** @type {Column<Api.Logger>[]} */
-  const columns = [
-    { label: "Logger", cell: ({ name }) => html`<code>${name}</code>` },
-    { label: "Level", isBesideName: true, cell: level },
-    { label: "Actions", isAction: true, cell: edit },
-  ];
-
-  const page = (/** @type {Api.Logger[]} */ loggers) => {
-    const rows = [...loggers].sort((a, b) => Number(b.name === ROOT) - Number(a.name === ROOT));
-    return localPage(list, rows, columns, ({ name, level }) => `${name} ${level}`);
-  };
+  const resource = useApi("cluster/loggers", { broker: broker.id });
+  const denial = denied("alter_configs");
 
   return html`
     <div class="toolbar"><${Filter} list=${list} label="Filter by logger or level" /></div>
-    <${Loaded} resource=${useApi("cluster/loggers", { broker: broker.id })}>${({ loggers }) => html`
-      <${Table} caption="Log levels" columns=${columns} rowKey=${({ name }) => name} list=${list}
-        page=${page(loggers)} />`}
+    <${Loaded} resource=${resource}>${({ loggers }) => html`
+      <${LoggerTable} broker=${broker.id} loggers=${loggers} list=${list} denied=${denial} />`}
     <//>`;
 }

@@ -12,7 +12,7 @@ import { Filter, localPage, Table, useList } from "../../ui/table.js";
 import { Badge, Doc, SettingValue } from "../../ui/value.js";
 
 /**
- * In order of precedence.
+ * The label of each source of a value, in order of precedence.
  * @type {Record<string, string>}
  */
 const SOURCES = {
@@ -27,9 +27,17 @@ const isDynamic = (/** @type {Api.BrokerSetting} */ { source }) =>
   source === "broker" || source === "cluster";
 
 /** @param {Api.BrokerSetting} setting */
-function value(setting) {
-  if (setting.is_sensitive)
-    return html`<span class="soft">${setting.source === "default" ? "not set" : "hidden"}</span>`;
+function nameCell({ name, doc }) {
+  const meaning = doc && html`<small><${Doc} text=${doc} /></small>`;
+  return html`<code>${name}</code>${meaning}`;
+}
+
+/** @param {Api.BrokerSetting} setting */
+function valueCell(setting) {
+  if (setting.is_sensitive) {
+    const placeholder = setting.source === "default" ? "not set" : "hidden";
+    return html`<span class="soft">${placeholder}</span>`;
+  }
 
   const afterReset =
     isDynamic(setting) &&
@@ -41,17 +49,28 @@ function value(setting) {
 }
 
 /** @param {Api.BrokerSetting} setting */
-const source = (setting) =>
-  setting.source === "default"
-    ? html`<span class="soft">${SOURCES.default}</span>`
-    : html`<${Badge} tone=${isDynamic(setting) ? "info" : undefined}>
-        ${SOURCES[setting.source]}
-      <//>`;
+function sourceCell(setting) {
+  if (setting.source === "default") return html`<span class="soft">${SOURCES.default}</span>`;
+
+  const tone = isDynamic(setting) ? "info" : undefined;
+  return html`<${Badge} tone=${tone}>${SOURCES[setting.source]}<//>`;
+}
+
+/** @param {{setting: Api.BrokerSetting, current: string, disabled: boolean}} props */
+function ValueField({ setting, current, disabled }) {
+  const field = { label: "Value", name: "value", defaultValue: current, disabled };
+  if (setting.type === "boolean") return html`<${Select} ...${field} options=${BOOLEANS} />`;
+
+  const type = setting.is_sensitive ? "password" : "text";
+  return html`<${Field} ...${field} isCode type=${type} hint=${settingHint(setting.name)}
+    onFocus=${(event) => event.currentTarget.select()} />`;
+}
 
 /** @param {{broker: number, setting: Api.BrokerSetting}} props */
 function EditSetting({ broker, setting }) {
   const { name } = setting;
-  // A value for this broker would hide a new value for all brokers.
+  // If this broker has its own value, the dialog starts with that scope: a new value for all
+  // brokers would have no effect here, because the broker's own value takes precedence.
   const [scope, setScope] = useState(setting.source === "broker" ? "broker" : setting.scope);
   const [wantsReset, setReset] = useState(false);
   const isSetInScope = setting.source === scope;
@@ -61,9 +80,8 @@ function EditSetting({ broker, setting }) {
   const current = setting.value ?? "";
   const change = (/** @type {Fields} */ { value }) => {
     const next = isReset ? null : parseSetting(name, value);
-    return next === current
-      ? null
-      : { broker: scope === "broker" ? broker : null, settings: { [name]: next } };
+    if (next === current) return null;
+    return { broker: scope === "broker" ? broker : null, settings: { [name]: next } };
   };
 
   const scopes = [
@@ -77,12 +95,6 @@ function EditSetting({ broker, setting }) {
       hint=${isOverridden && `Broker ${broker} keeps its own value.`}
       onInput=${(event) => setScope(event.currentTarget.value)} />`;
 
-  const field = { label: "Value", name: "value", defaultValue: current, disabled: isReset };
-  const valueField =
-    setting.type === "boolean"
-      ? html`<${Select} ...${field} options=${BOOLEANS} />`
-      : html`<${Field} ...${field} isCode type=${setting.is_sensitive ? "password" : "text"}
-          hint=${settingHint(name)} onFocus=${(event) => event.currentTarget.select()} />`;
   const resetField =
     isSetInScope &&
     html`<${Checkbox} label="Reset this setting" checked=${isReset}
@@ -91,11 +103,43 @@ function EditSetting({ broker, setting }) {
   return html`<${ChangeDialog} name="edit-broker-settings" title="Edit ${name}" submit="Apply"
     change=${change} done="Changed ${name}.">
     ${setting.doc && html`<p class="soft"><${Doc} text=${setting.doc} /></p>`}
-    ${valueField}
+    <${ValueField} setting=${setting} current=${current} disabled=${isReset} />
     ${scopeField}
     ${resetField}
   <//>`;
 }
+
+/** @param {{broker: number, setting: Api.BrokerSetting, denied: Denial}} props */
+function EditAction({ broker, setting, denied }) {
+  const isStatic = setting.scope === "none";
+  const icon = isStatic ? "lock" : "edit";
+  const reason = isStatic
+    ? `Change ${setting.name} in server.properties, and restart the broker.`
+    : denied;
+
+  return html`<${Action} id="edit:${setting.name}" kind="quiet" icon=${icon}
+    label="Edit ${setting.name}" denied=${reason}>
+    <${EditSetting} broker=${broker} setting=${setting} />
+  <//>`;
+}
+
+/** @type {(broker: number, denied: Denial) => Column<Api.BrokerSetting>[]} */
+const settingColumns = (broker, denied) => [
+  { label: "Setting", cell: nameCell },
+  { label: "Value", isWide: true, cell: valueCell },
+  { label: "Source", isOptional: true, cell: sourceCell },
+  {
+    label: "Actions",
+    isAction: true,
+    cell: (setting) => html`<${EditAction} broker=${broker} setting=${setting} denied=${denied} />`,
+  },
+];
+
+/** Orders settings by the precedence of their source, so that the defaults come last. */
+const bySource = (/** @type {Api.BrokerSetting[]} */ settings) =>
+  Object.keys(SOURCES).flatMap((source) => settings.filter((setting) => setting.source === source));
+
+const NoSettings = () => html`<${Empty} icon="settings" title="No setting passes these filters" />`;
 
 /** @param {import("../broker.js").TabProps} props */
 export default function Settings({ broker, denied }) {
@@ -103,36 +147,15 @@ export default function Settings({ broker, denied }) {
   const { changed, editable } = useRoute().query;
   const resource = useApi("cluster/settings", { broker: broker.id });
 
-  const edit = (/** @type {Api.BrokerSetting} */ setting) => {
-    const isStatic = setting.scope === "none";
-    const reason = isStatic
-      ? `Change ${setting.name} in server.properties, and restart the broker.`
-      : denied("alter_configs");
-    return html`<${Action} id="edit:${setting.name}" kind="quiet"
-      icon=${isStatic ? "lock" : "edit"} label="Edit ${setting.name}" denied=${reason}>
-      <${EditSetting} broker=${broker.id} setting=${setting} />
-    <//>`;
-  };
-  /** @type {Column<Api.BrokerSetting>[]} */
-  const columns = [
-    {
-      label: "Setting",
-      cell: ({ name, doc }) =>
-        html`<code>${name}</code>${doc && html`<small><${Doc} text=${doc} /></small>`}`,
-    },
-    { label: "Value", isWide: true, cell: value },
-    { label: "Source", isOptional: true, cell: source },
-    { label: "Actions", isAction: true, cell: edit },
-  ];
+  const table = (/** @type {Api.Output<"cluster/settings">} */ { settings }) => {
+    let rows = bySource(settings);
+    if (changed) rows = rows.filter(({ source }) => source !== "default");
+    if (editable) rows = rows.filter(({ scope }) => scope !== "none");
 
-  const page = (/** @type {Api.BrokerSetting[]} */ settings) => {
-    const wanted = settings.filter(
-      ({ source, scope }) => (!changed || source !== "default") && (!editable || scope !== "none"),
-    );
-    const rows = Object.keys(SOURCES).flatMap((source) =>
-      wanted.filter((setting) => setting.source === source),
-    );
-    return localPage(list, rows, columns, ({ name, doc }) => `${name} ${doc ?? ""}`);
+    const columns = settingColumns(broker.id, denied("alter_configs"));
+    const page = localPage(list, rows, columns, ({ name, doc }) => `${name} ${doc ?? ""}`);
+    return html`<${Table} caption="Settings" columns=${columns} rowKey=${({ name }) => name}
+      list=${list} page=${page} empty=${html`<${NoSettings} />`} />`;
   };
 
   return html`
@@ -143,9 +166,5 @@ export default function Settings({ broker, denied }) {
       <${Checkbox} label="Editable without a restart" checked=${Boolean(editable)}
         onChange=${(event) => list.set({ editable: event.currentTarget.checked })} />
     </div>
-    <${Loaded} resource=${resource}>${({ settings }) => html`
-      <${Table} caption="Settings" columns=${columns} rowKey=${({ name }) => name} list=${list}
-        page=${page(settings)}
-        empty=${html`<${Empty} icon="settings" title="No setting passes these filters" />`} />`}
-    <//>`;
+    <${Loaded} resource=${resource}>${table}<//>`;
 }

@@ -12,12 +12,7 @@ import { Table } from "../../ui/table.js";
 import { Badge, Bar, Bytes, Integer, Status, Time } from "../../ui/value.js";
 import { CancelDecommission, Decommission } from "../balance/changes.js";
 import { CHARTS } from "../cluster/charts.js";
-import {
-  certificateLeftMs,
-  certificateTone,
-  healthFindings,
-  reportFindings,
-} from "../cluster/findings.js";
+import { certificateLeftMs, certificateTone, clusterFindings } from "../cluster/findings.js";
 import { DiskBar } from "../cluster/summary.js";
 
 /** @typedef {Api.Directory & {isDraining?: boolean}} Disk */
@@ -38,6 +33,11 @@ function diskState(/** @type {Disk} */ { state, isDraining }) {
 
 const NO_ESTIMATE = "An estimate needs 30 minutes of history in which the free space shrinks";
 
+function fullIn(/** @type {Disk} */ { full_in_ms: ms }) {
+  if (ms === null) return html`<span class="soft" title=${NO_ESTIMATE}>–</span>`;
+  return duration(ms);
+}
+
 /** @type {Column<Disk>[]} */
 const DISK_COLUMNS = [
   { label: "Log directory", cell: ({ path }) => html`<code>${path}</code>` },
@@ -53,10 +53,26 @@ const DISK_COLUMNS = [
   {
     label: "Full in",
     isNumeric: true,
-    cell: ({ full_in_ms: ms }) =>
-      ms === null ? html`<span class="soft" title=${NO_ESTIMATE}>–</span>` : duration(ms),
+    cell: fullIn,
   },
 ];
+
+/**
+ * The button that decommissions a log directory, or cancels its decommission.
+ * @param {{broker: number, disk: Disk, denied: Denial}} props
+ */
+function DiskAction({ broker, disk: { path, isDraining }, denied }) {
+  if (isDraining) {
+    return html`<${Action} id="keep:${path}" kind="quiet" icon="close"
+      label="Cancel the decommission of ${path}" denied=${denied}>
+      <${CancelDecommission} broker=${broker} path=${path} />
+    <//>`;
+  }
+  return html`<${Action} id="decommission:${path}" kind="quiet" icon="logout"
+    label="Decommission ${path}" denied=${denied}>
+    <${Decommission} broker=${broker} path=${path} />
+  <//>`;
+}
 
 /** @param {{disks: Api.Directory[]} & import("../broker.js").TabProps} props */
 function Disks({ disks, broker: { id, directives }, deniedBalancing: denied }) {
@@ -65,19 +81,16 @@ function Disks({ disks, broker: { id, directives }, deniedBalancing: denied }) {
     isDraining: directives?.draining_dirs.includes(disk.path),
   }));
 
-  const action = (/** @type {Disk} */ { path, isDraining }) =>
-    isDraining
-      ? html`<${Action} id="keep:${path}" kind="quiet" icon="close"
-          label="Cancel the decommission of ${path}" denied=${denied}>
-          <${CancelDecommission} broker=${id} path=${path} />
-        <//>`
-      : html`<${Action} id="decommission:${path}" kind="quiet" icon="logout"
-          label="Decommission ${path}" denied=${denied}>
-          <${Decommission} broker=${id} path=${path} />
-        <//>`;
-  const actions = disks.length > 1 ? [{ label: "Actions", isAction: true, cell: action }] : [];
+  const columns = [...DISK_COLUMNS];
+  if (disks.length > 1) {
+    columns.push({
+      label: "Actions",
+      isAction: true,
+      cell: (disk) => html`<${DiskAction} broker=${id} disk=${disk} denied=${denied} />`,
+    });
+  }
 
-  return html`<${Table} caption="Disks" columns=${[...DISK_COLUMNS, ...actions]} rows=${rows}
+  return html`<${Table} caption="Disks" columns=${columns} rows=${rows}
     rowKey=${({ path }) => path} />`;
 }
 
@@ -145,10 +158,8 @@ const FENCED = html`<div class="table"><${Empty} icon="cluster" title="This brok
 /** @param {import("../broker.js").TabProps} props */
 export default function BrokerStatus(props) {
   const { broker, reports, health } = props;
-  const problems = [
-    ...(health.data ? healthFindings(health.data) : []),
-    ...(reports.data ? reportFindings(reports.data) : []),
-  ].filter(({ nodes }) => nodes.includes(broker.id));
+  const findings = clusterFindings(health.data, reports.data);
+  const problems = findings.filter(({ nodes }) => nodes.includes(broker.id));
   const content = (/** @type {Api.Reports} */ { reports: [report] }) =>
     report ? html`<${Report} ...${report} tab=${props} />` : FENCED;
 

@@ -22,16 +22,23 @@ import {
 import { RefusalTable } from "./refusals.js";
 import { Telemetry } from "./telemetry.js";
 
+/**
+ * This screen shows hints and throttle time above the table, so only errors remain for the shared
+ * column "Problems".
+ * @param {(typeof WRITE_COLUMNS)[number]} column
+ */
+function relabelProblems(column) {
+  if (column.label !== "Problems") return column;
+  return { ...column, label: "Errors" };
+}
+
 /** @type {typeof WRITE_COLUMNS} */
 const WRITES = [
   {
     label: "Topic",
     cell: ({ writes }) => html`<${TopicLink} topic=${writes.topic} tab="producers" />`,
   },
-  // The hints and the throttle time are above the table.
-  ...WRITE_COLUMNS.map((column) =>
-    column.label === "Problems" ? { ...column, label: "Errors" } : column,
-  ),
+  ...WRITE_COLUMNS.map(relabelProblems),
 ];
 
 /** @type {Column<Api.Reads>[]} */
@@ -111,6 +118,9 @@ function Figures({ application, latencyMs }) {
   <//>`;
 }
 
+/** @type {(value: Children, meaning: string) => Children} */
+const annotated = (value, meaning) => html`${value} <span class="meaning">${meaning}</span>`;
+
 /** @param {{application: Api.ApplicationWithHints}} props */
 function Identity({ application }) {
   const groups = application.groups.map(
@@ -120,15 +130,12 @@ function Identity({ application }) {
     ([api, version]) => html`<span class="chip">${api} v${version}</span>`,
   );
 
+  const principal = annotated(application.principal, "verified by the broker");
+  const clientId = annotated(clientName(application.client_id), "chosen by the client");
+
   const items = [
-    [
-      "Principal",
-      html`${application.principal} <span class="meaning">verified by the broker</span>`,
-    ],
-    [
-      "Client id",
-      html`${clientName(application.client_id)} <span class="meaning">chosen by the client</span>`,
-    ],
+    ["Principal", principal],
+    ["Client id", clientId],
     ["Groups", groups.length ? commas(groups) : html`<${None} />`],
     ["First seen", html`<${Time} ms=${application.first_seen_ms} />`],
     ["Last seen", html`<${Time} ms=${application.last_seen_ms} />`],
@@ -158,19 +165,21 @@ function Details({ application, produce_latency_ms, refusals, collection }) {
     <${Telemetry} application=${application} collection=${collection} />`;
 }
 
+/** @param {{application: Api.ApplicationWithHints}} props */
+function ConnectionState({ application }) {
+  const isConnected = Number(application.open_connections) > 0;
+  if (isConnected) return html`<${Badge} tone="good">Connected<//>`;
+  return html`<${Badge}>Not connected<//>`;
+}
+
 /** @param {{principal: string, clientId: string}} props */
 export default function Application({ principal, clientId }) {
   const resource = useApi("client", { principal, client_id: clientId }, { everyMs: 5000 });
   const application = resource.data?.application;
-  const isConnected = Number(application?.open_connections) > 0;
-  const status =
-    application &&
-    html`<${Badge} tone=${isConnected ? "good" : undefined}>
-      ${isConnected ? "Connected" : "Not connected"}
-    <//>`;
+  const status = application && html`<${ConnectionState} application=${application} />`;
 
-  // A quota applies to one exact client id, so an application with several is limited through its
-  // user.
+  // A quota applies to one exact client id. If the instances use several client ids, the link
+  // therefore proposes a quota for the whole user.
   const ids = new Set(application?.instances.map((instance) => instance.client_id));
   const quota = {
     dialog: "set",

@@ -18,27 +18,30 @@ import {
   TopicLink,
 } from "./cells.js";
 
+/** Links to some topics that an application reads or writes, above its throughput. */
 function traffic(
   /** @type {Api.Traffic} */ { bytes_per_second, topics, topic_count },
   /** @type {string} */ tab,
 ) {
   if (topic_count === 0) return html`<${None} />`;
 
-  const more = topic_count - topics.length;
   const links = topics.map((topic) => html`<${TopicLink} topic=${topic} tab=${tab} />`);
-  return html`${commas(links)}${more > 0 && ` and ${more} more`}
-    <small>${throughput(bytes_per_second)}</small>`;
+  const omitted = topic_count - topics.length;
+  const more = omitted > 0 && ` and ${omitted} more`;
+  return html`${commas(links)}${more}<small>${throughput(bytes_per_second)}</small>`;
 }
 
 /**
- * The console reads nearly every topic, for searches and for the time lag. The page of the client
- * names the topics.
+ * The console itself reads nearly every topic, for searches and for the time lag, so its row names
+ * no topics. The page of that client lists them.
  */
-const reads = (/** @type {Api.ApplicationRow} */ { client_id, reads }) =>
-  client_id === "ottla-console" && reads.topic_count > 0
-    ? html`<span class="soft">for this console</span>
-        <small>${throughput(reads.bytes_per_second)}</small>`
-    : traffic(reads, "consumers");
+function reads(/** @type {Api.ApplicationRow} */ { client_id, reads }) {
+  if (client_id === "ottla-console" && reads.topic_count > 0) {
+    return html`<span class="soft">for this console</span>
+      <small>${throughput(reads.bytes_per_second)}</small>`;
+  }
+  return traffic(reads, "consumers");
+}
 
 /** @type {Column<Api.ApplicationRow>[]} */
 const COLUMNS = [
@@ -73,6 +76,24 @@ const NoClients = () =>
     <${ClusterCommand} text="echo hello | ottla produce greetings --create" />
   <//>`;
 
+/**
+ * A button that shows to which principal or client id the list is restricted, and lifts that
+ * restriction. `name` is the URL parameter.
+ * @param {{list: import("../../ui/table.js").List, name: string, label: string, value?: string}}
+ *   props
+ */
+function Restriction({ list, name, label, value }) {
+  if (!value) return null;
+
+  const clear = () => list.set({ [name]: null });
+  return html`<${Button} icon="close" title="Show all clients" onClick=${clear}>
+    ${label} ${value}
+  <//>`;
+}
+
+const rowKey = (/** @type {Api.ApplicationRow} */ row) =>
+  JSON.stringify([row.principal, row.client_id]);
+
 export default function Applications() {
   const { principal, client_id } = useRoute().query;
   const list = useList({ sort: "problems", order: "desc" });
@@ -82,23 +103,16 @@ export default function Applications() {
     { everyMs: 5000 },
   );
 
-  /** @type {(name: string, label: string, value?: string) => Children} */
-  const restriction = (name, label, value) =>
-    value &&
-    html`<${Button} icon="close" title="Show all clients"
-      onClick=${() => list.set({ [name]: null })}>
-      ${label} ${value}
-    <//>`;
+  const empty = html`<${NoClients} />`;
 
   return html`
     <div class="toolbar">
       <${Filter} list=${list} label="Filter by client or topic" />
-      ${restriction("principal", "Principal", principal)}
-      ${restriction("client_id", "Client id", client_id)}
+      <${Restriction} list=${list} name="principal" label="Principal" value=${principal} />
+      <${Restriction} list=${list} name="client_id" label="Client id" value=${client_id} />
     </div>
     <${Loaded} resource=${clients}>${(page) => html`
       <${Table} caption="Applications" columns=${COLUMNS} list=${list} page=${page}
-        isLoading=${clients.isLoading} empty=${html`<${NoClients} />`}
-        rowKey=${(row) => JSON.stringify([row.principal, row.client_id])} />`}
+        isLoading=${clients.isLoading} empty=${empty} rowKey=${rowKey} />`}
     <//>`;
 }

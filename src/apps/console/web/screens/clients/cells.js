@@ -17,27 +17,35 @@ const HINTS = {
 
 const MINUTE_MS = 60_000;
 const HOUR_MS = 60 * MINUTE_MS;
-/** An error is a problem for this long. The order of the list uses the same period. */
+/**
+ * Errors are red for this long after the last one, and grey afterwards. The list of applications
+ * uses the same period when it is sorted by problems.
+ */
 const RECENT_MS = 10 * MINUTE_MS;
 
 export const None = () => html`<span class="soft">none</span>`;
 
 /**
- * A client id for display. Null is the sum of the clients that did not fit into the table of a
- * broker.
+ * A client id for display. A broker tracks a limited number of clients, and sums up the rest in one
+ * row whose id is null.
  */
-export const clientName = (/** @type {string | null} */ id) =>
-  id === null ? "(other)" : id || "(no client id)";
+export function clientName(/** @type {string | null} */ id) {
+  if (id === null) return "(other)";
+  if (id === "") return "(no client id)";
+  return id;
+}
 
 /** Joins elements with commas. */
 export const commas = (/** @type {Children[]} */ items) =>
   items.flatMap((item, index) => (index ? [", ", item] : [item]));
 
 /** @param {{topic: string | null, tab?: string}} props */
-export const TopicLink = ({ topic, tab }) =>
-  topic === null
-    ? html`<span class="soft">(other or deleted)</span>`
-    : html`<a href=${href(tab ? ["topics", topic, tab] : ["topics", topic])}>${topic}</a>`;
+export function TopicLink({ topic, tab }) {
+  if (topic === null) return html`<span class="soft">(other or deleted)</span>`;
+
+  const segments = tab ? ["topics", topic, tab] : ["topics", topic];
+  return html`<a href=${href(segments)}>${topic}</a>`;
+}
 
 /** The link to an application, above its principal. */
 export function application(
@@ -68,10 +76,15 @@ export function Ago({ ms }) {
 
   const ageMs = Date.now() - Number(ms);
   const iso = new Date(Number(ms)).toJSON();
+  return html`<time datetime=${iso} title=${iso}>${ageText(ageMs)}</time>`;
+}
+
+/** Rounds an age down to whole minutes, or to whole hours from one hour on. */
+function ageText(/** @type {number} */ ageMs) {
+  if (ageMs < MINUTE_MS) return "just now";
+
   const unitMs = ageMs < HOUR_MS ? MINUTE_MS : HOUR_MS;
-  return html`<time datetime=${iso} title=${iso}>
-    ${ageMs < MINUTE_MS ? "just now" : `${duration(Math.floor(ageMs / unitMs) * unitMs)} ago`}
-  </time>`;
+  return `${duration(Math.floor(ageMs / unitMs) * unitMs)} ago`;
 }
 
 /** Describes errors that are given as a total or by name. */
@@ -84,11 +97,11 @@ function errorTexts(/** @type {number | Record<string, number>} */ errors) {
 function retryNote(/** @type {number | Record<string, number>} */ retries) {
   const isTotal = typeof retries === "number";
   const count = isTotal ? retries : Object.values(retries).reduce((a, b) => a + b, 0);
+  if (count === 0) return null;
+
   const reason = isTotal ? "Usual after a leader change" : errorCounts(retries).join(", ");
-  return (
-    count > 0 &&
-    html`<small title=${reason}>${compact(count)} ${count === 1 ? "retry" : "retries"}</small>`
-  );
+  const noun = count === 1 ? "retry" : "retries";
+  return html`<small title=${reason}>${compact(count)} ${noun}</small>`;
 }
 
 /**
@@ -127,13 +140,12 @@ const errorCounts = (/** @type {Record<string, number>} */ errors) =>
   Object.entries(errors).map(([name, count]) => `${compact(count)} ${name}`);
 
 /** @param {{hints: Api.Hint[], prefix?: string}} props */
-export const Hints = ({ hints, prefix = "" }) =>
-  hints.map(
-    ({ kind, evidence, advice }) =>
-      html`<${Notice} tone="warn" title="${prefix}${HINTS[kind] ?? kind}:">
-        ${evidence}. ${advice}
-      <//>`,
-  );
+export function Hints({ hints, prefix = "" }) {
+  return hints.map(({ kind, evidence, advice }) => {
+    const title = `${prefix}${HINTS[kind] ?? kind}:`;
+    return html`<${Notice} tone="warn" title=${title}>${evidence}. ${advice}<//>`;
+  });
+}
 
 const rate = (/** @type {number} */ perSecond) =>
   perSecond > 0 && perSecond < 0.1 ? "< 0.1" : compact(Math.round(perSecond * 10) / 10);
@@ -148,10 +160,16 @@ function settings(
   const levels = acks.map((value) => (value < 0 ? "all" : value));
   const codecs = compression.map((codec) => (codec === "none" ? "uncompressed" : codec));
   const idempotence = is_idempotent ? "idempotent" : "not idempotent";
-  return html`acks=${levels.join("/")}, ${codecs.join("/")}
-    <small>${is_transactional ? "transactional" : idempotence}</small>`;
+  const guarantee = is_transactional ? "transactional" : idempotence;
+  return html`acks=${levels.join("/")}, ${codecs.join("/")}<small>${guarantee}</small>`;
 }
 
+/** The rate in bytes, above the rate in records. */
+const writeRate = (/** @type {Api.Writes} */ writes) =>
+  html`${throughput(writes.bytes_per_second)}
+    <small>${rate(writes.records_per_second)} records/s</small>`;
+
+/** The mean size of a batch, above its mean number of records. */
 function batches(/** @type {Api.Writes} */ { batches, records, bytes: size, duplicates }) {
   if (batches === 0) return html`<${None} />`;
   const repeated = duplicates ? `, ${integer(duplicates)} sent again` : "";
@@ -169,8 +187,7 @@ export const WRITE_COLUMNS = [
     sort: "rate",
     isNumeric: true,
     value: ({ writes }) => writes.bytes_per_second,
-    cell: ({ writes }) => html`${throughput(writes.bytes_per_second)}
-      <small>${rate(writes.records_per_second)} records/s</small>`,
+    cell: ({ writes }) => writeRate(writes),
   },
   { label: "Mean batch", isNumeric: true, isOptional: true, cell: ({ writes }) => batches(writes) },
   { label: "Settings", cell: ({ writes }) => settings(writes) },

@@ -19,31 +19,29 @@ function resource(/** @type {Extract<Api.RefusalCause, {kind: "acl"}>} */ { reso
   return html`${resource.replace("_", " ")} ${link}`;
 }
 
-/** Returns the heading of a cause, and its details. */
+/** @returns {{heading: Children, details: string}} */
 function explain(/** @type {Api.RefusalCause} */ cause) {
   switch (cause.kind) {
-    case "acl":
-      return [
-        html`Lacks the permission ${cause.operation} on ${resource(cause)}`,
-        "Denied by the ACLs",
-      ];
+    case "acl": {
+      const heading = html`Lacks the permission ${cause.operation} on ${resource(cause)}`;
+      return { heading, details: "Denied by the ACLs" };
+    }
     case "sasl":
-      return ["Login failed", cause.reason];
+      return { heading: "Login failed", details: cause.reason };
     case "tls":
-      return ["TLS handshake failed", cause.reason];
+      return { heading: "TLS handshake failed", details: cause.reason };
     case "quota":
-      return ["Throttled by a quota", `${cause.api} requests are delayed`];
+      return { heading: "Throttled by a quota", details: `${cause.api} requests are delayed` };
     case "connection_limit":
-      return ["Connection limit reached", cause.reason];
-    case "record_too_large":
-      return [
-        html`Batch too large for topic <${TopicLink} topic=${cause.topic} />`,
-        "Exceeds max.message.bytes",
-      ];
+      return { heading: "Connection limit reached", details: cause.reason };
+    case "record_too_large": {
+      const heading = html`Batch too large for topic <${TopicLink} topic=${cause.topic} />`;
+      return { heading, details: "Exceeds max.message.bytes" };
+    }
     case "request_too_large":
-      return ["Request too large", `The limit is ${bytes(cause.bytes_max)}`];
+      return { heading: "Request too large", details: `The limit is ${bytes(cause.bytes_max)}` };
     default:
-      return ["Unknown cause", "The broker is newer than this console"];
+      return { heading: "Unknown cause", details: "The broker is newer than this console" };
   }
 }
 
@@ -70,30 +68,28 @@ function Remedy({ refusal: { cause, client, is_allowed_now } }) {
   return link("Setting", ["topics", cause.topic, "settings"], { filter: "max.message.bytes" });
 }
 
-function client(/** @type {Api.RefusalRow} */ { client: { principal, client_id, host } }) {
+function clientCell(/** @type {Api.RefusalRow} */ { client: { principal, client_id, host } }) {
   if (client_id === null) return html`${host}<small>${principal ?? "Not authenticated"}</small>`;
   return html`<a href=${href(["clients"], { client_id })}>${clientName(client_id)}</a>
     <small>${principal ?? "Not authenticated"}</small>`;
 }
 
+function causeCell(/** @type {Api.RefusalRow} */ { cause }) {
+  const { heading, details } = explain(cause);
+  return html`${heading}<small>${details}</small>`;
+}
+
+/** The client's address, above the listener and the brokers that refused it. */
+function originCell(/** @type {Api.RefusalRow} */ { client, brokers }) {
+  const noun = brokers.length > 1 ? "brokers" : "broker";
+  return html`${client.host}<small>${client.listener}, ${noun} ${brokers.join(", ")}</small>`;
+}
+
 /** @type {Column<Api.RefusalRow>[]} */
 const COLUMNS = [
-  { label: "Client", sort: "client", cell: client },
-  {
-    label: "Cause",
-    isWide: true,
-    cell: ({ cause }) => {
-      const [heading, details] = explain(cause);
-      return html`${heading}<small>${details}</small>`;
-    },
-  },
-  {
-    label: "From",
-    cell: ({ client, brokers }) => html`${client.host}
-      <small>
-        ${client.listener}, ${brokers.length > 1 ? "brokers" : "broker"} ${brokers.join(", ")}
-      </small>`,
-  },
+  { label: "Client", sort: "client", cell: clientCell },
+  { label: "Cause", isWide: true, cell: causeCell },
+  { label: "From", cell: originCell },
   {
     label: "Count",
     sort: "count",

@@ -32,17 +32,28 @@ const METRICS = {
   "connection.creation": ["Connections opened", compact],
 };
 
-function facts(/** @type {Api.Telemetry["metrics"]} */ metrics) {
-  return Object.entries(METRICS).flatMap(([name, [label, format]]) => {
-    const find = (/** @type {string} */ suffix) =>
-      metrics[`producer.${name}${suffix}`] ?? metrics[`consumer.${name}${suffix}`];
-    const value = find(".avg") ?? find(".total") ?? find("");
-    if (value === undefined) return [];
+/**
+ * Looks up a metric by its name without the role, which is `producer` or `consumer`.
+ * @type {(metrics: Api.Telemetry["metrics"], name: string) => number | undefined}
+ */
+const findMetric = (metrics, name) => metrics[`producer.${name}`] ?? metrics[`consumer.${name}`];
 
-    const max = find(".max");
+/** Returns a label and a value for each of `METRICS` that an instance has sent. */
+function facts(/** @type {Api.Telemetry["metrics"]} */ metrics) {
+  const items = [];
+  for (const [name, [label, format]] of Object.entries(METRICS)) {
+    const value =
+      findMetric(metrics, `${name}.avg`) ??
+      findMetric(metrics, `${name}.total`) ??
+      findMetric(metrics, name);
+    if (value === undefined) continue;
+
+    const max = findMetric(metrics, `${name}.max`);
     const maxNote = max !== undefined && html`<span class="meaning">max. ${format(max)}</span>`;
-    return [[label, html`${format(value)} ${maxNote}`]];
-  });
+    const content = html`${format(value)} ${maxNote}`;
+    items.push([label, content]);
+  }
+  return items;
 }
 
 /** @param {Api.Telemetry} props */
@@ -55,7 +66,8 @@ const Instance = ({ client_id, instance_id, pushed_ms, metrics }) =>
     <${Facts} items=${facts(metrics)} />
   </div>`;
 
-function state(
+/** Tells until when metrics are collected, or why there are none. Null if neither applies. */
+function collectionStatus(
   /** @type {Api.ApplicationWithHints} */ { telemetry, oldest_versions },
   /** @type {Api.Collection} */ { denied, until_ms },
 ) {
@@ -65,7 +77,8 @@ function state(
 
   if (until_ms === null) {
     if (telemetry.length) return null;
-    return denied ?? (isSupported ? "Not collected yet." : unsupported);
+    if (denied !== null) return denied;
+    return isSupported ? "Not collected yet." : unsupported;
   }
 
   const waiting = isSupported ? "The first metrics can take 5 minutes." : unsupported;
@@ -73,22 +86,27 @@ function state(
 }
 
 /** @param {Pick<Api.ApplicationDetails, "application" | "collection">} props */
-export function Telemetry({ application, collection }) {
+function CollectOrStop({ application, collection }) {
   const change = () =>
     application.client_id === null ? null : { client_id: application.client_id };
-  const action =
-    collection.until_ms === null
-      ? html`<${Action} id="collect" icon="play" text="Collect for 15 minutes"
-          denied=${collection.denied}>
-          <${ChangeDialog} name="collect-telemetry" title="Collect telemetry" change=${change}
-            done="Collecting for 15 minutes." />
-        <//>`
-      : html`<${Action} id="stop" icon="pause" text="Stop collecting" denied=${collection.denied}>
-          <${ChangeDialog} name="stop-telemetry" title="Stop collecting" change=${change}
-            done="Stopped collecting." />
-        <//>`;
 
-  const text = state(application, collection);
+  if (collection.until_ms === null) {
+    return html`<${Action} id="collect" icon="play" text="Collect for 15 minutes"
+      denied=${collection.denied}>
+      <${ChangeDialog} name="collect-telemetry" title="Collect telemetry" change=${change}
+        done="Collecting for 15 minutes." />
+    <//>`;
+  }
+  return html`<${Action} id="stop" icon="pause" text="Stop collecting" denied=${collection.denied}>
+    <${ChangeDialog} name="stop-telemetry" title="Stop collecting" change=${change}
+      done="Stopped collecting." />
+  <//>`;
+}
+
+/** @param {Pick<Api.ApplicationDetails, "application" | "collection">} props */
+export function Telemetry({ application, collection }) {
+  const action = html`<${CollectOrStop} application=${application} collection=${collection} />`;
+  const text = collectionStatus(application, collection);
   const instances = application.telemetry.map(Instance);
   return html`<${Section} title="Telemetry" actions=${action}
     description="Queue times, retries and latencies as the client measures them (KIP-714).">

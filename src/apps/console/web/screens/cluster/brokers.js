@@ -10,7 +10,7 @@ import { Problems } from "../../ui/problems.js";
 import { Table } from "../../ui/table.js";
 import { Badge, Bytes, Integer, Status } from "../../ui/value.js";
 import { CHARTS } from "./charts.js";
-import { brokerHref, fullestDisk, healthFindings, reportFindings } from "./findings.js";
+import { brokerHref, clusterFindings, fullestDisk } from "./findings.js";
 import {
   BrokerState,
   DiskBar,
@@ -22,6 +22,27 @@ import {
 } from "./summary.js";
 
 const NONE = html`<span class="soft">–</span>`;
+
+/** @type {(id: number, controller: Api.Brokers["controller"]) => Children} */
+function brokerName(id, controller) {
+  const link = html`<a href=${brokerHref(id)}>Broker ${id}</a>`;
+  const badge = id === controller && html`${" "}<${Badge}>controller<//>`;
+  return html`${link}${badge}`;
+}
+
+/** The bytes that a broker stores on all its disks. */
+function size(/** @type {Api.BrokerReport} */ { disks }) {
+  if (!disks) return null;
+  const usedBytes = disks.reduce((sum, disk) => sum + BigInt(disk.used_bytes), 0n);
+  return html`<${Bytes} value=${usedBytes} />`;
+}
+
+/** The usage of a broker's fullest disk. */
+function usage(/** @type {Api.BrokerReport} */ { disks }) {
+  const disk = fullestDisk(disks ?? []);
+  if (!disk) return null;
+  return html`<${DiskBar} disk=${disk} />`;
+}
 
 function safeToStop(/** @type {Api.Broker} */ broker, /** @type {Resource<Api.Health>} */ health) {
   if (broker.state === "fenced") return NONE;
@@ -43,22 +64,13 @@ function columns({ controller }, reports, health) {
    */
   const reported = (show) => (broker) => {
     const report = reports.data?.reports.find((report) => report.broker === broker.id);
-    return (report && show(report)) || html`<${Pending} resource=${reports} />`;
+    const content = report && show(report);
+    if (!content) return html`<${Pending} resource=${reports} />`;
+    return content;
   };
-
-  const size = (/** @type {Api.BrokerReport} */ { disks }) =>
-    disks &&
-    html`<${Bytes} value=${disks.reduce((sum, disk) => sum + BigInt(disk.used_bytes), 0n)} />`;
-  const usage = (/** @type {Api.BrokerReport} */ { disks }) => {
-    const disk = fullestDisk(disks ?? []);
-    return disk && html`<${DiskBar} disk=${disk} />`;
-  };
-  const name = (/** @type {Api.Broker} */ { id }) =>
-    html`<a href=${brokerHref(id)}>Broker ${id}</a>
-      ${id === controller && html`${" "}<${Badge}>controller<//>`}`;
 
   return [
-    { label: "Broker", cell: name },
+    { label: "Broker", cell: ({ id }) => brokerName(id, controller) },
     {
       label: "State",
       isBesideName: true,
@@ -87,10 +99,7 @@ function columns({ controller }, reports, health) {
 function Overview({ cluster }) {
   const reports = useReports();
   const health = useHealth();
-  const problems = [
-    ...(health.data ? healthFindings(health.data) : []),
-    ...(reports.data ? reportFindings(reports.data) : []),
-  ];
+  const problems = clusterFindings(health.data, reports.data);
 
   return html`
     <${Table} caption="Brokers" columns=${columns(cluster, reports, health)} rows=${cluster.brokers}

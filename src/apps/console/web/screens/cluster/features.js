@@ -19,33 +19,38 @@ const MEANINGS = {
 
 function state(/** @type {Api.FeatureRow} */ { level, max }) {
   if (level === 0) return html`<${Status}>Off<//>`;
-  return level < max
-    ? html`<${Badge} tone="info">Upgrade available<//>`
-    : html`<${Status} tone="good">Latest<//>`;
+  if (level < max) return html`<${Badge} tone="info">Upgrade available<//>`;
+  return html`<${Status} tone="good">Latest<//>`;
+}
+
+function nameCell(/** @type {Api.FeatureRow} */ { name }) {
+  const meaning = MEANINGS[name] && html`<small>${MEANINGS[name]}</small>`;
+  return html`<code>${name}</code>${meaning}`;
+}
+
+function levelCell(/** @type {Api.FeatureRow} */ { level, level_name: name }) {
+  if (!name) return level;
+  return html`${level} <span class="meaning">${name}</span>`;
 }
 
 /** @type {Column<Api.FeatureRow>[]} */
 const COLUMNS = [
-  {
-    label: "Feature",
-    cell: ({ name }) =>
-      html`<code>${name}</code>${MEANINGS[name] && html`<small>${MEANINGS[name]}</small>`}`,
-  },
-  {
-    label: "Level",
-    cell: ({ level, level_name: name }) =>
-      html`${level}${name && html`${" "}<span class="meaning">${name}</span>`}`,
-  },
+  { label: "Feature", cell: nameCell },
+  { label: "Level", cell: levelCell },
   { label: "Supported here", cell: ({ min, max }) => `${min} to ${max}` },
   { label: "State", cell: state },
 ];
 
+/** @param {{features: Api.FeatureRow[]}} props */
+const Content = ({ features }) => html`
+  <p class="soft">
+    A level can be raised with <code>kafka-features</code> once all nodes support it.
+  </p>
+  <${Table} caption="Features" columns=${COLUMNS} rows=${features} rowKey=${({ name }) => name} />`;
+
 export default function Features() {
-  return html`<${Loaded} resource=${useApi("cluster/features")}>${({ features }) => html`
-    <p class="soft">
-      A level can be raised with <code>kafka-features</code> once all nodes support it.
-    </p>
-    <${Table} caption="Features" columns=${COLUMNS} rows=${features}
-      rowKey=${({ name }) => name} />`}
+  const resource = useApi("cluster/features");
+  return html`<${Loaded} resource=${resource}>
+    ${({ features }) => html`<${Content} features=${features} />`}
   <//>`;
 }

@@ -6,11 +6,13 @@ import { href } from "../../lib/route.js";
 
 /** @typedef {Problem & {nodes: number[]}} Finding */
 
-const DAY_MS = 864e5;
+const DAY_MS = 24 * 60 * 60 * 1000;
+/** A disk gets a tone if it reaches `usage`, or is estimated to be full within `leftMs`. */
 const DISK_LIMITS = {
   bad: { usage: 0.97, leftMs: DAY_MS },
   warn: { usage: 0.9, leftMs: 7 * DAY_MS },
 };
+/** A certificate gets a tone if it expires within this time. */
 const CERTIFICATE_LIMITS_MS = { bad: 7 * DAY_MS, warn: 30 * DAY_MS };
 
 export const brokerHref = (/** @type {number} */ id, /** @type {string[]} */ ...tab) =>
@@ -23,15 +25,26 @@ export const listed = (/** @type {Children[]} */ items) =>
 export const brokerLinks = (/** @type {number[]} */ ids) =>
   listed(ids.map((id) => html`<a href=${brokerHref(id)}>${id}</a>`));
 
-/** @type {Record<string, [Problem["tone"], string, string]>} */
+/**
+ * The wording of each problem of partitions. The list of brokers follows `cause`.
+ * @type {Record<string, {tone: Problem["tone"], state: string, cause: string}>}
+ */
 const PARTITION_KINDS = {
-  offline: ["bad", "offline", "No reads and writes, because no in-sync replica is available on"],
-  under_min_isr: [
-    "bad",
-    "below min.insync.replicas",
-    "Writes with acks=all fail. Replicas are out of sync on",
-  ],
-  under_replicated: ["warn", "under-replicated", "Replicas are out of sync on"],
+  offline: {
+    tone: "bad",
+    state: "offline",
+    cause: "No reads and writes, because no in-sync replica is available on",
+  },
+  under_min_isr: {
+    tone: "bad",
+    state: "below min.insync.replicas",
+    cause: "Writes with acks=all fail. Replicas are out of sync on",
+  },
+  under_replicated: {
+    tone: "warn",
+    state: "under-replicated",
+    cause: "Replicas are out of sync on",
+  },
 };
 
 /** @type {Record<string, (id?: number) => [Problem["tone"], string]>} */
@@ -54,44 +67,44 @@ const NODE_KINDS = {
   scrub_overdue: (id) => ["warn", `The scrub of broker ${id} is overdue`],
 };
 
-const link = (/** @type {string} */ topic) =>
+const partitionsHref = (/** @type {string} */ topic) =>
   href(["topics", topic, "partitions"], { problems: true });
 
 function partitionsTitle(/** @type {Api.ProblemRow} */ { kind, partitions }) {
-  const [, state] = PARTITION_KINDS[kind];
+  const { state } = PARTITION_KINDS[kind];
   return `${plural(partitions, "partition")} ${partitions === 1 ? "is" : "are"} ${state}`;
 }
 
-const topicLinks = (/** @type {Api.ProblemRow} */ { topics, more_topics: more }) => [
-  ...listed(topics.map((topic) => html`<a href=${link(topic)}>${topic}</a>`)),
-  more > 0 && ` and ${plural(more, "other topic")}`,
-];
+/** Links to the affected topics, and counts the topics that the response omits. */
+function topicLinks(/** @type {Api.ProblemRow} */ { topics, more_topics: more }) {
+  const links = listed(topics.map((topic) => html`<a href=${partitionsHref(topic)}>${topic}</a>`));
+  if (more > 0) links.push(` and ${plural(more, "other topic")}`);
+  return links;
+}
 
-const effect = (/** @type {Api.ProblemRow} */ row) =>
-  row.kind in PARTITION_KINDS
-    ? html`<br />${partitionsTitle(row)}: ${topicLinks(row)}.`
-    : html`<br />Its controller is down too.`;
-
-/** @returns {Finding} */
-function ofPartitions(/** @type {Api.ProblemRow} */ row) {
-  const { kind, nodes, topics } = row;
-  const [tone, , cause] = PARTITION_KINDS[kind];
-  const isOneTopic = topics.length === 1;
-  return {
-    tone,
-    nodes,
-    title: partitionsTitle(row),
-    cause: html`${cause} ${nodes.length === 1 ? "broker" : "brokers"} ${brokerLinks(nodes)}.${" "}
-      Affects ${topicLinks(row)}.`,
-    href: isOneTopic
-      ? link(topics[0])
-      : href(["topics"], { sort: "under_replicated", order: "desc", internal: true }),
-    area: isOneTopic ? "Topic" : "Topics",
-  };
+/** Describes one consequence of a node's problem, on a line of its own. */
+function effect(/** @type {Api.ProblemRow} */ row) {
+  if (row.kind in PARTITION_KINDS) return html`<br />${partitionsTitle(row)}: ${topicLinks(row)}.`;
+  return html`<br />Its controller is down too.`;
 }
 
 /** @returns {Finding} */
-function ofNode(/** @type {Api.ProblemRow} */ { kind, nodes, message, effects }) {
+function partitionFinding(/** @type {Api.ProblemRow} */ row) {
+  const { kind, nodes, topics } = row;
+  const { tone, cause: explanation } = PARTITION_KINDS[kind];
+  const title = partitionsTitle(row);
+  const noun = nodes.length === 1 ? "broker" : "brokers";
+  const cause = html`${explanation} ${noun} ${brokerLinks(nodes)}. Affects ${topicLinks(row)}.`;
+
+  if (topics.length === 1) {
+    return { tone, nodes, title, cause, href: partitionsHref(topics[0]), area: "Topic" };
+  }
+  const topicsHref = href(["topics"], { sort: "under_replicated", order: "desc", internal: true });
+  return { tone, nodes, title, cause, href: topicsHref, area: "Topics" };
+}
+
+/** @returns {Finding} */
+function nodeFinding(/** @type {Api.ProblemRow} */ { kind, nodes, message, effects }) {
   const [tone, title] = NODE_KINDS[kind](nodes[0]);
   const isQuorum = kind.endsWith("controller");
   const page = isQuorum ? href(["cluster", "quorum"]) : brokerHref(nodes[0]);
@@ -107,8 +120,8 @@ function ofNode(/** @type {Api.ProblemRow} */ { kind, nodes, message, effects })
 
 /** Lists the problems of nodes first, because they usually cause those of partitions. */
 export const healthFindings = (/** @type {Api.Health} */ { problems }) => [
-  ...problems.filter(({ kind }) => kind in NODE_KINDS).map(ofNode),
-  ...problems.filter(({ kind }) => kind in PARTITION_KINDS).map(ofPartitions),
+  ...problems.filter(({ kind }) => kind in NODE_KINDS).map(nodeFinding),
+  ...problems.filter(({ kind }) => kind in PARTITION_KINDS).map(partitionFinding),
 ];
 
 /** Returns the used part of a disk from 0 to 1, or null if it is unknown. */
@@ -142,7 +155,9 @@ export function certificateTone(/** @type {Api.Certificate} */ certificate) {
 }
 
 /**
- * Brokers on one machine can share a disk. They measure its free space at slightly different times.
+ * Returns whether two log directories appear to be on the same disk. Brokers on one machine can
+ * share a disk, but measure its free space at slightly different times, so the usage may differ by
+ * half a percentage point.
  */
 const isAlike = (/** @type {Api.Directory} */ a, /** @type {Api.Directory} */ b) =>
   a.total_bytes === b.total_bytes &&
@@ -150,11 +165,17 @@ const isAlike = (/** @type {Api.Directory} */ a, /** @type {Api.Directory} */ b)
   Math.abs(Number(diskUsage(a)) - Number(diskUsage(b))) < 0.005;
 
 /**
- * Reports disks with the same size and usage as one problem.
+ * Names the brokers of a finding: "broker 1" or "brokers 1, 2".
+ * @param {number[]} ids
+ */
+const brokerNames = (ids) => (ids.length === 1 ? `broker ${ids[0]}` : `brokers ${ids.join(", ")}`);
+
+/**
+ * Reports the disks that are low on space. Disks with the same size and usage are one problem.
  * @param {Api.BrokerReport[]} reports
  * @returns {Finding[]}
  */
-function ofDisks(reports) {
+function diskFindings(reports) {
   const remaining = new Set(
     reports.flatMap(({ broker, disks }) => (disks ?? []).map((disk) => ({ broker, disk }))),
   );
@@ -164,11 +185,12 @@ function ofDisks(reports) {
     const tone = diskTone(disk);
     if (!tone || disk.free_bytes === null || disk.total_bytes === null) continue;
 
+    // `alike` includes `disk` itself. The loop skips the entries deleted here.
     const alike = [...remaining].filter((other) => isAlike(disk, other.disk));
     for (const other of alike) remaining.delete(other);
     const nodes = [...new Set(alike.map((other) => other.broker))];
 
-    const owner = nodes.length === 1 ? `broker ${broker}` : `brokers ${nodes.join(", ")}`;
+    const owner = brokerNames(nodes);
     const state = disk.full_in_ms === null ? "is low" : `runs out in ${duration(disk.full_in_ms)}`;
     const trend =
       disk.full_in_ms === null ? "" : " The estimate follows the trend of the last 24 hours.";
@@ -182,36 +204,64 @@ function ofDisks(reports) {
 }
 
 /**
- * Reports only the certificate of a broker that expires first, because its listeners often share
- * one. Brokers with the same certificate have one problem.
+ * Returns the certificate of a broker that expires first, if it has any.
+ * @param {Api.BrokerReport} report
+ * @returns {Api.Certificate | undefined}
+ */
+function firstToExpire({ certificates }) {
+  const byExpiry = [...(certificates ?? [])];
+  byExpiry.sort((a, b) => certificateLeftMs(a) - certificateLeftMs(b));
+  return byExpiry[0];
+}
+
+/**
+ * Reports certificates that expire soon. Only the earliest of each broker counts, because its
+ * listeners often share one certificate. Brokers with the same certificate have one problem.
  * @param {Api.BrokerReport[]} reports
  * @returns {Finding[]}
  */
-function ofCertificates(reports) {
-  const earliest = reports.flatMap(({ broker, certificates }) => {
-    const [first] = [...(certificates ?? [])].sort(
-      (a, b) => certificateLeftMs(a) - certificateLeftMs(b),
-    );
-    return first ? { broker, first, key: `${first.expiry_ms} ${first.subject}` } : [];
-  });
+function certificateFindings(reports) {
+  /** @type {Map<string, {certificate: Api.Certificate, nodes: number[]}>} */
+  const distinct = new Map();
+  for (const report of reports) {
+    const certificate = firstToExpire(report);
+    if (!certificate) continue;
 
-  return earliest.flatMap(({ broker, first, key }) => {
-    const nodes = earliest.filter((other) => other.key === key).map((other) => other.broker);
-    const tone = certificateTone(first);
-    const leftMs = certificateLeftMs(first);
-    if (!tone || broker !== nodes[0]) return [];
+    const key = `${certificate.expiry_ms} ${certificate.subject}`;
+    const entry = distinct.get(key);
+    if (entry) entry.nodes.push(report.broker);
+    else distinct.set(key, { certificate, nodes: [report.broker] });
+  }
 
-    const owner = nodes.length === 1 ? `broker ${broker}` : `brokers ${nodes.join(", ")}`;
+  const findings = [];
+  for (const { certificate, nodes } of distinct.values()) {
+    const tone = certificateTone(certificate);
+    if (!tone) continue;
+
+    const leftMs = certificateLeftMs(certificate);
     const state = leftMs > 0 ? `expires in ${duration(leftMs)}` : "has expired";
-    const title = `A certificate of ${owner} ${state}`;
-    const certificate = `${first.subject} on listener ${first.listener}`;
-    const cause = `${certificate}. The broker reloads a replaced key store.`;
-    return { tone, title, cause, nodes, href: brokerHref(broker), area: "Broker" };
-  });
+    const title = `A certificate of ${brokerNames(nodes)} ${state}`;
+    const name = `${certificate.subject} on listener ${certificate.listener}`;
+    const cause = `${name}. The broker reloads a replaced key store.`;
+    findings.push({ tone, title, cause, nodes, href: brokerHref(nodes[0]), area: "Broker" });
+  }
+  return findings;
 }
 
 /** @returns {Finding[]} */
 export const reportFindings = (/** @type {Api.Reports} */ { reports }) => [
-  ...ofDisks(reports),
-  ...ofCertificates(reports),
+  ...diskFindings(reports),
+  ...certificateFindings(reports),
 ];
+
+/**
+ * Lists the problems in the responses that have arrived so far.
+ * @param {Api.Health | undefined} health
+ * @param {Api.Reports | undefined} reports
+ */
+export function clusterFindings(health, reports) {
+  const findings = [];
+  if (health) findings.push(...healthFindings(health));
+  if (reports) findings.push(...reportFindings(reports));
+  return findings;
+}

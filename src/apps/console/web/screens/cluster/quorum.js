@@ -23,36 +23,42 @@ function caughtUp(/** @type {Api.QuorumMember} */ { caught_up_ms_ago: ms }) {
   return Number(ms) < RECENT_MS ? "now" : `${duration(ms)} ago`;
 }
 
+/**
+ * Links to a member that is also a broker.
+ * @type {(member: Api.QuorumMember, brokers: Api.Broker[]) => Children}
+ */
+function nodeCell({ id }, brokers) {
+  const isBroker = brokers.some((broker) => broker.id === id);
+  if (isBroker) return html`<a href=${brokerHref(id)}>Node ${id}</a>`;
+  return `Node ${id}`;
+}
+
+/** The log end offset of a member whose position the leader does not know. */
+const UNKNOWN_OFFSET = "-1";
+
+function offsetCell(/** @type {Api.QuorumMember} */ { log_end_offset: offset }) {
+  const value = offset === UNKNOWN_OFFSET ? null : offset;
+  return html`<${Integer} value=${value} />`;
+}
+
+function lagCell(/** @type {Api.QuorumMember} */ { log_end_offset: offset, lag }) {
+  const value = offset === UNKNOWN_OFFSET ? null : lag;
+  return html`<${Integer} value=${value} />`;
+}
+
+function endpointsCell(/** @type {Api.QuorumMember} */ { endpoints }) {
+  if (endpoints.length === 0) return html`<span class="soft">–</span>`;
+  return html`<code>${endpoints.join(", ")}</code>`;
+}
+
 /** @returns {Column<Api.QuorumMember>[]} */
 const columns = (/** @type {Api.Broker[]} */ brokers) => [
-  {
-    label: "Node",
-    cell: ({ id }) =>
-      brokers.some((one) => one.id === id)
-        ? html`<a href=${brokerHref(id)}>Node ${id}</a>`
-        : `Node ${id}`,
-  },
+  { label: "Node", cell: (member) => nodeCell(member, brokers) },
   { label: "Role", isBesideName: true, cell: ({ role }) => ROLES[role] },
-  {
-    label: "Log end offset",
-    isNumeric: true,
-    cell: (row) =>
-      html`<${Integer} value=${row.log_end_offset === "-1" ? null : row.log_end_offset} />`,
-  },
-  {
-    label: "Lag",
-    isNumeric: true,
-    cell: (row) => html`<${Integer} value=${row.log_end_offset === "-1" ? null : row.lag} />`,
-  },
+  { label: "Log end offset", isNumeric: true, cell: offsetCell },
+  { label: "Lag", isNumeric: true, cell: lagCell },
   { label: "Caught up", cell: caughtUp },
-  {
-    label: "Endpoints",
-    isWide: true,
-    cell: ({ endpoints }) =>
-      endpoints.length
-        ? html`<code>${endpoints.join(", ")}</code>`
-        : html`<span class="soft">–</span>`,
-  },
+  { label: "Endpoints", isWide: true, cell: endpointsCell },
 ];
 
 function describe(
@@ -65,13 +71,19 @@ function describe(
   return `Changes of the metadata need ${majority}. ${position}.`;
 }
 
+/** @param {{quorum: Api.Quorum, brokers: Api.Broker[]}} props */
+const Members = ({ quorum, brokers }) => html`
+  <p class="soft">${describe(quorum)}</p>
+  <${Table} caption="Members of the quorum" columns=${columns(brokers)} rows=${quorum.members}
+    rowKey=${({ id, directory }) => `${id} ${directory}`} />`;
+
 /** @param {import("./summary.js").TabProps} props */
 export default function Quorum({ cluster }) {
   const resource = useApi("cluster/quorum", {}, { everyMs: 5000 });
 
-  return html`<${Loaded} resource=${resource}>${(quorum) => html`
-    <p class="soft">${describe(quorum)}</p>
-    <${Table} caption="Members of the quorum" columns=${columns(cluster.data?.brokers ?? [])}
-      rows=${quorum.members} rowKey=${({ id, directory }) => `${id} ${directory}`} />`}
+  const brokers = cluster.data?.brokers ?? [];
+
+  return html`<${Loaded} resource=${resource}>
+    ${(quorum) => html`<${Members} quorum=${quorum} brokers=${brokers} />`}
   <//>`;
 }

@@ -20,14 +20,22 @@ function progress(/** @type {Api.Reassignment} */ { size_bytes: size, copied_byt
   return html`<${Bar} ratio=${part}>${percent(part)}<//>`;
 }
 
-/** @param {{topic: string | null}} props */
-const Cancel = ({ topic }) =>
-  html`<${ChangeDialog} name="cancel-reassignment"
-    title=${topic ? `Cancel the moves of ${topic}` : "Cancel all moves"}
-    submit="Stop moving" change=${() => ({ topic })} done="Cancelled the moves." />`;
+/** @param {{topic: string | null}} props Null cancels the moves of all topics. */
+function Cancel({ topic }) {
+  const title = topic ? `Cancel the moves of ${topic}` : "Cancel all moves";
+  return html`<${ChangeDialog} name="cancel-reassignment" title=${title} submit="Stop moving"
+    change=${() => ({ topic })} done="Cancelled the moves." />`;
+}
+
+/** @type {(move: Api.Reassignment, denied: Denial) => Children} */
+const cancelAction = ({ topic, partition }, denied) =>
+  html`<${Action} id="cancel:${topic}-${partition}" kind="quiet" icon="close"
+    label="Cancel the moves of ${topic}" denied=${denied}>
+    <${Cancel} topic=${topic} />
+  <//>`;
 
 /** @returns {Column<Api.Reassignment>[]} */
-const columns = (/** @type {Denial} */ denied) => [
+const moveColumns = (/** @type {Denial} */ denied) => [
   {
     label: "Partition",
     cell: ({ topic, partition }) =>
@@ -40,11 +48,7 @@ const columns = (/** @type {Denial} */ denied) => [
   {
     label: "Actions",
     isAction: true,
-    cell: ({ topic, partition }) =>
-      html`<${Action} id="cancel:${topic}-${partition}" kind="quiet" icon="close"
-        label="Cancel the moves of ${topic}" denied=${denied}>
-        <${Cancel} topic=${topic} />
-      <//>`,
+    cell: (move) => cancelAction(move, denied),
   },
 ];
 
@@ -52,23 +56,34 @@ const NONE = html`<${Empty} icon="good" title="No partition is being moved">
   <p>Moves appear here while the balancer or another tool copies replicas.</p>
 <//>`;
 
+/** @typedef {import("../../ui/table.js").List} List */
+
+/** @param {{list: List, denied: Denial}} props */
+const Toolbar = ({ list, denied }) =>
+  html`<div class="toolbar spread">
+    <${Filter} list=${list} label="Filter by topic" />
+    <${Action} id="cancel" icon="close" text="Cancel all" denied=${denied}>
+      <${Cancel} topic=${null} />
+    <//>
+  </div>`;
+
+/** @param {{moves: Api.Reassignment[], list: List, denied: Denial}} props */
+function Moves({ moves, list, denied }) {
+  const columns = moveColumns(denied);
+  const page = localPage(list, moves, columns, ({ topic }) => topic);
+
+  return html`
+    ${moves.length > 0 && html`<${Toolbar} list=${list} denied=${denied} />`}
+    <${Table} caption="Reassignments" columns=${columns} list=${list} page=${page} empty=${NONE}
+      rowKey=${({ topic, partition }) => `${topic}-${partition}`} />`;
+}
+
 /** @param {import("./summary.js").TabProps} props */
 export default function Reassignments({ denied }) {
   const list = useList();
   const resource = useApi("cluster/reassignments", {}, { everyMs: 3000 });
 
-  const all = columns(denied("alter"));
-  const toolbar = html`<div class="toolbar spread">
-    <${Filter} list=${list} label="Filter by topic" />
-    <${Action} id="cancel" icon="close" text="Cancel all" denied=${denied("alter")}>
-      <${Cancel} topic=${null} />
-    <//>
-  </div>`;
-
-  return html`<${Loaded} resource=${resource}>${({ moves }) => html`
-    ${moves.length > 0 && toolbar}
-    <${Table} caption="Reassignments" columns=${all}
-      rowKey=${({ topic, partition }) => `${topic}-${partition}`}
-      list=${list} page=${localPage(list, moves, all, ({ topic }) => topic)} empty=${NONE} />`}
+  return html`<${Loaded} resource=${resource}>
+    ${({ moves }) => html`<${Moves} moves=${moves} list=${list} denied=${denied("alter")} />`}
   <//>`;
 }

@@ -12,7 +12,7 @@ import { Badge, Duration, Integer, Status, Time } from "../../ui/value.js";
 import { brokerHref, listed } from "./findings.js";
 
 const PARTITIONS_SHOWN_MAX = 3;
-/** A transaction that is open for longer delays consumers noticeably. */
+/** A transaction that is open for longer gets a warning, because it delays consumers noticeably. */
 const LONG_MS = 60_000;
 
 const topicLink = (/** @type {Api.Partition} */ { topic, partition }) =>
@@ -22,8 +22,9 @@ function partitions(/** @type {Api.TransactionRow} */ { partitions }) {
   if (partitions.length === 0) return html`<span class="soft">–</span>`;
 
   const links = partitions.slice(0, PARTITIONS_SHOWN_MAX).map(topicLink);
-  const more = partitions.length - PARTITIONS_SHOWN_MAX;
-  return html`${listed(links)}${more > 0 && ` and ${more} more`}`;
+  const omitted = partitions.length - PARTITIONS_SHOWN_MAX;
+  const more = omitted > 0 && ` and ${omitted} more`;
+  return html`${listed(links)}${more}`;
 }
 
 function state(/** @type {Api.TransactionRow} */ { state, open_for_ms: ms }) {
@@ -92,53 +93,67 @@ const hangingColumns = (/** @type {Denial} */ denied) => [
   { label: "Actions", isAction: true, cell: (row) => abortHanging(row, denied) },
 ];
 
+/** @param {{isComplete: boolean}} props Whether the response has no omissions. */
+function NoOpenTransactions({ isComplete }) {
+  const icon = isComplete ? "good" : "search";
+  const title = isComplete
+    ? "No transaction is open"
+    : "The responding brokers have no open transaction";
+
+  return html`<${Empty} icon=${icon} level="3" title=${title}>
+    <p>This list covers the transactional ids that you may describe.</p>
+  <//>`;
+}
+
+const transactionalId = (/** @type {Api.TransactionRow} */ row) => row.transactional_id;
+
+/**
+ * @param {{data: Api.Output<"cluster/transactions">, list: import("../../ui/table.js").List}} props
+ */
+function OpenTable({ data: { transactions, omissions }, list }) {
+  const page = localPage(list, transactions, OPEN_COLUMNS, transactionalId);
+  const empty = html`<${NoOpenTransactions} isComplete=${omissions.length === 0} />`;
+
+  return html`<${Table} caption="Open transactions" columns=${OPEN_COLUMNS}
+    rowKey=${transactionalId} list=${list} page=${page} empty=${empty} />`;
+}
+
 function Open() {
   const list = useList();
   const resource = useApi("cluster/transactions", {}, { everyMs: 5000 });
+  const filter = html`<${Filter} list=${list} label="Filter by id" />`;
 
-  const empty = (/** @type {boolean} */ isComplete) => {
-    const title = isComplete
-      ? "No transaction is open"
-      : "The responding brokers have no open transaction";
-    return html`<${Empty} icon=${isComplete ? "good" : "search"} level="3" title=${title}>
-      <p>This list covers the transactional ids that you may describe.</p>
-    <//>`;
-  };
-
-  return html`<${Section} title="Open transactions"
-    actions=${html`<${Filter} list=${list} label="Filter by id" />`}
+  return html`<${Section} title="Open transactions" actions=${filter}
     description="Consumers with read_committed wait at the first record of an open transaction.">
-    <${Loaded} resource=${resource}>${({ transactions, omissions }) => html`
-      <${Table} caption="Open transactions" columns=${OPEN_COLUMNS}
-        rowKey=${(row) => row.transactional_id} list=${list}
-        page=${localPage(list, transactions, OPEN_COLUMNS, (row) => row.transactional_id)}
-        empty=${empty(omissions.length === 0)} />`}
+    <${Loaded} resource=${resource}>
+      ${(data) => html`<${OpenTable} data=${data} list=${list} />`}
     <//>
   <//>`;
+}
+
+/** @param {{data: Api.Output<"cluster/transactions/hanging">, denied: Denial}} props */
+function HangingTable({ data: { transactions, omissions }, denied }) {
+  if (transactions.length > 0) {
+    return html`<${Table} caption="Hanging transactions" columns=${hangingColumns(denied)}
+      rows=${transactions} rowKey=${hangingKey} />`;
+  }
+
+  // An incomplete response does not prove that no transaction hangs.
+  if (omissions.length > 0) return null;
+  return html`<${Notice} tone="good">No transaction hangs in the topics that you may read.<//>`;
 }
 
 /** @param {{denied: Denial}} props */
 function Hanging({ denied }) {
   const resource = useApi("cluster/transactions/hanging", {}, { everyMs: 60_000 });
-
-  const content = (
-    /** @type {Api.Output<"cluster/transactions/hanging">} */ { transactions, omissions },
-  ) => {
-    if (transactions.length > 0) {
-      return html`<${Table} caption="Hanging transactions" columns=${hangingColumns(denied)}
-        rows=${transactions} rowKey=${hangingKey} />`;
-    }
-    return (
-      omissions.length === 0 &&
-      html`<${Notice} tone="good">No transaction hangs in the topics that you may read.<//>`
-    );
-  };
   const description =
     "Open in a partition for more than 15 minutes, but unknown to their coordinator. Only an " +
     "abort ends them.";
 
   return html`<${Section} title="Hanging transactions" description=${description}>
-    <${Loaded} resource=${resource}>${content}<//>
+    <${Loaded} resource=${resource}>
+      ${(data) => html`<${HangingTable} data=${data} denied=${denied} />`}
+    <//>
   <//>`;
 }
 

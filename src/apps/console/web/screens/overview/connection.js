@@ -43,6 +43,18 @@ function configuration(
   return lines.join("\n");
 }
 
+/**
+ * A switch that stores its value in the URL parameter `name`. It is hidden if there is no choice.
+ * @param {{label: string, name: string, values: string[], current: string}} props
+ */
+function Choice({ label, name, values, current }) {
+  if (values.length <= 1) return null;
+
+  const options = values.map((value) => ({ value, label: value }));
+  return html`<${Segmented} label=${label} value=${current} options=${options}
+    onChange=${(value) => setQuery({ [name]: value })} />`;
+}
+
 /** @param {{listeners: Api.ClientListener[]}} props At least one listener. */
 export function Connection({ listeners }) {
   const { query } = useRoute();
@@ -51,12 +63,6 @@ export function Connection({ listeners }) {
   const mechanism = mechanisms.find((name) => name === query.mechanism) ?? mechanisms[0];
   const client = query.client === "librdkafka" ? "librdkafka" : "java";
 
-  /** @type {(label: string, values: string[], current: string) => Children} */
-  const choice = (label, values, current) =>
-    values.length > 1 &&
-    html`<${Segmented} label=${label} value=${current}
-      options=${values.map((value) => ({ value, label: value }))}
-      onChange=${(value) => setQuery({ [label.toLowerCase()]: value })} />`;
   const names = listeners.map(({ name }) => name);
   const clientChoice =
     listener.security_protocol !== "PLAINTEXT" &&
@@ -64,8 +70,8 @@ export function Connection({ listeners }) {
       onChange=${(client) => setQuery({ client })} />`;
   const choices = html`<div class="row wrapping">
     ${clientChoice}
-    ${choice("Mechanism", mechanisms, mechanism)}
-    ${choice("Listener", names, listener.name)}
+    <${Choice} label="Mechanism" name="mechanism" values=${mechanisms} current=${mechanism} />
+    <${Choice} label="Listener" name="listener" values=${names} current=${listener.name} />
   </div>`;
 
   const text = configuration(listener, mechanism, client === "java");

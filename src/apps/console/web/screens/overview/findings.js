@@ -22,7 +22,8 @@ const VERDICTS = {
 };
 
 /**
- * Replaces the problems beyond the limit with a link to their list.
+ * Replaces the problems beyond the limit with a link to their list. A single surplus problem stays,
+ * because the link would take the same room.
  * @param {Problem[]} problems
  * @param {string} title
  * @param {string} link
@@ -43,7 +44,8 @@ function isProblem(/** @type {Api.Diagnosis} */ diagnosis) {
   return diagnosis.verdict in VERDICTS;
 }
 
-const capitalized = (/** @type {string} */ text) =>
+/** Makes the first letter a capital, and adds a full stop if it is missing. */
+const asSentence = (/** @type {string} */ text) =>
   text.replace(/^./, (letter) => letter.toUpperCase()).replace(/([^.])$/, "$1.");
 
 /**
@@ -51,70 +53,76 @@ const capitalized = (/** @type {string} */ text) =>
  * @returns {Problem[]}
  */
 function transactionFindings(/** @type {Api.GroupSummary[]} */ groups) {
-  const waits = groups.flatMap(({ name, diagnosis }) => {
-    if (diagnosis?.verdict !== "blocked") return [];
-    const partition = `${diagnosis.topic}-${diagnosis.partition}`;
-    return {
-      name,
-      partition,
-      key: diagnosis.transaction.producer_id ?? partition,
-      ...diagnosis.transaction,
-    };
-  });
+  // A transaction is identified by its producer, or by its partition if the producer is unknown.
+  /** @type {Map<unknown, {partition: string, offset: string, groupNames: string[]}>} */
+  const transactions = new Map();
+  for (const { name, diagnosis } of groups) {
+    if (diagnosis?.verdict !== "blocked") continue;
 
-  return [...new Set(waits.map(({ key }) => key))].map((key) => {
-    const same = waits.filter((wait) => wait.key === key);
-    const names = same.map(({ name }) => name).join(", ");
-    const [{ partition, first_offset: offset }] = same;
+    const partition = `${diagnosis.topic}-${diagnosis.partition}`;
+    const { producer_id: producerId, first_offset: offset } = diagnosis.transaction;
+    const key = producerId ?? partition;
+    const transaction = transactions.get(key);
+    if (transaction) transaction.groupNames.push(name);
+    else transactions.set(key, { partition, offset, groupNames: [name] });
+  }
+
+  return [...transactions.values()].map(({ partition, offset, groupNames }) => {
+    const blocked = `${plural(groupNames.length, "group")}: ${groupNames.join(", ")}`;
     return {
       tone: "bad",
       title: `A transaction hangs in ${partition}`,
-      cause: `It starts at offset ${offset}, and blocks ${plural(same.length, "group")}: ${names}.`,
+      cause: `It starts at offset ${offset}, and blocks ${blocked}.`,
       href: href(["cluster", "transactions"]),
       area: "Transactions",
     };
   });
 }
 
+/** Returns a sentence about the lag of a group with a leading space, or "" if it is unknown. */
+function lagSentence(/** @type {Api.GroupSummary} */ { lag, has_compacted_lag: isCompacted }) {
+  if (lag === null) return "";
+
+  const bound = isCompacted ? "up to " : "";
+  const unit = lag === "1" ? "record" : "records";
+  return ` Lag: ${bound}${compact(lag)} ${unit}.`;
+}
+
 export function groupFindings(/** @type {Api.Output<"groups">} */ { items }) {
-  const problems = items.flatMap(({ name, lag, has_compacted_lag: isCompacted, diagnosis }) => {
-    if (!diagnosis || !isProblem(diagnosis)) return [];
+  const problems = transactionFindings(items);
+  for (const group of items) {
+    const { name, diagnosis } = group;
+    if (!diagnosis || !isProblem(diagnosis)) continue;
 
     const [tone, state] = VERDICTS[diagnosis.verdict];
-    const bound = isCompacted ? "up to " : "";
-    const unit = lag === "1" ? "record" : "records";
-    const amount = lag === null ? "" : ` Lag: ${bound}${compact(lag)} ${unit}.`;
-    const cause = capitalized(diagnosis.explanation) + amount;
-    return {
-      tone,
-      title: `Group ${name} ${state}`,
-      cause,
-      href: href(["groups", name]),
-      area: "Group",
-    };
-  });
+    const title = `Group ${name} ${state}`;
+    const cause = asSentence(diagnosis.explanation) + lagSentence(group);
+    problems.push({ tone, title, cause, href: href(["groups", name]), area: "Group" });
+  }
 
-  return limited(
-    [...transactionFindings(items), ...problems],
-    "More groups are behind",
-    href(["groups"], { sort: "verdict" }),
-    "Groups",
-  );
+  const listHref = href(["groups"], { sort: "verdict" });
+  return limited(problems, "More groups are behind", listHref, "Groups");
+}
+
+/** @returns {Problem} */
+function connectorProblem(/** @type {Api.ConnectorList["items"][number]} */ connector) {
+  const { cluster, name, tasks, failed_tasks: failedTasks, failure } = connector;
+  const sentences = [];
+  if (failedTasks > 0) sentences.push(`${failedTasks} of ${plural(tasks, "task")} stopped.`);
+  if (failure) sentences.push(failure);
+
+  return {
+    tone: "bad",
+    title: `Connector ${name} has failed`,
+    cause: sentences.join(" "),
+    href: href(["connect", cluster, name]),
+    area: "Connector",
+  };
 }
 
 export function connectorFindings(/** @type {Api.ConnectorList} */ { items }) {
-  /** @type {Problem[]} */
-  const problems = items
-    .filter(({ state }) => state.toLowerCase() === "failed")
-    .map(({ cluster, name, tasks, failed_tasks: failed, failure }) => ({
-      tone: "bad",
-      title: `Connector ${name} has failed`,
-      cause: [failed > 0 && `${failed} of ${plural(tasks, "task")} stopped.`, failure]
-        .filter(Boolean)
-        .join(" "),
-      href: href(["connect", cluster, name]),
-      area: "Connector",
-    }));
+  const failed = items.filter(({ state }) => state.toLowerCase() === "failed");
+  const problems = failed.map(connectorProblem);
   return limited(problems, "More connectors have failed", href(["connect"]), "Connect");
 }
 
