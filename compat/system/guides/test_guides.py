@@ -171,7 +171,12 @@ def test_complete_files_are_used():
 def test_commands(ctx):
     """The commands of the README and the guides work as printed."""
     toolchains.kcat()
-    done = {page.name: run_page(ctx, page) for page in PAGES}
-    for page in ("README.md", "quick-start.md", "secured-cluster.md"):
-        expect_in("hello", done[page].out, done[page])
-    expect_in("first\nsecond", done["tiered-storage.md"].out, done["tiered-storage.md"])
+    done = {str(page.relative_to(ROOT)): run_page(ctx, page) for page in PAGES}
+
+    for page, expected in (
+        ("README.md", "hello"),
+        ("docs/using/quick-start.md", "hello"),
+        ("docs/operating/secured-cluster.md", "hello"),
+        ("docs/operating/tiered-storage.md", "first\nsecond"),
+    ):
+        expect_in(expected, done[page].out, done[page])
