@@ -18,8 +18,10 @@ pub enum ReplicaError {
          broker"
     )]
     Tiered,
+    /// The download has started. The waiting requests of the partition are woken when it ends.
     #[error("the records are being downloaded from remote storage")]
     RemotePending,
+    /// A read from remote storage has failed.
     #[error("{0}")]
     Remote(String),
     #[error("{in_sync} replicas are in sync, but min.insync.replicas is {required}")]
@@ -38,6 +40,8 @@ pub enum ReplicaError {
     UnknownReplica,
     #[error("the leader sent no records that can be appended")]
     NothingUsable,
+    /// A follower could not remove the local records that compaction has removed from the leader's
+    /// log.
     #[error("the log is not reconciled with the compacted log of the leader: {0}")]
     NotReconciled(String),
     #[error("replication timed out")]
@@ -80,6 +84,8 @@ impl ReplicaError {
             Self::Offline | Self::Tiered | Self::Storage(_) => ErrorCode::KafkaStorageError,
             Self::NotEnoughReplicas { .. } => ErrorCode::NotEnoughReplicas,
             Self::FencedLeaderEpoch => ErrorCode::FencedLeaderEpoch,
+            // During a reassignment, a new follower may fetch before the leader has the metadata
+            // that adds it. Like a follower with a newer epoch, it only has to retry.
             Self::UnknownLeaderEpoch | Self::UnknownReplica => ErrorCode::UnknownLeaderEpoch,
             Self::OffsetOutOfRange => ErrorCode::OffsetOutOfRange,
             Self::OffsetNotAvailable => ErrorCode::OffsetNotAvailable,

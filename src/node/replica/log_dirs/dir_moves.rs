@@ -2,8 +2,16 @@
 //!
 //! A copy of the log follows the original as a follower replicates its leader. When the copy has
 //! almost caught up, appends are blocked for a short time while the remaining records are copied
-//! and the copy replaces the original. The original is not compacted meanwhile; see
-//! [`ottla_storage::cleaner::next_log`].
+//! and the copy replaces the original. The cleaner does not compact the original meanwhile.
+//!
+//! Kafka calls the copy the *future log*. In the code, `future` is the copy and `current` is the
+//! original. Cancelling a move closes the copy.
+//!
+//! The original may be truncated during the move, if this replica is a follower. A log counts its
+//! truncations, and the copy starts again whenever that count changes.
+//!
+//! The `changes` lock of the replica manager is held to start a move, to swap the logs and to
+//! delete the copy, so that no metadata delta deletes the partition at the same time.
 
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -84,6 +92,7 @@ impl ReplicaManager {
         let _changes = self.changes.lock();
         let partition = match self.find_by_name(&name.topic, name.partition) {
             Ok(partition) => partition,
+            // The lookup returns this error for every partition that is not hosted here.
             Err(ReplicaError::NotLeader) => {
                 self.dirs.set_preferred_dir(name, dir);
                 return Err(MoveError::NotHosted);
@@ -238,6 +247,8 @@ impl Move {
                 // Retry.
                 Err(ReplicaError::Read(ReadError::OffsetOutOfRange { .. } | ReadError::Tiered))
                     if current.local_start_offset() > local_start => {}
+                // The read has reached damaged or missing records that the broker expects to get
+                // from another replica or from remote storage. Wait for them.
                 Err(error) if self.partition.awaits_repair(&error) => std::thread::sleep(PAUSE_MAX),
                 Err(error) => return Err(error),
             }
@@ -258,6 +269,7 @@ impl Move {
                 break;
             }
 
+            // The rate limit for moves between log directories is exceeded.
             if let Some(until) = self.manager.cluster.throttles.moved.closed_until() {
                 let pause = until.saturating_duration_since(Instant::now());
                 std::thread::sleep(pause.min(PAUSE_MAX));
@@ -290,6 +302,7 @@ impl Move {
     /// Comparing the log sizes would not work, because the copy keeps the records that retention
     /// has removed from the original.
     fn is_almost_copied(&self, current: &Log) -> Result<bool, ReplicaError> {
+        // Records before the local start offset were deleted, and need not be copied.
         let from = self
             .future
             .log_end_offset()
@@ -317,6 +330,8 @@ impl Move {
             return Ok(false);
         }
 
+        // The copy learns leader epochs from its batches, so it lacks the latest epoch if that has
+        // no records yet.
         if let Some(epoch) = current.latest_epoch() {
             self.future.assign_epoch(epoch, end);
         }
@@ -327,12 +342,17 @@ impl Move {
         self.manager
             .dirs
             .promote_future(&self.future, current, self.manager.clock.now_ms())?;
+        // A producer may be waiting for the coordinator to verify its transaction (KIP-890). Its
+        // batch will be appended to the copy, which must know of that verification.
         self.future.move_verifications(current);
         Ok(true)
     }
 
-    /// Empties the copy and lets it start at `offset`, with the state of the records that are only
-    /// in remote storage.
+    /// Empties the copy and lets it start at `offset`.
+    ///
+    /// If the log start offset is lower, the records in between are only in remote storage. The
+    /// copy then keeps that log start offset, and takes the state that results from those records
+    /// (the `prefix`) from the original.
     fn restart_copy(&self, current: &Log, offset: i64) -> Result<(), StorageError> {
         let log_start = current.log_start_offset();
         if log_start < offset {
@@ -359,6 +379,8 @@ impl Move {
         })?;
 
         let Some(slice) = read.slice else {
+            // The original has no local records to copy, but the copy must still end at the same
+            // offset.
             if copied_to < from {
                 self.restart_copy(current, from)?;
             }
@@ -376,7 +398,10 @@ impl Move {
             })?;
 
         if from == local_start {
-            // The log start offset may be in the middle of a batch.
+            // This is the first local batch of the original, so the copy must continue exactly
+            // where it starts. That can be before `from`, because DeleteRecords may leave the log
+            // start offset in the middle of a batch. It can also be after `from`, if compaction has
+            // left a gap: the copy then starts at `from`, like the original.
             let first = AnyBatch::parse(&batches).map_err(AppendError::Malformed)?;
             let start = first.first_offset(&batches).min(from);
             if start != copied_to {

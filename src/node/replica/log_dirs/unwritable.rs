@@ -10,8 +10,8 @@
 //! Two other cases use the directory LOST in the same way:
 //!
 //! - A broker that has run out of file descriptors assigns all its replicas to it (decision 25).
-//! - A replica that lacks a segment is assigned to it until the repair ends. Unlike an unwritable
-//!   replica, it continues to fetch (decision 41).
+//! - A replica that lacks a segment is assigned to it while it restores the segment from another
+//!   replica. Unlike an unwritable replica, it continues to fetch (decision 41).
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,6 +69,7 @@ impl Partition {
         // Repeat a sync that may have failed. Its records are not committed until a sync succeeds,
         // and the next append may never request one: a coordinator can wait for that commit before
         // it appends again.
+        // `i64::MAX` is the default of `flush.messages`, with which no append waits for a sync.
         if log.config().flush_messages < i64::MAX {
             self.sync();
         }
@@ -132,6 +133,7 @@ impl ReplicaManager {
                 Err(error) if error.is_transient() => {
                     exhausted_dirs.insert(log.dir_id());
                 }
+                // The failure may concern only this log. It stays unwritable until a later check.
                 Err(_) => {}
             }
         }
@@ -180,6 +182,9 @@ pub(crate) fn assignment(
         }
     }
 
+    // In all other cases the replica belongs in its actual directory. This includes an unwritable
+    // replica that is the last member of the ISR: as LOST, it would leave the partition without a
+    // leader.
     actual.filter(|actual| *actual != assigned)
 }
 

@@ -1,4 +1,8 @@
 //! Derives the configuration of logs from the effective broker and topic configuration.
+//!
+//! The *image* is the current state of the cluster metadata. A *tiered* topic keeps its older
+//! segments in remote storage (KIP-405), and the topic `__remote_log_metadata` lists those
+//! segments.
 
 use ottla_base::ids::{REMOTE_LOG_METADATA_TOPIC, is_internal_topic};
 use ottla_config::effective::EffectiveConfig;
@@ -57,8 +61,9 @@ pub fn log_config(broker: &EffectiveConfig, image: &Image, topic: &str) -> LogCo
         retention_ms: retention(keys::topic::RETENTION_MS),
         retention_bytes: retention(keys::topic::RETENTION_BYTES),
         cleanup_delete: has_policy("delete"),
-        // A tiered topic can inherit this policy from a later change of the broker. It must not
-        // hide the remote records.
+        // A tiered topic can inherit `compact` from a later change of the broker's
+        // `log.cleanup.policy`. It is ignored, so that the remote records stay readable. The
+        // metadata of the remote segments is never compacted either.
         cleanup_compact: !is_tiered && !is_remote_metadata && has_policy("compact"),
         flush_messages: topic.get(keys::topic::FLUSH_MESSAGES),
         flush_ms: topic.get(keys::topic::FLUSH_MS),

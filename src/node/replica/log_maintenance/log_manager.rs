@@ -6,6 +6,12 @@
 //! - The second task syncs rolled segments and new directories.
 //! - The third task unlinks deleted files.
 //!
+//! The *quarantine* is a directory with copies of the segment files that a repair, a recovery or a
+//! truncation has removed from a log. Its age and size are limited.
+//!
+//! The work of the last two tasks is *deferred I/O*: the logs only add it to shared lists, so that
+//! requests do not wait for it. A *round* is one run of the work of a task that is due.
+//!
 //! Syncs and unlinks take time in proportion to the written bytes. If retention waited for them on
 //! a saturated disk, each round would be longer than the previous one, and expired segments would
 //! fill the disk.
@@ -67,6 +73,7 @@ impl Default for Intervals {
             log_initial_task_delay_ms: 30_000,
             producer_id_expiration_check_interval_ms: 600_000,
             quarantine: QuarantineLimits {
+                // 7 days and 20 GiB.
                 retention_ms: 604_800_000,
                 retention_bytes: 20 << 30,
             },
@@ -237,6 +244,8 @@ impl JobSchedule {
                 MaintenanceJob::HighWatermarks,
                 intervals.replica_high_watermark_checkpoint_interval_ms,
             ),
+            // This job has no interval of its own until it finds a topic with `flush.ms`; see
+            // `flush_interval_ms`.
             (
                 MaintenanceJob::FlushByTime,
                 intervals.replica_high_watermark_checkpoint_interval_ms,
@@ -273,14 +282,18 @@ impl JobSchedule {
                 let next_ms = self.due.iter().map(|(_, due_ms)| *due_ms).min();
                 next_ms.map(|due_ms| due_ms.saturating_sub(self.elapsed_ms()))
             }
+            // New syncs wake the task. The timer only repeats those that have failed.
             Task::Syncs => Some(DEFERRED_IO_INTERVAL_MS),
             Task::Unlinks => {
+                // Unlinks are due by the system clock, which may change during the sleep. The limit
+                // makes the task read it again.
                 let next_ms = deferred_io.next_unlink_ms(self.dir.disk());
                 let remaining_ms = next_ms.map(|due_ms| due_ms.saturating_sub(self.clock.now_ms()));
                 remaining_ms.map(|remaining_ms| remaining_ms.min(DEFERRED_IO_INTERVAL_MS))
             }
         };
 
+        // With nothing scheduled, the task sleeps until it is woken. Overdue work runs at once.
         idle_ms.unwrap_or(i64::MAX).max(0)
     }
 
@@ -306,6 +319,7 @@ impl JobSchedule {
             }
 
             self.perform(job, now_ms);
+            // With an interval of 0, the task would never sleep.
             let next_ms = elapsed_ms.saturating_add(self.interval_ms(job).max(1));
             self.due.push((job, next_ms));
         }
@@ -330,8 +344,12 @@ impl JobSchedule {
         }
     }
 
-    /// Returns the shortest `flush.ms` of all topics or, if no topic sets it, the interval at which
-    /// the topics are checked again.
+    /// Returns the time until the next `FlushByTime` job: the shortest `flush.ms` in this
+    /// directory, within two limits.
+    ///
+    /// A topic can get a shorter `flush.ms` at any time, so the job runs at least as often as the
+    /// checkpoint of the high watermarks, for which the task wakes up anyway. The lower limit is
+    /// `FLUSH_INTERVAL_MS_MIN`.
     fn flush_interval_ms(&self) -> i64 {
         let shortest_ms = self
             .in_dir(self.dirs.logs_flushed_by_time())
@@ -340,6 +358,7 @@ impl JobSchedule {
             .unwrap_or(i64::MAX);
 
         let recheck_ms = self.intervals.replica_high_watermark_checkpoint_interval_ms;
+        // `clamp` panics if the upper limit is below the lower one.
         shortest_ms.clamp(FLUSH_INTERVAL_MS_MIN, recheck_ms.max(FLUSH_INTERVAL_MS_MIN))
     }
 

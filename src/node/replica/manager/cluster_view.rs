@@ -1,5 +1,5 @@
-//! Cluster state that the partitions of a node depend on. Partitions without other replicas never
-//! read it.
+//! State that all partitions of a node share: the cluster metadata (the *image*), the clock, the
+//! replication throttles, and the queues and signals with which partitions wake background tasks.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -33,9 +33,10 @@ pub(crate) struct Cluster {
 
     /// Wakes all waiters when the image has changed.
     pub image_changed: Notify,
-    /// Notified when a replica has become unwritable or writable.
+    /// Notified when a write to a replica has failed, usually on a full disk, or when the replica
+    /// can write again.
     pub writability_changed: Notify,
-    /// Notified when a log may need a repair.
+    /// Notified when a log may have damaged records, which a *repair* restores from other replicas.
     pub damage_found: Arc<Notify>,
 
     pub repair_counts: RepairCounts,
@@ -110,7 +111,8 @@ impl Cluster {
         self.clock.monotonic_ms()
     }
 
-    /// Interval at which leaders check for followers that have fallen behind.
+    /// Interval at which leaders check for followers that have fallen behind: half of
+    /// `replica.lag.time.max.ms` as in Kafka, but never 0.
     pub fn lag_check_ms(&self) -> u64 {
         u64::try_from(self.lag_max_ms / 2).unwrap_or(0).max(1)
     }

@@ -3,9 +3,18 @@
 //! [`ReplicaManager::apply`] creates, updates and deletes the partitions after each metadata delta.
 //! Request handlers look them up with [`ReplicaManager::find`].
 //!
+//! Terms:
+//!
+//! - The *image* is the current cluster metadata, and a *delta* lists what has changed in it.
+//! - A *stray* is a log that belongs to no replica of this node. It is renamed, but not deleted.
+//! - A replica is *unwritable* after a failed write, usually on a full disk. It is *incomplete* if
+//!   it lacks records that it must first get from another replica. The broker keeps both kinds out
+//!   of the ISR by assigning them to the reserved directory LOST (KIP-858).
+//! - The *balancer* is the built-in service that reassigns replicas to even out the load.
+//!
 //! Locks: `changes` is held while a delta is applied and while a replica moves between log
 //! directories, `hosted` only to look up or replace an entry. Requests only take the read lock of
-//! `hosted`.
+//! `hosted`. `deleted` is taken before `hosted`.
 
 pub(crate) mod cluster_view;
 pub(crate) mod report;
@@ -59,8 +68,10 @@ pub struct ReplicaManager {
     config: ArcSwap<EffectiveConfig>,
     pub(super) clock: Arc<dyn Clock>,
 
+    /// The replica limit and the full log directories, which heartbeats report to the controller.
     pub(super) capacity: Mutex<Capacity>,
-    /// Result of [`startup::intact_replicas`].
+    /// Replicas that appear to have lost no record in the crash of the previous process. The
+    /// controller can elect such a replica sooner.
     intact_at_start: Mutex<HashSet<TopicIdPartition>>,
 }
 
@@ -79,6 +90,7 @@ struct TopicIdHasher(u64);
 
 impl Hasher for TopicIdHasher {
     fn write(&mut self, bytes: &[u8]) {
+        // The ids are already random, so the XOR of their 8-byte words is a good hash.
         for word in bytes.as_chunks().0 {
             self.0 ^= u64::from_ne_bytes(*word);
         }
@@ -261,7 +273,8 @@ impl ReplicaManager {
     }
 
     /// Returns the partition, or the reason why this node cannot serve it although it exists in the
-    /// cluster.
+    /// cluster. A partition that is not hosted here yields `NotLeader`, so that the client
+    /// refreshes its metadata.
     pub fn find(&self, id: &TopicIdPartition) -> Result<Arc<Partition>, ReplicaError> {
         match self.hosted.read().entry(id) {
             Some(Entry::Online(partition)) if partition.is_offline() => Err(ReplicaError::Offline),
@@ -342,6 +355,7 @@ impl ReplicaManager {
         });
         self.create_partitions(&without_log, image);
 
+        // Only now, so that the directories of all new logs share one sync.
         self.dirs.deferred_io().start_dir_syncs();
     }
 
@@ -495,6 +509,8 @@ impl ReplicaManager {
         error: &ReplicaError,
         is_retry: bool,
     ) {
+        // The first failure was logged as an error. Retries with the same outcome would flood the
+        // log.
         if is_retry && error.is_transient() {
             tracing::debug!(
                 topic = &**name,
@@ -645,6 +661,7 @@ impl ReplicaManager {
         let hosted = self.hosted.read();
         let (actual, is_unwritable) = match hosted.entry(&id)? {
             Entry::Online(partition) => {
+                // An incomplete replica leaves the ISR only if another in-sync replica can lead.
                 if partition.is_incomplete(state) && unwritable::has_successor(node_id, state) {
                     return unwritable::as_lost(node_id, state);
                 }
@@ -708,7 +725,8 @@ fn id_of(topic: &Topic, partition: i32) -> TopicIdPartition {
 }
 
 /// Returns the number of threads that apply the changes of partitions. They wait for the disk, not
-/// for a core. For fewer than four partitions, a thread costs more than it saves.
+/// for a core. For fewer than four partitions, a thread costs more than it saves: the result is 0,
+/// and the caller's thread does the work.
 fn io_threads(partitions: usize) -> usize {
     const PARTITIONS_PER_THREAD: usize = 4;
     const THREADS_MAX: usize = 16;

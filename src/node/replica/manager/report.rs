@@ -1,5 +1,12 @@
-//! The report about the replicas of this node that each heartbeat sends to the controller (decision
-//! 31).
+//! The report about the replicas of this node that each heartbeat sends to the controller.
+//!
+//! Apache Kafka has no such report (decision 31). It contains:
+//!
+//! - The replica limit of the broker, and the log directories that are full or whose disk hangs.
+//! - The offsets and leader epochs of each log whose partition has an empty ISR. The controller
+//!   compares the logs of the replicas to find a leader that has all records.
+//! - The replicas with damaged records, so that a reassignment does not remove the last intact
+//!   copy.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -14,8 +21,10 @@ use ottla_storage::dirs::LogDir;
 use crate::log_dirs::unwritable::WRITABLE_BYTES;
 use crate::{Partition, ReplicaManager};
 
-/// Number of leader epochs that the logs of a report share. They take 850 KB of a heartbeat. The
-/// controller cannot compare a log with one that ends before its reported epochs.
+/// Number of leader epochs that the logs of a report share. They take 850 KB of a heartbeat.
+///
+/// A log with more epochs than its share reports only the latest ones. The controller then cannot
+/// compare it with a log that ends before the first of them.
 const REPORT_EPOCHS: usize = 1 << 16;
 /// Minimum share of one log in [`REPORT_EPOCHS`].
 const LOG_EPOCHS_MIN: usize = 8;
@@ -47,6 +56,8 @@ impl ReplicaManager {
 
     /// Records for [`Self::full_dirs`] whether the directory has space. Blocks on disk I/O.
     pub fn check_space(&self, dir: &LogDir) {
+        // If the query fails or the file system reports no size, the space is unknown, and the
+        // directory does not count as full.
         let is_full = disk_space(dir.path())
             .is_ok_and(|space| space.total_bytes > 0 && space.usable_bytes < WRITABLE_BYTES as u64);
 
@@ -92,6 +103,7 @@ impl ReplicaManager {
             hanging_dirs: self.hanging_dirs().map(LogDir::id).collect(),
             ..ReplicaReport::default()
         };
+        // The rest of the report concerns only partitions with several replicas.
         if self.cluster.is_only_broker() {
             return report;
         }
@@ -158,16 +170,21 @@ fn replicated_state<'a>(image: &'a Image, partition: &Partition) -> Option<&'a i
 }
 
 /// Describes the log of a partition, with at most `epochs_max` of its latest leader epochs.
+///
+/// `appears_intact` means that the replica was in the ISR or ELR when the previous process crashed,
+/// and seems to have lost no record. If it was the last leader, the controller elects it without
+/// waiting for the reports of the other replicas.
 fn reported_log(partition: &Partition, epochs_max: usize, appears_intact: bool) -> ReportedLog {
-    // Read the epoch of the role first, not that of the image: the log can grow until the partition
-    // has applied the image.
+    // The leader epoch tells the controller when this description was valid. Take it from the
+    // partition, and before the offsets: the metadata may already have a later epoch, while the
+    // partition still appends in the earlier one.
     let leader_epoch = partition.leader_epoch();
     let log = partition.log();
     let end_offset = log.log_end_offset();
     let mut entries = log.epoch_entries();
 
-    // After a crash, the log may start with deleted records again. The leader epochs still start
-    // after them.
+    // A crash can undo an advance of the log start offset, so that deleted records reappear. The
+    // first leader epoch still starts after them, and the report leaves them out.
     let first_epoch_start = entries.first().map_or(0, |first| first.start_offset);
     let start_offset = log.log_start_offset().max(first_epoch_start);
 

@@ -1,4 +1,11 @@
 //! Compares the partition directories of a broker with the cluster metadata at startup.
+//!
+//! The comparison decides which directories are *strays* (they belong to no replica of this node,
+//! and are set aside), and whether the logs still have the records that the controller expects.
+//!
+//! The *image* is the current cluster metadata. The ELR (KIP-966) lists the replicas outside the
+//! ISR that have all committed records. If both are empty, `last_known_elr` names the last leader.
+//! A log has *lost its end* if it ends before its checkpointed recovery point.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -14,8 +21,11 @@ use parking_lot::Mutex;
 use crate::log_maintenance::log_config::log_config;
 use crate::remote::tiered;
 
-/// Calls `load` with the options for loading or inspecting the logs, unless a replica needs tiered
-/// storage that is not configured, or a feature of another distribution.
+/// Calls `load` with the options for loading or inspecting the logs.
+///
+/// Fails first if this broker could not serve the data correctly: a replica needs tiered storage
+/// that is not configured, or the metadata has a setting of another Kafka distribution that holds
+/// data or enforces a rule.
 pub fn with_load_options<T>(
     config: &EffectiveConfig,
     image: &Image,
@@ -76,6 +86,9 @@ fn assignment(
         return None;
     }
 
+    // The directory may have another topic id than the replica, or none. An empty log may replace
+    // it only if that loses no records: the directory is left over from a deleted topic, or another
+    // replica would be elected.
     let is_deleted = stored_id.is_some_and(|id| image.topics.by_id(id).is_none());
     Some(Assignment {
         topic_id: topic.id,
@@ -112,9 +125,12 @@ pub fn incomplete_eligible_replica(
     None
 }
 
-/// Returns the replicas that appear to have lost nothing in the crash of the previous process
-/// (decision 31). Only members of the ISR or ELR qualify: any other replica may already have lacked
-/// records before the crash.
+/// Returns the replicas that appear to have lost nothing in the crash of the previous process. If
+/// such a replica was the last leader, the controller elects it without waiting for the other
+/// replicas (decision 31).
+///
+/// Only members of the ISR or ELR qualify: any other replica may already have lacked records before
+/// the crash.
 pub(super) fn intact_replicas(
     dirs: &LogDirs,
     image: &Image,
@@ -131,6 +147,8 @@ pub(super) fn intact_replicas(
         let state = image.topics.by_id(topic_id)?.partitions.get(&partition)?;
 
         let is_eligible = state.isr.contains(&node_id) || state.elr.contains(&node_id);
+        // The previous process has saved the end offset of each log. Those offsets count only if it
+        // had the broker epoch that is still registered.
         let is_intact =
             !log.has_lost_its_end() && dirs.appears_intact_since_crash(log, broker.epoch);
         (is_eligible && is_intact).then_some(TopicIdPartition {

@@ -3,6 +3,10 @@
 //! Updating them costs one or two additions per request. Records are not counted at all: their
 //! number is calculated from the offsets when the metrics are read. The average rates are updated
 //! after each MiB and when they are read, so idle partitions cost nothing.
+//!
+//! The average rates cover about 15 minutes. They are for the *balancer*, which reassigns replicas
+//! to even out the load. Followers also estimate the rate of the producers, so that a partition
+//! does not appear idle after a leader change.
 
 use std::iter::Sum;
 use std::ops::{AddAssign, Range};
@@ -14,9 +18,10 @@ use parking_lot::Mutex;
 
 use crate::metrics::traffic_average::{ClientBytes, TrafficAverage, TrafficRates};
 
-/// The average is updated when a counter passes a multiple of this. The exact time of fewer bytes
-/// changes it by at most 1 KiB/s.
+/// The average is updated when a counter passes a multiple of this. Fewer bytes wait for the next
+/// update, which does not know when they arrived. Over 15 minutes, that error is at most 1 KiB/s.
 const AVERAGE_STEP_BYTES: u64 = 1 << 20;
+/// Value of `leader_end` until the first append from the current leader.
 const UNKNOWN_OFFSET: i64 = -1;
 
 /// Counters of one partition since it was assigned to this node.
@@ -105,6 +110,8 @@ impl TrafficCounters {
     /// Starts counting at this offset when the node becomes the leader. Has no effect if it already
     /// is the leader.
     pub(crate) fn lead(&self, log_end: i64) {
+        // The average counts consumers only for the time as the leader, so it must be up to date
+        // before the role changes.
         self.update_average(0, 0);
         self.leader_traffic
             .lock()
@@ -115,6 +122,7 @@ impl TrafficCounters {
     /// Stops counting when the node is no longer the leader. Must be called before the log is
     /// truncated.
     pub(crate) fn resign(&self, log_end: i64) {
+        // As in `lead`, attribute the time so far to the role that ends.
         self.update_average(0, 0);
 
         let mut leader_traffic = self.leader_traffic.lock();
@@ -179,18 +187,25 @@ impl TrafficCounters {
 
     /// Counts an append as a follower.
     ///
-    /// While the follower is catching up, it estimates the writes of producers from the growth of
-    /// the leader's high watermark and the average size of the appended records.
+    /// `offsets` are the appended offsets, and `high_watermark` is that of the leader.
+    ///
+    /// A follower that is catching up appends old records, which say nothing about the current rate
+    /// of the producers. The produced bytes are therefore estimated: the offsets by which the
+    /// leader has grown since the previous append, times the average size of the appended records.
+    /// For an in-sync follower, this equals `bytes`.
     pub(crate) fn replicated(&self, bytes: usize, offsets: Range<i64>, high_watermark: i64) {
         add(&self.replication_bytes_in, bytes);
 
+        // The leader has at least the records that it has sent, and those below its high watermark.
         let end = offsets.end.max(high_watermark);
         let known_end = match self.leader_end.fetch_max(end, Ordering::Relaxed) {
+            // At the first append from this leader, only the fetched records above the high
+            // watermark count as new.
             UNKNOWN_OFFSET => offsets.start.max(high_watermark),
             known_end => known_end,
         };
 
-        // The conversion to `u32` saturates, which limits the estimate.
+        // The conversion to `u32` saturates, which limits the estimate to 4 GiB per append.
         let produced_offsets = end.saturating_sub(known_end);
         let appended_offsets = offsets.end.saturating_sub(offsets.start).max(1);
         let ratio = produced_offsets as f64 / appended_offsets as f64;
@@ -214,7 +229,7 @@ impl TrafficCounters {
     }
 
     /// Adds the growth of the counters to the average. The arguments are the bytes that the current
-    /// request has added to them.
+    /// request has added to them, or 0 if the caller only brings the average up to date.
     #[cold]
     fn update_average(&self, produced: usize, consumed: usize) {
         let leader_traffic = self.leader_traffic.lock();

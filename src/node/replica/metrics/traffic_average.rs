@@ -1,10 +1,12 @@
-//! Average client traffic of a partition, for the balancer. The caller passes the time and the byte
+//! Exponentially weighted average of the client traffic of a partition. The balancer, which
+//! reassigns replicas to even out the load, uses it. The caller passes the time and the byte
 //! counters in.
 //!
 //! Followers also measure the write rate, so a partition does not appear idle after a leader
 //! change.
 
-/// Bytes lose 63 % of their weight in this time.
+/// Time constant of the average: bytes that are `t` seconds old have the weight
+/// `exp(-t / DECAY_S)`.
 const DECAY_S: f64 = 900.0;
 /// A shorter measurement counts as this long, so that one batch does not result in a huge rate.
 const MEASURED_MIN_S: f64 = 1.0;
@@ -89,6 +91,8 @@ impl TrafficAverage {
             1.0
         };
         let add = |average: &mut Average, bytes: u64, latest: u64| {
+            // The latest bytes have the full weight of 1. They can exceed the growth if a
+            // concurrent update has already counted them.
             let earlier = bytes.saturating_sub(latest);
             average.bytes += earlier as f64 * mean_weight + (bytes - earlier) as f64;
             average.measured_s += weighted_s;
@@ -96,6 +100,7 @@ impl TrafficAverage {
 
         let produced = totals.produced.saturating_sub(before.produced);
         add(&mut self.produced, produced, latest.produced);
+        // Time as a follower must not count as time without consumers.
         if was_leader {
             let consumed = totals.consumed.saturating_sub(before.consumed);
             add(&mut self.consumed, consumed, latest.consumed);

@@ -8,6 +8,14 @@
 //! All changes are made under the read lock of `role` and only in the leader epoch of the request.
 //! Responses that arrive after this node has become the leader, or follows a different leader, are
 //! ignored.
+//!
+//! Terms that Apache Kafka does not have:
+//!
+//! - A *dropped range* is an empty batch with which a leader has replaced damaged records that no
+//!   replica could restore.
+//! - The *quarantine* is a directory that keeps copies of removed records for the operator.
+//! - A *stall* is a follower that repeats the same failed step in one leader epoch. `self.stall`
+//!   remembers the latest such step.
 
 use std::sync::Arc;
 
@@ -127,6 +135,7 @@ impl Partition {
                     return Err(error);
                 }
             };
+            // Save the log end offset. After a crash, it shows whether the log is still complete.
             log.record_end();
 
             self.record_fetched_traffic(log, position, data);
@@ -162,6 +171,7 @@ impl Partition {
         // ends in the middle of that batch. Truncating to the start of the batch would not be
         // enough: the dropped range can begin with transaction markers before it, and this log may
         // contain other dropped ranges. So the whole log is fetched again.
+        // A member of the ISR must not empty its log, because it could be elected in that state.
         if ends_in_dropped_range(position, data) && !self.is_in_isr() {
             tracing::warn!(
                 partition = %self.name,
@@ -210,6 +220,8 @@ impl Partition {
     ) -> Result<(), ReplicaError> {
         self.if_unchanged(position, |log| {
             let (diverging_epoch, _) = diverging;
+            // The leader epoch cache has no checksum, so compare it with the batches before it
+            // decides about a truncation.
             let was_rebuilt = log.verify_epochs(diverging_epoch, Blocking::Allowed)?;
             if was_rebuilt {
                 // The request had its last epoch from the faulty cache, so the response may be
@@ -282,7 +294,8 @@ impl Partition {
     }
 
     /// Replaces the log by an empty one after the records that the leader has moved to remote
-    /// storage. Blocks on disk I/O.
+    /// storage. `leader_start` is the leader's log start offset, and `prefix` is the state of the
+    /// log at the end of the remote records. Blocks on disk I/O.
     pub(crate) fn restart_after_remote(
         &self,
         position: &FetchPosition,
@@ -298,8 +311,10 @@ impl Partition {
             );
 
             // This replica may have the only copy of records that the leader has lost before their
-            // upload.
+            // upload, so copy them to the quarantine. Records below `tiered_end` are known to be in
+            // remote storage, and those below `leader_start` were deleted on purpose.
             log.keep_committed_records(log.tiered_end().max(leader_start))?;
+            // A Fetch response has -1 for an unknown log start offset.
             log.restart_after(leader_start.max(0), prefix)?;
             Ok(())
         })?;
@@ -334,6 +349,8 @@ impl Partition {
 
         let has_woken = self.waiters.wake();
         if has_woken {
+            // Tokio runs a woken task on this thread next. If the fetcher goes on to write to
+            // another disk, which may hang, that task must first be released to other threads.
             self.threads.dir_io.record_woken(log.dir_id());
         }
         Ok(Some(result))
@@ -343,15 +360,20 @@ impl Partition {
     /// thread.
     pub(crate) fn append_may_sync(&self, position: &FetchPosition, data: &LeaderData) -> bool {
         let log = self.log.load();
+        // `leader-epoch-checkpoint` is synced in two cases: it still lists a later epoch that a
+        // truncation has removed, or the first batch has a lower epoch than the log (an epoch
+        // reset).
         let rewrites_epochs = || {
             (!data.records.is_empty() && log.precedes_removed_epoch(position.last_fetched_epoch))
                 || AnyBatch::parse(&data.records)
                     .is_ok_and(|first| log.is_epoch_reset(first.leader_epoch()))
         };
         let deletes_records = || data.log_start_offset > log.log_start_offset();
+        // The two cases of `truncate_damage`.
         let truncates_damage =
             || position.offset < log.log_end_offset() || ends_in_dropped_range(position, data);
 
+        // After a truncation, the next append first rewrites the checkpoint files.
         log.has_outdated_checkpoints()
             || rewrites_epochs()
             || deletes_records()
@@ -390,6 +412,8 @@ fn apply_leader_offsets(log: &Log, data: &LeaderData) -> Result<(), ReplicaError
     log.raise_high_watermark(data.high_watermark);
 
     if data.log_start_offset > log.log_start_offset() {
+        // A follower that is catching up may not have reached the leader's log start offset yet,
+        // and its own must not pass its high watermark.
         log.delete_records_before(data.log_start_offset.min(log.high_watermark()))?;
     }
     Ok(())
@@ -472,9 +496,11 @@ fn first_batch_reaches(records: &[u8], offset: i64) -> bool {
 /// Returns the offset up to which both logs are identical, as far as the response shows.
 fn common_end(log: &Log, (epoch, leader_end): (i32, i64)) -> i64 {
     let common = match log.end_offset_for_epoch(epoch) {
+        // Both logs have the epoch, and agree until the first of them leaves it.
         Some((local_epoch, end)) if local_epoch == epoch => end.min(leader_end),
         // This log does not contain the epoch. The next response covers the epoch before it.
         Some((_, end)) => end,
+        // This log has neither that epoch nor a later one, so only the leader's offset is known.
         None => leader_end,
     };
     common.min(log.log_end_offset())

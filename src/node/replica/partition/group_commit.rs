@@ -5,6 +5,8 @@
 //! blocking threads, with a limit for each log directory ([`Syncers`]): concurrent syncs of several
 //! files share one commit of the file system's journal, and a directory whose disk hangs blocks
 //! only its own threads.
+//!
+//! A *round* is one sync of a partition's log, for all appends that requested it before it started.
 
 use std::collections::{HashMap, VecDeque};
 use std::pin::pin;

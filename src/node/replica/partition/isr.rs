@@ -20,6 +20,7 @@ use crate::manager::cluster_view::ClusterSnapshot;
 
 /// Offset of a follower that has not fetched yet. It prevents the high watermark from advancing.
 const UNKNOWN_OFFSET: i64 = -1;
+/// Broker epoch of a follower whose Fetch version predates KIP-903. It passes all epoch checks.
 const UNKNOWN_BROKER_EPOCH: i64 = -1;
 
 /// State of a follower, taken from its fetch request.
@@ -202,9 +203,10 @@ impl Isr {
         let before = std::mem::replace(&mut self.members, state.isr.clone());
 
         // The high watermark also waits for followers that have caught up and are about to join the
-        // ISR. A follower that the controller has just removed, or that cannot write, still looks
-        // like that: its last fetch is recent, and its broker may be unfenced (decision 13). Forget
-        // its fetches, so that it does not hold back the high watermark.
+        // ISR. Two kinds of followers look like that, because their last fetch is recent and their
+        // broker may be unfenced: one that the controller has just removed, and one that cannot
+        // write, which its broker has assigned to the directory LOST (KIP-858). Forget their
+        // fetches, so that they do not hold back the high watermark (decision 13).
         for follower in &mut self.followers {
             if state.isr.contains(&follower.id) {
                 continue;
@@ -286,7 +288,8 @@ impl Isr {
         leader_end: i64,
         cluster: &ClusterSnapshot,
     ) -> Result<FollowerProgress, ReplicaError> {
-        // Reject a delayed fetch of a previous process of that broker (KIP-903).
+        // Reject a delayed fetch of a previous process of that broker (KIP-903). The current
+        // process may have lost the records that this fetch confirms.
         if let Some(broker) = cluster.image.brokers.get(&fetch.replica_id)
             && !broker.fenced
             && fetch.broker_epoch != UNKNOWN_BROKER_EPOCH
@@ -492,6 +495,8 @@ impl Isr {
 
         match response {
             Ok(state) => {
+                // A state of another leader epoch, or an older one, must not replace the ISR. The
+                // proposal then stays until the metadata has a newer state.
                 if state.leader_epoch == self.leader_epoch
                     && state.partition_epoch >= self.partition_epoch
                 {
@@ -526,6 +531,7 @@ impl Isr {
 
     /// Whether all replicas are in sync.
     pub fn is_complete(&self) -> bool {
+        // `members` includes the leader, and `followers` does not.
         self.members.len() > self.followers.len()
     }
 
@@ -551,6 +557,7 @@ impl Isr {
             .filter(|follower| self.members.contains(&follower.id))
             .filter(|follower| follower.log_start <= offset && offset <= follower.log_end)
             .filter(|follower| is_in_rack(follower.id))
+            // Of equal logs, prefer the one that caught up last. The id makes the choice stable.
             .max_by_key(|follower| (follower.log_end, follower.last_caught_up_ms, follower.id))
             .map(|follower| follower.id)
     }

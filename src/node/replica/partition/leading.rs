@@ -1,5 +1,8 @@
 //! Leader part of replication: handles fetches of followers and requests ISR changes from the
 //! controller, which alone changes the ISR.
+//!
+//! The *balancer* is the built-in service that reassigns replicas to even out the load. Such a
+//! reassignment is a *move*, and the replication throttle limits its rate.
 
 use std::sync::Arc;
 
@@ -104,9 +107,11 @@ impl Partition {
         Ok(())
     }
 
-    /// Reports changes after the read with this `result` to `watcher`. Returns `None` if the
-    /// partition has changed already. Also returns `None` if the follower is not in the ISR,
-    /// because only its fetches make it join.
+    /// Reports changes after the read with this `result` to `watcher`, so that the follower's fetch
+    /// session need not read this partition again until it changes.
+    ///
+    /// Returns `None` if the next fetch must read it anyway: the partition has changed already, or
+    /// the follower is not in the ISR, which it can join only through such a read.
     pub fn watch_for_follower(
         &self,
         watcher: &Arc<PartitionWatcher>,
@@ -139,6 +144,8 @@ impl Partition {
 
         let isr = leadership.isr.lock();
         if isr.is_complete() {
+            // No follower is catching up, so end the retention that `follower_fetched` has started.
+            // `i64::MIN` is a time that has always passed.
             self.log.load().retain_tombstones_until(i64::MIN);
         }
         drop(isr);
@@ -212,8 +219,9 @@ impl Partition {
         Ok(start)
     }
 
-    /// Moves the log of a leader to the end of restored remote segments. Does nothing if the log
-    /// has local records. Blocks.
+    /// Restarts the empty log of a leader at the end of the segments that were restored in remote
+    /// storage, so that new records follow them. `prefix` is the state of the log at that offset.
+    /// Blocks.
     pub fn continue_after_remote(
         &self,
         log_start: i64,
@@ -225,6 +233,7 @@ impl Partition {
         let log = self.log.load();
 
         let end = log.log_end_offset();
+        // A restart would delete the local records, and must never move the log end backwards.
         if log.local_start_offset() < end || prefix.end_offset <= end {
             return Ok(());
         }
@@ -260,7 +269,8 @@ impl Partition {
 
         let image = self.cluster.now().image;
         let state = image.partition(&self.name.topic, self.name.partition);
-        // An unwritable replica sends no Fetch requests, which would report its log start offset.
+        // A replica that cannot write, usually on a full disk, is assigned to the directory LOST
+        // (KIP-858). It sends no Fetch requests, so its log start offset would never advance.
         let is_alive = |id: i32| {
             let is_unfenced = image.brokers.get(&id).is_some_and(|broker| !broker.fenced);
             is_unfenced && state.and_then(|state| state.directory_of(id)) != Some(DIRECTORY_LOST)

@@ -7,6 +7,10 @@
 //! wait for the disk, so it goes through the I/O queue of the log directory
 //! ([`crate::log_dirs::dir_io`]).
 //!
+//! With `flush.messages`, records must be synced before they are committed. The *replicated end* of
+//! the log is its end without the records that still wait for such a sync. Concurrent appends share
+//! one sync, which is called a *round*.
+//!
 //! This file has the role changes, the leader's append and the high watermark. The other methods of
 //! [`Partition`] are in these modules:
 //!
@@ -84,17 +88,24 @@ pub struct Partition {
     waiters: Arc<Purgatory>,
     /// Work in the I/O queue of the log directory, which later work must not overtake.
     queued_jobs: QueuedJobs,
+    /// The sync rounds of this partition.
     commits: GroupCommit,
     threads: DiskThreads,
 
     traffic: TrafficCounters,
 
     // State of the features that other modules implement.
+    /// Whether the replication throttles apply to this replica.
     pub(super) throttled: Throttled,
+    /// Whether this replica is the source or the destination of an automatic reassignment.
     pub(super) moving: MoveState,
+    /// Whether a write has failed, usually because the disk is full.
     pub(super) unwritable: Unwritable,
+    /// Progress of restoring damaged records from other replicas.
     pub(super) repair: RepairState,
+    /// Whether this follower repeats a step without getting closer to its leader.
     pub(super) stall: Stall,
+    /// Metrics of tiered storage.
     pub(super) remote_stats: Mutex<Option<Box<RemoteStats>>>,
 }
 
@@ -192,6 +203,8 @@ impl Partition {
             return Ok(None);
         }
 
+        // The counters derive the number of produced records from the log end offset, so they must
+        // stop before a truncation changes it.
         if state.leader != self.cluster.node_id {
             self.traffic.resign(self.log.load().log_end_offset());
         }
@@ -232,8 +245,12 @@ impl Partition {
         Ok(new_leader)
     }
 
-    /// Verifies the leader epochs of a partition without a leader, if the controller may elect this
-    /// replica by the epochs that it reports (decision 31).
+    /// Verifies the leader epoch cache against the batches, if an election may depend on it.
+    ///
+    /// If the ISR is empty, the brokers report the leader epochs of their logs, and the controller
+    /// compares them to find a replica with all records (decision 31). The cache has no checksum,
+    /// and a wrong entry could elect the wrong replica. An only replica or a member of the ELR
+    /// (KIP-966) is elected without that comparison.
     fn prepare_for_election(&self, state: &image::Partition) -> Result<(), ReplicaError> {
         let may_be_compared = state.isr.is_empty()
             && state.replicas.len() > 1
@@ -265,10 +282,13 @@ impl Partition {
                     leadership.epoch < state.leader_epoch,
                     "the leader epoch must not decrease"
                 );
+                // `since` is the first epoch of this leadership. Keeping it lets `is_committed`
+                // still acknowledge the appends of the earlier epochs.
                 let since = leadership.since;
 
-                // If an epoch was skipped, another node was the leader in between, and followers
-                // may have truncated their logs.
+                // The known offsets of the followers stay valid only in the directly following
+                // epoch. If an epoch was skipped, another node may have led in between, and
+                // followers may have truncated their logs.
                 let is_next_epoch = state.leader_epoch == leadership.epoch + 1;
                 let previous_isr = is_next_epoch.then_some(&*leadership.isr.get_mut());
                 let next = self.lead(state, previous_isr)?;
@@ -299,6 +319,8 @@ impl Partition {
             log.flush()?;
         }
 
+        // After a truncation as a follower, the checkpoint files must be rewritten before the next
+        // append. Do it now, so that the first Produce request does not wait for it.
         log.try_lower_checkpoints();
         log.start_leader_epoch(state.leader_epoch)?;
 
@@ -439,6 +461,8 @@ impl Partition {
             "a leader must append in its own epoch"
         );
         if !leadership.is_only_replica {
+            // Save the log end offset. After a crash, it shows whether the log is still complete,
+            // which matters only in an election among several replicas.
             log.record_end();
         }
 
@@ -454,6 +478,8 @@ impl Partition {
         };
         let has_woken = self.waiters.wake_for(change);
         if has_woken {
+            // Tokio runs a woken task on this thread next. If this request goes on to write to
+            // another disk, which may hang, that task must first be released to other threads.
             self.threads.dir_io.record_woken(log.dir_id());
         }
 
@@ -504,6 +530,7 @@ impl Partition {
         is_due: bool,
     ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<> {
         let round = is_due.then(|| self.commits.request_round());
+        // Otherwise the partition is already with a sync thread, which also runs this round.
         if round.is_some_and(|round| round.is_first) {
             self.threads.syncers.submit(self.clone());
         }
@@ -586,13 +613,16 @@ impl Partition {
         allowed.is_some_and(|to| self.lift_high_watermark(&log, to))
     }
 
-    /// Raises the high watermark without waiting for the disk. The caller may be a runtime thread
-    /// that handles a follower's fetch, while an append whose disk hangs holds the log's lock.
+    /// Sets the high watermark to `to` if that is higher, and returns whether it has changed.
+    ///
+    /// Never waits for the disk. The caller may be a runtime thread that handles a follower's
+    /// fetch, while an append whose disk hangs holds the log's lock.
     fn lift_high_watermark(&self, log: &Arc<Log>, to: i64) -> bool {
         let before = log.high_watermark();
         let (after, is_settled) = log.lift_high_watermark(to);
 
-        // The last stable offset may have to follow, which requires the log's lock.
+        // Unless `is_settled`, transactions are open and the last stable offset may have to follow.
+        // That requires the log's lock, so the update is queued if the lock is not free soon.
         if !is_settled && !log.try_advance_last_stable_offset(LOCK_WAIT_MAX) {
             self.queue_last_stable_offset_update(log);
         }

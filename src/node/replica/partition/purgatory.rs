@@ -67,7 +67,8 @@ pub(crate) struct Change<'a> {
 }
 
 impl Change<'_> {
-    /// A change that wakes every waiter.
+    /// A change that wakes every waiter: it counts as an append, and its high watermark passes
+    /// every offset.
     pub(crate) const ANY: Self = Self {
         is_append: true,
         batch: None,
@@ -102,8 +103,8 @@ struct Wait<'a>(&'a WaitingReader);
 /// The first reader of a chain, which is woken after the chain is complete.
 type ChainHead = Option<Arc<WaitingReader>>;
 
-/// Collects the partitions that change. Unlike a reader, it stays registered between the fetches of
-/// a session.
+/// Collects the partitions of a follower's fetch session that change, so that the next fetch can
+/// skip the others. Unlike a reader, it stays registered between the fetches of the session.
 #[derive(Debug, Default)]
 pub struct PartitionWatcher {
     changed: Mutex<HashSet<TopicIdPartition>>,
@@ -180,6 +181,7 @@ impl WaitingReader {
             && state.next.as_ref().is_none_or(is_head);
 
         if joins_chain {
+            // Insert this reader at the front of the chain.
             state.next = head.replace(self.clone());
         }
         joins_chain

@@ -1,5 +1,11 @@
 //! Reads from a partition. Fetches that wait at the log end receive the new batch directly from
 //! memory.
+//!
+//! A log may have *damaged ranges*: offsets whose batches are corrupt or missing. A *repair*
+//! restores them by fetching from another replica. Reads must not spread such damage to followers.
+//!
+//! The bound of a read shows its kind: followers and repairs read up to `ReadBound::LogEnd`,
+//! consumers up to the high watermark or the last stable offset.
 
 use ottla_storage::batch::ValidBatch;
 use ottla_storage::log::BatchComparison;
@@ -92,6 +98,8 @@ impl Partition {
             .new_batch
             .filter(|new| new.header.leader_epoch == role.epoch());
         let mut result = match options.bound {
+            // A `read_committed` consumer relies on the transaction index, so this path verifies
+            // the index before it returns the aborted transactions.
             ReadBound::LastStable => self.repair.verified_aborts.read(&log, &options)?,
             _ => log.read(&options)?,
         };
@@ -107,8 +115,8 @@ impl Partition {
             options.verify = true;
             result = log.read(&options)?;
 
-            // Only followers need corrected epochs. The other reader of this kind is the repair of
-            // another replica, which does not set `leader_only` and compares the epochs itself.
+            // The checksum of a batch does not cover its leader epoch, so a follower would copy a
+            // damaged one. A repair, which does not set `leader_only`, compares the epochs itself.
             if request.leader_only
                 && let Some(slice) = &result.slice
             {
@@ -116,6 +124,7 @@ impl Partition {
             }
         }
 
+        // A response with a diverging epoch has no records, and so no list of aborted transactions.
         if diverging_epoch.is_some() {
             result.aborted = None;
         }
@@ -151,7 +160,8 @@ impl Partition {
     }
 
     /// Returns the batch for waiting readers after an append. Transactional batches are not passed
-    /// on: they become readable when the transaction ends, and readers find them in the log.
+    /// on: they become readable when the transaction ends, and readers find them in the log. A
+    /// duplicate from a producer's retry was not appended at all.
     pub(super) fn for_readers(
         &self,
         mut batch: ValidBatch,
@@ -187,8 +197,13 @@ fn diverging_epoch(
 
     let last_epoch = request.last_fetched_epoch;
     let offset = request.options.offset;
+    // The leader epoch cache has no checksum, so compare it with the batches before it makes a
+    // follower truncate.
     log.verify_epochs(last_epoch, request.options.blocking)?;
 
+    // Usually the result is `Undecided`. But leader epochs can start again at 0, and the cache says
+    // nothing about the batches before such a reset. There, the local batch before `offset` is
+    // compared with the reader's last epoch.
     match log.compare_with_batch(last_epoch, offset, request.options.blocking)? {
         BatchComparison::Agrees => return Ok(None),
         // The logs differ, but the point of divergence is unknown. Responding with the previous
@@ -209,11 +224,14 @@ fn diverging_epoch(
         return Err(ReplicaError::OffsetOutOfRange);
     }
 
+    // The logs agree if this log has the reader's last epoch, at least up to the reader's offset.
     let is_unknown_epoch = epoch < last_epoch;
     if !is_unknown_epoch && end >= offset {
         return Ok(None);
     }
 
+    // Only a follower deletes records in response, and this log has no damage to check below its
+    // start offset.
     if end >= log.log_start_offset() && request.options.bound == ReadBound::LogEnd {
         check_truncation_point(log, end, offset, is_unknown_epoch)?;
     }

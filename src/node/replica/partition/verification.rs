@@ -6,7 +6,8 @@
 //! batch of a previous transaction would start a transaction that never ends, and consumers with
 //! `read_committed` would be blocked at that offset forever.
 //!
-//! Partition and coordinator do not depend on each other: the composition root connects them.
+//! Partitions and the coordinator do not depend on each other. The code that starts the node
+//! connects them through `TransactionVerifier`.
 
 use std::future::Future;
 use std::pin::Pin;

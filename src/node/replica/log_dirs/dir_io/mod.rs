@@ -2,8 +2,8 @@
 //!
 //! A write to a log takes microseconds while the page cache accepts the data, which is less than
 //! the cost of handing it to another thread. Therefore it runs directly on the runtime thread that
-//! handles the request, unless other work for the partition is queued ([`DirIo::run`]). But any
-//! write may hang because the disk is slow, busy or frozen. Three rules limit the damage:
+//! handles the request (*inline*), unless other work for the partition is queued ([`DirIo::run`]).
+//! But any write may hang because the disk is slow, busy or frozen. Three rules limit the damage:
 //!
 //! - The number of runtime threads that write is limited, for each directory and in total, so that
 //!   at least one thread is always free ([`watch`]; each thread occupies a slot while it writes).
@@ -17,7 +17,8 @@
 //!
 //! A runtime thread that hangs in a write can also block unrelated work, in two ways:
 //!
-//! - It may have been the thread that polls the sockets. The watchdog then wakes another thread.
+//! - It may have been the thread that polls the sockets. A watchdog thread, which checks the slots
+//!   every few milliseconds, then wakes another runtime thread.
 //! - It may have woken a task before the write. Tokio keeps that task in the thread's LIFO slot,
 //!   from which other threads cannot steal it. [`DirIo::release_woken`] frees the task first.
 

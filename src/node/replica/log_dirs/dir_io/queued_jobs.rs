@@ -1,4 +1,7 @@
 //! Tracks the queued jobs of a partition, so that its later operations do not overtake them.
+//!
+//! Each log directory has a numbered queue of disk operations (*jobs*), which run in order. An
+//! operation may bypass the queue only while its partition has no unfinished job.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
 //! Watchdog for runtime threads that write to a log directory. It detects threads that hang.
 //!
+//! A *slot* is an atomic word that shows which directory a thread is writing to. There are fewer
+//! slots than runtime threads, so that one thread is always free. A write that gets no slot, or
+//! whose directory is *stuck*, goes to the directory's own thread.
+//!
 //! A thread occupies a slot while it writes. While slots change, the watchdog thread checks them
 //! every [`IDLE_CHECK_MS`], and again after [`BUSY_CHECK_MS`] if a slot was occupied. If the slot
 //! has not changed by then, its thread is waiting for the disk, and the directory is stuck until
@@ -82,7 +86,8 @@ impl Watch {
         })
     }
 
-    /// Returns whether a thread hangs while writing to the directory.
+    /// Returns whether a thread hangs while writing to the directory. An unknown directory counts
+    /// as stuck, because the watchdog could not report a hanging write to it.
     pub fn is_stuck(&self, dir: usize) -> bool {
         self.stuck
             .get(dir)
@@ -100,14 +105,16 @@ impl Watch {
     }
 
     /// Takes a slot for a thread that is about to write to a directory. Returns `None` if no slot
-    /// is free.
+    /// is free, or if the number of the directory does not fit into a slot.
     pub fn enter(self: &Arc<Self>, dir: usize) -> Option<Slot<'_>> {
+        // Slots number the directories from 1, because 0 means that the slot is free.
         let dir_number = u64::try_from(dir + 1).ok()?;
         if dir_number > DIR_MASK {
             return None;
         }
 
-        // Each core prefers its own slot.
+        // Each core starts the search at its own slot, so that cores rarely share a cache line. A
+        // runtime with one thread has no slots, and `checked_rem` then returns `None`.
         let preferred = current_core().checked_rem(self.slots.len())?;
         let (lower, higher) = self.slots.split_at(preferred);
         let slot = higher
@@ -123,6 +130,7 @@ impl Watch {
 
     /// Wakes the watchdog, and starts its thread if there is none.
     fn wake(self: &Arc<Self>) {
+        // Only the thread that sets the flag has to wake the watchdog.
         if self.is_watching.swap(true, Ordering::SeqCst) {
             return;
         }
@@ -202,6 +210,8 @@ impl Watch {
                 .unwrap_or(0)
                 .checked_sub(1);
             is_busy |= !is_unchanged || dir.is_some();
+            // Every write increments the usage count, so an occupied slot with the same value means
+            // that one write has lasted since the previous check.
             if is_unchanged
                 && let Some(dir) = dir
                 && let Some(is_stuck) = stuck.get_mut(dir)

@@ -1,6 +1,9 @@
 //! Log cleaner metrics with the names that they have in Kafka, so that existing monitoring works.
 //! They show a cleaner that falls behind, or has marked a log as uncleanable, long before a disk is
 //! full.
+//!
+//! A *scan* (or check) is the search for the next log to clean, and a *pass* is the cleaning of one
+//! log.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -4,6 +4,9 @@
 //! The settings are read again before each log, so all of them can change at runtime. A log that
 //! cannot be cleaned is marked as uncleanable and logged once. A panic affects only the log that is
 //! being cleaned.
+//!
+//! A cleaner "thread" is a task that runs each cleaning on a blocking thread. The cleaning is
+//! marked as background work, which regularly yields its core to the threads that serve requests.
 
 mod metrics;
 
@@ -53,6 +56,7 @@ impl CleanerSettings {
 
         Self {
             threads: usize::try_from(config.get(keys::LOG_CLEANER_THREADS)).unwrap_or(0),
+            // Without a backoff, an idle cleaner would spin.
             backoff_ms: backoff_ms.max(1).unsigned_abs(),
             dedupe_buffer_bytes: bytes(config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE)),
             load_factor: config.get(keys::LOG_CLEANER_IO_BUFFER_LOAD_FACTOR),
@@ -204,6 +208,8 @@ impl Shared {
             &throttle,
             self.clock.now_ms(),
         );
+        // Another thread has taken the log, or the cleaning was cancelled or has failed. The thread
+        // backs off as if there were no work.
         let Some(cleaned) = cleaned else {
             return false;
         };
@@ -230,7 +236,11 @@ impl Shared {
     }
 
     /// Verifies the transaction indexes from which the cleaner learns which records were aborted.
+    /// With a damaged index, it would keep aborted records and remove the committed values of their
+    /// keys.
     fn verify_transactions(&self, log: &Log) {
+        // Only the offsets below `unchecked_end` need this. This process has recently written or
+        // recovered the later ones.
         if log.local_start_offset() >= log.unchecked_end() {
             return;
         }
@@ -278,6 +288,7 @@ impl Shared {
 
         let wait = self.throttle.wait_for(bytes, bytes_per_second_max);
         let until = Instant::now() + wait;
+        // A skipped wait is not lost: the throttle adds it to the next one.
         if wait >= WAIT_MIN {
             while !is_stopping() && Instant::now() < until {
                 let remaining = until.saturating_duration_since(Instant::now());
@@ -304,6 +315,7 @@ impl Throttle {
         let now = Instant::now();
 
         let mut throttled_until = self.throttled_until.lock();
+        // The bytes are charged after those of all earlier calls. An idle period earns no credit.
         let from = throttled_until.map_or(now, |until| until.max(now));
         let until = from + cost;
         *throttled_until = Some(until);
