@@ -3,6 +3,9 @@
 //!
 //! [`BatchIter`] reads the file in chunks, so that small batches do not cost one system call each.
 //! [`headers_in`] iterates over batches that are already in memory.
+//!
+//! A *position* is a byte offset in the file. A *damaged range* is a part of the file that is known
+//! to lack valid batches; the iterator can be set to skip such ranges.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -49,21 +52,25 @@ impl PositionedBatch {
 /// A part of a segment whose batches are damaged or missing. Reads inside it return an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DamagedRange {
+    /// Base offset of the segment.
     pub segment_base: i64,
+    /// The damaged bytes are `position..end`. The range is empty if batches are only missing, for
+    /// example because the end of the file is lost.
     pub position: u64,
     pub end: u64,
     /// First damaged offset. `next_offset` is the first valid one after it.
     pub first_offset: i64,
     pub next_offset: i64,
     /// First offset of the oldest transaction whose abort marker may be in this range without an
-    /// entry in the transaction index. Equals `first_offset` if there is none.
+    /// entry in the transaction index. Equals `first_offset` if there is none. The outcome of such
+    /// a transaction is unknown, so `read_committed` reads treat the range as starting here.
     pub first_undecided_offset: i64,
 }
 
 /// Reason why the iteration ended before the end of the file.
 #[derive(Debug, thiserror::Error)]
 pub enum BatchIterError {
-    /// See [`Blocking::Forbidden`].
+    /// The data is not in the page cache, and the caller has forbidden blocking.
     #[error("the read would block")]
     WouldBlock,
     #[error("failed to read at byte {position}: {source}")]
@@ -75,6 +82,7 @@ pub enum BatchIterError {
 /// Returns the headers of the batches in memory, without verifying their checksums. An error ends
 /// the iteration.
 pub fn headers_in(batches: &[u8]) -> impl Iterator<Item = Result<PositionedBatch, BatchIterError>> {
+    // Only a valid batch sets the next position, so the iteration ends after an error.
     let mut next_position = Some(0);
     std::iter::from_fn(move || {
         let position = next_position.take()?;
@@ -120,7 +128,7 @@ impl<'a> BatchIter<'a> {
         Self::new(file, position, end, HEADER_CHUNK_BYTES)
     }
 
-    /// Reads complete batches: see [`BatchIter::next_complete`].
+    /// Creates an iterator with a read-ahead that suits complete batches, for `next_complete`.
     pub fn batches(file: &'a File, position: u64, end: u64) -> Self {
         Self::new(file, position, end, BATCH_CHUNK_BYTES)
     }
@@ -188,6 +196,8 @@ impl<'a> BatchIter<'a> {
             return Ok(false);
         }
 
+        // The caller only tests a guess at the position, so invalid or unreadable bytes mean "no".
+        // `WouldBlock` is passed on, because a blocking retry can still answer the question.
         match self.parse() {
             Err(BatchIterError::WouldBlock) => Err(BatchIterError::WouldBlock),
             next => Ok(next.is_ok_and(|next| next.first_offset() == offset)),
@@ -252,6 +262,8 @@ impl<'a> BatchIter<'a> {
             return Err(self.error(BatchError::Truncated));
         }
 
+        // Verify a very large batch in chunks first, so that a damaged length cannot cause a huge
+        // allocation.
         let size_bytes = positioned.batch.size_bytes();
         if size_bytes > UNVERIFIED_BYTES_MAX && !self.crc_is_valid_in_file(&positioned)? {
             return Err(self.error(BatchError::BadCrc));
@@ -272,6 +284,7 @@ impl<'a> BatchIter<'a> {
     /// Verifies the checksum of a batch one chunk at a time. Ignores the part of its length that
     /// exceeds the end of the iteration.
     fn crc_is_valid_in_file(&self, positioned: &PositionedBatch) -> Result<bool, BatchIterError> {
+        // Magic 2 uses CRC-32C from the attributes on. Magic 0 and 1 use CRC-32 from the magic on.
         let (algorithm, crc_from, expected_crc) = match positioned.batch {
             AnyBatch::Current(batch) => (CrcAlgorithm::Crc32Iscsi, header::CRC_FROM, batch.crc),
             AnyBatch::Legacy(message) => {
@@ -314,6 +327,8 @@ impl<'a> BatchIter<'a> {
     /// Ensures that `len` bytes from the current position are in the buffer, if the file contains
     /// them.
     fn fill(&mut self, len: usize) -> Result<(), BatchIterError> {
+        // No read goes beyond `end`, so a buffer that reaches it is sufficient even if it has fewer
+        // than `len` bytes.
         let chunk_end = self.chunk_position + self.chunk.len() as u64;
         let buffered_bytes = chunk_end.saturating_sub(self.position);
         let remaining_bytes = self.end - self.position;
@@ -321,6 +336,7 @@ impl<'a> BatchIter<'a> {
             return Ok(());
         }
 
+        // Refill from the current position: the read-ahead, or `len` bytes if that is more.
         let read_bytes = (self.chunk_bytes.max(len) as u64).min(remaining_bytes);
         self.chunk
             .resize(usize::try_from(read_bytes).unwrap_or(0), 0);
@@ -347,7 +363,7 @@ impl<'a> BatchIter<'a> {
 
         match read_up_to(self.file, &mut self.chunk, self.position, self.blocking) {
             // The unreadable sector may be in the read-ahead, for example in a damaged range that
-            // the iteration skips.
+            // the iteration skips. Retry with only the bytes that the caller needs.
             Err(error) if error.raw_os_error() == Some(nix::libc::EIO) => {
                 self.chunk.truncate(needed_bytes);
                 read_up_to(self.file, &mut self.chunk, self.position, self.blocking)
@@ -356,6 +372,8 @@ impl<'a> BatchIter<'a> {
         }
     }
 
+    /// Returns the index of the current position in `chunk`. It is beyond the end of the buffer
+    /// after skipping a batch that is larger than the read-ahead.
     fn offset_in_chunk(&self) -> usize {
         usize::try_from(self.position - self.chunk_position).unwrap_or(usize::MAX)
     }

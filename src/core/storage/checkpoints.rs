@@ -27,12 +27,14 @@ use crate::reads::read_text;
 pub const RECOVERY_POINT: &str = "recovery-point-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
-/// Log start offsets that are greater than the base offset of the first segment, and those of
-/// tiered topics.
+/// Log start offsets that startup cannot derive from the base offset of the first segment: those
+/// that are greater, and those of tiered topics, whose oldest records may be in remote storage.
 pub const LOG_START: &str = "log-start-offset-checkpoint";
 /// For each log, the first offset that is not compacted yet.
 pub const CLEANER: &str = "cleaner-offset-checkpoint";
-/// Hashes of the segment lists at the last clean shutdown. Apache Kafka ignores this file.
+/// For each log, a hash of the names and sizes of its segments at the last clean shutdown, in place
+/// of an offset. If it still matches, startup skips the search for overlapping segments. Apache
+/// Kafka ignores this file.
 pub const SEGMENT_HASHES: &str = "segment-hash-checkpoint";
 
 const VERSION: &str = "0";
@@ -83,6 +85,7 @@ pub(crate) fn parse_lines<const N: usize, T>(
     let text = read_text(path)?.unwrap_or_default();
     let mut lines = text.lines();
 
+    // A missing or empty file has no entries.
     let Some(version) = lines.next() else {
         return Ok(Vec::new());
     };

@@ -47,15 +47,18 @@ pub struct LogConfig {
     pub remote: Option<RemoteConfig>,
 }
 
-/// Topic settings of tiered storage. Values that refer to other settings are resolved, and −1 means
-/// no limit.
+/// Topic settings of tiered storage. −1 means no limit. Values that refer to another setting, such
+/// as −2 in `local.retention.ms` for "same as `retention.ms`", are already replaced by its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RemoteConfig {
     pub local_retention_ms: i64,
     pub local_retention_bytes: i64,
     /// `remote.log.copy.disable`: the remote segments remain readable, but no new ones are copied.
     pub is_copy_disabled: bool,
+    /// `remote.copy.lag.ms`: age at which a segment is copied to remote storage.
     pub copy_lag_ms: i64,
+    /// `remote.copy.lag.bytes`: distance from the log end at which a segment is copied. Reaching
+    /// either of the two lags is sufficient.
     pub copy_lag_bytes: i64,
 }
 
@@ -77,7 +80,9 @@ impl Default for LogConfig {
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,
             file_delete_delay_ms: 60_000,
+            // 1 MiB, plus 12 bytes for the offset and length fields of the batch.
             max_message_bytes: 1_048_588,
+            // `i32::MAX - 8`, the largest safe array size on the JVM: in effect no limit.
             max_decompressed_message_bytes: 2_147_483_639,
             preallocate: false,
             min_compaction_lag_ms: 0,
@@ -125,9 +130,12 @@ impl LogConfig {
     /// exceed. −1 means no limit.
     pub(crate) fn local_retention(&self) -> (i64, i64) {
         match self.remote {
+            // Older records stay readable in remote storage, so the local limits apply.
             Some(remote) if !remote.is_copy_disabled => {
                 (remote.local_retention_ms, remote.local_retention_bytes)
             }
+            // Without tiered storage, or with copying disabled, deleting a local segment may remove
+            // the only copy. The limits of the whole topic apply.
             _ if self.cleanup_delete => (self.retention_ms, self.retention_bytes),
             _ => (-1, -1),
         }

@@ -6,11 +6,14 @@
 //! Each batch contains its leader epoch, so recovery finds all epochs after the recovery point in
 //! the batches. The file therefore needs an epoch only when the recovery point advances past its
 //! first record ([`EpochCache::persist`]). This way, a broker can become leader of thousands of
-//! partitions without writing files. Because batches can be damaged, the checkpoint of the high
-//! watermarks also writes the epochs of committed records.
+//! partitions without writing files. A damaged batch no longer shows its epoch, so the periodic job
+//! that checkpoints the high watermarks also writes this file if it lacks the epoch of a committed
+//! record.
 //!
-//! An *epoch reset* is a batch with a lower epoch than the batches before it (see `log/epochs.rs`).
-//! The cache then drops the conflicting entries, so that its epochs still increase.
+//! An *epoch reset* is a batch with a lower epoch than the batches before it. It occurs in intact
+//! logs: epochs start again at 0 after the ZooKeeper state of a partition was rebuilt. The cache
+//! then drops the conflicting entries, so that its epochs still increase. `log/epochs.rs` verifies
+//! the cache against the batches.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -153,6 +156,7 @@ impl EpochCache {
         }
         self.drop_to_start(offsets.start);
 
+        // Any entry may have changed, so none counts as written until the write succeeds.
         self.persisted = 0;
         match self.write() {
             Err(error) if error.is_disk_full() => Ok(()),
@@ -181,8 +185,10 @@ impl EpochCache {
         }
     }
 
-    /// Replaces the entries for `offsets` by `starts`, the epochs of the batches there. Does
-    /// nothing if the epochs would not increase.
+    /// Replaces the entries for `offsets` by `starts`, the epochs of the batches there. Called
+    /// after damaged batches were replaced by those of another replica, which may show epochs that
+    /// the cache lacks. Does nothing if the resulting epochs would decrease or be negative, because
+    /// look-ups rely on increasing, valid epochs.
     pub fn correct(&mut self, offsets: Range<i64>, starts: &[EpochStart]) -> Result<()> {
         let before = self
             .entries
@@ -210,6 +216,7 @@ impl EpochCache {
             .chain(after)
             .copied()
             .collect();
+        // An epoch that began before the range appears in `starts` again. Keep its earliest start.
         entries.dedup_by_key(|entry| entry.epoch);
 
         let is_valid = entries.is_sorted_by_key(|entry| entry.epoch)
@@ -235,12 +242,15 @@ impl EpochCache {
     /// Like [`Self::truncate_from_start`], in memory only. Returns whether the entries have
     /// changed.
     fn drop_to_start(&mut self, offset: i64) -> bool {
+        // `floor` is the epoch that contains `offset`. Without one, all epochs start later and
+        // stay.
         let is_at_or_before = |entry: &EpochStart| entry.start_offset <= offset;
         let Some(floor) = self.entries.iter().rposition(is_at_or_before) else {
             return false;
         };
 
         let entries = Arc::make_mut(&mut self.entries);
+        // `persisted` counts from the first entry, so it shrinks by the number of dropped entries.
         let dropped = entries.drain(..floor).count();
         self.persisted = self.persisted.saturating_sub(dropped);
 

@@ -32,7 +32,7 @@ pub enum StorageError {
     WouldBlock,
 
     /// The entries of a transaction index differ from the abort markers, so a read could expose
-    /// aborted records.
+    /// aborted records. Reads that need the index fail until it is rebuilt.
     #[error("a transaction index is damaged and not rebuilt yet")]
     WrongTxnIndex,
 }

@@ -5,15 +5,17 @@
 //! without it, through a memory map that is created on first use.
 //!
 //! The last entries of the active segment are buffered in memory, to avoid a system call for every
-//! batch. They are written when [`BUFFERED_MAX`] is reached, when the segment is completed, and
-//! when it is idle; lookups include them. After a crash, recovery rebuilds the index of that
-//! segment. (Writing through the memory map would not need a buffer, but the kernel kills the
+//! batch. They are written when `BUFFERED_MAX` is reached, when the segment is *completed* (rolled,
+//! so that it gets no more appends), and when it is idle; lookups include them. After a crash,
+//! recovery rebuilds the index of that segment in memory, as a *draft*, and writes only if the file
+//! differs. (Writing through the memory map would not need a buffer, but the kernel kills the
 //! process if the disk is full.)
 //!
 //! Accessing a mapped page that is unreadable or beyond the end of the file kills the process with
 //! SIGBUS. Lookups therefore use the map only for pages in memory, and read the others from the
 //! file. Truncation writes the remaining entries to a new file, renames it over the old one, and
-//! starts a new [`Generation`]; readers continue with the old one.
+//! starts a new *generation*: one version of the file with its descriptor and map. Lookups in
+//! progress continue with the old one.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -282,6 +284,10 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         let path = self.path();
         let generation = self.generation.load();
         let (written, _) = generation.snapshot();
+        // The file can stay if all its entries are kept and it contains nothing else. It is longer
+        // than `written` entries if it ends with a partial entry, or if a failed write has left
+        // entries in it that still count as buffered. The next start would count such entries
+        // again.
         if kept_count >= written && file_size(&path) == (written * N) as u64 {
             generation.truncate_buffer(kept_count - written);
             return Ok(());
@@ -291,6 +297,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         let reader = self.reader(Blocking::Allowed)?;
         let mut kept = Vec::with_capacity(kept_count);
         for index in 0..kept_count {
+            // The zero entry is never used: the log is locked, so all `kept_count` entries still
+            // exist.
             kept.push(reader.get(index, self)?.unwrap_or([0; N]));
         }
         self.replace(&kept, Durability::Unsynced)
@@ -322,8 +330,9 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     pub fn finish_rebuild(&self, durability: Durability) -> Result<()> {
         let (_, entries) = self.generation.load().snapshot();
 
-        // If the file only lacks entries at its end, they are appended. A durable rebuild replaces
-        // the file instead.
+        // A file that equals the entries stays. If it only lacks entries at its end, they are
+        // appended, unless the caller needs a sync: `flush_buffer` does not sync, but `replace`
+        // can. A file with other content is always replaced.
         let written = match self.matching_entries(&entries)? {
             Some(written) if written == entries.len() || durability == Durability::Unsynced => {
                 written
@@ -340,10 +349,12 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     /// Returns the number of entries in the file if they equal the first ones of `entries`,
     /// otherwise `None`.
     fn matching_entries(&self, entries: &[[u8; N]]) -> Result<Option<usize>> {
+        // A missing file is treated like an empty one: all entries remain to be appended.
         if !self.exists() {
             return Ok(Some(0));
         }
 
+        // The size alone shows a mismatch if the file ends with a partial entry or has too many.
         let path = self.path();
         let size_bytes = usize::try_from(file_size(&path)).unwrap_or(usize::MAX);
         if !size_bytes.is_multiple_of(N) {
@@ -362,6 +373,7 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
 
     /// Syncs the file, which contains all entries once the segment is completed.
     pub fn sync(&self) -> Result<()> {
+        // The file is created with the first entry, so an empty index may have none.
         if self.count() == 0 && !self.path().exists() {
             return Ok(());
         }
@@ -380,6 +392,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
             return;
         }
 
+        // A `OnceLock` cannot be emptied while it is shared, so start a generation without the
+        // file. The descriptor and the map close when the last lookup drops the old one.
         let buffered = generation.buffered.lock().clone();
         let count = generation.count.load(Ordering::Acquire);
         self.generation
@@ -408,7 +422,8 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     fn reader(&self, blocking: Blocking) -> Result<Reader<N>> {
         loop {
             let generation = self.generation.load_full();
-            // The snapshot requires that the entries have been counted.
+            // Called for its side effect: on first use, it replaces `NOT_COUNTED` by the real
+            // count, from which `snapshot` derives the number of written entries.
             self.count_of(&generation);
             let (written, buffered) = generation.snapshot();
 
@@ -429,8 +444,9 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
                 });
             }
 
-            // The file can be shorter than expected if a truncation replaced it before it was
-            // opened here. In this case there is a newer generation, so try again.
+            // There is no source, so the file has fewer than `written` entries. If there is a newer
+            // generation, a truncation has replaced the file before it was opened here: try again.
+            // Otherwise, the file has lost data.
             if Arc::ptr_eq(&generation, &self.generation.load_full()) {
                 return Err(StorageError::corrupt(
                     &self.path(),
@@ -454,6 +470,7 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
             return Ok(Some(Source::Map(map)));
         }
 
+        // Opening a file may wait for the disk.
         if generation.file.get().is_none() {
             blocking.check()?;
         }
@@ -565,6 +582,8 @@ impl<const N: usize> Reader<N> {
         }
 
         let position = index * N;
+        // Use the map only for pages in memory. A page fault would block, and on a bad sector it
+        // would kill the process with SIGBUS, whereas the read below returns an error.
         if let Source::Map(map) = &self.source {
             let written = map.get(..self.written * N).unwrap_or_default();
             // An entry can span two pages.

@@ -28,8 +28,10 @@
 //! reads                reads that may be forbidden to block
 //! names, error         file names and errors
 //! ```
-//! A lower layer reaches a higher one only through callbacks, such as those of a [`disk::Disk`], or
-//! the one with which a log lowers its checkpoint entries.
+//!
+//! A lower layer reaches a higher one only through callbacks. For example, a truncation can leave
+//! the entries of a log in the checkpoint files above its end. Those files belong to `dirs`, so the
+//! log lowers its entries through a callback.
 
 pub mod batch;
 pub mod batch_iter;

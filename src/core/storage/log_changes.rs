@@ -11,8 +11,9 @@ pub(crate) struct LogChanges {
 }
 
 impl LogChanges {
-    /// Must be called after a log was added or removed, or its configuration or its damaged ranges
-    /// have changed.
+    /// Must be called after a log was added or removed, or after its configuration or its list of
+    /// damaged byte ranges has changed. Jobs cache the list of logs that concern them, and rebuild
+    /// it only when the revision changes.
     pub fn increment_revision(&self) {
         self.revision.fetch_add(1, Ordering::Release);
     }
@@ -22,9 +23,11 @@ impl LogChanges {
         self.revision.load(Ordering::Acquire)
     }
 
-    /// Records that the checkpoint of the high watermarks is outdated. A call that races with
-    /// [`Self::take_new_high_watermarks`] may have no effect. The next complete checkpoint then
-    /// writes the file.
+    /// Records that the checkpoint of the high watermarks is outdated.
+    ///
+    /// The call may see the flag still set just as `take_new_high_watermarks` clears it, and then
+    /// has no effect. This only delays the write until the next change, or until the next time that
+    /// all checkpoint files are written, which ignores the flag.
     #[inline]
     pub fn set_new_high_watermarks(&self) {
         // Write only if the value changes, because all appends to the directory share this cache

@@ -14,7 +14,9 @@ pub const CLEANED_SUFFIX: &str = ".cleaned";
 /// Suffix of finished output that has not replaced the old segments yet.
 pub const SWAP_SUFFIX: &str = ".swap";
 
-/// Name of the [quarantine](crate::quarantine) in a log directory.
+/// Name of the quarantine: the subdirectory of a log directory that keeps segment files which a
+/// repair, a recovery or a truncation has removed. It is named like a stray partition, because
+/// Apache Kafka tolerates those and does not delete them.
 pub(crate) const QUARANTINE_DIR_NAME: &str = "__quarantine-0.ottla-stray";
 
 /// Maximum length of a file name.
@@ -78,7 +80,8 @@ pub enum PartitionDirName {
     /// A stray partition, which was not in the cluster metadata when the log directory was loaded.
     /// Its files are retained, but not served.
     Stray(TopicPartition),
-    /// A permitted directory that is not a partition: see `is_foreign_but_allowed`.
+    /// A permitted directory that is not a partition: Kafka's cache of remote indexes,
+    /// `lost+found`, or the quarantine.
     Other,
 }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use crate::batch_iter::PositionedBatch;
 
+/// No hint. A real hint is never 0, because its position is the end of a batch.
 const UNKNOWN: u64 = 0;
 
 /// The batch after the last read that returned a single batch. The high 32 bits are its offset
@@ -28,6 +29,7 @@ impl NextRead {
 
     /// Records that the next read will probably start right after `batch`.
     pub fn set_after(&self, batch: &PositionedBatch, base_offset: i64) {
+        // Values that do not fit into 32 bits leave no hint, and the next read searches the index.
         let relative_offset = u32::try_from(batch.batch.next_offset() - base_offset);
         let packed = match (relative_offset, u32::try_from(batch.end())) {
             (Ok(offset), Ok(position)) => u64::from(offset) << 32 | u64::from(position),

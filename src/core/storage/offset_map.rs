@@ -14,8 +14,10 @@ pub(crate) const SLOT_BYTES: usize = 24;
 
 /// The hash that marks a free slot. No key has it.
 const FREE: (u64, u64) = (0, 0);
+/// Minimum number of slots, whatever the memory limit.
 const SLOTS_MIN: usize = 16;
 
+/// Minimum load factor. It keeps `new` from dividing by zero.
 const LOAD_FACTOR_MIN: f64 = 0.01;
 /// Maximum load factor. Kafka allows 1.0, but in a map without free slots the search for a missing
 /// key would not terminate.
@@ -59,6 +61,8 @@ impl OffsetMap {
     /// `load_factor`.
     pub fn new(memory_bytes: usize, load_factor: f64, keys_max: usize) -> Self {
         let load_factor = load_factor.clamp(LOAD_FACTOR_MIN, LOAD_FACTOR_MAX);
+        // A log with few keys does not allocate the whole memory limit. The extra slots make up for
+        // rounding down, so that `keys_max` keys fit.
         let slots_needed = (keys_max as f64 / load_factor) as usize + SLOTS_MIN;
         let slots = slots_within(memory_bytes).min(slots_needed);
         Self::with_slots(slots, slots, load_factor)
@@ -89,7 +93,7 @@ impl OffsetMap {
         self.count >= self.count_max
     }
 
-    /// Sets the last offset of `key`. Returns false if the map is full.
+    /// Sets the last offset of `key`. Returns false if the key is new and the map is full.
     pub fn put(&mut self, key: &[u8], offset: i64) -> bool {
         self.replace(self.hash(key), offset).is_ok()
     }

@@ -1,7 +1,7 @@
 //! Directory of a partition. It can be renamed or moved while its files are open.
 //!
 //! New directories are not synced immediately, because thousands of partitions may be created at
-//! once. They are synced by deferred I/O, or earlier if the log is flushed.
+//! once. A background job syncs them later, or the first flush of the log does.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -21,7 +21,8 @@ pub(crate) struct PartitionDir {
     pub disk: Arc<Disk>,
     /// Shared with the handles of [`Self::with_suffix`], so that they follow a rename.
     path: Arc<ArcSwap<PathBuf>>,
-    /// Suffix of files that are not in use yet; otherwise empty.
+    /// Appended to the names of segment files that are not part of the log yet, such as `.cleaned`
+    /// for the output of compaction. Empty for the files of the log.
     suffix: &'static str,
     /// Whether the directory and its `partition.metadata` file are synced.
     is_synced: AtomicBool,
@@ -53,7 +54,8 @@ impl PartitionDir {
         self.is_synced.store(true, Ordering::Release);
     }
 
-    /// Syncs a new directory and its topic id.
+    /// Syncs a new directory and its `partition.metadata` file. Must precede the first flush of
+    /// records, because startup does not accept records without the topic id in that file.
     pub fn sync_new_dir(&self) -> Result<()> {
         if self.is_synced() {
             return Ok(());
@@ -71,7 +73,8 @@ impl PartitionDir {
         Ok(())
     }
 
-    /// Returns the same directory for files with the given suffix.
+    /// Returns a handle of the same directory that appends `suffix` to the names of segment files.
+    /// It counts as synced, because the original handle tracks the sync of the directory.
     pub fn with_suffix(&self, suffix: &'static str) -> Arc<Self> {
         Arc::new(Self {
             disk: Arc::clone(&self.disk),
@@ -166,7 +169,8 @@ impl LazyFile {
     /// Releases the file descriptor. Readers that are using the file keep it open until they are
     /// done.
     pub fn close(&self) {
-        // A store synchronizes with all threads, and most files are already closed.
+        // Check first: a store into an `ArcSwap` synchronizes with all threads, which is expensive,
+        // and most files are already closed.
         if self.is_open() {
             self.file.store(None);
         }

@@ -41,7 +41,8 @@ pub fn read(dir: &Path) -> Result<Option<Uuid>> {
 }
 
 /// Returns whether a damaged file still has at least half of the characters of `topic_id` at their
-/// positions. The random id of another topic never matches that many.
+/// positions. The random id of another topic practically never matches that many. Startup uses this
+/// to tell a damaged file from that of an earlier topic with the same name.
 pub(crate) fn resembles(dir: &Path, topic_id: Uuid) -> bool {
     let actual = std::fs::read(dir.join(FILE_NAME)).unwrap_or_default();
     let expected = text_of(topic_id);

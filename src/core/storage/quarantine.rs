@@ -1,5 +1,9 @@
-//! Copies of the segment files that a repair, a recovery or a truncation has taken from a log
-//! (decision 41).
+//! The quarantine: a directory that keeps segment files before the broker removes or replaces them
+//! because of damage or divergence.
+//!
+//! A wrong diagnosis could destroy records on all replicas, so the old files stay available to the
+//! operator, within limits of age and size (decision 41). Retention, compaction and the truncation
+//! of uncommitted records keep no copies. `Reason` lists the *operations* that do.
 //!
 //! ```text
 //! <log dir>/__quarantine-0.ottla-stray/orders-3/1-repair/00000000000000000000.log
@@ -28,12 +32,17 @@ pub const DIR_NAME: &str = QUARANTINE_DIR_NAME;
 /// The operation that has taken a file from its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reason {
+    /// Damaged or missing batches were replaced by those of another replica.
     Repair,
+    /// Startup has truncated a damaged segment, or has completed or discarded a replacement of
+    /// segments that a crash had interrupted.
     Recovery,
     /// An earlier segment contains the same offsets.
     Overlap,
+    /// A follower has removed records that the leader no longer has, for example because the leader
+    /// compacted away a record and its tombstone while the follower was offline.
     Reconciliation,
-    /// A follower has removed committed records.
+    /// A truncation has removed records that may have been committed.
     Truncation,
 }
 
@@ -79,6 +88,7 @@ impl Quarantine<'_> {
         Ok(())
     }
 
+    /// Copies `from`, starting at `position`. Fails without writing if the disk lacks the space.
     fn copy_file(self, from: &Path, position: u64, to: &Path) -> Result<()> {
         let source = self.disk.open(from)?;
         let metadata = source.metadata().map_err(StorageError::io("read", from))?;
@@ -98,7 +108,7 @@ impl Quarantine<'_> {
     ) -> Result<Vec<PathBuf>> {
         let has_data = |path: &PathBuf| path.metadata().is_ok_and(|file| file.len() > 0);
         let files: Vec<PathBuf> = files.into_iter().filter(has_data).collect();
-        // The repair of the metadata log keeps its own copies.
+        // The cluster metadata log is exempt, because its repair keeps its own copies.
         if files.is_empty() || &*self.partition.topic == ids::METADATA_TOPIC {
             return Ok(Vec::new());
         }
@@ -173,6 +183,7 @@ impl Quarantine<'_> {
         let mut added: Vec<_> = children(dir).filter_map(describe).collect();
         added.sort_by(|a, b| a.path.cmp(&b.path));
 
+        // Replace any entries for `dir` that the list already has, so that no file appears twice.
         self.disk.quarantined.rcu(|listed| {
             let others = listed.iter().filter(|file| file.path.parent() != Some(dir));
             others.chain(&added).cloned().collect::<Vec<_>>()

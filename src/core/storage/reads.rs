@@ -1,9 +1,11 @@
 //! Reads of small files and directories, and reads of segments and indexes that may be forbidden to
 //! block.
 //!
-//! Look-ups run on the reactor thread of the request, because the data is usually in memory and
-//! switching threads costs more than the look-up. If data is missing, the look-up fails with
-//! [`StorageError::WouldBlock`], and the request repeats it on a thread that may block.
+//! A *look-up* is a search in an index or a segment, such as for the position of an offset. It runs
+//! on the *reactor thread* of the request: an async worker that also serves other connections and
+//! must not wait for a disk. The data is usually in memory, and switching threads costs more than
+//! the look-up. If data is missing, the look-up fails with `StorageError::WouldBlock`, and the
+//! request repeats it on a thread that may block.
 
 use std::cell::Cell;
 use std::fs::{DirEntry, File};
@@ -133,6 +135,8 @@ pub(crate) fn read_around_bad_sectors(
             Ok(0) => break,
             Ok(read) => filled += read,
             Err(error) if error.raw_os_error() == Some(libc::EIO) => {
+                // The kernel reads whole pages, so the rest of this page is unreadable too.
+                // Continue at the next one.
                 let page_rest = page_size_bytes() - (at % page_size_bytes() as u64) as usize;
                 for byte in rest.iter_mut().take(page_rest) {
                     *byte = UNREADABLE_BYTE;
@@ -160,8 +164,8 @@ pub(crate) fn read_exact_at(
     }
 }
 
-/// Number of pages whose residency is checked with one system call, which costs little more than
-/// checking one page. Most indexes are not larger.
+/// Size of a *window*: the aligned group of pages that one `mincore` call checks. That costs little
+/// more than checking one page, and the result fits into a `u64`. Most indexes are not larger.
 const WINDOW_PAGES: usize = 64;
 
 /// Finds out which pages of a memory map are in memory. Remembers the result for the last checked
@@ -202,8 +206,9 @@ impl ResidentPages {
     }
 }
 
-/// Returns a bitmap of the first pages, lowest bit first: 1 means in memory. If the system does not
-/// support the check, all bits are 1.
+/// Returns a bitmap of the first `WINDOW_PAGES` pages, lowest bit first: 1 means in memory. If
+/// `map` is empty or the system does not support the check, all bits are 1, so the caller uses the
+/// map as it would without a check.
 #[allow(unsafe_code)]
 fn resident_pages(map: &[u8]) -> u64 {
     if map.is_empty() {

@@ -84,6 +84,7 @@ impl AbortedTxn {
             bytes.copy_from_slice(field);
             i64::from_be_bytes(bytes)
         });
+        // An entry has exactly four values, so the fallback is never used.
         let mut next = || values.next().unwrap_or(-1);
 
         Ok(Self {
@@ -103,7 +104,9 @@ pub struct TxnIndex {
     /// entry. Kafka's file format has no checksums, and a damaged entry could expose aborted
     /// records to consumers, so each read is compared with this list.
     checksums: RwLock<Vec<u16>>,
-    /// Whether the entries are known to differ from the markers.
+    /// Whether the entries are known to differ from the abort markers in the segment. The segment
+    /// sets it and requests a rebuild; `collect` fails meanwhile, so that no aborted records are
+    /// exposed.
     pub(crate) is_wrong: AtomicBool,
 }
 
@@ -169,6 +172,8 @@ impl TxnIndex {
         reads::read_exact_at(&file, &mut bytes, first * ENTRY_BYTES as u64, blocking)
             .map_err(StorageError::read(&path))?;
 
+        // Entries beyond the list of checksums have not been loaded by this process and pass
+        // unchecked.
         let (entries, _) = bytes.as_chunks::<ENTRY_BYTES>();
         let checksums = self.checksums.read();
         let has_changed = checksums
@@ -243,7 +248,8 @@ impl TxnIndex {
                 }
                 // All transactions that started before an entry's last stable offset had ended by
                 // then. So once that offset reaches `upper`, no later entry can overlap the range.
-                // A value beyond the end of the marker may be damaged, and must not end the search.
+                // A last stable offset beyond the end of the marker may be damaged. Trusting it
+                // could hide later aborts, whereas continuing the search only costs time.
                 let is_plausible = txn.last_stable_offset <= txn.last_offset + 1;
                 if is_plausible && txn.last_stable_offset >= upper {
                     return Ok(true);
@@ -253,8 +259,10 @@ impl TxnIndex {
         Ok(false)
     }
 
-    /// Validates an index that recovery does not rebuild: the last entry must be complete, and
-    /// marker offsets must increase and be within the segment.
+    /// Validates an index that recovery does not rebuild, and records its checksums for later
+    /// reads. The last entry must be complete, marker offsets must increase from the base offset of
+    /// the segment on, and each transaction must have a producer id and start at or before its
+    /// marker.
     pub fn sanity_check(&self) -> Result<()> {
         let entries = self.entries()?;
         self.set_checksums_from(0, &entries);
@@ -266,8 +274,8 @@ impl TxnIndex {
                 return Err(StorageError::corrupt(&self.file.path(), what));
             }
 
-            // In the log of an Apache Kafka follower, the last stable offset may be far above the
-            // marker.
+            // The last stable offset has no upper bound here: in the log of an Apache Kafka
+            // follower, it may be far above the marker.
             let is_possible = txn.producer_id >= 0
                 && (0..=txn.last_offset).contains(&txn.first_offset)
                 && txn.last_stable_offset >= 0;
@@ -295,6 +303,7 @@ impl TxnIndex {
 
         let size = (kept_count * ENTRY_BYTES) as u64;
         let file = self.file.open(Blocking::Allowed)?;
+        // Lower the size first, so that new readers do not access the removed entries.
         self.size_bytes.store(size, Ordering::Release);
         self.file.dir.disk.truncate(&file, &self.file.path(), size)
     }
@@ -322,6 +331,7 @@ impl TxnIndex {
     }
 }
 
+/// Returns the low 16 bits of the CRC-32C, which keeps the list in memory at two bytes per abort.
 fn checksum(entry: &[u8; ENTRY_BYTES]) -> u16 {
     crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, entry) as u16
 }

@@ -49,6 +49,7 @@ pub struct BatchBuilder {
     options: BatchOptions,
     records: RecordWriter,
     record_count: i32,
+    /// −1 before the first record, which then gets delta 0.
     last_offset_delta: i32,
     /// Timestamp of the first record, to which all others are relative.
     base_timestamp: Option<i64>,
@@ -162,6 +163,8 @@ pub fn rewrite(
         ..*original
     };
 
+    // An empty batch has nothing to compress and no tombstone to expire, so it loses its codec and
+    // its delete horizon.
     if kept.is_empty() {
         header.base_timestamp = NO_TIMESTAMP;
         header.attributes = attributes(
@@ -173,7 +176,9 @@ pub fn rewrite(
         return Ok(seal(header, &[]));
     }
 
-    // A delete horizon is stored in place of the base timestamp.
+    // The delete horizon is the time after which compaction may remove the tombstones or the marker
+    // of the batch (KIP-534). It is stored in place of the base timestamp. An existing horizon
+    // stays unless the caller passes a new one.
     let horizon_ms = delete_horizon_ms.or(original.delete_horizon_ms());
     if horizon_ms.is_some() {
         header.attributes = with_delete_horizon(header.attributes);

@@ -2,7 +2,8 @@
 //!
 //! The key of a control record is `i16 version, i16 type`. Values follow Kafka's schemas:
 //! EndTxnMarker (fixed layout), LeaderChangeMessage, SnapshotHeaderRecord, SnapshotFooterRecord,
-//! KRaftVersionRecord and VotersRecord (flexible).
+//! KRaftVersionRecord and VotersRecord (flexible). Each value starts with an `i16` version. In the
+//! *flexible* encoding (KIP-482), lengths are varints and each structure ends with tagged fields.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -25,7 +26,8 @@ const KRAFT_VOTERS: i16 = 6;
 /// An empty tagged field section.
 const NO_TAGS: u8 = 0;
 
-/// A control record by type. Readers must skip unknown types, so these are preserved as they are.
+/// A control record by type. Readers must skip unknown types, so these are not an error: `Unknown`
+/// keeps the type and drops the value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ControlRecord {
     EndTxn {
@@ -55,7 +57,9 @@ pub enum EndTxn {
 pub struct LeaderChange {
     pub version: i16,
     pub leader_id: i32,
+    /// Node id and directory id of each voter. The directory id is nil in version 0.
     pub voters: Vec<(i32, Uuid)>,
+    /// The voters that voted for this leader.
     pub granting_voters: Vec<(i32, Uuid)>,
 }
 
@@ -278,6 +282,7 @@ impl Voter {
         let kraft_version_max = value.i16()?;
         skip_tags(value)?;
 
+        // The tagged fields of the voter itself.
         skip_tags(value)?;
         Ok(Self {
             id,

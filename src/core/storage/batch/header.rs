@@ -203,6 +203,7 @@ impl BatchHeader {
         }
 
         let last = i64::from(self.base_sequence) + i64::from(self.last_offset_delta);
+        // Keeping the low 31 bits performs the wrap.
         (last & i64::from(i32::MAX)) as i32
     }
 

@@ -25,7 +25,8 @@ use super::header::{self, BatchHeader, LENGTH_PREFIX_BYTES, MAGIC_AT, NO_TIMESTA
 use super::record::RecordHeaders;
 use super::{BatchError, Codec, Record, TimestampType};
 
-/// Minimum values of the size field in magic 0 and 1.
+/// Minimum values of the size field: checksum (4), magic (1), attributes (1) and two lengths (8),
+/// plus the timestamp (8) in magic 1.
 const SIZE_MIN_V0: i32 = 14;
 const SIZE_MIN_V1: i32 = 22;
 
@@ -101,6 +102,8 @@ impl LegacyHeader {
     pub fn first_offset(&self, message: &[u8]) -> i64 {
         let records = records(self, message, DECOMPRESSED_BATCH_BYTES_MAX).unwrap_or_default();
         match (records.first(), records.last()) {
+            // The last inner offset must equal that of the set. `min` keeps the result at or below
+            // it even if the inner offsets are out of order.
             (Some(first), Some(last)) if last.offset == self.offset => {
                 first.offset.min(self.offset)
             }
@@ -157,7 +160,10 @@ pub(super) fn records(
         return Ok(vec![outer]);
     }
 
+    // A compressed message must have a value. −1 is the length that encodes null.
     let compressed = outer.value.ok_or(BatchError::BadLength(-1))?;
+    // With magic 0, Kafka computed the checksum of the LZ4 frame descriptor over the wrong bytes
+    // (KIP-57). A standard decoder rejects the frame until that is corrected.
     let decompressed = if codec == Codec::Lz4 && header.magic == 0 {
         let repaired = compression::repair_lz4_descriptor(&compressed);
         compression::decompress(codec, &repaired, bytes_max)?
@@ -170,6 +176,7 @@ pub(super) fn records(
     // A message set may end with a partial message, which is ignored.
     while let Some(message) = split_message(&mut set)? {
         let (inner_header, record) = read_message(&message)?;
+        // Like Kafka, reject nested compression, and inner messages of another magic than the set.
         if inner_header.codec()? != Codec::None || inner_header.magic != header.magic {
             return Err(BatchError::UnsupportedMagic(inner_header.magic));
         }
@@ -187,6 +194,7 @@ fn resolve_inner_offsets(
     mut inner: Vec<Record>,
 ) -> Result<Vec<Record>, BatchError> {
     let last_inner_offset = inner.last().ok_or(BatchError::BadCount)?.offset;
+    // Magic 0 stores absolute inner offsets and has no timestamps.
     if header.magic != 1 {
         return Ok(inner);
     }
@@ -198,6 +206,7 @@ fn resolve_inner_offsets(
     } else {
         header.offset.wrapping_sub(last_inner_offset)
     };
+    // The outer offset is below the last relative offset, so the offsets are inconsistent.
     if base_offset < 0 {
         return Err(BatchError::BadCount);
     }

@@ -72,6 +72,7 @@ pub fn find_record(
     let mut scanner = Scanner::unlimited(stream);
 
     for _ in 0..header.record_count {
+        // `None` means that the scanner has paused, which an unlimited one never does.
         let Some(record) = scanner.next_record()? else {
             break;
         };
@@ -133,6 +134,7 @@ impl Iterator for Records {
             } => (header, blob, remaining),
         };
 
+        // All announced records have been returned, so any bytes that are left are an error.
         if *remaining == 0 {
             // Take the bytes, so that the error is returned only once.
             let trailing = std::mem::take(blob);
@@ -149,6 +151,7 @@ impl Iterator for Records {
                 Some(Ok(record))
             }
             Err(error) => {
+                // The start of the next record is unknown, so end the iteration.
                 *remaining = 0;
                 blob.clear();
                 Some(Err(error))

@@ -2,6 +2,10 @@
 //! compressed batches are never decompressed into memory as a whole. Records that are complete and
 //! valid in the buffer of the stream, which is the common case, take a fast path; all others are
 //! read byte by byte.
+//!
+//! A small compressed batch can expand to many megabytes. The scanner can therefore *pause* after a
+//! given number of bytes, so that the caller can finish the batch where it does not delay other
+//! connections. The *body* of a record is everything after its length field.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -25,7 +29,7 @@ pub(crate) struct Scanner<R, const IS_LIMITED: bool> {
     stream: R,
     /// Maximum size of a record without its length field.
     body_bytes_max: usize,
-    /// Number of bytes read.
+    /// Number of bytes of the records read so far. The slow path does not count length fields.
     read_bytes: usize,
     /// Number of bytes after which the scanner pauses, so that the caller can continue on another
     /// thread.
@@ -77,8 +81,8 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
                 .fill_buf()
                 .map_err(|error| stream_error(&error))?;
             if IS_LIMITED {
-                // A record that may exceed the limit appears incomplete, so the slow path checks
-                // its size.
+                // Show the fast path at most `body_bytes_max` bytes. A record that may exceed the
+                // limit then appears incomplete, and the slow path checks its size.
                 available = available.get(..self.body_bytes_max).unwrap_or(available);
             }
 
@@ -109,6 +113,8 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
             Some(body_bytes) => body_bytes,
             None => self.read_length()?,
         };
+        // Pause before a body that would cross `pause_at`. Its length field is already consumed, so
+        // remember the length for the call after `resume`.
         if self.read_bytes.saturating_add(body_bytes) > self.pause_at {
             self.pending_body_bytes = Some(body_bytes);
             return Ok(None);
@@ -145,6 +151,7 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
         let _has_value = self.skip_nullable()?;
 
         let header_count = usize::try_from(self.varint()?).map_err(|_| BatchError::BadCount)?;
+        // Like Kafka, reject a count that the rest of the record cannot hold.
         if header_count > self.remaining_bytes {
             return Err(BatchError::BadCount);
         }
@@ -174,7 +181,8 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
             .map_err(|error| stream_error(&error))
     }
 
-    /// Skips a nullable field: a length and that many bytes. Returns false for null.
+    /// Skips a nullable field: a length and that many bytes. Returns false for null, which is any
+    /// negative length, as in Kafka.
     fn skip_nullable(&mut self) -> Result<bool, BatchError> {
         let Ok(len) = usize::try_from(self.varint()?) else {
             return Ok(false);
@@ -231,6 +239,8 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
         Ok(decode_zigzag_i64(raw))
     }
 
+    /// Reads an unsigned varint: seven bits per byte, lowest first. The high bit of a byte is set
+    /// if another one follows.
     fn base128(&mut self, bytes_max: u32) -> Result<u64, BatchError> {
         let mut value = 0u64;
         for i in 0..bytes_max {

@@ -5,8 +5,13 @@
 //! copied: only its header changes, and its checksum remains valid. Base offset and leader epoch
 //! are set later, under the lock; the checksum does not cover them.
 //!
-//! Decompression can take hundreds of times longer than receiving the batch, so the caller limits
-//! the work on the current thread with a [`WorkBudget`].
+//! Decompression can take hundreds of times longer than receiving the batch, and the current thread
+//! also serves other connections. The caller therefore passes a `WorkBudget`. Work within it is
+//! *quick work* and runs directly. The rest is *long work*, which the caller runs without delaying
+//! those connections, or refuses if too much is running already (`ValidationError::Postponed`).
+//!
+//! A batch is *rebuilt* if the topic stores another codec than the producer used, or if its offset
+//! deltas are not 0, 1, 2, … Only then are its records copied.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -172,6 +177,8 @@ pub fn validate(
         check_size(valid.size_bytes(), rules)?;
     }
 
+    // The topic decides the timestamp type. The maximum timestamp of the client is not trusted,
+    // because the time index and retention depend on it.
     valid.header.set_timestamp_type(rules.timestamp_type);
     valid.header.max_timestamp = match rules.timestamp_type {
         TimestampType::CreateTime => summary.max_timestamp,
@@ -291,9 +298,11 @@ fn check_records(
     now_ms: i64,
     budget: &mut WorkBudget<impl LongWork>,
 ) -> Result<RecordsSummary, ValidationError> {
+    // Uncompressed records cost time only in proportion to the request, so they need no budget.
     if source == Codec::None {
         return RecordChecker::new(header, Scanner::unlimited(body), rules, now_ms).finish();
     }
+    // The decoder accepts some LZ4 frames that the Java consumer cannot read, so reject those.
     if source == Codec::Lz4 {
         compression::check_lz4_frame(body).map_err(|reason| invalid(reason.to_owned()))?;
     }
@@ -386,6 +395,8 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> RecordChecker<'a, R, IS_LIMITED> {
                 return Ok(false);
             };
 
+            // In a batch that is marked LogAppendTime, the maximum timestamp applies to all
+            // records.
             let timestamp = if timestamps.claims_log_append_time {
                 header.max_timestamp
             } else {
@@ -429,6 +440,11 @@ impl TimestampRules {
         }
     }
 
+    /// Returns whether a record may have `timestamp`. The two cases are those of Apache Kafka.
+    ///
+    /// If the topic uses CreateTime and the record has a timestamp, only the range counts: a claim
+    /// of LogAppendTime is tolerated, and `validate` clears it. If the topic uses LogAppendTime or
+    /// the record has no timestamp, there is no range to check, and only that claim is rejected.
     #[inline]
     fn accept(&self, timestamp: i64) -> bool {
         match self.range {
@@ -491,8 +507,8 @@ impl RejectedRecords {
     }
 }
 
-/// Returns the maximum size for recompressing on the current thread, which then takes about 100
-/// microseconds.
+/// Returns the maximum decompressed size for recompressing as quick work, which then takes about
+/// 100 microseconds. Gzip is much slower than the other codecs, so its limit is lower.
 fn quick_rebuild_bytes_max(target: Codec) -> usize {
     match target {
         Codec::Gzip => 2 << 10,

@@ -1,4 +1,5 @@
-//! Limits the validation work on a reactor thread, which also serves other connections.
+//! Limits the work of validating produced batches on a reactor thread: an async worker that also
+//! serves other connections. A small compressed batch can take long to decompress.
 //!
 //! *Quick work* runs directly on that thread, until the request has used up its budget. Anything
 //! more expensive is *long work*, and goes through the caller's `LongWork`, which may refuse it.
