@@ -1,5 +1,10 @@
 //! Producer state at a given offset, rebuilt from the latest snapshot below it and the following
 //! batches.
+//!
+//! A *damaged range* is a part of a segment whose batches are invalid or missing. The replay skips
+//! it and sets `has_skipped_damage`, because the state then lacks those batches. A segment has
+//! *unchecked* batches if this process has not verified their checksums recently, as after startup.
+//! A *scan* reads the whole segment to find its damaged ranges.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -31,12 +36,16 @@ pub(super) struct Source<'a> {
 }
 
 impl Source<'_> {
-    /// Rebuilds the producer state up to `offset`. Calls `at_segment` at the start of each segment.
+    /// Rebuilds the producer state up to `offset`, and removes the snapshots after it. Calls
+    /// `at_segment` with the base offset and the state whenever the replay enters a new segment
+    /// after the log start offset.
     pub fn producers_at(
         &mut self,
         offset: i64,
         at_segment: impl FnMut(i64, &ProducerState) -> Result<()>,
     ) -> Result<ProducerState> {
+        // The log start offset is inside the first segment after DeleteRecords, and before it with
+        // tiered storage. A snapshot is usable from the lower of the two on.
         let first_base = self.segments.first().map_or(0, |first| first.base_offset());
         let start = first_base.min(self.log_start);
         let mut producers = newest_snapshot(self.dir, self.snapshots, start, offset)?;
@@ -89,8 +98,9 @@ impl Source<'_> {
         Ok(())
     }
 
-    /// Applies the batches of a segment that `producers` lacks. The replay reads only headers, so
-    /// unchecked batches are scanned first.
+    /// Applies the batches of a segment that `producers` lacks, up to the offset `until`. The
+    /// segment ends at `end_offset`. The replay reads only headers and would not notice a wrong
+    /// checksum, so unchecked batches are scanned first.
     fn replay(
         &mut self,
         segment: &Segment,
@@ -107,6 +117,8 @@ impl Source<'_> {
             }
         }
 
+        // `false`: the log may be compacted, so an offset gap is no sign of damage. The scan covers
+        // the whole file, so all positions count as checked afterwards.
         let scanned = find_damage(segment, size, end_offset, false)?;
         merge(self.damaged_ranges, segment, scanned);
         segment.integrity().add_checked(0..u64::MAX);
@@ -147,8 +159,9 @@ fn replay_rest(
 
 /// Returns the producer state at the start of the last of `segments`.
 ///
-/// The snapshots after that offset are removed, unless the segment `is_synced`. They are then worth
-/// keeping: unlike a replay, they include the effects of batches that were damaged later.
+/// `is_synced` means that the records from that offset on are intact on the disk, so the later
+/// snapshots still describe the log. They are then kept: unlike a replay, they include the effects
+/// of batches that were damaged later. Otherwise, they are removed.
 ///
 /// `tiered_start` is the log start offset of a log with remote segments. The snapshot at its first
 /// local segment has the producer state after the remote records.
@@ -250,6 +263,7 @@ pub(super) fn replay_around(
     for range in damaged_ranges.iter().filter(is_ahead) {
         let intact = positions.start..range.position;
         replay(segment, intact, until, producers, aborts, |_| Ok(()))?;
+        // The damage starts after the requested offsets, so the state lacks nothing.
         if range.first_offset >= until {
             return Ok(());
         }
@@ -262,7 +276,7 @@ pub(super) fn replay_around(
 }
 
 /// Loads the latest valid snapshot from `start` to `end`; without one, the state is empty at
-/// `start`. Removes invalid snapshots and those beyond the end of the log.
+/// `start`. Removes the invalid snapshots that it tries, and those after `end`.
 fn newest_snapshot(
     partition_dir: &PartitionDir,
     snapshots: &mut BTreeSet<i64>,
@@ -276,6 +290,8 @@ fn newest_snapshot(
             snapshots.remove(&offset);
             continue;
         }
+        // The batches between this snapshot and `start` are gone, so no replay can continue from
+        // it.
         if offset < start {
             break;
         }

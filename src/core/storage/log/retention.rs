@@ -3,6 +3,10 @@
 //! Only complete segments below the high watermark are removed, the oldest first. Their files are
 //! renamed immediately and deleted after `file.delete.delay.ms`. With tiered storage, only segments
 //! with a remote copy are removed, and the log start offset stays.
+//!
+//! Tiered storage adds two offsets. The *local start offset* is the first one on the local disk,
+//! and the *tiered end* is the one below which remote storage has all records. A `Writer` argument
+//! proves that the caller holds the lock of the log.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -27,10 +31,13 @@ pub enum DeleteRecordsError {
 /// Returns whether a segment exceeds the local retention time. Blocks.
 fn is_too_old(segment: &Segment, config: &LogConfig, now_ms: i64) -> Result<bool> {
     let (retention_ms, _) = config.local_retention();
+    // A negative value means no limit.
     if retention_ms < 0 {
         return Ok(false);
     }
 
+    // While segments are copied to remote storage, a timestamp in the future is replaced by the
+    // modification time. One such record would otherwise keep all later segments on the local disk.
     let newest_ms = match config.remote {
         Some(remote) if !remote.is_copy_disabled => segment.newest_past_ms(now_ms)?,
         _ => segment.newest_ms(Blocking::Allowed)?,
@@ -60,6 +67,8 @@ impl Log {
     pub fn apply_retention(&self, now_ms: i64) -> Result<u32> {
         let config = self.config();
 
+        // Another process may have removed segment files, which the steps below must be able to
+        // open.
         match self.replace_missing_files_if_changed() {
             // Retention must work on a full disk.
             Err(error) if error.is_disk_full() => {}
@@ -77,7 +86,8 @@ impl Log {
             return Ok(0);
         }
         if config.remote.is_none() {
-            // Tiered storage may have been disabled.
+            // If tiered storage was disabled, the remote records are gone and the log starts at its
+            // first local record. Otherwise, the two offsets are already equal.
             self.raise_log_start(&writer, self.local_start_offset())?;
         }
 
@@ -86,7 +96,9 @@ impl Log {
         let needs_copies = self.needs_remote_copies(&config);
         if needs_copies {
             if deletable == segments.len() {
-                // The active segment can only be copied after a roll.
+                // The active segment has expired too, but can only be copied after a roll. If the
+                // disk is full, the next run tries again, and this one still frees the segments
+                // that have a copy.
                 if let Err(error) = self.roll(&mut writer, self.log_end_offset(), now_ms)
                     && !error.is_disk_full()
                 {
@@ -116,8 +128,10 @@ impl Log {
         index_of(&segments, end)
     }
 
-    /// Checks the maximum timestamps of the segments that appear to be expired. This may read
-    /// complete segments, so it does not hold the lock of the log.
+    /// Compares the maximum timestamps of the segments that appear to be expired with their
+    /// batches. The timestamps come from the time index, which has no checksum, and a damaged one
+    /// could delete a segment too early. This may read complete segments, so it does not hold the
+    /// lock of the log.
     fn check_expired_timestamps(&self, config: &LogConfig, now_ms: i64) -> Result<()> {
         let (retention_ms, _) = config.local_retention();
         if retention_ms < 0 || self.is_closed() {
@@ -154,6 +168,8 @@ impl Log {
         for (index, segment) in segments.iter().enumerate() {
             let next = segments.get(index + 1);
             let end = next.map_or_else(|| self.log_end_offset(), |next| next.base_offset());
+            // Uncommitted records must stay. An empty active segment would only be replaced by
+            // another empty one.
             let is_empty_active = next.is_none() && segment.size_bytes() == 0;
             if end > high_watermark || is_empty_active {
                 break;
@@ -161,6 +177,8 @@ impl Log {
 
             let is_before_start = next.is_some_and(|next| next.base_offset() <= log_start);
             let is_too_old = is_too_old(segment, config, now_ms)?;
+            // A segment is removed for its size only if the log still has `retention_bytes` without
+            // it.
             let is_surplus = surplus_bytes > 0 && surplus_bytes >= segment.size_bytes();
             if !(is_before_start || is_too_old || is_surplus) {
                 break;
@@ -189,6 +207,8 @@ impl Log {
         // Advance the start offsets before removing the files, so that readers do not access
         // missing segments.
         if has_copies {
+            // The producer state and the leader epochs of the removed segments are still needed,
+            // and recovery can no longer rebuild them from the batches.
             self.sync_prefix(writer, first_kept.base_offset())?;
             self.offsets.raise_local_start(first_kept.base_offset());
         } else {

@@ -5,6 +5,15 @@
 //! first completed segment whose indexes are not synced. Concurrent flushes share one sync (group
 //! commit): after waiting for another flush, a caller often finds that its records are already
 //! synced.
+//!
+//! - A *completed* segment is one that is no longer active.
+//! - *Deferred I/O* is a queue of blocking work that the log manager runs in the background.
+//! - The *indexed point* is the base offset of the first segment whose indexes are not synced. It
+//!   can be below the recovery point, because a flush syncs only the records of the active segment.
+//! - A `Writer` is the state under the lock of the log, so a reference to it proves that the lock
+//!   is held.
+//!
+//! This file also closes the files of idle segments, to save file descriptors.
 
 use std::sync::Arc;
 
@@ -33,6 +42,8 @@ impl Log {
                 Ok(active)
             }
             _ => {
+                // On a follower of a compacted log, the batch may start far after the log end. The
+                // segment starts near the batch, so that its indexes can address the offsets.
                 let base_offset = self.log_end_offset().max(lowest_offset(header));
                 self.roll(writer, base_offset, now_ms)
             }
@@ -167,12 +178,15 @@ impl Log {
         // Sync only the segments before `offset`. Deferred I/O passes the base offset of the active
         // segment, which it does not sync.
         let count = segments.partition_point(|segment| segment.base_offset() < offset);
+        // A segment below the recovery point still needs a sync if it was completed after its
+        // records were synced.
         let unsynced_from = recovery_point.min(self.flush_state.indexed_point());
         let first = index_of(&segments, unsynced_from);
         let mut indexed_point = unsynced_from;
         for (index, segment) in segments.iter().enumerate().take(count).skip(first) {
             let next = segments.get(index + 1);
             self.sync_segment(segment, next.is_some(), recovery_point)?;
+            // The indexes of the active segment were not synced, so the point stops at its start.
             indexed_point = next.unwrap_or(segment).base_offset();
         }
 
@@ -264,8 +278,9 @@ impl Log {
     /// Closes the files of segments that were not used since the last call. Called by the log
     /// manager.
     ///
-    /// Batches that were written before the last call may have left the page cache, so reads check
-    /// them again.
+    /// Batches that were written before the last call may have left the page cache, and the disk
+    /// may return other bytes. They are therefore marked as unchecked, so that the next read
+    /// verifies their checksums.
     pub fn close_unused_files(&self) -> Result<()> {
         let mut writer = self.lock_writer();
         // Do not create files in a closed log: its files are complete or about to be deleted.
@@ -275,6 +290,8 @@ impl Log {
 
         let end = self.offsets.end();
         let old_end = writer.replace_previous_end(end.offset);
+        // `old_end` is the log end offset of the last call. A completed segment that starts below
+        // it is marked with its indexes, the active one without them. Newer segments stay trusted.
         for segment in self.segments.load().iter() {
             if segment.base_offset() < end.segment_base.min(old_end) {
                 segment.integrity().set_unchecked(segment.size_bytes());
@@ -302,7 +319,9 @@ impl Log {
 /// base offset of its segment.
 fn lowest_offset(header: &BatchHeader) -> i64 {
     match header.magic {
-        // The header of a compressed message set contains only its last offset.
+        // The header of a compressed message set contains only its last offset. Going back half the
+        // span that a segment can address leaves one half for the earlier records of the set, and
+        // the other for later batches.
         0 | 1 => header.base_offset.saturating_sub(OFFSET_SPAN_MAX / 2),
         _ => header.base_offset,
     }
@@ -319,6 +338,7 @@ pub(super) fn fits_without_roll(
     last: &BatchHeader,
     now_ms: i64,
 ) -> Result<bool> {
+    // Each batch adds at most one entry to each index.
     Ok(active.size_bytes() > 0
         && count < active.offset_index().free_count()
         && count < active.time_index().free_count()
@@ -347,6 +367,8 @@ fn must_roll(
         || active.offset_index().free_count() == 0
         || active.time_index().free_count() <= 1;
     if is_full {
+        // An empty segment takes even a batch that is too large, because a new one would be no
+        // better.
         return Ok(active.size_bytes() > 0);
     }
 

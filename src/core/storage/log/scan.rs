@@ -5,9 +5,10 @@
 //! written it. One rule decides: of the valid batches, the log consists of the largest sequence
 //! with increasing offsets. All other bytes are damaged.
 //!
-//! A [`Scan`] first groups the valid batches into runs, searching byte by byte for the next one
-//! after invalid bytes. It then chooses the runs of the log, and reports the bytes between them as
-//! damaged ranges.
+//! A `Scan` first groups the valid batches into *runs*: adjacent batches with consecutive offsets.
+//! After invalid bytes, it searches byte by byte for the next valid batch. It then chooses the runs
+//! of the log, and reports the bytes and offsets between them as *damaged ranges*. A batch is
+//! *torn* if a crash has interrupted its write.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -27,13 +28,14 @@ type Result<T> = std::result::Result<T, BatchIterError>;
 /// Number of bytes that are read at a time during the search for a valid batch.
 const SEARCH_CHUNK_BYTES: usize = 1 << 20;
 
-/// Maximum size of a damaged batch whose records are not searched: eight times the default of
-/// `max.message.bytes`.
+/// The search skips the records of a damaged batch if it trusts the size in the header. This is the
+/// largest size that it trusts: eight times the default of `max.message.bytes`.
 const SKIPPED_BYTES_MAX: usize = 8 << 20;
 
-/// A record may contain thousands of headers that each declare the rest of the segment. When the
-/// search has verified invalid batches of this multiple of the segment size, it ignores batches
-/// above [`LARGE_BATCH_BYTES`].
+/// Limits the cost of the search. A producer can fill a record with thousands of fake batch headers
+/// that each claim the rest of the segment, and each costs a checksum of that size. Once the failed
+/// checksums cover this multiple of the segment size, the search ignores candidates above
+/// `LARGE_BATCH_BYTES`.
 const INVALID_BYTES_FACTOR_MAX: u64 = 8;
 const LARGE_BATCH_BYTES: u64 = 2 << 20;
 
@@ -59,12 +61,14 @@ impl Run {
         let Some(next_offset) = next_offset else {
             return false;
         };
+        // A second batch in the run confirms the offset. So does a next run that follows without a
+        // gap.
         if !self.is_single_batch || next_offset <= self.offsets.end {
             return false;
         }
 
-        // Compare the offset with the low bytes of the one that would directly precede the next
-        // run.
+        // Compare the offset with the low one, two or three bytes of the offset that the batch
+        // would have if it directly preceded the next run.
         let expected_start = next_offset - (self.offsets.end - self.offsets.start);
         (1..4).any(|low_bytes| expected_start % 256_i64.pow(low_bytes) == self.offsets.start)
     }
@@ -182,7 +186,9 @@ impl Scan<'_> {
                 return Ok((runs, valid_end));
             }
 
-            // A header is trusted only if all bytes before it are intact.
+            // The header of the invalid batch is trusted only if all bytes before it are intact: it
+            // is the first of the file, or follows a single run that starts the file. After earlier
+            // damage, this position could be inside a record.
             let expected = match runs.as_slice() {
                 [] if invalid == 0 => Some(self.segment.base_offset()),
                 [only] if only.positions == (0..invalid) => Some(only.offsets.end),
@@ -205,6 +211,7 @@ impl Scan<'_> {
             .max(self.segment.base_offset());
         let next = positioned.batch.next_offset();
         let is_full = runs.len() >= RUNS_MAX;
+        // End offset of the run before the last one.
         let end_before_last = runs
             .iter()
             .nth_back(1)
@@ -235,8 +242,9 @@ impl Scan<'_> {
         let continues = |last: &Run| {
             let is_adjacent = last.positions.end == positioned.position;
             let is_consecutive = last.offsets.end == first || (is_full && last.offsets.end < first);
-            // Split the run at the end offset of the previous run, which may be a misplaced copy of
-            // its first batches.
+            // Suppose that a misplaced copy of the batches 10..20 precedes the real batches 10..40.
+            // Splitting the real run at 20, the end of the previous run, lets `largest_increasing`
+            // choose either copy of 10..20 and keep 20..40.
             is_adjacent && is_consecutive && first != end_before_last
         };
         match runs.last_mut() {
@@ -253,7 +261,8 @@ impl Scan<'_> {
         }
     }
 
-    /// Returns whether the offsets of a batch can be in this segment.
+    /// Returns whether the offsets of a batch can be in this segment: not below its base offset,
+    /// within the 31 bits that its indexes can address, and below its end offset.
     fn fits(&self, positioned: &PositionedBatch) -> bool {
         let base = self.segment.base_offset();
         let first = positioned.first_offset();
@@ -277,6 +286,7 @@ impl Scan<'_> {
         invalid_bytes: &mut u64,
     ) -> Result<Option<u64>> {
         let mut reader = BatchIter::one(file, invalid, self.size).tolerating_read_errors();
+        // `damaged_size` needs the records too, but is called only for a trusted header.
         let front_bytes = if expected.is_some() {
             SKIPPED_BYTES_MAX
         } else {
@@ -300,6 +310,7 @@ impl Scan<'_> {
             _ => None,
         };
 
+        // If the size of the invalid batch is unknown, the next batch can start at any later byte.
         let from = invalid + skipped_bytes.unwrap_or(1) as u64;
         self.search(file, &mut reader, from, invalid_bytes)
     }
@@ -409,6 +420,8 @@ fn largest_increasing(runs: &[Run]) -> Vec<&Run> {
 /// damaged. Producers choose the content of records, so the search must not accept a batch inside
 /// them.
 fn damaged_size(header: &BatchHeader, bytes: &[u8]) -> Option<usize> {
+    // A batch as a producer wrote it has one record for each offset. Any other header is damaged or
+    // compacted, and is not trusted.
     if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
         return None;
     }
@@ -420,6 +433,8 @@ fn damaged_size(header: &BatchHeader, bytes: &[u8]) -> Option<usize> {
 /// Returns the actual size of a batch if only its length is damaged. It ends where the checksum
 /// matches and a later offset follows.
 fn size_by_checksum(mut header: BatchHeader, bytes: &[u8]) -> Option<usize> {
+    // A batch starts with its base offset. This batch can therefore end only before eight bytes
+    // that are a later offset within the 31-bit span of a segment.
     let later_offsets = header.next_offset()..=header.base_offset.saturating_add(i32::MAX.into());
     let is_later_offset = |window: &[u8]| {
         window
@@ -503,14 +518,16 @@ pub(super) fn find_damage(
         ..
     } = scan.run()?;
 
+    // The end of the segment is damaged if invalid bytes follow the last batch. It is lost if the
+    // file ends cleanly, but an index has an entry for a later offset. The range then has no bytes.
     if end.position < size || segment.indexes_refer_to(end.offset, end_offset)? {
         damaged_ranges.push(damaged(segment, end.position..size, end.offset..end_offset));
     }
     Ok(damaged_ranges)
 }
 
-/// Returns the start offset for an epoch that is not in the cache, and whose first intact batch is
-/// at `offset`.
+/// Returns the start offset for a leader epoch that is not in the leader epoch cache, and whose
+/// first intact batch is at `offset`.
 ///
 /// Damaged batches directly before `offset` are assigned to the new epoch. If they were assigned to
 /// the previous epoch, a repair could replace them with the records that a diverged replica has in
@@ -525,8 +542,8 @@ pub(super) fn epoch_start(damaged_ranges: &[DamagedRange], offset: i64) -> i64 {
     start
 }
 
-/// Replaces the ranges of a segment by the result of a scan. A lost end is kept, because a scan
-/// cannot always detect it.
+/// Replaces the known damaged ranges of a segment by the result of a scan. A range for batches that
+/// are missing at the end of the file is kept, because a scan cannot always detect them.
 pub(super) fn merge(
     damaged_ranges: &mut Vec<DamagedRange>,
     segment: &Segment,
@@ -538,8 +555,9 @@ pub(super) fn merge(
             .iter_mut()
             .find(|new| new.position <= old.end && old.position <= new.end);
         match touching {
-            // A scan knows nothing about transactions, so the new range inherits the first
-            // undecided offset of the old one.
+            // The first undecided offset is the start of the oldest transaction whose abort marker
+            // may be in the range. A scan knows nothing about transactions, so the new range
+            // inherits it.
             Some(new) => {
                 new.first_undecided_offset =
                     new.first_undecided_offset.min(old.first_undecided_offset);
@@ -550,6 +568,7 @@ pub(super) fn merge(
         }
     }
 
+    // Index entries may point into the damage, so lookups must check them.
     if !scanned.is_empty() {
         segment.integrity().distrust_index();
     }

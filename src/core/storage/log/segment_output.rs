@@ -1,5 +1,5 @@
-//! Writes the segment that replaces a group of segments. Its files are in the same directory and
-//! have the suffix `.cleaned`.
+//! Writes the segment with which a compaction or a repair replaces a group of segments. Its files
+//! are in the same directory and have the suffix `.cleaned` until `segment_swap` renames them.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -54,7 +54,8 @@ impl Output {
         })
     }
 
-    /// Appends a complete batch and returns the number of bytes written to the disk.
+    /// Appends a complete batch. Returns the number of bytes that this call has written to the
+    /// disk, which is 0 while the buffer has room.
     pub fn push(&mut self, batch: &AnyBatch, bytes: &[u8]) -> Result<u64, CleanError> {
         self.buffer.extend_from_slice(bytes);
         self.batches.push(*batch);
@@ -104,8 +105,9 @@ impl Output {
         self.bytes_written
     }
 
-    /// Completes and syncs the files. They get the modification time of the last replaced segment,
-    /// which retention and the removal of old tombstones depend on.
+    /// Completes and syncs the files, and returns the size of the segment. The `.log` file gets the
+    /// modification time of `last`, the last replaced segment, because retention and the removal of
+    /// old tombstones depend on that time.
     pub fn finish(mut self, last: &Segment) -> Result<u64, CleanError> {
         self.write()?;
         self.segment.seal()?;

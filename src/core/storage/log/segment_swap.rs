@@ -7,6 +7,13 @@
 //! ```
 //! Appends are blocked only during the final renames. Readers are not blocked: the old files are
 //! opened beforehand, because their names will refer to other files.
+//!
+//! The new segments are written without the lock of the log, so the old ones may change meanwhile.
+//! The caller therefore passes `truncations`, the value of `Log::truncations` from before it read
+//! them, and the swap is aborted if that counter has changed.
+//!
+//! The *quarantine* is a directory that keeps the files that a repair replaces, in case the repair
+//! was wrong.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -67,8 +74,9 @@ impl Log {
         let old_files = self.swap(&writer, old, bases, now_ms)?;
         drop(writer);
 
-        // Delete the old files even if there is no file descriptor for the sync. The `.swap` files
-        // are durable.
+        // Schedule the deletion of the old files even if the sync fails, for example for lack of
+        // file descriptors. That is safe: the `.swap` files are durable, so the next start can
+        // complete the swap.
         let synced = self.disk().sync_dir(&self.dir.path());
         let delay_ms = self.config.load().file_delete_delay_ms;
         self.deferred_io
@@ -122,7 +130,8 @@ impl Log {
         let is_unchanged = match exchanged {
             Ok(()) => false,
             Err(CleanError::Aborted) => true,
-            // The error may have occurred during or after the renames.
+            // The error may have occurred before or after the commit, which is the rename of the
+            // first segment. If its `.cleaned` file still exists, nothing was replaced.
             Err(_) => {
                 let is_uncommitted = |base: &i64| {
                     with_suffix(&self.dir.file(FileKind::Log, *base), CLEANED_SUFFIX).exists()
@@ -131,7 +140,7 @@ impl Log {
             }
         };
         if is_unchanged {
-            // After a failure, the links expire like other files of the quarantine.
+            // If this deletion fails, the files expire like the others in the quarantine.
             let paths = kept.iter().map(PathBuf::as_path);
             drop(self.disk().delete_quarantined(paths));
         }
@@ -220,8 +229,9 @@ impl Log {
         Ok(())
     }
 
-    /// Applies the cleaner's checkpoint at startup. An offset after the log end would apply to the
-    /// next appended records.
+    /// Applies the cleaner's checkpoint at startup. An offset after the log end is outdated, and
+    /// would mark the next appended records as compacted. The whole log then counts as not
+    /// compacted.
     pub(super) fn restore_cleaned_offset(&self, offset: i64) {
         let cleaned_to = if offset <= self.log_end_offset() {
             offset

@@ -7,6 +7,10 @@
 //! The log does not access remote storage. The caller copies the segments and reports its progress
 //! with [`Log::set_tiered_end`]. The leader epochs reach back to the log start offset, because they
 //! identify the remote segments of this log.
+//!
+//! A *gap* is a range of offsets that is missing between two local segments. It is *uncompared*
+//! until the log knows whether remote storage has those offsets. The *repair* is the background
+//! task that fetches missing or damaged records from other replicas.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -88,6 +92,9 @@ impl Log {
         let segments = self.segments();
         let tiered_end = self.tiered_end();
 
+        // Remote storage can fill a gap if the readable part of the gap starts below the tiered
+        // end. A gap that ends within the compacted part of the log is explained by compaction, and
+        // stays.
         let is_remote = |gap: &&Range<i64>| {
             let starts_in_remote = gap.start.max(self.local_start_offset()) < tiered_end;
             starts_in_remote
@@ -95,7 +102,9 @@ impl Log {
                     .cleaned_to()
                     .is_none_or(|cleaned_to| gap.end > cleaned_to)
         };
-        // A repair or a truncation may have put records without a remote copy into the gap.
+        // Handling the last such gap also removes the earlier ones. The segments before it may go
+        // only if all their records have a remote copy: since startup, a repair or a truncation may
+        // have put new records into the gap.
         if let Some(gap) = gaps.iter().rfind(is_remote)
             && let Some(before @ [.., last]) = segments.get(..index_of(&segments, gap.end))
             && !self.is_closed()
@@ -109,6 +118,7 @@ impl Log {
             );
             let has_copies = true;
             self.remove_oldest(&writer, has_copies, before.len(), now_ms)?;
+            // The high watermark must not be below the first local offset.
             self.offsets.raise_high_watermark(self.local_start_offset());
         }
 
@@ -169,6 +179,8 @@ impl Log {
             self.offsets.tiered_start(),
         )?;
 
+        // Either this replay has skipped damaged batches, or an earlier one has and the damage is
+        // still there. The snapshot from which this replay started may then lack those batches.
         let is_incomplete = producers.has_skipped_damage
             || (self.damage.was_skipped() && self.first_damaged_offset().is_some());
         if is_incomplete {
@@ -216,6 +228,8 @@ impl Log {
     /// Syncs the state that recovery could no longer rebuild once the segments before `offset` are
     /// deleted.
     pub(super) fn sync_prefix(&self, _writer: &Writer, offset: i64) -> Result<()> {
+        // The removed records are all below the log start offset, so no remote records precede the
+        // remaining segments.
         if offset <= self.log_start_offset() {
             return Ok(());
         }

@@ -1,5 +1,10 @@
 //! Finds offsets by timestamp, exact to the record, for ListOffsets and for the recovery of
 //! transactions.
+//!
+//! A *damaged range* is a part of a segment whose batches are invalid or missing, so their
+//! timestamps are unknown. `Blocking` says whether the calling thread may wait for the disk. If it
+//! may not, a lookup that would wait fails with `WouldBlock`. Lookups take no lock, and start again
+//! if a segment is deleted under them.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -47,14 +52,21 @@ impl Log {
                 StorageError::is_not_found,
             )
         };
+        // If the search runs into unknown damage, record its range and search once more, now
+        // skipping it.
         let found = match find() {
             Err(error) if self.record_new_damage(&error, blocking)? => find()?,
             found => found?,
         };
+
+        // An exact match is returned even if damage precedes it.
         if found.is_some_and(|found| found.timestamp == timestamp) {
             return Ok(found);
         }
 
+        // The match is newer than requested, or there is none. Damage that ends at the match, or at
+        // the log end, may hide a better one. Its real timestamp is unknown, so the requested one
+        // is reported.
         let damaged_ranges = self.damage.ranges();
         let next_offset = found.map_or(self.log_end_offset(), |found| found.offset);
         let directly_before = damaged_ranges
@@ -112,6 +124,8 @@ impl Log {
 
                 let bytes = walk.front(&next, header.size_bytes()).map_err(failed)?;
                 if let Ok(Some(marker)) = Marker::of(&header, bytes) {
+                    // Timestamps need not increase with offsets, so an older marker can follow.
+                    // Only the last marker counts, so that one resets the result.
                     last = (header.max_timestamp >= since_ms).then_some(marker.kind);
                 }
             }
@@ -150,6 +164,7 @@ impl Log {
             }
         }
 
+        // A negative maximum means that no record has a timestamp.
         match newest {
             Some((timestamp, segment)) if timestamp >= 0 => {
                 self.find_in_segment(&segment, timestamp, self.local_start_offset(), blocking)
@@ -177,13 +192,16 @@ impl Log {
             .before
             .map_or(segment.base_offset(), |entry| entry.offset);
 
-        // A batch that increases the maximum timestamp gets an entry in both indexes. All batches
-        // that end before the next entry are therefore not newer than `floor`, and need not be read
-        // even if thousands have the same timestamp.
+        // The time index gets an entry whenever the offset index does and the maximum timestamp has
+        // risen. So the search can skip ahead to the last offset index entry before the next time
+        // entry: no batch up to there is newer than the one at `floor`. This saves reading
+        // thousands of batches with the same timestamp.
         let last_older = split.after.map_or(floor, |next| floor.max(next.offset - 1));
 
         let file = segment.open_log_with(blocking)?;
         let damaged_ranges = self.damage.ranges();
+        // `batches_after` takes an exclusive bound, so `log_start - 1` includes the log start
+        // offset.
         let from = last_older.max(log_start - 1);
         let end = segment.size_bytes();
         let mut walk = segment.batches_after(&file, from, end, &damaged_ranges, blocking)?;

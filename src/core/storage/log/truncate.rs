@@ -5,6 +5,16 @@
 //! quarantine, and the check for disk space. The files then change under the flush lock and the
 //! append lock, and a failure takes the log directory offline. The checkpoint entries are lowered
 //! later, but before the next append.
+//!
+//! - The *quarantine* is a directory that keeps removed batches that may have been committed, so
+//!   that an operator can recover them.
+//! - The *flush lock* excludes flushes. The *append lock* excludes other writes, and a `Writer`
+//!   argument proves that it is held.
+//! - The *checkpoint entries* are the offsets of this log in the checkpoint files of its log
+//!   directory, such as the recovery point and the high watermark. If they stayed above the new log
+//!   end, the next start would apply them to new records.
+//! - A *damaged range* is a part of a segment whose batches are invalid or missing.
+//! - *Deferred I/O* is a queue of blocking work that runs in the background.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -22,7 +32,8 @@ use crate::segment::Segment;
 
 /// Disk space for the leader epoch checkpoint and the producer snapshot that a truncation writes.
 const SMALL_FILES_BYTES: usize = 64 << 10;
-/// An offset before all segments.
+/// An offset before all segments. With it, `check_resources` counts no space for index copies,
+/// because no segment remains.
 const NO_SEGMENT: i64 = -1;
 
 impl Log {
@@ -83,6 +94,7 @@ impl Log {
     /// them. Blocks.
     pub fn keep_committed_records(&self, offset: i64) -> Result<()> {
         let committed_end = self.offsets.possibly_committed_end();
+        // The truncation removes only local records, and none of them can be committed.
         if offset.max(self.local_start_offset()) >= committed_end {
             return Ok(());
         }
@@ -90,7 +102,9 @@ impl Log {
         let segments = self.segments();
         let (kept, cut) = split_after(&segments, offset);
         if let Some(last) = kept.last() {
-            // The truncation of a damaged segment may start before the batch.
+            // An intact segment is copied from the first removed batch on, or not at all if it has
+            // none. If it is damaged or the lookup fails, the cut may come earlier, so the whole
+            // file is copied.
             let position = match last.find(offset, last.size_bytes(), &[], Blocking::Allowed) {
                 Ok(first) if self.damage_in(last).is_empty() => first.map(|first| first.position),
                 _ => Some(0),
@@ -101,6 +115,7 @@ impl Log {
             }
         }
 
+        // The later segments are removed whole, so hard links keep them without a copy.
         let paths = cut.iter().map(|segment| segment.log().path());
         self.quarantine().link(Reason::Truncation, paths)?;
         Ok(())
@@ -154,8 +169,10 @@ impl Log {
         let segments = self.segments.load_full();
         let (kept, cut) = split_after(&segments, offset);
         let Some(last) = kept.last() else {
-            // The records before `offset` may be in remote storage. A follower gets their state
-            // when it fetches from the log start.
+            // `offset` precedes all local segments, so the log starts again empty. With tiered
+            // storage, the records before `offset` may be remote, and their producer state is not
+            // on this disk. The log therefore restarts at its log start offset, from which a
+            // follower gets that state again.
             let start = offset.min(self.log_start_offset());
             return self.restart_at(writer, start, || Ok(start));
         };
@@ -237,6 +254,8 @@ impl Log {
 
         self.offsets.reset_high_watermark(offset);
         self.flush_state.reset(offset);
+        // The creation time 0 matters only if the first batch has no timestamp. The segment then
+        // counts as old, and rolls early.
         let segment = Arc::new(Segment::create(&self.dir, offset, self.limits(), 0)?);
         self.segments.set(vec![segment]);
         self.offsets.reset_start(log_start, offset);

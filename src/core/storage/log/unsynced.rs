@@ -3,6 +3,17 @@
 //! The only replica of a partition cannot fetch these records, and their durability was not
 //! promised. It truncates at the first hole, as Apache Kafka does. Unlike a log with holes, a
 //! prefix is a state that the partition and its coordinators once had.
+//!
+//! Recovery reports a *damaged range* for each part of a segment whose batches are invalid or
+//! missing. This file distinguishes two kinds:
+//!
+//! - A *hole* has invalid bytes, or may have contained a transaction marker. The log is truncated
+//!   there.
+//! - A *gap* only lacks offsets. The log forgets the range and keeps the later records.
+//!
+//! Damage in synced records is left to the *repair*, which fetches them from other replicas or
+//! reports them as lost. The *quarantine* is a directory that keeps the truncated bytes for the
+//! operator.
 
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
@@ -26,13 +37,18 @@ impl Log {
         self.damage.was_unsynced(offset)
     }
 
-    /// Records the damage that a power failure can have caused. `earlier` has the
-    /// [`remaining_unsynced`](super::state::Damage::remaining_unsynced) of the previous run. Called
-    /// at the end of recovery. Blocks.
+    /// Records the damage that a power failure can have caused. Called at the end of recovery.
+    /// Blocks.
+    ///
+    /// `earlier` has the offsets that an earlier start found damaged and unsynced, and that are not
+    /// repaired yet. The recovery point may have passed them since, so it no longer identifies
+    /// them.
     pub(super) fn record_damage_at_start(&self, earlier: &[Range<i64>]) {
         let mut ranges = self.damaged_ranges().to_vec();
         ranges.retain_mut(|range| {
-            // A range with another end has grown into records that were synced since.
+            // The unsynced part starts at the unsynced offsets of this start, or earlier if
+            // `earlier` has the same range. Ranges are matched by their end: one with another end
+            // has grown into records that were synced since.
             let earlier_offsets = earlier
                 .iter()
                 .find(|offsets| offsets.end == range.next_offset);
@@ -77,6 +93,8 @@ impl Log {
             self.retain_damaged_ranges(|range| range != gap);
         }
 
+        // A high watermark above the log end shows that the end of the log is lost, even without a
+        // hole.
         let lost_end = end_offset.max(high_watermark);
         if lost_from < lost_end {
             self.report_dropped(lost_from, lost_end);
@@ -100,11 +118,12 @@ impl Log {
 
         let mut ranges = self.damaged_ranges().to_vec();
         ranges.retain(|range| {
-            // A range that starts with synced records differs from its recorded part.
+            // Only the unsynced part of a range was recorded, so a range that starts with synced
+            // records has no exact match. The second test excludes the ranges of earlier starts.
             let is_unsynced = self.damage.is_unsynced_range(range)
                 && self.damage.unsynced_offsets().contains(&range.first_offset);
-            // The missing start of a log is left to the repair, which advances the log start
-            // offset.
+            // If the first segments were removed while the broker was stopped, the repair handles
+            // that range by advancing the log start offset.
             let is_missing_start = missing_start
                 .as_ref()
                 .is_some_and(|start| start.end == range.next_offset);
@@ -199,6 +218,7 @@ impl Log {
                 "aborting a transaction whose end is lost"
             );
 
+            // The coordinator epoch is -1 if the partition has no marker of this producer yet.
             let marker = end_txn_marker(
                 EndTxn::Abort,
                 producer.producer_id,

@@ -1,4 +1,8 @@
 //! State of a producer, and the rules for accepting its batches (KIP-98, KIP-360, KIP-890).
+//!
+//! A *marker* is the control batch that commits or aborts a transaction. A transaction is
+//! *verified* if its coordinator has confirmed that it includes this partition. The
+//! `VerificationGuard` is the proof of that confirmation.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -20,16 +24,17 @@ const TRANSACTION_VERSION_2: i16 = 2;
 /// transaction coordinators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOrigin {
+    /// A Produce request.
     Client,
     /// A client with a verified transaction.
     VerifiedClient(VerificationGuard),
+    /// A coordinator that writes to its internal topic.
     Coordinator,
     /// A group coordinator with offsets of a verified transaction.
     VerifiedCoordinator(VerificationGuard),
     /// A transaction marker, with the `transaction.version` of the coordinator.
-    TxnMarker {
-        transaction_version: i16,
-    },
+    TxnMarker { transaction_version: i16 },
+    /// The leader of the metadata log.
     Raft,
 }
 
@@ -102,7 +107,8 @@ pub struct ProducerEntry {
     /// First offset of the open transaction.
     pub txn_first_offset: Option<i64>,
 
-    /// Last batches of the current epoch.
+    /// Last batches of the current producer epoch, the oldest first. The first `batches_before` are
+    /// from earlier leader epochs, and the rest from `leader_epoch`.
     batches: Vec<BatchMark>,
     /// Leader epoch of the last batch.
     leader_epoch: i32,
@@ -137,6 +143,7 @@ impl ProducerEntry {
     /// Remembers a batch. Keeps at most [`BATCHES_MAX`] of the current leader epoch, and as many of
     /// earlier ones.
     pub(super) fn push(&mut self, batch: BatchMark, leader_epoch: i32) {
+        // The leader has changed. The newest batches become those of earlier epochs.
         if leader_epoch != self.leader_epoch {
             self.leader_epoch = leader_epoch;
             let surplus = self.batches.len().saturating_sub(BATCHES_MAX);
@@ -144,6 +151,7 @@ impl ProducerEntry {
             self.batches_before = self.batches.len() as u8;
         }
 
+        // Evict the oldest batch of the current leader epoch, never one of an earlier epoch.
         let before = usize::from(self.batches_before);
         if self.batches.len() == before + BATCHES_MAX {
             self.batches.remove(before);

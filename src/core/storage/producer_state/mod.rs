@@ -11,6 +11,10 @@
 //! The last stable offset is the first offset of the oldest transaction in `ongoing` or `ending`,
 //! or the high watermark. The state is rebuilt from the latest `.snapshot` and the following
 //! batches.
+//!
+//! A *marker* is the control batch that commits or aborts a transaction. A transaction is
+//! *verified* if its coordinator has confirmed that it includes this partition (KIP-890). A
+//! *replay* rebuilds the state by applying the batches of the log.
 
 mod entry;
 mod error;
@@ -117,10 +121,12 @@ impl ProducerState {
             }
             return Ok(None);
         }
+        // Other control batches have no sequence and belong to no transaction.
         if header.is_control() {
             return Ok(None);
         }
 
+        // Only clients number their batches, so equal sequences of a coordinator are no retry.
         let duplicate = entry.and_then(|entry| entry.duplicate_of(header));
         if origin.is_client() && duplicate.is_some() {
             return Ok(duplicate);
@@ -156,6 +162,8 @@ impl ProducerState {
         }
 
         let first_offset = self.entries.get(&header.producer_id)?.txn_first_offset?;
+        // After this abort, the oldest other open transaction limits the last stable offset.
+        // Without one, all offsets up to the marker are stable.
         let oldest_other = self.ongoing.keys().find(|first| **first != first_offset);
         Some(AbortedTxn {
             producer_id: header.producer_id,
@@ -200,6 +208,8 @@ impl ProducerState {
         for entry in later.entries() {
             let last_offset = entry.last_batch().map(|batch| batch.last_offset);
             let is_idle = last_offset.is_none_or(|offset| offset < self.end_offset);
+            // The replay may have seen only a marker of the producer. Such an entry has no
+            // sequence, and is replaced if `later` has one.
             let is_missing = match self.get(entry.producer_id) {
                 Some(replayed) => {
                     last_offset.is_some()

@@ -14,9 +14,11 @@ use super::entry::{BatchMark, ProducerEntry};
 use crate::batch::header::{NO_LEADER_EPOCH, NO_SEQUENCE};
 
 const VERSION: i16 = 1;
-/// Start of the range covered by the checksum.
+/// Start of the range covered by the checksum: after the version and the checksum itself.
 const CRC_FROM: usize = 6;
+/// Size of the fields of one producer.
 const ENTRY_BYTES: usize = 46;
+/// An absent offset or timestamp.
 const NONE: i64 = -1;
 
 /// The last batch that is stored for a producer without one.
@@ -89,12 +91,17 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, SnapshotError> {
 }
 
 /// Returns a snapshot that has only the producers with an open transaction, and only the state that
-/// its abort needs. After the abort, such a producer id can be used again.
+/// its abort needs.
+///
+/// Used for remote segments that were restored from another cluster. This cluster assigns the same
+/// producer ids again, so the old sequences and epochs would make it drop or reject the batches of
+/// new producers.
 pub fn only_open_transactions(snapshot: &[u8]) -> Result<Vec<u8>, SnapshotError> {
     let mut open = Vec::new();
     for old in decode(snapshot)? {
         if old.txn_first_offset.is_some() {
             let mut entry = ProducerEntry::new(old.producer_id);
+            // The lowest epoch fences no new producer with this id.
             entry.epoch = 0;
             entry.txn_first_offset = old.txn_first_offset;
             open.push(entry);

@@ -6,6 +6,10 @@
 //!                    │                                                         │
 //!                    └─ a marker invalidates the guard ──► append is rejected ◄┘
 //! ```
+//! A *guard* is a token that the leader creates before it asks the coordinator, and that the append
+//! must present afterwards. If a marker ends the transaction in between, the late batch would open
+//! a transaction that no coordinator ever ends. The marker therefore invalidates the guard.
+//!
 //! Guards are unique, so a response for an earlier transaction cannot open another one. The state
 //! is only in memory; after a restart, clients retry and the verification starts again.
 
@@ -73,6 +77,8 @@ impl Verifications {
         match self.pending.entry(start.producer_id) {
             Entry::Occupied(mut entry) => {
                 let pending = entry.get_mut();
+                // Several batches in flight share one verification. Sequences restart with a new
+                // epoch, and a batch of an older epoch changes nothing.
                 if start.producer_epoch > pending.epoch {
                     pending.epoch = start.producer_epoch;
                     pending.lowest_sequence = start.base_sequence;
@@ -133,8 +139,8 @@ impl Verifications {
             return;
         };
 
-        // A marker has the epoch of the next transaction, so a pending verification with that epoch
-        // belongs to the next transaction and is kept.
+        // With `transaction.version` 2, a marker has the epoch of the next transaction. A pending
+        // verification with that epoch belongs to the next transaction and is kept.
         let pending = entry.get();
         let is_of_next_transaction =
             pending.raises_epoch && header.is_control() && header.producer_epoch == pending.epoch;

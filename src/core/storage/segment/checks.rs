@@ -1,5 +1,9 @@
-//! Checks the index entries and the maximum timestamp of a segment against its batches, if its
-//! [`Integrity`] does not trust them.
+//! Checks the index entries and the maximum timestamp of a segment against its batches.
+//!
+//! The offset index and the time index have no checksums, and startup does not read most segments.
+//! `Integrity` records what is still unchecked, and the checks run on first use. A wrong index is
+//! reported to the *repair*, a background task that writes the segment again with new indexes.
+//! Until then, lookups read the segment from its start.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -45,6 +49,7 @@ impl Segment {
 
     /// Returns whether another process has removed a file. Blocks.
     pub(crate) fn has_missing_file(&self) -> bool {
+        // The first segment of a new log has no files at all until its first append.
         let needs_log_file = self.size_bytes() > 0 || self.has_some_index();
         (needs_log_file && !self.log.exists())
             || self.offset_index.is_missing()
@@ -67,7 +72,7 @@ impl Segment {
     }
 
     /// Returns whether the segment has neither records nor indexes. Unless it is the active one, it
-    /// stands for [missing segments](crate::Log::missing_start).
+    /// holds the place of segments that were removed while the broker was stopped.
     pub(crate) fn is_placeholder(&self) -> bool {
         self.size_bytes() == 0 && !self.has_some_index()
     }
@@ -113,6 +118,7 @@ impl Segment {
         };
 
         self.report_damaged_index();
+        // Iterating from the start takes long, so it needs a thread that may block.
         blocking.check()?;
         Ok(Split {
             count: 0,
@@ -151,6 +157,8 @@ impl Segment {
             actual = self.largest_timestamp_from(&file, 0)?;
         }
 
+        // Only raise the timestamp. One that is too high merely delays retention, and `actual`
+        // omits the batches after any damage.
         let mut tail = self.tail.lock();
         if actual.timestamp > self.largest(&mut tail)?.timestamp {
             tail.largest = Some(actual);
@@ -182,6 +190,8 @@ impl Segment {
             result => result,
         };
 
+        // An empty index returns a stand-in for the start of the segment, and a preallocated one
+        // may end with zeros. The `> 0` tests exclude both.
         let missing = first..end;
         let by_offset = self
             .offset_index

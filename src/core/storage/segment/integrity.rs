@@ -1,5 +1,10 @@
 //! Tracks which parts of a segment this process has checked. Startup does not read the segments
 //! below the recovery point, so their batches and index entries are checked when they are used.
+//!
+//! A *check* verifies the checksums and offsets of the batches that a read is about to return. If
+//! it fails, a *scan* searches the whole segment for damaged ranges. A *rewrite* is the repair of
+//! the segment: it is written again with new indexes, and with some batches from another replica if
+//! necessary.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -9,13 +14,15 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use parking_lot::{Mutex, MutexGuard};
 
 /// Maximum number of unchecked ranges per segment. Each consumer that starts inside a range splits
-/// it.
+/// it. At the limit, two ranges are merged, which only costs a second check of the batches between
+/// them.
 const UNCHECKED_RANGES_MAX: usize = 64;
 
 /// The state of the checks of one segment. All flags are false for a segment that this process has
 /// written or recovered.
 #[derive(Default)]
 pub(crate) struct Integrity {
+    /// Whether `unchecked` has any range. Reads test this without the lock.
     has_unchecked_batches: AtomicBool,
     /// Sorted, disjoint ranges of positions. The position after the last batch is unchecked until a
     /// read has verified that the file has not lost its end.
@@ -29,10 +36,11 @@ pub(crate) struct Integrity {
     has_unchecked_index: AtomicBool,
     /// Whether the maximum timestamp in the time index must be compared with the batches.
     has_unchecked_timestamp: AtomicBool,
-    /// See [`Self::suspects_offset_gap`].
+    /// Whether a read has already found an offset gap in this segment.
     has_known_offset_gap: AtomicBool,
 
-    /// See [`Log::request_rewrite`](crate::Log::request_rewrite).
+    /// Set if the segment needs a rewrite. The range has the offsets to fetch from another replica,
+    /// and is empty if only the indexes must be rebuilt.
     requested_rewrite: Mutex<Option<Range<i64>>>,
 }
 
@@ -57,8 +65,12 @@ impl Integrity {
         self.has_unchecked_batches.load(Ordering::Acquire)
     }
 
-    /// Returns whether an offset gap requires a scan: in unchecked batches, or the first time that
-    /// a read finds one.
+    /// Records that a read has found an offset gap, and returns whether the segment must be
+    /// scanned.
+    ///
+    /// In a log without compaction, a gap may mean that the base offset of a batch is damaged,
+    /// which its checksum does not cover. One scan covers all gaps of the segment, so later gaps
+    /// need another one only if batches are unchecked again.
     pub fn suspects_offset_gap(&self) -> bool {
         let is_first_gap = !self.has_known_offset_gap.swap(true, Ordering::AcqRel);
         is_first_gap || self.has_unchecked_batches()
@@ -131,6 +143,7 @@ impl Integrity {
         self.distrust_index();
 
         let mut requested = self.requested_rewrite.lock();
+        // An empty range requests no offsets, so its position must not widen the other range.
         let extended = match requested.clone().filter(|old| !old.is_empty()) {
             Some(old) if offsets.is_empty() => old,
             Some(old) => old.start.min(offsets.start)..old.end.max(offsets.end),

@@ -1,4 +1,9 @@
 //! Look-ups of batches in a segment. [`Blocking`] determines whether they may wait for the disk.
+//!
+//! A look-up takes the nearest entry of the sparse offset index, and *walks* over the batch headers
+//! from there. It skips the `damaged_ranges`, the parts of the log whose batches are known to be
+//! invalid or missing. `end` is the file position at which it stops. If the index is wrong, the
+//! walk starts at the beginning of the segment.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -29,6 +34,7 @@ impl Segment {
         damaged_ranges: &[DamagedRange],
         blocking: Blocking,
     ) -> Result<Option<PositionedBatch>> {
+        // An empty segment may have no file yet.
         if end == 0 {
             return Ok(None);
         }
@@ -53,6 +59,8 @@ impl Segment {
         damaged_ranges: &[DamagedRange],
         blocking: Blocking,
     ) -> Result<Option<PositionedBatch>> {
+        // The remembered position is only a hint: other readers overwrite it, and it takes no
+        // account of damage. It is used only if the batch there starts exactly at `offset`.
         if let Some(position) = self.next_read.position(offset - self.base_offset)
             && damaged_ranges.is_empty()
             && let Some(next) = self.batch_at(position, end, blocking)?
@@ -116,9 +124,10 @@ impl Segment {
             walk.with_blocking(blocking)
         };
 
-        // Large batches have one index entry each. If the batch at `after` directly follows the
-        // batch at `before`, which cannot be the result, start there and do not read the batch at
-        // `before`.
+        // `before` is the last index entry up to `offset`, and `after` the next one. An entry has
+        // the last offset of its batch, so the batch at `before` is never needed. If the batch at
+        // `after` directly follows it, as with large batches, start there. This saves a read only
+        // if the two are further apart than one chunk of headers.
         if let (Some(before), Some(after)) = (before, after)
             && damaged_ranges.is_empty()
             && after.position.saturating_sub(before.position) as usize > HEADER_CHUNK_BYTES

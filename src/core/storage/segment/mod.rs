@@ -5,6 +5,10 @@
 //!
 //! This file has the operations that change a segment. `lookup` finds its batches, and `checks`
 //! compares its indexes with them.
+//!
+//! A segment is *completed* (sealed) when the log rolls and it stops growing. A *damaged range* is
+//! a part of the `.log` file whose batches are invalid or missing. A *walk* is an iteration over
+//! batches. `Blocking` says whether the calling thread may wait for the disk.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -66,6 +70,7 @@ impl SegmentLimits {
 pub(crate) type Segments = Vec<Arc<Segment>>;
 
 /// Index of the segment that contains `offset`: the last one whose base offset is not greater.
+/// Returns 0 if `offset` precedes all segments.
 pub(crate) fn index_of(segments: &[Arc<Segment>], offset: i64) -> usize {
     segments
         .partition_point(|segment| segment.base_offset() <= offset)
@@ -84,7 +89,9 @@ pub struct Segment {
     txn_index: TxnIndex,
 
     tail: Mutex<Tail>,
+    /// Hint for the position at which a sequential reader continues.
     next_read: NextRead,
+    /// Which batches and indexes must still be checked before they are used.
     integrity: Integrity,
     /// Whether the segment was used since the last check for inactive segments.
     touched: AtomicBool,
@@ -210,7 +217,8 @@ impl Segment {
         let start = self.size_bytes();
         self.touch();
 
-        // If another process has removed the file, a new one would start with a hole.
+        // Only the first append may create the file. If another process has removed it later, a
+        // write at `start` to a new file would leave zeros in place of the earlier batches.
         let file = match start {
             0 => self.log.open_or_create()?,
             _ => self.log.open(Blocking::Allowed)?,
@@ -318,7 +326,8 @@ impl Segment {
         self.index(&mut tail, &positioned.batch, positioned.position, limits)
     }
 
-    /// Updates the index files after a rebuild, for a completed or an active segment.
+    /// Updates the index files after a rebuild. `is_closed` is set for a completed segment, and not
+    /// for the active one.
     pub(crate) fn finish_rebuild(
         &self,
         aborts: &[AbortedTxn],
@@ -343,6 +352,7 @@ impl Segment {
 
     /// Completes the segment: adds the maximum timestamp to the time index and creates all files.
     pub(crate) fn seal(&self) -> Result<()> {
+        // The first segment of a log has no file until its first append.
         if self.size_bytes() == 0 {
             self.log.open_or_create()?;
         }
@@ -352,7 +362,7 @@ impl Segment {
         self.time_index.complete()
     }
 
-    /// Releases preallocated space.
+    /// Releases preallocated space, by truncating the file to the size of its batches.
     pub(crate) fn release_reserved(&self) -> Result<()> {
         if self.is_unwritten() {
             return Ok(());
@@ -529,6 +539,7 @@ impl Segment {
 
         self.size_bytes.store(position, Ordering::Release);
         self.next_read.clear();
+        // Later bytes will be written by this process, and so need no check.
         self.integrity.add_checked(position..u64::MAX);
 
         self.dir.disk.truncate(&file, &self.log.path(), position)
@@ -545,6 +556,8 @@ impl Segment {
             .min_by_key(|range| range.first_offset);
         let offset = first_damage.map_or(offset, |range| range.first_offset.min(offset));
 
+        // Cut at the damaged range or at the first removed batch, whichever comes first in the
+        // file. With neither, the segment ends before `offset`.
         let first_batch =
             self.find(offset, self.size_bytes(), damaged_ranges, Blocking::Allowed)?;
         let positions = [
@@ -565,6 +578,7 @@ impl Segment {
 
         self.offset_index.truncate_to(offset)?;
         self.time_index.truncate_to(offset)?;
+        // A damaged transaction index must not fail the truncation. It is rebuilt later.
         match self.txn_index.truncate_to(offset) {
             Err(error) if error.is_damage() => self.reject_txn_index(),
             truncated => truncated?,

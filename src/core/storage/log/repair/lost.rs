@@ -3,6 +3,15 @@
 //! Records are *lost* if they are damaged and no replica can supply them. They may have included
 //! the marker of a transaction. Without a replacement, that transaction would stay open, and the
 //! next marker of its producer would decide its outcome.
+//!
+//! A `Rewrite` writes the segments that replace damaged ones, and tracks the producer state up to
+//! its last batch. At the lost offsets, it decides about each open transaction:
+//!
+//! - If a transaction index has an abort at a lost offset, that marker is written again.
+//! - If the transaction has ended and complete indexes have no abort, it was committed.
+//! - If it continues after the lost offsets, or the coordinator will resend its marker, it gets
+//!   none.
+//! - Otherwise, the outcome is unknown and the transaction is aborted.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Range;
@@ -38,6 +47,9 @@ impl Rewrite<'_> {
         let markers = self.markers_for(&offsets)?;
         let has_room = markers.len() as u64 <= offsets.end.abs_diff(offsets.start);
 
+        // A transaction that starts in the damage of an earlier segment is not in the producer
+        // state of the rewrite, and so gets no marker. That can only matter if the partition has
+        // transactional producers.
         let is_earlier = |range: &DamagedRange| range.segment_base < self.offsets.start;
         let may_miss_transactions = log.damaged_ranges().iter().any(is_earlier)
             && log
@@ -46,7 +58,8 @@ impl Rewrite<'_> {
                 .any(ProducerSummary::is_transactional);
 
         // A known abort keeps its offset, so that the producer state and the later transaction
-        // indexes stay valid.
+        // indexes stay valid. The other markers take the first free offsets, and are omitted if
+        // none is left.
         let mut placed: BTreeMap<i64, &LostMarker> = markers
             .iter()
             .filter_map(|marker| Some((marker.offset?, marker)))
@@ -91,12 +104,15 @@ impl Rewrite<'_> {
     fn markers_for(&self, offsets: &Range<i64>) -> Result<Vec<LostMarker>> {
         let segments = self.log.segments();
         let first = index_of(&segments, offsets.start);
+        // The aborted transactions that span the first lost offset.
         let start = offsets.start;
         let aborted = match aborted_txns(&segments, first, start, start, Blocking::Allowed) {
             // The index is lost with the records, so no outcome is known.
             Err(StorageError::WrongTxnIndex) => None,
             aborted => Some(aborted?),
         };
+        // The indexes are complete only if they were built while the lost batches were still
+        // readable, and not by a recovery that skipped them.
         let knows_outcomes = aborted.is_some() && !self.log.damage.was_skipped();
         let aborted = aborted.unwrap_or_default();
 
@@ -145,6 +161,7 @@ impl Rewrite<'_> {
                 producer_epoch: entry.epoch,
                 record: ControlRecord::EndTxn {
                     kind,
+                    // The entry has -1 before the first marker of the producer.
                     coordinator_epoch: entry.coordinator_epoch.max(0),
                 },
                 offset,
@@ -184,6 +201,8 @@ impl Rewrite<'_> {
         for segment in segments.iter().skip(index_of(&segments, offsets.start)) {
             let (size, _) = self.log.extent_of(segment).ok_or(CleanError::Aborted)?;
             let damaged_ranges = self.log.damage_in(segment);
+            // Start after the damaged range with the lost offsets. Later segments are read from
+            // their start.
             let position = damaged_ranges
                 .iter()
                 .filter(|range| range.first_offset <= offsets.start)
@@ -218,6 +237,8 @@ impl Rewrite<'_> {
                     continue;
                 }
 
+                // A marker or another epoch ends the transaction, so this batch decides about the
+                // proof.
                 epochs.remove(&header.producer_id);
                 let has_next_epoch = epoch.checked_add(1) == Some(header.producer_epoch);
                 if header.is_control() && has_next_epoch && continued.contains(&header.producer_id)

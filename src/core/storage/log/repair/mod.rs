@@ -10,6 +10,16 @@
 //!    replacements for records that no replica has with `append_lost`.
 //! 3. `finish` corrects the state that was built without the damaged batches (producers,
 //!    transaction indexes, leader epochs), and then swaps the segments.
+//!
+//! Terms:
+//!
+//! - A *damaged range* is a part of a segment whose batches are invalid or missing.
+//! - The *quarantine* is a directory that keeps replaced files, in case the repair was wrong.
+//! - A *replay* applies batches to a producer state. It has *skipped damage* if it passed a damaged
+//!   range. The state and the transaction indexes built from it may then lack markers.
+//! - A transaction is *undecided* if its abort marker may be in a damaged range. Consumers with
+//!   `read_committed` cannot read past its start.
+//! - Replicas are *compacted differently* if their cleaners have removed different records.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -96,6 +106,7 @@ impl Log {
         if self.is_closed() {
             return Err(CleanError::Aborted);
         }
+        // Only completed segments can be replaced.
         if self.offsets.end().segment_base < offsets.end {
             self.roll(&mut writer, self.log_end_offset(), now_ms)?;
         }
@@ -129,6 +140,8 @@ impl Log {
             is_synced,
             self.offsets.tiered_start(),
         )?;
+        // The replay cannot restore producers whose batches are deleted. Take those from the live
+        // state, which the replayed one may replace in `finish`.
         let writer = self.lock_writer();
         producers.add_idle_producers(writer.producers());
         drop(writer);
@@ -190,6 +203,7 @@ impl Log {
             let is_damaged = damaged_ranges
                 .iter()
                 .any(|range| range.segment_base == base);
+            // A segment without offsets, such as an empty active one, has nothing to fetch.
             if (is_damaged || requested.is_some())
                 && let Some((_, end_offset)) = self.extent_of(segment)
                 && base < end_offset
@@ -278,6 +292,7 @@ impl Rewrite<'_> {
 
             expected = positioned.batch.next_offset();
             self.copied = Some((positioned.end(), expected));
+            // The walk may start before `offsets`. Those batches are only checked for their order.
             if expected > offsets.start {
                 self.append(&positioned.batch, bytes)?;
                 self.copied_bytes += bytes.len() as u64;
@@ -287,6 +302,8 @@ impl Rewrite<'_> {
             }
         }
 
+        // The caller continues at the end of the segment or of `offsets`, whichever comes first. If
+        // the last appended batch reaches further, it continues after that batch.
         Ok(end_offset.min(offsets.end).max(self.next_offset))
     }
 
@@ -354,6 +371,7 @@ impl Rewrite<'_> {
                 leader_epoch: log.expected_epoch(offset),
                 ..BatchOptions::default()
             };
+            // End the batch with its epoch if that ends strictly inside the remaining offsets.
             let end = match log.end_offset_for_epoch(options.leader_epoch) {
                 Some((_, epoch_end)) if (offset + 1..offsets.end).contains(&epoch_end) => epoch_end,
                 _ => offsets.end,
@@ -394,6 +412,7 @@ impl Rewrite<'_> {
     /// Starts a new segment for each old one that starts at or before `offset`.
     fn open_segments(&mut self, offset: i64) -> Result<()> {
         loop {
+            // Index of the first old segment that has no new one yet.
             let next = self
                 .bases
                 .last()
@@ -432,6 +451,7 @@ impl Rewrite<'_> {
     /// batches may be compacted differently than those of the old segments. Fails with
     /// [`CleanError::Aborted`] if the log was truncated or has lost one of them.
     pub fn finish(mut self, is_compacted_differently: bool) -> Result<usize> {
+        // Each old segment gets a replacement, even if no batch is left for it.
         self.open_segments(i64::MAX)?;
         self.finish_segment()?;
         let log = self.log;
@@ -439,8 +459,10 @@ impl Rewrite<'_> {
         // The segments are replaced last. After a crash, the damage is then still there, and the
         // whole repair is repeated.
         //
-        // If the new batches are larger than the old ones, they have filled an offset gap, and the
-        // producer state lacks them, too.
+        // The producer state of the log lacks the repaired batches in three cases: it was built by
+        // a replay that skipped damage, the repair has restored an abort marker, or the new batches
+        // have filled an offset gap. A larger size is the sign of a filled gap, unless different
+        // compaction explains it.
         let old_bytes: u64 = self.old.iter().map(|segment| segment.size_bytes()).sum();
         let has_skipped_damage = log.damage.was_skipped()
             || self.has_new_abort()
@@ -463,6 +485,7 @@ impl Rewrite<'_> {
             log.lower_checkpoints(&writer)?;
         }
 
+        // The old files go to the quarantine unless each of their bytes was copied to the new ones.
         let mut kept = Vec::new();
         if self.copied_bytes < old_bytes {
             // A file without blocks is the sparse stand-in for a missing `.log` file, and has
@@ -521,6 +544,7 @@ impl Rewrite<'_> {
 
             // The state at the start of the segment.
             let snapshot = producers.to_snapshot();
+            // Start of the oldest open transaction, or `base` if there is none.
             let first_open = producers
                 .entries()
                 .filter_map(|entry| entry.txn_first_offset)
@@ -559,6 +583,8 @@ impl Rewrite<'_> {
                 log.set_damaged_ranges(damaged_ranges);
             }
 
+            // A replay that skipped damage may have missed markers, so the old entries are kept and
+            // win over the new ones. After a complete replay, the new entries win.
             let old = segment.txn_index().entries().unwrap_or_default();
             if producers.has_skipped_damage {
                 aborts = AbortedTxn::merged(old, aborts);
@@ -592,6 +618,8 @@ impl Rewrite<'_> {
         let log = self.log;
         let segments = log.segments();
 
+        // The snapshot at the start of the rewrite precedes the repaired batches and stays valid.
+        // Of the later ones, only those at the start of a later segment were written again.
         let snapshots = offsets_of(&log.dir, FileKind::Snapshot)?;
         for &offset in snapshots.range(self.offsets.start + 1..) {
             let is_replaced = offset >= self.offsets.end
@@ -604,12 +632,15 @@ impl Rewrite<'_> {
             }
         }
 
+        // The new state still lacks the batches of damaged ranges outside this rewrite.
         let has_other_damage = log
             .damaged_ranges()
             .iter()
             .any(|range| !self.offsets.contains(&range.segment_base));
         log.damage.reset_skipped(has_other_damage);
 
+        // A snapshot inside the active segment was just removed, so the writer must not count on
+        // it.
         let active_base = log.offsets.end().segment_base;
         writer.set_snapshot_offset(writer.snapshot_offset().min(active_base));
         writer.replace_producers(producers);

@@ -1,4 +1,5 @@
-//! The entries of a log in the checkpoint files of its log directory.
+//! The entries of a log in the checkpoint files of its log directory: offsets such as its recovery
+//! point and its high watermark.
 //!
 //! After a truncation, they may describe records that no longer exist. They must be lowered before
 //! the next append, or recovery would apply them to the new records.

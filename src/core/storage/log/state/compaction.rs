@@ -1,4 +1,8 @@
 //! Compaction state of a log: the cleaned offset, and whether a thread is compacting it.
+//!
+//! A compaction and a repair of damaged segments both replace segments, so each must first take the
+//! `CompactionClaim`. A log is *uncleanable* after a failed compaction: the cleaner skips it until
+//! a restart or a repair.
 
 use std::sync::atomic::{AtomicI64, AtomicU8, Ordering};
 
@@ -44,6 +48,11 @@ impl CompactionState {
         self.cleaned_to.fetch_min(offset, Ordering::AcqRel);
     }
 
+    /// Makes compaction keep expired tombstones and markers until `until_ms`. A time in the past
+    /// ends that.
+    ///
+    /// The leader calls this while a follower catches up. The follower may have copied a value but
+    /// not yet its tombstone, and would keep the value forever if the tombstone were removed now.
     pub fn retain_tombstones_until(&self, until_ms: i64) {
         self.retained_until_ms.store(until_ms, Ordering::Release);
     }

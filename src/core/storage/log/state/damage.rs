@@ -1,4 +1,12 @@
 //! The known damage of a log, and how far the log has been checked for more.
+//!
+//! - A *damaged range* is a part of a segment whose batches are invalid or missing. It stays until
+//!   a repair fetches the records from another replica, or the records are removed.
+//! - An *unsynced range* is the part of a damaged range that recovery found above the recovery
+//!   point. A power failure explains such damage, so the only replica of a partition may drop it.
+//!   Damage in synced records is never dropped that way.
+//! - A *check* verifies the checksums of batches before a read returns them. Recently written
+//!   batches need none.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,7 +21,7 @@ use crate::batch_iter::DamagedRange;
 pub(crate) struct Damage {
     /// Damaged ranges found by recovery or by reads; usually empty.
     ranges: ArcSwap<Vec<DamagedRange>>,
-    /// See [`Self::was_skipped`].
+    /// Whether a rebuild of the producer state has skipped damaged batches.
     was_skipped: AtomicBool,
 
     /// Offsets that were not known to be synced at this start.
@@ -83,7 +91,8 @@ impl Damage {
     }
 
     /// Forgets the unsynced ranges that are repaired or removed, so that later damage at the same
-    /// offsets is not dropped.
+    /// offsets is not blamed on the power failure. The comparison includes the ends, because a
+    /// range may have no offsets.
     fn forget_repaired_ranges(&self) {
         let current = self.ranges.load();
         self.unsynced_ranges.lock().retain(|unsynced| {
@@ -136,6 +145,8 @@ impl Damage {
     /// start cannot derive them from the recovery point, which passes them with the next flush.
     pub fn remaining_unsynced(&self) -> Vec<Range<i64>> {
         let current = self.ranges.load();
+        // Only the end identifies a range, because its unsynced part may start later than the range
+        // itself.
         let is_damaged = |offsets: &Range<i64>| {
             !offsets.is_empty() && current.iter().any(|range| range.next_offset == offsets.end)
         };

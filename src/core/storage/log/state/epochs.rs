@@ -1,5 +1,14 @@
 //! The leader epoch cache of a log, and the copies of it that readers and appends use without a
 //! lock.
+//!
+//! The cache is loaded from `leader-epoch-checkpoint`, which leaves two tasks for later:
+//!
+//! - The file may be wrong. Its entries are *verified* against the batches when the end offset of
+//!   an old epoch is first requested.
+//! - Startup *removes* the epochs beyond the log end from the cache, but not from the file. Suppose
+//!   that the file says "epoch 7 starts at offset 100", and records of epoch 6 are appended there.
+//!   The next start would assign them to epoch 7, so such an append must first call
+//!   `purge_removed`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -11,7 +20,8 @@ use crate::disk::Durability;
 use crate::epoch_cache::{EpochCache, EpochStart};
 use crate::error::Result;
 
-/// A value below all epochs.
+/// A value below all epochs. In `first_verified`, it makes every epoch verified. In `removed`, it
+/// makes no epoch precede a removed one.
 const NONE: i64 = i64::MIN;
 
 pub(crate) struct LeaderEpochs {
@@ -30,7 +40,7 @@ pub(crate) struct LeaderEpochs {
 }
 
 impl LeaderEpochs {
-    /// `removed` is the result of [`EpochCache::confine`].
+    /// `removed` is the largest epoch that startup has removed from the end of `cache`.
     pub fn new(cache: EpochCache, removed: Option<i32>) -> Self {
         let latest = latest_of(&cache);
         Self {
@@ -75,7 +85,7 @@ impl LeaderEpochs {
         self.cache.lock().truncate_from_end(0)
     }
 
-    /// See [`EpochCache::persist`].
+    /// Writes the file, unless it already has all epochs that started before `offset`.
     pub fn persist(&self, offset: i64, durability: Durability) -> Result<()> {
         self.cache.lock().persist(offset, durability)
     }
@@ -90,7 +100,8 @@ impl LeaderEpochs {
         cache.persist(offset(), durability)
     }
 
-    /// See [`EpochCache::is_persisted`]. The offset is read after the cache is locked.
+    /// Returns whether the file has all epochs that started before `offset`, which is read after
+    /// the cache is locked.
     pub fn is_persisted(&self, offset: impl FnOnce() -> i64) -> bool {
         let cache = self.cache.lock();
         cache.is_persisted(offset())

@@ -10,7 +10,9 @@ use parking_lot::{Mutex, MutexGuard};
 use super::offsets::Offsets;
 
 pub(crate) struct FlushState {
+    /// Offset below which all records are synced.
     recovery_point: AtomicI64,
+    /// Base offset of the first segment whose indexes are not synced.
     indexed_point: AtomicI64,
 
     /// Copy of `flush.messages`, because it is read whenever the high watermark advances.
@@ -52,10 +54,14 @@ impl FlushState {
     /// completed segment may be synced while its indexes are not.
     pub fn is_flushed(&self, offset: i64, offsets: &Offsets) -> bool {
         let indexed = self.indexed_point();
+        // The indexes of the active segment are not synced before its roll, so they are required
+        // only up to its base offset.
         self.recovery_point() >= offset && indexed >= offsets.end().segment_base.min(offset)
     }
 
-    /// See [`Log::recovery_checkpoint`](crate::Log::recovery_checkpoint).
+    /// Returns the offset for the checkpoint file, at which recovery starts after a crash. Recovery
+    /// trusts the records and the indexes of all earlier segments, so this can be lower than the
+    /// recovery point. `is_closed` returns whether the log is closed.
     pub fn recovery_checkpoint(&self, offsets: &Offsets, is_closed: impl FnOnce() -> bool) -> i64 {
         // Read `indexed_point` before the log end: if the log rolls in between, the completed
         // segment is still recovered.
@@ -63,19 +69,24 @@ impl FlushState {
         let synced = self.recovery_point();
         let end = offsets.end();
 
+        // A completed segment has unsynced indexes, which recovery must rebuild.
         if indexed < end.segment_base {
             return synced.min(indexed);
         }
+        // A closed log cannot roll, so the limit below is not needed.
         if is_closed() {
             return synced;
         }
 
-        // The checkpoint must be below the log end offset. Otherwise, if the next segment starts
-        // there, recovery would trust this segment although its indexes are not synced.
+        // Stay below the log end offset. If the log rolls there and then crashes, recovery would
+        // start at the new segment, and trust this one although its indexes are not synced. An
+        // empty active segment has no such offset, so its base offset is the limit.
         synced.min((end.offset - 1).max(end.segment_base))
     }
 
-    /// See [`Log::replicated_end`](crate::Log::replicated_end).
+    /// Returns the end offset with which this replica counts for the high watermark. That is the
+    /// log end offset, unless at least `flush.messages` records are unsynced. It is then the
+    /// recovery point, so that these records are not acknowledged before their sync.
     #[inline]
     pub fn replicated_end(&self, offsets: &Offsets) -> i64 {
         // Read the log end offset before the recovery point: if a sync advances the recovery point

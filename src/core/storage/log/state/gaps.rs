@@ -1,7 +1,12 @@
-//! Offsets that a log lacks without a sign of damage (decision 41).
+//! Gaps: offsets that a log lacks although its files show no damage.
 //!
-//! A gap is *suspected* until the repair has searched the other replicas for it. The gaps that
-//! startup finds in a tiered log are first *uncompared*, because remote storage may have them.
+//! A gap is no proof of a loss, because compaction also removes offsets (decision 41). It has one
+//! of two states:
+//!
+//! - *Suspected*: the repair, a background task, has yet to search the other replicas for its
+//!   records.
+//! - *Uncompared*: startup has found it in a tiered log, and remote storage may have its records.
+//!   It becomes suspected only after that comparison.
 
 use std::ops::{Range, RangeInclusive};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,10 +16,12 @@ use parking_lot::Mutex;
 pub(crate) struct Gaps {
     /// The lowest and the highest start of a suspected gap.
     suspected: Mutex<Option<RangeInclusive<i64>>>,
-    /// Whether startup has found one of the suspected gaps.
+    /// Whether startup has found a gap between two segments that the repair has not examined yet. A
+    /// whole segment may be missing there, which can keep the replica out of the ISR.
     has_gap_between_segments: AtomicBool,
     /// The gaps that are not compared with remote storage yet.
     uncompared: Mutex<Vec<Range<i64>>>,
+    /// Whether the log ended before its checkpointed recovery point at startup.
     has_lost_end: bool,
 }
 
@@ -41,7 +48,7 @@ impl Gaps {
         self.has_gap_between_segments.load(Ordering::Acquire)
     }
 
-    /// Suspects the gap that starts at `offset`.
+    /// Adds the gap that starts at `offset` to the suspected ones.
     pub fn suspect(&self, offset: i64) {
         let mut suspected = self.suspected.lock();
         *suspected = Some(match suspected.take() {
@@ -56,7 +63,11 @@ impl Gaps {
         self.suspect(offset);
     }
 
-    /// Forgets the suspected gaps, unless they differ from `examined`.
+    /// Records that the repair has searched for the gaps in `examined`, an earlier result of
+    /// `suspected`.
+    ///
+    /// If the range has grown meanwhile, it stays for another search. `has_gap_between_segments` is
+    /// cleared in both cases: it covers only the time until the first search has ended.
     pub fn clear_suspected(&self, examined: &RangeInclusive<i64>) {
         self.has_gap_between_segments
             .store(false, Ordering::Release);

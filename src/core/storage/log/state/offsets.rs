@@ -2,6 +2,10 @@
 //!
 //! The high watermark advances without a lock, and the tiered end is cleared without one. All other
 //! changes require the lock of the log.
+//!
+//! With tiered storage, the records from the log start offset to the *local start* are only in
+//! remote storage. The *tiered end* is the offset up to which segments have been copied there, or 0
+//! while that is unknown.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -87,7 +91,8 @@ impl Offsets {
         self.high_watermark.store(offset, Ordering::Release);
     }
 
-    /// Returns the offset below which records may be committed.
+    /// Returns the offset below which records may be committed. This includes all records from
+    /// before startup, because the checkpoint of the high watermark lags.
     pub fn possibly_committed_end(&self) -> i64 {
         self.high_watermark()
             .max(self.loaded_end.load(Ordering::Acquire))
@@ -112,6 +117,8 @@ impl Offsets {
 
     /// Limits the last stable offset to the first unstable transaction of `producers`.
     pub fn publish_first_unstable(&self, producers: &ProducerState) {
+        // DeleteRecords may have removed the start of the transaction, and the last stable offset
+        // must not be below the log start offset.
         let first = producers
             .first_unstable_offset()
             .map_or(STABLE, |first| first.max(self.log_start()));
@@ -158,8 +165,9 @@ impl Offsets {
         self.local_start.fetch_max(to, Ordering::AcqRel);
     }
 
-    /// Lowers the offsets that tell where records are stored and when they were written: both start
-    /// offsets, the tiered end and the end of the loaded records.
+    /// Lowers both start offsets, the tiered end and `loaded_end` for a truncation to `to`. The
+    /// records that are appended from there on are new: they are local, have no remote copy, and
+    /// are not from before startup.
     pub fn lower_boundaries(&self, to: i64) {
         self.log_start.fetch_min(to, Ordering::AcqRel);
         self.local_start.fetch_min(to, Ordering::AcqRel);

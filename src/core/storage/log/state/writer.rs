@@ -1,4 +1,12 @@
 //! The append lock, also called the lock of the log, and the state that it protects.
+//!
+//! That state is the `Writer`. Besides the producer state, it has:
+//!
+//! - The pending *verifications*. The transaction coordinator must confirm a transaction before its
+//!   first batch is appended (KIP-890). A *guard* is the token that ties the append to that
+//!   confirmation.
+//! - The *failed writes*. If a batch cannot be written, the batches that its producer has in flight
+//!   behind it must fail in the same way.
 
 use std::collections::HashMap;
 use std::ops::DerefMut;
@@ -18,8 +26,8 @@ use crate::producer_state::{
 };
 
 /// For this long after a failed write, a sequence gap of its producer is answered with a storage
-/// error. The next request of the producer starts only when the other partitions of the failed one
-/// have replicated their batches.
+/// error. The window is long because the producer's next request is processed only after the failed
+/// one, which may wait for the replication of its other partitions.
 const FAILED_WRITE_WINDOW_MS: u64 = 300_000;
 
 /// Serializes appends, rolls, truncations and the removal of segments.
@@ -128,7 +136,8 @@ impl Writer {
         self.producers = producers;
     }
 
-    /// Checks producer epoch and sequence. Returns `Some` for a duplicate.
+    /// Checks the producer epoch, the sequence and the verification of a batch. If it is a
+    /// duplicate, returns the sequence and the offsets of the original.
     #[inline]
     pub fn check_producer(
         &self,
@@ -160,7 +169,7 @@ impl Writer {
         }
     }
 
-    /// See [`ProducerState::on_high_watermark`].
+    /// Forgets the completed transactions whose markers are below the high watermark.
     pub fn on_high_watermark(&mut self, high_watermark: i64) {
         self.producers.on_high_watermark(high_watermark);
     }
@@ -170,7 +179,8 @@ impl Writer {
         self.producers.retain_transactions(is_retained);
     }
 
-    /// Removes expired verifications, failed writes and producers. Returns the number of producers.
+    /// Removes expired verifications, failed writes and producers. Returns the number of removed
+    /// producers.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) -> usize {
         self.verifications.expire(now_ms, expiration_ms);
         self.failed_writes
@@ -194,6 +204,7 @@ impl Writer {
         Ok(Some(self.verifications.start(start, now_ms)))
     }
 
+    /// Lets a log take over the pending verifications of the log that it replaces.
     pub fn swap_verifications(&mut self, other: &mut Self) {
         std::mem::swap(&mut self.verifications, &mut other.verifications);
     }
