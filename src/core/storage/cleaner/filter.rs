@@ -7,6 +7,9 @@
 //!
 //! If all records of a batch are removed, an empty batch may remain. It preserves the producer
 //! state that is needed to validate later batches: the last sequence, or the epoch of a marker.
+//!
+//! The *offset map* has the last offset of each key in the *dirty* part of the log, which no
+//! compaction has processed yet. *Legacy* batches are message sets of magic 0 and 1.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -185,6 +188,8 @@ impl Filter<'_> {
         header: &BatchHeader,
         bytes: &[u8],
     ) -> Result<BatchRetention, BatchError> {
+        // An earlier compaction has removed the marker and left an empty batch, which needs no
+        // horizon.
         if header.record_count == 0 {
             return self.remove_all_records(header);
         }
@@ -277,6 +282,8 @@ impl Filter<'_> {
             return false;
         };
 
+        // A key that is not in the map has no record in the mapped range, so nothing supersedes
+        // this one.
         let is_last = self.map.get(key).is_none_or(|last| record.offset >= last);
         let is_tombstone = record.value.is_none();
         is_last && (!is_tombstone || keeps_tombstones)
@@ -308,6 +315,7 @@ pub(super) fn convert_legacy(
 
     let codec = legacy.codec()?;
     let base_offset = first.offset;
+    // The offset of a legacy message set is that of its last record.
     let last_offset_delta = legacy.offset - base_offset;
     let is_transactional = false;
     let is_control = false;

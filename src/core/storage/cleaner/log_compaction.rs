@@ -109,12 +109,16 @@ impl<'a> LogCompaction<'a> {
         let cleaned_to = map
             .latest_offset()
             .map_or(self.dirty.start, |latest| latest + 1);
+        // The map has not covered a single offset, so repeating the compaction would make no
+        // progress.
         if cleaned_to <= self.dirty.start {
             return Err(CleanError::BufferTooSmall(self.memory.dedupe_buffer_bytes));
         }
         self.result.first_dirty = self.dirty.start;
         self.result.cleaned_to = cleaned_to;
 
+        // Older producer snapshots may list open transactions whose markers are about to be
+        // removed. A recovery from such a snapshot would leave these transactions open forever.
         self.log.remove_snapshots_before(self.dirty.end)?;
 
         let groups = plan::group(
@@ -253,7 +257,11 @@ impl<'a> LogCompaction<'a> {
     }
 
     /// Returns a time limit for tombstones of magic 0 and 1: they may be removed from segments that
-    /// were last modified before it.
+    /// were last modified at or before it.
+    ///
+    /// These formats cannot store a delete horizon. The limit is therefore `delete.retention.ms`
+    /// before the modification time of the last compacted segment. Without such a segment it is 0,
+    /// which retains all tombstones.
     fn legacy_horizon_ms(&self) -> Result<i64, CleanError> {
         let is_clean = |segment: &&Arc<Segment>| segment.base_offset() < self.dirty.start;
         let Some(last_clean) = self.segments.iter().rfind(is_clean) else {

@@ -13,6 +13,10 @@
 //!
 //! The cleaner threads in `replica/log_maintenance/log_cleaner` call [`next_log`] to select a log,
 //! and [`Job::clean`].
+//!
+//! A thread *claims* a log before it rewrites it, which excludes other compactions and repairs. A
+//! *damaged range* consists of offsets whose batches are corrupt on the disk, until a *repair*
+//! fetches them from another replica.
 
 mod filter;
 mod log_compaction;
@@ -32,7 +36,7 @@ pub use crate::error::CleanError;
 pub use log_compaction::{Cleaned, CleanerMemory, CleanerThrottle};
 pub use plan::Cleanable;
 
-/// A log claimed by a cleaner thread.
+/// A log that is selected for compaction, and its range. `Job::clean` claims the log.
 pub struct Job {
     log: Arc<Log>,
     cleanable: Cleanable,
@@ -132,6 +136,8 @@ impl Job {
                 }
                 Some(cleaned)
             }
+            // Neither is permanent: the compaction was cancelled, or a damaged transaction index
+            // has not been rebuilt yet.
             Err(CleanError::Aborted | CleanError::Storage(StorageError::WrongTxnIndex)) => None,
             // A damaged log is compacted again after its repair, so it must not be marked as
             // uncleanable.
@@ -203,7 +209,8 @@ impl Log {
     }
 
     /// Makes compaction retain tombstones and transaction markers beyond their delete horizon,
-    /// until this wall-clock time.
+    /// until this wall-clock time. A follower that is catching up needs them: it may already have
+    /// the records that they delete or abort.
     pub fn retain_tombstones_until(&self, until_ms: i64) {
         self.cleaning().retain_tombstones_until(until_ms);
     }
@@ -225,6 +232,7 @@ impl Log {
 }
 
 /// Logs a failed compaction, and excludes the log from further ones unless the cause is temporary.
+/// `claim` is `None` if another thread has claimed the log, or if it is already excluded.
 fn handle_failure(log: &Log, claim: Option<CompactionClaim<'_>>, error: &CleanError) {
     let partition = log.topic_partition();
     match error {

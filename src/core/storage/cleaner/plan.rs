@@ -60,6 +60,7 @@ impl Cleanable {
             total_bytes => cleanable_bytes as f64 / total_bytes as f64,
         };
 
+        // `i64::MAX` is the default and means no limit, so the timestamps need not be read.
         let mut overdue_ms = 0;
         if config.max_compaction_lag_ms < i64::MAX
             && cleanable_bytes > 0
@@ -86,8 +87,9 @@ impl Cleanable {
     }
 }
 
-/// Returns the offset up to which the log was compacted, or the log start offset if that offset is
-/// outside the log.
+/// Returns the offset up to which the log was compacted. Falls back to the first local offset if
+/// the log was never compacted, or if the stored offset is outside the log, for example because
+/// retention has passed it.
 fn first_dirty_offset(log: &Log) -> i64 {
     let log_start = log.local_start_offset();
     match log.cleaned_to() {
@@ -190,8 +192,9 @@ pub(super) fn group(
     groups
 }
 
-/// Returns whether the index of the combined segment can represent all offsets. Always true for an
-/// empty segment.
+/// Returns whether the index of the combined segment can represent all offsets if `segment`, which
+/// ends at `end`, joins `group`. An index stores offsets in 4 bytes, relative to the base offset.
+/// An empty segment adds no entries, so it always fits.
 fn fits_index(group: &[Arc<Segment>], segment: &Segment, end: i64) -> bool {
     let base_offset = group.first().map_or(0, |first| first.base_offset());
     let last_offset = end - 1;

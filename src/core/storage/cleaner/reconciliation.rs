@@ -7,6 +7,9 @@
 //! still has, and the follower removes all other data records.
 //!
 //! Nothing is added, so an interrupted reconciliation can be repeated with any leader.
+//!
+//! Each replaced segment is kept in the *quarantine*, a directory from which an operator can
+//! recover the removed records for a limited time.
 
 use std::collections::HashMap;
 use std::iter::Peekable;
@@ -33,6 +36,7 @@ struct Reconciliation<'a, I: Iterator> {
     retained: Peekable<I>,
     /// Last offset of the last remaining transactional batch of each producer.
     last_offsets: HashMap<i64, i64>,
+    /// Number of truncations of the log at the start. A later truncation cancels the replacement.
     truncations: u64,
     now_ms: i64,
 }
@@ -60,6 +64,7 @@ impl Log {
         retained: impl Iterator<Item = i64>,
         now_ms: i64,
     ) -> Result<(), CleanError> {
+        // The claim keeps the cleaner threads away from the log until this function returns.
         let claim = self.cleaning().claim_for_repair();
         if self.is_closed() || claim.is_none() {
             return Err(CleanError::Aborted);
@@ -77,6 +82,7 @@ impl Log {
         self.roll_now(now_ms)?;
         let end = self.log_end_offset();
         self.rewrite_before(end, || {
+            // The producer snapshots describe records that may be removed now.
             self.remove_snapshots_before(end)?;
 
             // The loop consumes the list, so that each replaced segment frees its disk space
@@ -92,6 +98,8 @@ impl Log {
                 outcome?;
             }
 
+            // If all records of an open transaction are gone, the leader may have removed its
+            // marker, too. The transaction would then hold back the last stable offset forever.
             Ok(self.end_empty_transactions(&pass.last_offsets)?)
         })
     }

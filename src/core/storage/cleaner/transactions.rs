@@ -46,6 +46,7 @@ pub(super) enum MarkerUse {
 impl TransactionTracker {
     /// Adds the aborted transactions that overlap the next segment.
     pub fn add_aborted(&mut self, mut aborted: Vec<AbortedTxn>) {
+        // A transaction that spans several segments is reported for each of them.
         aborted.retain(|txn| !self.upcoming.contains(txn));
         self.upcoming.extend(aborted);
         self.upcoming

@@ -132,6 +132,9 @@ impl CheckpointFile {
 
 /// Returns the log start offset if it can differ from the base offset of the first segment.
 /// Otherwise, the next start derives it from that segment.
+///
+/// It is higher after DeleteRecords has moved it into the segment, and can be lower with tiered
+/// storage, where the oldest segments are only remote.
 fn checkpointed_log_start(log: &Log) -> Option<i64> {
     let log_start = log.log_start_offset();
     let first_base_offset = || {
@@ -140,6 +143,7 @@ fn checkpointed_log_start(log: &Log) -> Option<i64> {
             .map_or(0, |first| first.base_offset())
     };
 
+    // The test for 0 only saves loading the segment list.
     let is_above_first_base = log_start > 0 && log_start > first_base_offset();
     let needs_entry = is_above_first_base || log.config().remote.is_some();
     needs_entry.then_some(log_start)

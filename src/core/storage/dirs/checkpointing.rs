@@ -93,15 +93,17 @@ impl LogDirs {
             Ok(())
         };
 
-        // The high watermarks are written even if the epochs have failed.
+        // The first call of a process writes the file even without a change, and so does the call
+        // after a failed write. The high watermarks are written even if the epochs have failed.
         dir.write_checkpoints(&self.logs, |file| {
             file.name() == HIGH_WATERMARK && (has_changed || !file.is_written())
         })?;
         epochs_result
     }
 
-    /// Writes the outdated `leader-epoch-checkpoint` files of a directory. See
-    /// [`Log::has_unwritten_committed_epoch`].
+    /// Writes the `leader-epoch-checkpoint` files of a directory that lack the epoch of a committed
+    /// record. If a crash damages such records, only their epoch identifies the copies on other
+    /// replicas from which they can be repaired.
     fn write_committed_epochs(&self, dir: &LogDir, is_time_up: impl Fn() -> bool) -> Result<()> {
         let outdated = self
             .logs()
@@ -118,6 +120,7 @@ impl LogDirs {
             match log.write_committed_epochs() {
                 // The log was deleted or moved in the meantime.
                 Err(error) if error.is_not_found() => {}
+                // The writes of the other logs would fail, too.
                 Err(error) if error.is_disk_full() => return Err(error),
                 written => result = result.and(written),
             }

@@ -1,4 +1,8 @@
 //! Clean shutdown of all logs.
+//!
+//! For each directory, the logs are first *sealed*: they reject appends and complete their files.
+//! Then they are synced, and the checkpoints are written. The clean-shutdown file comes last,
+//! because it makes the next start skip recovery.
 
 use parking_lot::Mutex;
 
@@ -50,8 +54,9 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Writes the hash of each log's segment list. A failure is only logged: without this file, or
-    /// with an outdated one, the next start only takes longer.
+    /// Writes the hash of each log's segment list. If the next start finds the same list, it need
+    /// not search the segments for overlaps and gaps. A failure is only logged: without this file,
+    /// or with an outdated one, that start only takes longer.
     fn write_segment_hashes(&self, dir: &LogDir) {
         let hashes: Offsets = self
             .logs_in(dir)
@@ -59,6 +64,7 @@ impl LogDirs {
             .filter_map(|log| Some((log.topic_partition().clone(), log.segments_hash()?)))
             .collect();
         let path = dir.path().join(checkpoints::SEGMENT_HASHES);
+        // Do not create an empty file, but do clear the hashes in an existing one.
         if hashes.is_empty() && !path.exists() {
             return;
         }
@@ -93,6 +99,8 @@ impl LogDirs {
             }
         }
 
+        // Close the files. Then list the segments with corrupt batches, which the next start must
+        // recover despite the clean shutdown.
         for log in &logs {
             log.release();
         }

@@ -1,7 +1,12 @@
 //! Creates logs. Creating a log does not wait for a sync, because topics can have thousands of
 //! partitions and the metadata log records that they exist. After a power failure, a partition
 //! directory may be missing or incomplete. It then never contained records and is created again
-//! ([`super::load_all`]). Deferred I/O or the first flush of the log syncs the directory.
+//! at the next start. The directory is synced by *deferred I/O*, a queue that a background thread
+//! processes, or by the first flush of the log.
+//!
+//! Two inputs influence the choice of the log directory. The *wanted* directory is the one that the
+//! cluster metadata assigns to the replica. The *preferred* directory is one that an operator has
+//! requested with AlterReplicaLogDirs before the replica existed.
 
 use std::fs::DirEntry;
 use std::path::Path;
@@ -20,8 +25,8 @@ use crate::partition_dir::PartitionDir;
 use crate::partition_metadata;
 use crate::reads::list;
 
-/// Limits the memory for preferred directories. A replica without one is moved when the tool
-/// repeats its request.
+/// Limits the memory for preferred directories. Beyond the limit, a replica is created in any
+/// directory, and moved when the reassignment tool repeats its request.
 const PREFERRED_DIRS_MAX: usize = 100_000;
 
 /// Name of the segment with which a new log starts.
@@ -70,6 +75,8 @@ impl LogDirs {
             match self.create_log_in(&dir, partition, topic_id, config.clone(), now_ms) {
                 // The failure has taken the directory offline, so try another one.
                 Err(_) if dir.is_offline() && is_unassigned(wanted) => {}
+                // Disk space, file descriptors or memory are exhausted, and the caller may try
+                // again.
                 Err(error) if error.is_transient() => {
                     remove_unfinished(&dir, partition);
                     return Err(error);
@@ -183,6 +190,8 @@ impl LogDirs {
             return Ok(Arc::clone(dir));
         }
 
+        // The metadata names a directory that this node does not know. That may be an offline one,
+        // whose id could not be read.
         if !is_unassigned(wanted)
             && let Some(dir) = self.dirs.iter().find(|dir| dir.is_offline())
         {
@@ -210,8 +219,9 @@ impl LogDirs {
     }
 }
 
-/// Returns 0 if at least 10 % of a file system are free, 1 if at least 1 %, and otherwise 2. With
-/// finer steps, all new logs would go to one directory.
+/// Returns 0 if at least 10 % of a file system are free or its space is unknown, 1 if at least 1 %,
+/// and otherwise 2. This ranks before the number of logs, so with finer steps all new logs would go
+/// to the emptiest directory.
 fn fullness(path: &Path) -> usize {
     let Ok(space) = platform::disk_space(path) else {
         return 0;

@@ -1,5 +1,9 @@
 //! One entry of `log.dirs`: its identity, lock and checkpoint files, and how its previous run
 //! ended.
+//!
+//! A *run* is one broker process. It records its broker epoch and its log end offsets in `.lock`,
+//! without syncing them. After a crash, the next run uses that record to tell whether the unsynced
+//! writes have survived in the page cache (`last_run.rs`).
 
 use std::fs::File;
 use std::path::Path;
@@ -39,8 +43,8 @@ pub struct LogDir {
     lock: Mutex<Option<DirLock>>,
 
     pub(super) checkpoints: Mutex<[CheckpointFile; 4]>,
-    /// Complete future logs that are about to replace their originals. They already have checkpoint
-    /// entries.
+    /// Complete copies that are about to replace their originals in another log directory. They
+    /// already have checkpoint entries here.
     pub(super) promoting: Promoting,
     /// Number of logs in the directory. New logs are created in the directory with the fewest.
     pub(super) log_count: AtomicIsize,
@@ -51,6 +55,7 @@ impl LogDir {
     pub(super) fn open(disk: Arc<Disk>, is_needed: bool) -> Result<Self> {
         disk.create_dir(disk.root())?;
         let lock = DirLock::acquire(&disk)?;
+        // The disk empties `.lock` when it fails, so that the next run does not trust the record.
         disk.lock_file.get_or_init(|| Arc::downgrade(lock.file()));
 
         let meta = MetaProperties::read_or_complete(&disk)?;
@@ -155,6 +160,7 @@ impl LogDir {
         }
 
         let run = self.last_run.as_ref()?;
+        // `is_proof` rules out that a backup was restored over the files since the crash.
         let has_all_writes = run.is_proof() && !self.is_offline();
         has_all_writes.then(|| run.broker_epoch())
     }

@@ -101,6 +101,7 @@ impl LogDirs {
         self.checkpoint_log_starts(dir)?;
 
         let disk = future.disk();
+        // Only the existence of the marker matters, not its content.
         disk.replace(&future.path().join(COMPLETE_MARKER), b"whole\n")?;
 
         // Once the old log is renamed, the next start after a crash finishes the replacement.

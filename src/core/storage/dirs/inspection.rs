@@ -1,5 +1,9 @@
 //! The checks of [`LogDirs::open`] and [`LogDirs::load_all`] without a lock and without any write,
 //! so that they can run while another process uses the directories.
+//!
+//! A *needed* directory is one without which the node cannot start: that of the metadata log. A
+//! *stray* partition directory does not match the cluster metadata. Startup sets it aside, so it
+//! does not count as a second copy of its partition.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -28,6 +32,7 @@ impl Inspection {
             .filter_map(|path| read_dir_identity(path, path == metadata_dir).transpose())
             .collect::<Result<Vec<_>>>()?;
 
+        // `check_identities` rejects an empty list, but a node may not be formatted yet.
         if !dirs.is_empty() {
             let metadata = read_dir_identity(metadata_dir, true)?;
             check_identities(&dirs, metadata.as_ref().map(|dir| dir.identity()))?;
@@ -78,6 +83,8 @@ fn check_dir(
             continue;
         };
 
+        // The metadata log is not a partition in the cluster metadata, and `open` has checked its
+        // place.
         if &*partition.topic == ids::METADATA_TOPIC {
             continue;
         }

@@ -5,7 +5,7 @@
 //! one line of text:   <broker epoch> <origin> <version of meta.properties>
 //! for each log:       topic id (16 bytes) | partition (4) | log end offset (8)
 //!
-//! origin:             page cache id, and inode and birth time of .lock
+//! origin:             page cache id (differs after a reboot), and inode and birth time of .lock
 //! version:            inode and change time
 //! ```
 //! The file is never synced, because it is valid only in the page cache to which it was written.
@@ -103,7 +103,7 @@ impl LastRun {
         self.is_proof
     }
 
-    /// Returns the recorded end offset of `log`, or 0 if it has no entry.
+    /// Returns the recorded end offset of `log`. Without an entry it is 0, which every log reaches.
     pub fn end_offset(&self, log: &Log) -> i64 {
         self.end_offsets.get(&key(log)).copied().unwrap_or(0)
     }

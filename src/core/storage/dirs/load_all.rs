@@ -3,7 +3,7 @@
 //!
 //! Each partition directory is first compared with the cluster metadata ([`identify`]). A replica
 //! of this node is then recovered from its checkpoint entries, and any other directory is renamed
-//! as stray.
+//! as *stray*: it is no longer loaded, but its files are kept.
 
 use std::collections::BTreeMap;
 use std::fs::DirEntry;
@@ -42,7 +42,9 @@ pub struct LoadOptions<'a> {
 /// A replica that the cluster metadata assigns to this node.
 pub struct Assignment {
     pub topic_id: Uuid,
-    /// Whether an empty log may replace a directory with another topic id, or without one.
+    /// Whether an empty log may replace a directory with another topic id, or without one. That is
+    /// safe if the directory belongs to a deleted topic, or if another replica would be elected as
+    /// leader.
     pub is_replaceable: bool,
     pub is_only_replica: bool,
 }
@@ -95,6 +97,8 @@ impl LogDirs {
 
         // The logs may change from here on, so a crash must not look like a clean shutdown.
         clean_shutdown::remove(dir.disk())?;
+        // Fill the cached list of the quarantine, which keeps the segment files that were taken
+        // from logs.
         dir.disk().list_quarantine();
         in_parallel(&partitions, options.threads_per_dir, |(partition, path)| {
             self.load_partition(dir, partition, path, stored.of(partition), options)
@@ -316,6 +320,8 @@ pub(super) fn identify(
     if topic_id == Some(assigned.topic_id) {
         return Ok(Identified::Replica(assigned.topic_id));
     }
+    // At least half of the characters of the id match, which the random id of another topic never
+    // does.
     if partition_metadata::resembles(path, assigned.topic_id) {
         return Ok(Identified::Damaged(assigned.topic_id));
     }

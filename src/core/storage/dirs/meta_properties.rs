@@ -32,8 +32,8 @@ pub struct MetaProperties {
     pub directory_id: Uuid,
 }
 
-/// Node and cluster to which a log directory belongs. They are checked before anything in the
-/// directory is changed.
+/// The node to which a log directory belongs. It is checked before anything in the directory is
+/// changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owner {
     pub node_id: i32,

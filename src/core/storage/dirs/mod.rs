@@ -13,6 +13,11 @@
 //! the clean-shutdown files and loads all logs. [`LogDirs::close_cleanly`] leaves everything in the
 //! state that Apache Kafka expects.
 //!
+//! A directory that fails goes *offline* until the next start. A *needed* directory is one without
+//! which the process cannot run, such as that of the metadata log. A *stray* partition is on the
+//! disk, but not in the cluster metadata. A *damaged range* consists of offsets whose batches are
+//! corrupt.
+//!
 //! This file opens the directories, and finds and removes logs. The other methods of [`LogDirs`]
 //! are in:
 //!
@@ -174,7 +179,7 @@ impl LogDirs {
         self.dirs.iter().find(|dir| dir.id() == id)
     }
 
-    /// Deferred I/O, processed by the log manager.
+    /// Returns the queue of the syncs and deletions that logs leave to a background thread.
     pub fn deferred_io(&self) -> &Arc<DeferredIo> {
         &self.deferred_io
     }
@@ -346,6 +351,7 @@ impl LogDirs {
     /// deleted automatically.
     pub fn set_stray(&self, log: &Arc<Log>) -> Result<()> {
         self.retire(log);
+        // Close the files. The log is never read again.
         log.release();
         log.partition_dir().rename(&suffixed_path(log, "stray"))
     }

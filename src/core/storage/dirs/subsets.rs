@@ -1,5 +1,9 @@
 //! Cached lists of the logs that periodic jobs apply to. A broker may have 100,000 logs, but these
 //! lists are usually short.
+//!
+//! Each log directory has a *revision*: a counter that grows when a log is added or removed, or
+//! when the configuration or the known damage of a log changes. A list is selected again only if a
+//! revision has changed.
 
 use std::sync::{Arc, Weak};
 
@@ -32,6 +36,8 @@ impl Subset {
         is_member: impl Fn(&Log) -> bool,
     ) -> Vec<Arc<Log>> {
         let mut selection = self.selection.lock();
+        // Revisions only grow, so any change alters the sum. It is read before the logs, so that a
+        // concurrent change causes another selection in the next call.
         let revision = dirs
             .iter()
             .map(|dir| dir.disk().log_changes.revision())

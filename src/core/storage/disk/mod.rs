@@ -5,6 +5,12 @@
 //! the content of the page cache is unknown, so the [`Disk`] goes offline until the process
 //! restarts. A full disk is the exception: the caller truncates the file, and later writes may
 //! succeed.
+//!
+//! A full disk has two sources of space:
+//!
+//! - The *reserve* is a preallocated file that is shortened so that topics can still be deleted.
+//! - The *quarantine* keeps segment files that a repair, a recovery or a truncation has taken from
+//!   a log. They are deleted early if the logs need their space.
 
 pub(crate) mod quarantine_limits;
 pub(crate) mod quarantined_file;
@@ -79,8 +85,11 @@ pub struct Disk {
     on_offline: OnceLock<Hook>,
     on_damage: OnceLock<Hook>,
 
+    /// Tells periodic jobs whether any log of the directory has changed.
     pub(crate) log_changes: LogChanges,
+    /// Cached list of the files in the quarantine.
     pub(crate) quarantined: ArcSwap<Vec<QuarantinedFile>>,
+    /// Records the log end offsets in `.lock`, for the next start after a crash.
     pub(crate) run_recorder: ArcSwapOption<RunRecorder>,
     /// The `.lock` file, from the time at which the directory is opened.
     pub(crate) lock_file: OnceLock<Weak<File>>,
@@ -401,6 +410,7 @@ impl Disk {
     /// removes it.
     fn probe_resources(&self, path: &Path, bytes: usize) -> Result<()> {
         let file = self.create(path)?;
+        // The range starts at 1, because `file` is the first descriptor.
         let descriptors: Result<Vec<File>> =
             (1..FILES_PER_CHANGE_MAX).map(|_| self.open(path)).collect();
 
@@ -412,8 +422,9 @@ impl Disk {
         written
     }
 
-    /// Fails if a write of `bytes` would leave too little space for appends. Deletes files of the
-    /// quarantine if that is sufficient.
+    /// Fails unless there is space for `bytes` and another quarter of that, as a margin for
+    /// concurrent appends. Deletes files of the quarantine if that is sufficient. Succeeds if the
+    /// free space is unknown.
     pub fn check_free_space(&self, bytes: u64) -> Result<()> {
         let missing_bytes = || match self.free_and_total_bytes() {
             Some((free_bytes, _)) => (bytes + bytes / 4).saturating_sub(free_bytes),
@@ -498,8 +509,10 @@ impl Disk {
         let is_dead = is_dead(&source);
         let error = StorageError::io(action, path)(source);
 
-        // A failure to create or open a file, or an interrupted removal, does not affect existing
-        // data. After any other error, data may be lost, so the directory goes offline.
+        // Existing data is not affected by a failure to create a file, a missing path, a directory
+        // that got a new file during its removal, or a lack of file descriptors. After any other
+        // error, data may be lost, so the directory goes offline. It also does if the device itself
+        // has failed, whatever the operation.
         let is_harmless = matches!(op, DiskOp::Create)
             || error.is_not_found()
             || error.is_removal_interrupted()

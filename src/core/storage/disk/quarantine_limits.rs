@@ -1,5 +1,13 @@
 //! Lists the [quarantine](crate::quarantine) of a disk, and deletes its files when they exceed a
 //! limit or the logs need their space.
+//!
+//! The *quarantine* keeps the segment files that an *operation*, such as a repair, a recovery or a
+//! truncation, has taken from a log. It has a directory for each partition, and in it one for each
+//! operation:
+//!
+//! ```text
+//! __quarantine-0.ottla-stray/orders-3/1-repair/00000000000000000000.log
+//! ```
 
 use std::collections::{BTreeMap, BinaryHeap};
 use std::fs::{self, File};
@@ -12,7 +20,8 @@ use crate::error::Result;
 use crate::names::QUARANTINE_DIR_NAME;
 
 /// Files of the quarantine are deleted if the free space is below this limit, and also below a
-/// twentieth of the file system.
+/// twentieth of the file system. Without the second condition, a small disk would always count as
+/// almost full.
 const FREE_BYTES_MIN: u64 = 4 << 30;
 
 /// Limits of the quarantine of one log directory.
@@ -117,8 +126,8 @@ impl Disk {
         Ok(())
     }
 
-    /// Reads the directory, and publishes its files. Ignores those that Apache Kafka creates in a
-    /// stray partition.
+    /// Reads the directory, and updates the cached list. Apache Kafka takes the quarantine for a
+    /// stray partition and may create files directly in it. Those are ignored.
     pub(crate) fn list_quarantine(&self) -> Arc<Vec<QuarantinedFile>> {
         let mut files: Vec<_> = children(&self.root().join(QUARANTINE_DIR_NAME))
             .flat_map(|partition| children(&partition))

@@ -1,4 +1,11 @@
 //! Describes the files in the [quarantine](crate::quarantine) from their paths and metadata.
+//!
+//! The *quarantine* keeps the segment files that an *operation*, such as a repair or a truncation,
+//! has taken from a log. The directory of an operation is named after its number and its reason:
+//!
+//! ```text
+//! <quarantine>/orders-3/1-repair/00000000000000000000.log
+//! ```
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,8 @@
-//! Writes the entries of logs to `.lock`. `dirs/last_run.rs` defines their content and reads them
-//! at the next start.
+//! Records the end offset of each log in the `.lock` file of its log directory.
+//!
+//! After a crash of the broker process (a *run*), the next one compares the logs with these offsets
+//! to detect lost records. The file has a header line, followed by one *entry* of fixed size for
+//! each log. It is never synced. `dirs/last_run.rs` defines the content and reads it.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
@@ -9,7 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 /// The entry of a log in the file.
 #[derive(Default)]
 pub(crate) struct RunEntry {
-    /// 0 if the log has no entry yet.
+    /// Position in bytes, or 0 if the log has no entry yet. No entry is at 0, where the header is.
     position: AtomicU64,
 }
 
@@ -31,7 +34,8 @@ pub(crate) struct RunRecorder {
 impl RunRecorder {
     /// Replaces the content of the file by `bytes`. After a failure, empties it and returns `None`.
     pub fn start(lock: Arc<File>, bytes: &[u8]) -> Option<Self> {
-        // After a truncation to zero, ext4 would write the file to the disk when it is closed.
+        // Overwrite first and shorten afterwards. After a truncation to zero, ext4 would write the
+        // file to the disk when it is closed.
         let len = bytes.len() as u64;
         let written = lock.write_all_at(bytes, 0).and_then(|()| lock.set_len(len));
         if written.is_err() {

@@ -4,9 +4,9 @@
 //! checks, roll, leader epoch, write, indexes, producer state, and finally the new log end offset,
 //! so readers never see an offset before its bytes are written.
 //!
-//! Leader epochs normally only increase along a log. They start again at 0 after the znodes of a
-//! partition were rebuilt, so a follower can fetch a batch with a lower epoch than the batch before
-//! it. This is an *epoch reset*: see `epochs.rs`.
+//! Leader epochs normally only increase along a log. But in a cluster that has used ZooKeeper, they
+//! start again at 0 if the znodes of a partition were rebuilt. A follower can then fetch a batch
+//! with a lower epoch than the batch before it. This is an *epoch reset*: see `epochs.rs`.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -111,6 +111,8 @@ impl Log {
 
         let mut writer = self.lock_writer();
         if let Err(error) = self.prepare_append(&mut writer) {
+            // Remember the producer. Its next batch may already be in flight, and must get a
+            // storage error instead of an error for the gap in its sequence numbers.
             writer.record_failed_write(&batch.header, now_ms);
             return Err(error);
         }
@@ -370,6 +372,7 @@ impl Log {
         self.record_epoch(first);
 
         let start_position = segment.size_bytes();
+        // An abort marker also needs an entry in the transaction index.
         let aborted = writer.producers().aborted_by(first, marker);
         let batches = headers.iter().copied().map(AnyBatch::Current);
         let written = segment
@@ -486,7 +489,7 @@ impl Log {
             duplicate: true,
             leader_epoch,
             // Acknowledging the duplicate also acknowledges the original batch, which may not be
-            // synced yet.
+            // synced yet. That matters only if `flush.messages` is set: `i64::MAX` means never.
             flush_due: original.last_offset >= self.recovery_point()
                 && config.flush_messages < i64::MAX,
         }

@@ -13,7 +13,8 @@ pub struct Checkpointed {
     /// Offset up to which the log was compacted, if it ever was. The topic may no longer be
     /// compacted.
     pub cleaned_to: Option<i64>,
-    /// Result of `Log::segments_hash` at the last clean shutdown.
+    /// Hash of the segment list at the last clean shutdown. If it still matches, loading need not
+    /// search the segments for overlaps and gaps.
     pub segments_hash: Option<i64>,
 }
 
@@ -28,7 +29,9 @@ impl Checkpointed {
         segments_hash: None,
     };
 
-    /// Returns the recovery point of a log that was loaded with this end offset.
+    /// Returns the recovery point of a log that was loaded with this end offset. A clean shutdown
+    /// has synced all records. After a crash, the checkpoint applies, but the log may now end
+    /// before it.
     pub(super) fn recovery_point_at(&self, end_offset: i64) -> i64 {
         if self.clean_shutdown {
             end_offset
@@ -37,7 +40,7 @@ impl Checkpointed {
         }
     }
 
-    /// See [`Log::is_uncompacted`](super::Log::is_uncompacted).
+    /// Returns whether this replica was never compacted, so that an offset gap in it may be damage.
     pub(super) fn is_uncompacted(&self, config: &LogConfig) -> bool {
         !config.cleanup_compact && self.cleaned_to.is_none()
     }

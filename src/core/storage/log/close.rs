@@ -1,6 +1,10 @@
 //! Clean shutdown of a log in two steps: complete the files, then sync them. When thousands of logs
 //! are closed, the disk is synced once between the steps, because syncing each file would take
 //! minutes.
+//!
+//! The first step *seals* the log: it writes a producer snapshot at the log end, and completes the
+//! indexes of the active segment. After the second step, the files are closed (*released*), and the
+//! segments with corrupt batches are listed in a file, so that the next start recovers them.
 
 use super::Log;
 use super::overlap::hash_of;
@@ -69,6 +73,8 @@ impl Log {
     /// and gaps.
     pub(crate) fn segments_hash(&self) -> Option<i64> {
         let segments = self.segments();
+        // The next start must find the offset gaps again that have not been looked up yet: on other
+        // replicas (suspected gaps) or in remote storage (uncompared gaps).
         let is_intact = self.damaged_ranges().is_empty()
             && self.suspected_gaps().is_none()
             && !self.gaps.has_uncompared();

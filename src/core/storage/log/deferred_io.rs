@@ -3,6 +3,10 @@
 //!
 //! `replica/log_maintenance/log_manager.rs` is notified of new entries and processes them per disk,
 //! so a disk that hangs does not delay the others.
+//!
+//! A *round* is one such pass over the pending syncs of a disk. To *lower* the checkpoints means to
+//! rewrite the entries that are above the end of a truncated log, which a recovery would otherwise
+//! apply to the records that are appended next.
 
 use std::collections::HashSet;
 use std::path::PathBuf;
@@ -56,7 +60,8 @@ impl DeferredIo {
         self.lists.lock().wake = Some(wake);
     }
 
-    /// Schedules the sync of a new directory for the next round. See [`Self::start_dir_syncs`].
+    /// Schedules the sync of a new directory for the next round. Does not start a round, so that
+    /// many new directories can share one: `start_dir_syncs` does that.
     pub(crate) fn sync_dir_later(&self, log: &Arc<Log>) {
         self.lists.lock().dirs_to_sync.push(Arc::downgrade(log));
     }
@@ -202,6 +207,7 @@ impl DeferredIo {
 
 /// Syncs the completed segments of a log and closes their files. Failures are only logged.
 fn flush_and_release_rolled(log: &Log) {
+    // Missing files are expected if the log was deleted after it rolled.
     if let Err(error) = log.flush_rolled()
         && !(error.is_not_found() && log.is_deleted())
     {

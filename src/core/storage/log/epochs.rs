@@ -7,9 +7,12 @@
 //! single batch that contradicts both neighbours is corrected in its segment, unless it may precede
 //! a reset.
 //!
-//! Epochs can also decrease in an intact log: they start again at 0 after the znodes of a partition
-//! were rebuilt. The cache then starts at this *epoch reset*, as in Apache Kafka, and says nothing
-//! about the batches before it.
+//! Epochs can also decrease in an intact log: in a cluster that has used ZooKeeper, they start
+//! again at 0 if the znodes of a partition were rebuilt. The cache then starts at this *epoch
+//! reset*, as in Apache Kafka, and says nothing about the batches before it.
+//!
+//! A *correction* overwrites the epoch of a batch in place. A *repair* fetches batches again from
+//! another replica.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -109,6 +112,8 @@ impl Log {
             return Ok(None);
         };
 
+        // If compaction has removed the preceding offset, `previous` is a later batch and proves
+        // nothing.
         let is_reset =
             previous.first_offset() < first.start_offset && previous.epoch() > first.epoch;
         Ok(is_reset.then_some(first.start_offset))
@@ -138,7 +143,8 @@ impl Log {
         };
         let first_offset = local.first_offset();
 
-        // Compaction may have removed the batch after the replica has copied it.
+        // Compaction may have removed the batch after the replica has copied it. Before an epoch
+        // reset, nothing is then left to contradict the replica.
         let is_removed = first_offset > last_offset;
         let agrees = if is_removed {
             cached.is_none()
@@ -173,6 +179,7 @@ impl Log {
         while let Some(Ok(positioned)) = walk.next_header() {
             let offset = positioned.first_offset();
             let epoch = positioned.batch.leader_epoch();
+            // A follower reacts only to a change of the epoch, so the other batches need no lookup.
             if epoch != previous_epoch && self.has_wrong_epoch(offset, epoch) {
                 // Either the batch or the cache is wrong, so verify the whole cache first. That
                 // reads the log only the first time.
@@ -219,11 +226,12 @@ impl Log {
 
     /// Returns whether the append of a batch of `epoch` is an epoch reset, which needs a sync.
     pub fn is_epoch_reset(&self, epoch: i32) -> bool {
+        // Batches of magic 0 and 1 have the epoch −1, which is no reset.
         epoch >= 0 && Some(epoch) < self.latest_epoch()
     }
 
-    /// Replaces the cache and its file by one entry. Without the file, a recovery could take the
-    /// next batch for damage. Blocks.
+    /// Replaces the cache and its file by one entry. The file is written at once, because a
+    /// recovery could otherwise take the lower epoch of the next batch for damage. Blocks.
     pub(super) fn reset_epochs(&self, epoch: i32, start_offset: i64) -> Result<()> {
         tracing::info!(
             partition = %self.topic_partition(),
@@ -263,6 +271,8 @@ impl Log {
     /// records at the log end are damaged after a crash, the damaged range reaches the checkpointed
     /// high watermark. Only their epochs identify the copies on other replicas.
     pub(crate) fn has_unwritten_committed_epoch(&self) -> bool {
+        // A log that was never synced has no synced records to repair, and closing a log writes the
+        // file.
         self.recovery_point() > 0
             && !self.is_closed()
             && !self.epochs.is_persisted(|| self.high_watermark())
@@ -296,7 +306,8 @@ impl Log {
         epoch != NO_LEADER_EPOCH && self.epoch_of(offset).is_some_and(|cached| cached != epoch)
     }
 
-    /// Returns false if the first batch from `offset` on has another epoch than the cache.
+    /// Returns false if the first batch from `offset` on has another epoch than the cache. A
+    /// missing or unreadable batch, or one without an epoch, contradicts nothing.
     fn has_cached_epoch(&self, offset: i64) -> Result<bool> {
         let Some(batch) = self.batch_from(offset)? else {
             return Ok(true);
@@ -421,6 +432,9 @@ impl Log {
         let damaged_ranges = self.damaged_ranges();
         let cached = self.epoch_entries();
 
+        // An epoch that only the batches reveal also gets the damaged range directly before its
+        // first batch. In the previous epoch, a repair could fill that range from a diverged
+        // replica.
         for entry in entries.iter_mut() {
             let is_cached = cached.iter().any(|cached| cached.epoch == entry.epoch);
             if !is_cached {
@@ -469,7 +483,7 @@ struct EpochRebuild<'a> {
     log: &'a Log,
     /// The entries of `leader-epoch-checkpoint` that no recovery has changed.
     checkpointed: &'a [EpochStart],
-    /// First offset of the last added batch, or −1.
+    /// First offset of the last added batch, or −1 before the first one.
     previous_offset: i64,
 
     entries: Vec<EpochStart>,
@@ -538,6 +552,8 @@ impl<'a> EpochRebuild<'a> {
         let plausible = previous_epoch..=next_epoch;
         let contradicts_neighbours = !plausible.is_empty() && !plausible.contains(&stored.epoch);
         if !is_intact && contradicts_neighbours {
+            // Take the cached epoch, as far as it lies between those of the neighbours. Without
+            // one, this gives the epoch of the previous batch.
             let cached = self.log.epoch_of(stored.start_offset).unwrap_or(0);
             let epoch = cached.clamp(previous_epoch, next_epoch);
             // The stored epoch may be right if a reset follows, so the segment then stays

@@ -1,4 +1,9 @@
-//! Interface for the scrubber (`replica/scrub`), which reads the files itself.
+//! Interface for the *scrubber* (`replica/scrub`), a background task that searches segments for
+//! corruption.
+//!
+//! The scrubber reads the files itself, without the lock of the log. It takes an *extent*, the
+//! offsets and the size of a segment, before and after it reads. If the segment was replaced or
+//! truncated in between, its findings are not valid.
 
 use std::ops::Range;
 use std::sync::{Arc, Weak};
@@ -12,8 +17,11 @@ use crate::segment::{Segment, index_of};
 pub struct SegmentExtent {
     pub offsets: Range<i64>,
     pub size_bytes: u64,
+    /// Whether a later segment exists, so that this one no longer grows.
     pub is_closed: bool,
+    /// Identifies the segment. One that replaces it has the same base offset, but another address.
     segment: Weak<Segment>,
+    /// Number of truncations of the log so far.
     truncations: u64,
 }
 
@@ -25,8 +33,8 @@ impl SegmentExtent {
 }
 
 impl Log {
-    /// Returns the offset below which reads may come from files that this process has not written
-    /// recently.
+    /// Returns the offset below which reads verify the batches first, because they may come from
+    /// files that this process has not written recently.
     pub fn unchecked_end(&self) -> i64 {
         self.damage.unchecked_end()
     }
@@ -40,8 +48,8 @@ impl Log {
         }
     }
 
-    /// Describes the segment that contains `offset`. Waits for a change of the files that is in
-    /// progress.
+    /// Describes the segment that contains `offset`, or returns an empty extent if there is none.
+    /// Waits for a change of the files that is in progress.
     pub fn extent_at(&self, offset: i64) -> SegmentExtent {
         let _writer = self.lock_writer();
 

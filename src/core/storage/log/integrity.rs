@@ -9,6 +9,10 @@
 //! next read may come from the disk. Readers that copy or load the log
 //! [verify](super::ReadOptions::verify) all batches, because a disk can also damage them while the
 //! process runs.
+//!
+//! A *damaged range* consists of the bytes and the offsets of corrupt or lost batches. Reads fail
+//! there until a *repair* has fetched the batches from another replica. The *scrubber* is a
+//! background task that searches for damage independently of reads.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -31,10 +35,11 @@ const CHUNK_BYTES_MAX: u64 = 256 << 10;
 /// File in the partition directory with the base offsets of the segments that startup must recover,
 /// one per line. Apache Kafka ignores it.
 pub(super) const DAMAGED_SEGMENTS_FILE_NAME: &str = "damaged-segments";
-/// Line of that file for [`was_skipped`](super::state::Damage::was_skipped).
+/// Line of that file which says that the producer state or the transaction indexes were built
+/// without the damaged batches.
 const SKIPPED_DAMAGE_LINE: &str = "incomplete-producer-state";
-/// Start of the lines of that file for
-/// [`remaining_unsynced`](super::state::Damage::remaining_unsynced), such as `unsynced=20..25`.
+/// Start of the lines of that file with damaged offsets that were not synced before a crash, such
+/// as `unsynced=20..25`.
 const UNSYNCED_PREFIX: &str = "unsynced=";
 /// Start of the lines of that file with the base offset and the size of a closed segment, such as
 /// `size=20:4096`.
@@ -45,9 +50,11 @@ const SIZE_PREFIX: &str = "size=";
 pub(super) struct MarkedDamage {
     /// Base offsets of the damaged segments.
     pub segments: BTreeSet<i64>,
-    /// See [`was_skipped`](super::state::Damage::was_skipped).
+    /// Whether the producer state or the transaction indexes were built without the damaged
+    /// batches.
     pub has_skipped_damage: bool,
-    /// See [`remaining_unsynced`](super::state::Damage::remaining_unsynced).
+    /// Damaged offsets that were not synced before a crash, so that a power failure can explain
+    /// them.
     pub unsynced: Vec<Range<i64>>,
 }
 
@@ -219,6 +226,7 @@ impl Log {
         // Even a small read may take long: a batch can be much larger than `max_bytes`, and a Fetch
         // request can contain many partitions.
         blocking.check()?;
+        // Size the buffer for the read and the header after it, so that a small read stays small.
         let wanted_bytes = max_bytes.min(size.saturating_sub(start));
         let chunk_bytes =
             usize::try_from(wanted_bytes.min(CHUNK_BYTES_MAX)).unwrap_or(0) + HEADER_CHUNK_BYTES;
@@ -274,13 +282,16 @@ impl Log {
             }
         }
 
-        // The walk has reached the end of the file.
+        // The walk has reached the end of the file. Offsets that are missing at the end may have
+        // been compacted away, or be known as damaged. They are a new loss only if an index still
+        // refers to them.
         let ends_early = next_offset < end_offset && !is_end_damaged;
         if ends_early && segment.indexes_refer_to(next_offset, end_offset)? {
             return Err(corrupt("its last batches are missing"));
         }
 
         segment.integrity().raise_checked_end_offset(next_offset);
+        // `u64::MAX` stands for the end of the file.
         segment.integrity().add_checked(start..u64::MAX);
         match read_end {
             Some(_) => Ok(Outcome::Checked),
@@ -359,6 +370,8 @@ impl Log {
             .iter()
             .find(|segment| segment.base_offset() == base);
         let was_trusted = segment.is_some_and(|segment| segment.integrity().distrust_index());
+        // The empty range requests new indexes without fetching any batch. Repeating the lookup
+        // helps only if it has relied on the index unchecked.
         self.request_rewrite(base..base);
         Ok(was_trusted)
     }
@@ -369,7 +382,8 @@ impl Log {
     }
 
     /// Scans a segment and replaces its ranges in [`Log::damaged_ranges`]. Does nothing if the
-    /// segment is removed or the log is truncated in the meantime. Blocks.
+    /// segment is removed or the log is truncated in the meantime. Without `recheck`, also skips a
+    /// segment whose batches are all checked. Blocks.
     pub(super) fn record_damaged_ranges(&self, segment: &Segment, recheck: bool) -> Result<()> {
         let _search = segment.integrity().lock_search();
         // Another read may have searched the segment while this one waited for the lock.
@@ -400,7 +414,8 @@ impl Log {
         Ok(())
     }
 
-    /// Sets [`was_skipped`](super::state::Damage::was_skipped), also for the next start.
+    /// Records that the producer state was built without the damaged batches, also for the next
+    /// start.
     pub(super) fn record_skipped_damage(&self) {
         if self.damage.record_skipped() {
             self.try_mark_damaged_segments();
@@ -463,6 +478,8 @@ impl Log {
             lines.push(format!("{SKIPPED_DAMAGE_LINE}\n"));
         }
 
+        // With the sizes of the closed segments, the next start notices if one was replaced
+        // meanwhile.
         let active_base = self
             .segments
             .load()
@@ -525,9 +542,10 @@ fn previous_outcome(
     Ok(is_checked_to(u64::MAX).then_some(Outcome::NotInSegment))
 }
 
-/// Reads the file that [`Log::mark_damaged_segments`] has written. An invalid line counts as
-/// [`was_skipped`](super::state::Damage::was_skipped). Reads detect the damage of its segment
-/// again.
+/// Reads the file that [`Log::mark_damaged_segments`] has written.
+///
+/// An invalid line has the same effect as `SKIPPED_DAMAGE_LINE`, which it may have been. If it
+/// named a segment instead, reads detect the damage of that segment again.
 pub(super) fn marked_damage(partition_dir: &PartitionDir) -> Result<MarkedDamage> {
     let path = partition_dir.path().join(DAMAGED_SEGMENTS_FILE_NAME);
     let bytes = read_if_exists(&path)?.unwrap_or_default();

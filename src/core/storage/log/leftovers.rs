@@ -4,6 +4,10 @@
 //! A replacement writes the new segment with the suffix `.cleaned`, renames its files to `.swap`,
 //! removes the old segments, and finally drops the suffix. It is committed as soon as no `.cleaned`
 //! file is left. Startup discards an uncommitted replacement and completes a committed one.
+//!
+//! Compaction replaces segments, and so does a *repair*, which rewrites corrupt ones. Before
+//! startup removes an old or outdated `.log` file here, it links the file into the *quarantine*, a
+//! directory from which an operator can recover its records.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -199,7 +203,8 @@ fn remove_replaced(
         .try_for_each(|file| partition_dir.disk.remove(&path(file)))
 }
 
-/// Returns the offset after the last batch of a file. It is above `base` even if the file is empty.
+/// Returns the offset after the last readable batch of a file. It is above `base` even if the file
+/// is empty, so that an empty `.swap` file still replaces the segment with its base offset.
 fn next_offset(path: &Path, base: i64) -> Result<i64> {
     let file = std::fs::File::open(path).map_err(StorageError::io("open", path))?;
     let size = file

@@ -11,6 +11,10 @@
 //! - A *lost* segment still has its indexes, but no `.log` file.
 //! - A *placeholder* stands for the first segments of a log, of which no file is left. Only the
 //!   leader epoch checkpoint shows that the log started earlier.
+//!
+//! A *damaged range* consists of offsets whose batches are corrupt or lost. A *marked* segment is
+//! known to have one, so recovery scans it even after a clean shutdown. The *quarantine* is a
+//! directory that keeps the segment files which loading removes.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -104,7 +108,7 @@ impl UnrecoveredLog {
         self.names.iter().any(|listed| listed == name)
     }
 
-    /// See [`integrity::marked_damage`].
+    /// Reads the list of damaged segments that the previous process has left, if there is one.
     fn marked_damage(&self) -> Result<MarkedDamage> {
         if !self.has_file(integrity::DAMAGED_SEGMENTS_FILE_NAME) {
             return Ok(MarkedDamage::default());
@@ -145,6 +149,8 @@ impl UnrecoveredLog {
             log.restore_cleaned_offset(cleaned_to);
         }
         log.load_producers(snapshots)?;
+        // The epoch file has no checksum. Comparing it with the last batch is the only check at
+        // startup.
         if has_invalid_epochs || log.contradicts_last_batch(&checkpointed_epochs)? {
             log.rebuild_epochs(&checkpointed_epochs)?;
         }
@@ -155,6 +161,7 @@ impl UnrecoveredLog {
             log.try_mark_damaged_segments();
         }
 
+        // Close the files, because a broker may have more segments than file descriptors.
         log.release();
         Ok(log)
     }
@@ -187,6 +194,8 @@ impl UnrecoveredLog {
         } = recovery;
 
         self.warn_of_short_log(end_offset, checkpointed);
+        // All remaining records are below the log start offset, so the log starts again there,
+        // empty.
         if end_offset < checkpointed.log_start {
             self.remove_all(std::mem::take(&mut segments))?;
             damaged_ranges.clear();
@@ -261,7 +270,11 @@ impl UnrecoveredLog {
         self.identity.topic_id == ids::METADATA_TOPIC_ID
     }
 
-    /// See [`Overlaps::resolve`].
+    /// Removes the segments that start inside an earlier one, which a copy of the log directory can
+    /// bring back. Returns the offsets that are missing between the remaining segments.
+    ///
+    /// This reads the end of each closed segment, so it is skipped if the segment list is the same
+    /// as at the last clean shutdown.
     fn resolve_overlaps(
         &mut self,
         checkpointed: &Checkpointed,
@@ -296,13 +309,18 @@ impl UnrecoveredLog {
             return Ok(None);
         };
 
+        // Records below the checkpointed log start offset were deleted on purpose, and are not
+        // missing.
         let start = first_epoch.start_offset.max(unconfirmed_start);
         let first_segment = self.segments.first();
+        // Without any segment, only a clean shutdown shows where the log ended: at its recovery
+        // point.
         let end = match first_segment {
             Some(first) => first.base_offset(),
             None if checkpointed.clean_shutdown => checkpointed.recovery_point,
             None => start,
         };
+        // A tiered log normally starts before its first local segment.
         if start >= end || self.config.remote.is_some() || self.is_metadata_log() {
             return Ok(None);
         }
@@ -342,6 +360,7 @@ impl UnrecoveredLog {
         // The repair of the metadata log removes `.log` files and leaves their indexes.
         let is_metadata_log = self.is_metadata_log();
 
+        // Start with the last one, so that a restored segment gives the end of the one before it.
         let mut lost = Vec::new();
         for base in self.orphans.iter().rev().copied() {
             let index = self
@@ -355,6 +374,8 @@ impl UnrecoveredLog {
             // Compaction may have merged the records into the previous segment.
             let is_merged =
                 previous.is_some_and(|previous| previous.next_offset().is_ok_and(|end| end > base));
+            // The segment is needed only if it had offsets from the log start on. The last one
+            // reached at least the recovery point.
             let end = next.map_or(checkpointed.recovery_point, |next| next.base_offset());
             let is_needed = !is_merged && !is_metadata_log && end > base.max(log_start);
 
@@ -413,6 +434,8 @@ impl UnrecoveredLog {
     ) -> Result<Option<Segment>> {
         let limits = SegmentLimits::of(&self.config);
         if segments.is_empty() && end_offset == 0 {
+            // A new log gets its files with the first append, which makes creating many partitions
+            // faster.
             Ok(Some(Segment::unwritten(&self.dir, limits, now_ms)))
         } else if segments.is_empty() || ends_with_damage(segments, damaged_ranges, end_offset) {
             Segment::create(&self.dir, end_offset, limits, now_ms).map(Some)
@@ -527,12 +550,15 @@ struct Recovered {
     damaged_ranges: Vec<DamagedRange>,
     /// Base offsets of the segments whose damage was known before the recovery.
     marked_segments: BTreeSet<i64>,
+    /// Whether the producer state or the transaction indexes were built without the damaged
+    /// batches.
     has_skipped_damage: bool,
     /// Whether segments or producer snapshots may have been removed since the files were listed.
     may_have_removed: bool,
 
     epochs: EpochCache,
-    /// See [`EpochCache::confine`].
+    /// The largest epoch that was removed from the cache because it has no records before the log
+    /// end. The file still has it.
     removed_epoch: Option<i32>,
 
     log_start: i64,
@@ -541,7 +567,8 @@ struct Recovered {
 }
 
 impl Recovered {
-    /// Returns the offset below which the records are known to be synced.
+    /// Returns the offset below which the records are known to be synced. After a clean shutdown
+    /// that applies to all records, and the result is `i64::MAX`.
     fn synced_end(&self, checkpointed: &Checkpointed, config: &LogConfig) -> i64 {
         if checkpointed.clean_shutdown {
             return i64::MAX;
@@ -565,7 +592,8 @@ impl Recovered {
         missing_end.map_or(synced_end, |range| range.first_offset.min(synced_end))
     }
 
-    /// Returns the end offset of the last segment that was loaded without recovery.
+    /// Returns the end offset of the last segment that was loaded without recovery, or 0 if there
+    /// is none. Reads below that offset must verify the batches first.
     fn unchecked_end(&self) -> i64 {
         let is_unchecked = |segment: &Arc<Segment>| segment.integrity().has_unchecked_batches();
         let Some(last) = self.segments.iter().rposition(is_unchecked) else {

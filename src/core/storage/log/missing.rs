@@ -1,5 +1,13 @@
 //! Files that another process has removed from a running log, and offsets that are missing without
 //! a sign of damage (decision 41).
+//!
+//! - A *damaged range* consists of offsets whose batches are known to be corrupt or lost. Reads
+//!   fail there until the *repair*, a background task, has fetched them from another replica.
+//! - An offset *gap* has no batches, which is normal after compaction. A *suspected* gap is one
+//!   that compaction may not explain. Reads skip it, while the repair asks the other replicas for
+//!   it.
+//! - A *placeholder* is an empty segment that startup creates in place of the first segments of a
+//!   log if all their files are gone.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -80,6 +88,7 @@ impl Log {
 
         // The broker itself removes and renames files only under this lock.
         let writer = self.lock_writer();
+        // The files of a closed or deleted log must not be created again.
         if self.is_closed() || !self.dir.path().exists() {
             return Ok(false);
         }
@@ -121,6 +130,8 @@ impl Log {
             "files of a segment were removed by another process"
         );
 
+        // A segment without aborted transactions needs no transaction index. One whose content is
+        // lost is created empty, and rejected so that lookups fail until it is rebuilt.
         let lacks_txn_index = !segment.txn_index().is_empty() && !txn_file.exists();
         if lacks_txn_index && !self.write_again(txn_file)? {
             txn_file.open_or_create()?;
@@ -142,6 +153,7 @@ impl Log {
         let file = segment.log().open_or_create()?;
         let size = segment.size_bytes();
         self.disk().truncate(&file, &segment.log().path(), size)?;
+        // Retention uses the modification time for a segment without readable timestamps.
         if let Some(next) = next {
             segment.date_like(next)?;
         }
@@ -170,6 +182,7 @@ impl Log {
         self.disk().write_copy(&open, 0, &temporary)?;
         self.disk().rename(&temporary, &file.path())?;
 
+        // The descriptor still refers to the removed file. The next access opens the copy.
         file.close();
         Ok(true)
     }
@@ -228,13 +241,15 @@ impl Log {
             return Ok(());
         }
 
+        // The high watermark is raised first, because the log start offset must not exceed it.
         let offset = offset.min(missing.end);
         self.offsets.raise_high_watermark(offset);
         if offset < missing.end {
             return self.raise_log_start(&writer, offset);
         }
 
-        // All missing offsets are skipped, so the placeholder can be removed.
+        // All missing offsets are skipped, so remove the one oldest segment, which is the
+        // placeholder. It has no remote copy (`false`), so the log start offset advances.
         self.remove_oldest(&writer, false, 1, now_ms)
     }
 
@@ -269,6 +284,7 @@ impl Log {
             let is_damaged = damaged_ranges
                 .iter()
                 .any(|range| range.next_offset == gap.end);
+            // A gap whose last offset is outside the local log no longer matters.
             if is_compacted || is_damaged || !local_offsets.contains(&(gap.end - 1)) {
                 continue;
             }
@@ -324,6 +340,7 @@ impl Log {
         {
             let mut damaged_ranges = self.damage.ranges().to_vec();
             let mut in_segment = self.damage_in(segment);
+            // The range has offsets but no bytes, and lies at the end of the file.
             in_segment.push(damaged(segment, size..size, gap));
             merge(&mut damaged_ranges, segment, in_segment);
             self.set_damaged_ranges(damaged_ranges);
@@ -336,7 +353,8 @@ impl Log {
         self.gaps.suspected()
     }
 
-    /// Forgets the suspected gaps, unless they differ from `examined`.
+    /// Forgets the suspected gaps, unless they differ from `examined`. A read has then reported
+    /// another gap during the examination, and the repair must still see it.
     pub fn clear_suspected_gaps(&self, examined: &RangeInclusive<i64>) {
         self.gaps.clear_suspected(examined);
     }
@@ -379,6 +397,8 @@ impl Log {
             let batch = next.map_err(|error| segment.walk_failed(error))?.batch;
             // The header of a compressed message set of magic 0 or 1 has no first offset.
             if let AnyBatch::Current(header) = batch {
+                // A complete batch has `last_offset_delta + 1` records. Only compaction leaves
+                // fewer.
                 let lacks_records = header.record_count <= header.last_offset_delta;
                 if lacks_records {
                     gaps.clear();

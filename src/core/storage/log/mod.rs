@@ -8,6 +8,10 @@
 //! Invariants: log start <= last stable offset <= high watermark <= log end. Everything below the
 //! recovery point is synced. Only the last segment grows.
 //!
+//! A *damaged range* consists of offsets whose batches are corrupt or lost on the disk. The log
+//! keeps these offsets until a *repair* fetches them from another replica. Segment files that such
+//! an operation replaces are kept for a while in the *quarantine* directory.
+//!
 //! # Parts
 //!
 //! [`Log`] is composed of the types in `state`, which own their fields:
@@ -127,7 +131,10 @@ pub struct Log {
     gaps: Gaps,
 
     checkpoints: CheckpointEntries,
+    /// Position in `.lock` at which the log end offset is recorded, for the next start after a
+    /// crash.
     run_entry: RunEntry,
+    /// Queue of the syncs and deletions that the log leaves to a background thread.
     deferred_io: Arc<DeferredIo>,
     /// The reference with which the log adds itself to `deferred_io`.
     me: Weak<Log>,
@@ -156,6 +163,7 @@ pub struct ProducerSummary {
 impl ProducerSummary {
     /// Returns whether the partition has an open transaction or a marker of this producer.
     pub fn is_transactional(&self) -> bool {
+        // The coordinator epoch is −1 until the first marker of the producer.
         self.current_txn_start_offset >= 0 || self.coordinator_epoch >= 0
     }
 }
@@ -209,6 +217,7 @@ impl Log {
         }
 
         self.config.store(config);
+        // Periodic jobs cache their lists of logs, which depend on the configuration.
         self.disk().log_changes.increment_revision();
     }
 
@@ -272,6 +281,7 @@ impl Log {
     pub fn lift_high_watermark(&self, to: i64) -> (i64, bool) {
         let to = to.min(self.log_end_offset());
         let previous = self.offsets.raise_high_watermark(to);
+        // Request a checkpoint, unless the log has no checkpoint entries, like the metadata log.
         if to > previous && self.checkpoints.exist() {
             self.disk().log_changes.set_new_high_watermarks();
         }

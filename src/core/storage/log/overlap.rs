@@ -4,7 +4,8 @@
 //! segments that compaction has merged or a truncation has removed. An earlier segment then
 //! continues beyond their base offsets. Apache Kafka serves a consumer that segment up to its end,
 //! and then the segment that contains the next offset. Startup arranges the files so that the log
-//! has exactly these batches, and moves the covered files to the quarantine.
+//! has exactly these batches. It moves the covered files to the *quarantine*, a directory from
+//! which an operator can recover their records.
 //!
 //! ```text
 //! segment 0     [0 ............ 150)              overlaps the next two
@@ -109,6 +110,7 @@ impl Overlaps<'_> {
         next_base: i64,
     ) -> Result<Option<i64>> {
         match segment.next_offset() {
+            // Either there is no overlap, or an index confirms it.
             Ok(end) if end <= next_base || segment.indexes_refer_to(next_base, end)? => {
                 Ok(Some(end))
             }
@@ -135,6 +137,8 @@ impl Overlaps<'_> {
             let (positioned, _) = next.map_err(|error| segment.walk_failed(error))?;
             let first = positioned.first_offset();
             let last = positioned.batch.last_offset();
+            // The offsets decrease, or are too far from the base offset for one segment, so one is
+            // damaged.
             if first < end || last - segment.base_offset() > OFFSET_SPAN_MAX {
                 return Ok(None);
             }
@@ -145,6 +149,8 @@ impl Overlaps<'_> {
             end = positioned.batch.next_offset();
         }
 
+        // Only the last batch can remain unconfirmed. Its jump is real if compaction has merged it
+        // into this segment, and a later segment then has its original.
         let is_confirmed = match unconfirmed {
             Some(last) => !self.is_uncompacted && has_original(later, &last)?,
             None => true,
@@ -217,7 +223,8 @@ impl Overlaps<'_> {
         let Some(first) = first_intact(covered, end)? else {
             return Ok(None);
         };
-        // A truncation has removed the batches of an earlier epoch.
+        // If the batch has an earlier epoch than the log at `end`, it is not a continuation, but
+        // left from before a truncation.
         if first.batch.leader_epoch() < epoch {
             return Ok(None);
         }
@@ -324,6 +331,9 @@ fn first_intact(segment: &Segment, offset: i64) -> Result<Option<PositionedBatch
 /// at the same offset. A truncation has then removed the covered one.
 fn diverged_epoch(segment: &Segment, covered: &[Arc<Segment>]) -> Result<Option<i32>> {
     for covered in covered {
+        // Compaction may have removed batches from either segment, and `find` then returns a later
+        // one. So look up the offset in both directions, and compare the epochs only if the two
+        // batches overlap.
         if let Some(old) = find(covered, covered.base_offset())?
             && let Some(new) = find(segment, old.first_offset())?
             && let Some(same_offset) = find(covered, new.first_offset())?

@@ -1,5 +1,9 @@
 //! The producer state of a log: access for other modules, and its rebuild after a load or a
 //! truncation.
+//!
+//! The state is rebuilt by *replay*: it is loaded from a producer snapshot, and the later batches
+//! are applied to it. A replay skips *damaged ranges*, whose batches are corrupt, and may find new
+//! ones.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -64,7 +68,8 @@ impl Log {
             .try_read_for(timeout, |writer| read(writer.producers()))
     }
 
-    /// Takes over the pending verifications of `from`, which this log replaces.
+    /// Takes over the pending verifications of `from`, which this log replaces after a move between
+    /// log directories.
     pub fn move_verifications(&self, from: &Log) {
         let mut writer = self.lock_writer();
         let mut from_writer = from.lock_writer();
@@ -73,6 +78,10 @@ impl Log {
 
     /// Ends the open transactions without records, and replaces the producer snapshot at the log
     /// end. `last_offsets` has the last transactional record of each producer.
+    ///
+    /// Called after a follower has removed the records that its leader no longer has. The markers
+    /// of these transactions may never arrive, so they would hold back the last stable offset
+    /// forever.
     pub(crate) fn end_empty_transactions(&self, last_offsets: &HashMap<i64, i64>) -> Result<()> {
         let mut writer = self.lock_writer();
 
@@ -129,10 +138,13 @@ impl Log {
             last_written = Some(base);
             self.write_producer_snapshot(base, producers)
         })?;
+        // The writer needs the offset of the newest snapshot to tell whether another one is due.
         let newest = last_written.or_else(|| snapshots.range(..=offset).next_back().copied());
         writer.set_snapshot_offset(newest.unwrap_or(0));
 
         self.set_damaged_ranges(damaged_ranges);
+        // The state lacks the effects of the damaged batches, and must be rebuilt after their
+        // repair.
         if producers.has_skipped_damage {
             self.record_skipped_damage();
         }

@@ -3,6 +3,10 @@
 //! No bytes are copied and no lock is taken, except by the checks of old segments (`integrity`). A
 //! read starts with the batch that contains the offset, ends before the limit of the reader, and
 //! stays within one segment. The last batch may be truncated, which clients handle.
+//!
+//! A *damaged range* consists of offsets whose batches are corrupt or lost. A read ends before such
+//! a range, and fails if it starts in it. To *check* or *verify* batches means to test their
+//! checksums and the order of their offsets, which may reveal new damaged ranges.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -57,7 +61,7 @@ pub enum ReadError {
 
 impl ReadError {
     /// Returns the first offset after the requested one that the log may have, if the error shows
-    /// it.
+    /// it. `i64::MAX` means that there is none, because the request was beyond the log end.
     pub fn next_readable_offset(&self) -> Option<i64> {
         match *self {
             Self::Corrupt { next_offset, .. } => Some(next_offset),
@@ -221,6 +225,9 @@ impl Log {
     fn suspects_gap(&self, offset: i64) -> bool {
         let segments = self.segments.load();
         let segment = segments.get(index_of(&segments, offset));
+        // Verify if the lookup has relied on an unchecked index, or if the log was never compacted.
+        // `distrust_index` also makes later lookups check the entries, so it returns true only
+        // once.
         segment.is_some_and(|segment| segment.integrity().distrust_index()) || self.is_uncompacted()
     }
 
@@ -250,8 +257,10 @@ impl Log {
         }
 
         let available_bytes = usize::try_from(span.end - span.first.position).unwrap_or(usize::MAX);
+        // Return at least the first batch, and nothing beyond the limit of the reader.
         let len = options.max_bytes.max(first_bytes).min(available_bytes);
         // The read probably has only one complete batch, so the next read starts after that one.
+        // Remember the position, which saves that read a lookup.
         if len < 2 * first_bytes {
             span.segment.set_next_read(&span.first);
         }
@@ -297,7 +306,8 @@ impl Log {
                 self.check_before_read(offset, options.max_bytes, blocking)?;
             }
         }
-        // The position of the bound is looked up as well.
+        // The position of the bound is looked up as well, so its batch must be checked, too. A size
+        // of 0 suffices, because nothing is read from there.
         self.check_before_read(bound_offset, 0, blocking)?;
 
         let damaged_ranges = self.damage.ranges();
@@ -372,8 +382,10 @@ impl Log {
     }
 }
 
-/// Returns the first offsets at or after the start of a read that damage makes unreadable. With
-/// `read_committed`, they include the transactions whose outcome is unknown.
+/// Returns the first offsets at or after the start of a read that damage makes unreadable.
+///
+/// With `read_committed`, they begin earlier if the damaged batches may include an abort marker:
+/// the outcome of that transaction is unknown, so its records must not be returned.
 fn first_unreadable(
     damaged_ranges: &[DamagedRange],
     options: &ReadOptions<'_>,
@@ -565,6 +577,8 @@ pub(crate) fn aborted_txns(
 ) -> Result<Vec<AbortedTxn>, StorageError> {
     let mut txns = Vec::new();
     for segment in segments.iter().skip(first_segment) {
+        // The search is complete once an index shows that later segments have no transaction in the
+        // range.
         let is_complete = match segment
             .txn_index()
             .collect(from, upper, &mut txns, blocking)

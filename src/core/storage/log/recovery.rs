@@ -13,6 +13,10 @@
 //! A segment is *marked* if its damage was known before the recovery: an earlier run has listed it
 //! in `damaged-segments`, or loading has found its `.log` file missing. A marked segment is scanned
 //! even below the recovery point.
+//!
+//! A *trusted* segment is one that was synced with its indexes, and is loaded without a scan. The
+//! *quarantine* is a directory that keeps removed data for an operator. A *placeholder* is an empty
+//! segment that stands for missing segments at the start of the log.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -56,14 +60,15 @@ pub(super) struct Recovery<'a> {
     checkpointed: Checkpointed,
     /// The log start offset, if it can be below the first segment.
     tiered_start: Option<i64>,
-    /// Base offset of the first segment that is recovered because of an unclean shutdown, or
-    /// `i64::MAX`.
+    /// Base offset of the first segment that is recovered because of an unclean shutdown. The
+    /// segments before it are synced. `i64::MAX` if that applies to all of them.
     unclean_from: i64,
 
     /// Whether segments or producer snapshots may have been removed.
     pub may_have_removed: bool,
     pub damaged_ranges: Vec<DamagedRange>,
-    /// See [`was_skipped`](super::state::Damage::was_skipped).
+    /// Whether the producer state or a transaction index was built without the damaged batches, by
+    /// this process or an earlier one.
     pub has_skipped_damage: bool,
     /// End offset of the last processed segment.
     pub end_offset: i64,
@@ -145,7 +150,8 @@ impl<'a> Recovery<'a> {
         }
 
         // After a clean shutdown, the log ends at its recovery point. The comparison is necessary
-        // because the offset of the last batch has no checksum.
+        // because the offset of the last batch has no checksum. A recovery point of 0 may mean that
+        // the checkpoint has no entry, so there is nothing to compare.
         let recovery_point = self.checkpointed.recovery_point;
         match segment.next_offset() {
             Ok(end) if recovery_point == 0 || recovery_point == end => Ok(Some(end)),
@@ -161,6 +167,8 @@ impl<'a> Recovery<'a> {
     /// of the previous segment count as damage in the middle of the log.
     fn remove_torn_segments(&mut self, segments: &mut Segments) -> Result<()> {
         let mut count = segments.len();
+        // Go backwards over the segments without a valid batch, as long as the segment before them
+        // is unsynced. They are removed only once a segment with a lost end is found before them.
         while let Some([previous, last]) = segments.get(..count).and_then(|rest| rest.last_chunk())
             && previous.base_offset() >= self.unclean_from
             && !self.has_valid_batch(last)?
@@ -304,8 +312,10 @@ impl<'a> Recovery<'a> {
             "segment ends with a damaged or incomplete batch; truncating"
         );
 
-        // After a power failure, most logs end inside a batch or with zeros. A copy of each would
-        // delay the start.
+        // Keep the whole file if the tail has a batch with a valid checksum, and only the tail if
+        // it starts with a complete but invalid batch. Otherwise keep nothing: after a power
+        // failure, most logs end inside a batch or with zeros, and a copy of each would delay the
+        // start.
         let first = BatchIter::one(&*segment.open_log()?, position, size).next_header();
         if has_valid_batch {
             self.quarantine.copy(Reason::Recovery, path, 0)?;
@@ -339,8 +349,12 @@ impl<'a> Recovery<'a> {
             return Some(checkpointed.recovery_point);
         }
 
-        // The checkpointed recovery point of an open log can be one offset too low. It only shows
+        // The checkpointed recovery point of an open log is kept below its end offset, so it can be
+        // one offset too low. If each batch is synced, add that offset again. The result only shows
         // that synced records are missing, and the high watermark gives the end of the damage.
+        //
+        // The two confirming files are the high watermark checkpoint and the leader epoch
+        // checkpoint.
         let synced_end = checkpointed
             .recovery_point
             .saturating_add(self.syncs_each_batch.into());
@@ -358,7 +372,8 @@ impl<'a> Recovery<'a> {
         let index = segment.txn_index();
         let old_aborts = index.sanity_check().and_then(|()| index.entries());
 
-        // A synced index has the entries of the damaged markers, too.
+        // A synced transaction index has the entries of the damaged markers, too, unless it was
+        // itself rebuilt after the damage.
         let is_complete = segment.base_offset() < self.unclean_from
             && !self.has_skipped_damage
             && old_aborts.is_ok()
@@ -415,6 +430,7 @@ impl<'a> Recovery<'a> {
             }
             segment.reindex(positioned, self.limits)
         };
+        // `positions` limits the replay, so it needs no end offset (`i64::MAX`).
         replay(
             segment,
             positions,
@@ -425,12 +441,17 @@ impl<'a> Recovery<'a> {
         )
     }
 
-    /// Returns [`DamagedRange::first_undecided_offset`] for damage that starts at the current
-    /// position. The absence of a transaction from `old_aborts` proves nothing, because a crash may
-    /// have lost its entry.
+    /// Returns the offset from which `read_committed` consumers cannot read because of `range`,
+    /// which starts at the current position.
+    ///
+    /// The damaged batches may include the marker of any transaction that is open here. Its outcome
+    /// is known only if `old_aborts`, the previous transaction index, lists it as aborted. Its
+    /// absence proves nothing, because a crash may have lost the entry. The result is the first
+    /// offset of the oldest transaction with an unknown outcome, or else that of `range`.
     fn first_undecided_offset(&self, old_aborts: &[AbortedTxn], range: &DamagedRange) -> i64 {
-        // An entry that was written without the damaged markers may include a committed
-        // transaction.
+        // If the old index was built without the damaged markers, an entry that ends after the
+        // range may wrongly span a transaction that was committed inside it. Only entries that end
+        // inside the range count then.
         let end = if self.has_skipped_damage {
             range.next_offset
         } else {

@@ -7,8 +7,10 @@ use ottla_base::background;
 /// Buffer size for decompressed data.
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
 
-/// Writes the rest of `from` to `to`, and returns `to`. Background work may yield its core after
-/// each `piece_bytes`.
+/// Writes the rest of `from` to `to`, and returns `to`.
+///
+/// If the thread runs low-priority background work, it may yield its CPU core after each
+/// `piece_bytes`, so that a long compression does not delay requests.
 pub(super) fn copy_into<W: Write>(
     from: &mut dyn BufRead,
     mut to: W,

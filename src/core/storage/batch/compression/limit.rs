@@ -4,7 +4,8 @@ use std::io::{self, BufRead, Read};
 
 use ottla_base::background;
 
-/// Background work may yield its core whenever this many bytes have been read.
+/// A thread that runs low-priority background work may yield its CPU core whenever this many bytes
+/// have been read, so that a long decompression does not delay requests.
 const YIELD_INTERVAL_BYTES: usize = 8 << 10;
 
 /// Reads up to `bytes_max` bytes of `inner`. If `inner` contains more, reading returns an error
@@ -50,6 +51,8 @@ impl<R: BufRead> BufRead for Limited<R> {
             return Ok(available);
         }
 
+        // The stream has more data, so nothing is allowed only if the limit is used up. A stream of
+        // exactly `bytes_max` bytes has ended above, without an error.
         let allowed_bytes = available.len().min(self.remaining_bytes);
         match available.get(..allowed_bytes) {
             Some(allowed) if !allowed.is_empty() => Ok(allowed),
@@ -58,6 +61,7 @@ impl<R: BufRead> BufRead for Limited<R> {
     }
 
     fn consume(&mut self, read: usize) {
+        // `remaining_bytes` counts down, and serves as the counter for the interval, too.
         let crosses_interval = read > self.remaining_bytes % YIELD_INTERVAL_BYTES;
         if crosses_interval {
             background::yield_if_due();

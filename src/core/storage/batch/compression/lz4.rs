@@ -92,6 +92,8 @@ fn check_block(block: &[u8], bytes_max: usize) -> Option<()> {
     let mut plain_bytes = 0;
     loop {
         let token = *block.get(at)?;
+        // The high four bits of the token start the length of the literals, and the low four bits
+        // start that of the match.
         at += 1;
         let literals = read_length(token >> 4, block, &mut at)?;
         at += literals;
@@ -157,8 +159,9 @@ pub(super) fn encode(from: &mut dyn BufRead) -> io::Result<Vec<u8>> {
         .map_err(io::Error::other)
 }
 
-/// Corrects the header checksum of a frame. Clients before Kafka 0.10 included the magic number in
-/// it, and message sets of magic 0 still contain it.
+/// Corrects the header checksum of a frame. Clients before Kafka 0.10 wrongly included the LZ4
+/// magic number in the checksum, and message sets of format version 0 still have that checksum.
+/// A truncated header is returned unchanged, for the decoder to reject.
 pub(crate) fn repair_descriptor(blob: &[u8]) -> Vec<u8> {
     let flags = blob.get(MAGIC.len()).copied().unwrap_or_default();
     let checksum_at = descriptor_end(flags);

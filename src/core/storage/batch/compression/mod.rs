@@ -71,6 +71,7 @@ pub(crate) fn decoder(
 /// Decompresses all of `blob`.
 pub fn decompress(codec: Codec, blob: &[u8], bytes_max: usize) -> Result<Vec<u8>, BatchError> {
     let mut stream = decoder(codec, blob, bytes_max).map_err(|error| stream_error(&error))?;
+    // The piece size is unlimited, because `stream` itself limits the size and yields the core.
     copy_into(&mut stream, Vec::new(), usize::MAX).map_err(|error| stream_error(&error))
 }
 

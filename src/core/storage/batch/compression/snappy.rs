@@ -18,8 +18,9 @@ const HEADER_BYTES: usize = 16;
 const LENGTH_BYTES: usize = 4;
 /// Block size of snappy-java and Kafka's clients.
 const BLOCK_BYTES: usize = 32 << 10;
-/// Maximum expansion of a snappy block (64 bytes from 3). Blocks that claim a larger decompressed
-/// size are rejected before memory is allocated.
+/// Maximum expansion of a snappy block: a copy instruction of 3 bytes produces up to 64, and 64 / 3
+/// is rounded up. Blocks that claim a larger decompressed size are rejected before memory is
+/// allocated.
 const EXPANSION_MAX: usize = 22;
 
 /// Decompresses one block at a time.

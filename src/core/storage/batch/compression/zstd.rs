@@ -1,6 +1,7 @@
 //! Zstandard: one or more frames of any level.
 //!
-//! Each thread reuses its contexts. Creating one executes CPUID, which a hypervisor has to emulate.
+//! A *context* is the working memory of libzstd for one stream. Each thread reuses its contexts,
+//! because creating one executes the CPUID instruction, which a hypervisor has to emulate.
 
 use std::cell::Cell;
 use std::io::{self, BufRead, BufReader, Read, Write};
@@ -61,6 +62,8 @@ struct Decoder<'a> {
 impl Read for Decoder<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut output = OutBuffer::around(buffer);
+        // A step may consume input without producing output, for example for a skippable frame.
+        // Continue until there is output, because a result of 0 would mean the end of the stream.
         while let Some(context) = self.context.as_mut()
             && output.pos() == 0
         {
