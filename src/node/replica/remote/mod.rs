@@ -1,8 +1,13 @@
 //! Interface to tiered storage (KIP-405), which the crate `tier` implements.
 //!
-//! A read below the local start offset fails with
-//! [`ReadError::Tiered`](ottla_storage::ReadError::Tiered). Followers then continue after a remote
-//! segment, and the other readers call [`Partition::read_remote`].
+//! The *local start offset* is the first offset on this broker's disk. Earlier records exist only
+//! in remote storage, and a read of them fails with `ReadError::Tiered`. A follower does not copy
+//! these records: it restarts its log at the end of a remote segment, with the producer state and
+//! the leader epochs from there. All other readers call `Partition::read_remote`.
+//!
+//! *Damage* is a range of offsets whose batches are corrupt or missing on the disk. The *repair*
+//! fetches them from other replicas. A *suspected gap* is a range of offsets without records that
+//! the repair has not compared with the other replicas yet.
 
 pub mod tiered;
 
@@ -108,8 +113,8 @@ pub struct RemoteStats {
     /// The segments whose deletion has started.
     pub delete_lag_bytes: u64,
     pub delete_lag_segments: u64,
-    /// The tiered end of the log when it last had remote records. Remains after their deletion,
-    /// also on followers.
+    /// The offset below which remote storage had all records, when it last had any. Remains after
+    /// their deletion, also on followers.
     pub copied_end: i64,
 
     /// The last error, while the task of the partition fails repeatedly.
@@ -194,6 +199,8 @@ impl Partition {
         self: &Arc<Self>,
         timestamp: i64,
     ) -> Result<Option<FoundTimestamp>, ReplicaError> {
+        // The remote records are the older ones, so they are searched first. Remote storage has no
+        // match below `searched_end`.
         let mut searched_end = self.log().log_start_offset();
         loop {
             let remote = searched_end..self.log().local_start_offset();
@@ -225,10 +232,15 @@ impl Partition {
     /// aborted transactions. Blocks.
     pub fn verify_for_copy(&self, offsets: std::ops::Range<i64>) -> Result<(), ReplicaError> {
         let log = self.log();
+
+        // `i32::MIN` selects all leader epochs.
         log.verify_epochs(i32::MIN, Blocking::Allowed)?;
         self.repair
             .verified_aborts
             .verify_range(&log, offsets.clone())?;
+
+        // Only the error matters: the lookup fails if a transaction index is known to be wrong and
+        // has not been rebuilt yet.
         log.aborted_transactions(offsets.start, offsets.end)?;
 
         // The segment must not be uploaded with a gap, because the other replicas would then delete

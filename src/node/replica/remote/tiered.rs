@@ -4,9 +4,10 @@
 //! remote records, and a later leader would delete them. So it must never open a replica whose
 //! first records exist only in remote storage.
 //!
-//! A replica that is open here when its topic becomes tiered, or that starts with an empty
-//! partition, has all records and all epochs. It stays online. The next start cannot distinguish it
-//! from other replicas, and is refused.
+//! Two kinds of replica have all records and all epochs on their disk, and stay online: one that is
+//! already open when its topic becomes tiered, and one of a new, empty partition. After a restart,
+//! the broker cannot distinguish them from replicas that lack records. It therefore refuses to
+//! start until tiered storage is configured.
 
 use ottla_base::TopicPartition;
 use ottla_config::{BrokerConfig, Settings, keys};

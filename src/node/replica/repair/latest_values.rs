@@ -1,5 +1,6 @@
-//! Proof that another replica can replace a compacted log: it has the latest local value of each
-//! key, or a later record of that key.
+//! Check that another replica's copy of a compacted log can replace the local one, which has a
+//! *damaged range*: offsets whose batches are corrupt or missing. The other replica must have the
+//! latest local value of each key, or a later record of that key.
 //!
 //! Records that the other replica has lost look the same as records that it has compacted away, so
 //! copying its log could spread the loss. The repair therefore first collects the latest local
@@ -14,7 +15,8 @@ use ottla_storage::batch::{AnyBatch, visit_records};
 use ottla_storage::batch_iter::BatchIter;
 use ottla_storage::{Log, ReadBound, ReadError, ReadOptions};
 
-/// Maximum number of keys that are checked. They take about 50 MB.
+/// Maximum number of keys that are checked, which limits the memory to about 50 MB. Further keys
+/// are not checked.
 const KEYS_MAX: usize = 1 << 20;
 const READ_BYTES: usize = 1 << 20;
 
@@ -56,7 +58,8 @@ impl LatestValues {
         loop {
             let slice = match log.read(&ReadOptions::new(offset, READ_BYTES, ReadBound::LogEnd)) {
                 Ok(read) => read.slice,
-                // The damaged range may have had a tombstone for any earlier value.
+                // The damaged range may have had a tombstone for any earlier value. Keep only the
+                // values that are too recent for such a tombstone to have expired.
                 Err(ReadError::Corrupt { next_offset, .. }) => {
                     latest
                         .values
@@ -66,6 +69,7 @@ impl LatestValues {
                 }
                 Err(error) => return Err(error),
             };
+            // A read without a slice has reached the log end.
             let Some(slice) = slice else {
                 return Ok(latest);
             };
@@ -80,7 +84,7 @@ impl LatestValues {
 
             if offset <= read_from {
                 // The read returned a batch that cannot be iterated, so it was damaged after its
-                // last check.
+                // last check. The scan records that damage for the next attempt of the repair.
                 log.rescan(offset)?;
                 return Err(ReadError::Corrupt {
                     first_offset: offset,
@@ -142,7 +146,8 @@ impl LatestValues {
             return;
         }
 
-        // Records that cannot be decoded are the same on both replicas.
+        // Ignore a failure to decode. The batch has a valid checksum, so it fails on both replicas
+        // in the same way, and its records are neither collected nor confirmed.
         let _ = visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
             if let Some(key) = record.key {
                 let record = KeyedRecord {
@@ -156,10 +161,14 @@ impl LatestValues {
     }
 }
 
-/// Returns the timestamp of the first intact batch, `i64::MAX` if there is none, and `i64::MIN` if
-/// it cannot be read. Blocks.
+/// Returns the timestamp of the first intact batch. Blocks.
+///
+/// The caller tests whether the log is old enough to have had a tombstone that has expired since.
+/// So a log without batches returns `i64::MAX`, which counts as recent. An unreadable one returns
+/// `i64::MIN`, which counts as old and is the safe assumption.
 pub(super) fn first_timestamp_ms(log: &Log) -> i64 {
     let mut offset = log.local_start_offset();
+    // Skip the damaged ranges at the start. A limit of 1 byte reads only the first batch.
     let slice = loop {
         match log.read(&ReadOptions::new(offset, 1, ReadBound::LogEnd)) {
             Err(ReadError::Corrupt { next_offset, .. }) => offset = next_offset,

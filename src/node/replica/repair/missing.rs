@@ -1,7 +1,14 @@
-//! Offsets that a log lacks without a sign of damage: missing first segments, and offset gaps.
+//! Repair of offsets that a log lacks although no batch is corrupt: missing first segments, and
+//! offset gaps.
 //!
 //! Both can be harmless. An operator may have removed the first segments on purpose, and compaction
-//! leaves gaps. Only the records of another replica prove that the offsets were lost (decision 41).
+//! leaves gaps. A gap is therefore only *suspected*, and readers skip it. Only the records of
+//! another replica prove that the offsets were lost (decision 41). Offsets that are recorded as
+//! *damage* are different: readers stop there until they are repaired.
+//!
+//! These functions are steps of a `Round`, one attempt to repair a log. Its `sources` are the other
+//! replicas. A step fails with `Stop::Waiting` if a replica that may have the records does not
+//! respond, and a later round repeats it.
 
 use std::ops::Range;
 
@@ -10,7 +17,8 @@ use ottla_storage::cleaner::CleanError;
 use super::round::{Plan, Round, Stop};
 use super::sources::{Found, Local};
 
-/// The `floor` for `Sources::find` with which a batch may start at any offset.
+/// Makes `Sources::find` accept a batch that starts before the requested offset. The searches here
+/// only test whether records exist, so such an overlap does no harm.
 const NO_FLOOR: i64 = i64::MIN;
 
 impl Round<'_> {
@@ -22,6 +30,8 @@ impl Round<'_> {
             return Ok(());
         };
 
+        // An empty placeholder segment stands for the missing records. If `missing` is empty, the
+        // log start offset has already passed them, and the call below only removes that segment.
         let start = self.first_available(missing.clone())?;
         if start > missing.start || missing.is_empty() {
             tracing::warn!(
@@ -48,8 +58,9 @@ impl Round<'_> {
         };
         let first_suspected = *suspected.start();
 
-        // The search for gaps reads the log, so skip it if no replica returns a batch for the last
-        // known gap. `end` is the offset below which gaps are still to be filled.
+        // `end` is the offset below which gaps are still to be filled. It starts above all offsets,
+        // and each rewrite lowers it. The search for gaps reads the log, so it is skipped if no
+        // replica returns a batch for the last known gap: `i64::MIN` ends the loop at once.
         let last_suspected = (*suspected.end()).max(self.log.local_start_offset());
         let is_worth_searching = self.has_first_batch(last_suspected..i64::MAX)?;
         let mut end = if is_worth_searching {
@@ -59,7 +70,7 @@ impl Round<'_> {
         };
 
         while end > first_suspected {
-            // Gaps below the cleaner offset are explained by local compaction.
+            // The cleaner has compacted this log up to `cleaned_to`, which explains the gaps there.
             let cleaned_to = self.log.cleaned_to();
             if cleaned_to.is_some_and(|cleaned_to| cleaned_to > first_suspected) {
                 break;
@@ -73,11 +84,14 @@ impl Round<'_> {
                 break;
             };
 
-            // The previous rewrite has left a gap if its source was compacted in the meantime.
+            // A gap beyond `end` is in the segment that was just rewritten: the other replica has
+            // compacted it in the meantime. Stop there, as at any gap that cannot be filled.
             if last.end > end || !self.has_all_records(&gaps)? {
                 break;
             }
 
+            // Rewrite the segment with the batches of another replica from its first to its last
+            // gap.
             let preferred = first.start..last.end;
             let plan = Plan::Segment {
                 damaged_ranges: Vec::new(),
@@ -121,6 +135,7 @@ impl Round<'_> {
 
         while !offsets.is_empty() {
             offsets.start = match self.sources.find(offsets.clone(), NO_FLOOR, Local::Damaged) {
+                // The other replicas have a gap here too, so continue after it.
                 Found::Batches(copy) if copy.batches.is_empty() => copy.next_offset,
                 Found::Batches(_) => return Ok(true),
                 Found::Missing { next_offset } => self.first_available(next_offset..offsets.end)?,
@@ -130,8 +145,8 @@ impl Round<'_> {
         Ok(false)
     }
 
-    /// Returns whether another replica has the first batch of the [missing
-    /// segment](ottla_storage::Log::missing_segment).
+    /// Returns whether another replica has the first batch of the first segment that this log lacks
+    /// completely. A replica that does not respond counts as not having it.
     pub(super) fn finds_missing_segment(&mut self) -> bool {
         let Some(offsets) = self.log.missing_segment() else {
             return false;
@@ -167,6 +182,7 @@ impl Round<'_> {
     fn has_records(&mut self, mut offsets: Range<i64>) -> Result<bool, Stop> {
         while !offsets.is_empty() {
             match self.sources.find(offsets.clone(), NO_FLOOR, Local::Damaged) {
+                // `is_compacted` means that the copy lacks some of the offsets.
                 Found::Batches(copy) if !copy.is_compacted => offsets.start = copy.next_offset,
                 Found::Batches(_) | Found::Missing { .. } => return Ok(false),
                 Found::Unavailable => return Err(Stop::Waiting),

@@ -1,5 +1,12 @@
 //! Repairs damaged segments with the records of other replicas (decision 4).
 //!
+//! *Damage* is a range of offsets whose batches are corrupt or missing on the disk. Recovery, a
+//! read or the *scrubber*, which verifies all logs in the background, can find it. A *round* is one
+//! attempt to repair all damage of a partition, and its *sources* are the other replicas. Offsets
+//! that no replica has are *lost*. A round drops them only after their loss is *accepted*, by an
+//! operator or because they had not been synced before a crash. A *suspected gap* is a range of
+//! offsets without records that may be either a loss or the result of compaction.
+//!
 //! ```text
 //! recovery, a read or the scrubber finds damage
 //!   -> Repairs::run starts a task for the partition
@@ -134,7 +141,7 @@ pub(crate) struct RepairState {
     /// Whether another replica has returned the first batch of a missing segment to the current
     /// round, or to the previous one.
     has_source: AtomicBool,
-    /// See [`Partition::set_lacks_uncopied_records`].
+    /// Whether an in-sync replica has records that are neither on this disk nor in remote storage.
     lacks_uncopied_records: AtomicBool,
 
     progress: Mutex<Progress>,
@@ -142,11 +149,13 @@ pub(crate) struct RepairState {
     retry: Notify,
     last_round: Mutex<Outcome>,
 
-    /// See [`Round::accepted`].
+    /// Offsets that a round may drop if no replica has them.
     accepted: Mutex<Vec<Range<i64>>>,
-    /// See [`Round::accepted_by_operator`].
+    /// The part of `accepted` that comes from the operator. These offsets are dropped even if that
+    /// may expose aborted records.
     accepted_by_operator: Mutex<Vec<Range<i64>>>,
 
+    /// The offsets whose aborted transactions have been compared with the markers in the log.
     pub verified_aborts: VerifiedAborts,
 }
 
@@ -157,6 +166,7 @@ impl Partition {
         let log = self.log();
         let last_round = self.repair.last_round.lock();
 
+        // Lost offsets prevent the rewrite of their segment, so they can hold up other damage too.
         let is_blocked =
             last_round.is_waiting || last_round.has_failed || !last_round.lost.is_empty();
         let state = if is_blocked {
@@ -169,8 +179,8 @@ impl Partition {
         for range in log.damaged_ranges().iter() {
             let offsets = range.first_offset.max(log.local_start_offset())..range.next_offset;
 
-            // Records with a remote copy are readable again once local retention has deleted the
-            // segment.
+            // Offsets below `tiered_end` have a remote copy, so they do not count as lost. They are
+            // readable again once local retention has deleted the segment.
             let lost_parts: Vec<_> = last_round
                 .lost
                 .iter()
@@ -226,6 +236,8 @@ impl Partition {
     pub(crate) fn awaits_repair(&self, error: &ReplicaError) -> bool {
         match error {
             ReplicaError::Read(ReadError::Corrupt { .. }) => self.expects_repair(),
+            // The read has reached an offset gap, and the metadata of remote storage, which may
+            // have these records, is still being loaded.
             ReplicaError::Read(ReadError::RemoteUnknown) => true,
             _ => false,
         }
@@ -258,11 +270,14 @@ impl Partition {
             return false;
         }
 
+        // A member of the ISR stays until another replica has sent the first missing batch.
         let has_source = self.repair.has_source.load(Ordering::Acquire);
         if !has_source && state.isr.contains(&self.cluster.node_id) {
             return false;
         }
 
+        // Stay out only while the repair can proceed. It cannot if records are lost, or if the
+        // replica that may have them does not respond.
         let last_round = self.repair.last_round.lock();
         last_round.lost.is_empty() && !last_round.is_waiting
     }
@@ -286,7 +301,9 @@ impl Partition {
         }
     }
 
-    /// Requests new directory assignments if [`Self::is_incomplete`] has changed.
+    /// Triggers a report to the controller if `is_incomplete` has changed. An incomplete replica
+    /// leaves the ISR by being assigned to the reserved directory LOST (KIP-858). The task that
+    /// sends directory assignments waits for `writability_changed`.
     fn report_completeness(&self) {
         let is_incomplete = self.state().is_some_and(|state| self.is_incomplete(&state));
         let was_incomplete = self
@@ -314,8 +331,9 @@ impl Partition {
         let log = self.log();
         let replicas = self.other_replicas(state);
 
-        // The leader's log is authoritative, and an in-sync follower agrees with it below the high
-        // watermark. Any other replica may have diverged anywhere.
+        // The offset below which the local log equals the leader's. That holds for all offsets on
+        // the leader, and below the high watermark on an in-sync follower. Any other replica may
+        // have diverged anywhere.
         let consistent_end = if state.leader == self.cluster.node_id {
             i64::MAX
         } else if state.isr.contains(&self.cluster.node_id) {
@@ -340,6 +358,7 @@ impl Partition {
                 log: &log,
                 replicas,
                 consistent_end,
+                // No minimum yet. The round sets one if it must replace compacted segments.
                 high_watermark_min: i64::MIN,
                 fetch,
             },
@@ -358,6 +377,7 @@ impl Partition {
 
         let mut outcome = round.run();
 
+        // Keep the results of expensive searches for the next round, if one is needed.
         let damaged_ranges = log.damaged_ranges();
         if !damaged_ranges.is_empty() {
             *self.repair.progress.lock() = Progress {
@@ -429,6 +449,9 @@ impl Partition {
 
     /// Accepts the loss of records that no replica has, if this replica had not synced them before
     /// it crashed. Their durability was not promised, so no operator is needed.
+    ///
+    /// Accepts nothing while a copy may still exist: a replica has not responded, or has a batch at
+    /// these offsets that the round has rejected because of its leader epoch.
     fn accept_unsynced_losses(
         &self,
         state: &image::Partition,
@@ -556,6 +579,8 @@ impl Repairs {
                 return;
             }
 
+            // If the damage has changed, the next round may end differently, so it follows
+            // promptly.
             let needs_slow_retry = partition.repair.last_round.lock().needs_slow_retry();
             let delay = if needs_slow_retry && partition.log().damaged_ranges() == damage_before {
                 SLOW_RETRY
@@ -629,7 +654,8 @@ impl Repairs {
         Some((self.connect)(endpoint))
     }
 
-    /// Sends the request unless the broker has failed recently; see [`Self::skipped_until`].
+    /// Sends the request unless the broker has failed recently. After a failure, all rounds skip
+    /// the broker for as long as the failed request took.
     async fn send_unless_skipped(
         &self,
         broker_id: i32,
@@ -649,6 +675,7 @@ impl Repairs {
             return response;
         }
 
+        // A concurrent round may have recorded a later time, which must not be shortened.
         let until = Instant::now() + start.elapsed();
         let mut skipped_until = self.skipped_until.lock();
         let latest = skipped_until.entry(broker_id).or_insert(until);
@@ -657,8 +684,9 @@ impl Repairs {
     }
 }
 
-/// Returns the size of the fetch at `offset`. The first fetch of a damaged range has about its
-/// size, because a segment can have many small ranges.
+/// Returns the size of the fetch at `offset`. The first fetch of a damaged range asks for little
+/// more than the damaged bytes. A segment can have many small ranges, and a full response for each
+/// would mostly contain batches that are not needed.
 fn fetch_bytes(partition: &Partition, offset: i64) -> i32 {
     let ranges = partition.log().damaged_ranges();
     let Some(range) = ranges.iter().find(|range| range.first_offset == offset) else {
@@ -677,6 +705,8 @@ async fn fetch(
     offset: i64,
 ) -> Result<Response, PeerError> {
     let metadata_version = partition.cluster.image().features.metadata_version();
+    // This is not a follower's fetch. It must return at once, and reports no broker epoch, last
+    // fetched epoch or log start offset: -1 means unknown.
     let request = Fetch {
         version_max: metadata_version.fetch_version(),
         cluster_id: None,
@@ -720,7 +750,8 @@ async fn fetch(
             let log_start = client.offset(query).await?;
             let next_offset = match log_start {
                 Ok(start) if start > offset => Some(start),
-                // The offset is beyond the log end of that replica.
+                // The offset is beyond the log end of that replica, so it has no later offset
+                // either.
                 Ok(start) if start >= 0 => Some(i64::MAX),
                 _ => None,
             };

@@ -1,5 +1,6 @@
-//! One attempt to repair all damaged segments of a log. It blocks, and the caller sends its Fetch
-//! requests.
+//! A *round*: one attempt to repair all damaged segments of a log with the batches of other
+//! replicas, its *sources*. A *damaged range* is a part of a segment whose batches are corrupt or
+//! missing. The round blocks, and the caller sends its Fetch requests.
 //!
 //! A round first *surveys* a segment: it fetches the damaged offsets without writing them. If all
 //! are available, it rewrites the segment: intact batches come from the local file, the others from
@@ -39,6 +40,7 @@ use super::sources::{Batches, Found, Local, Sources, offsets_of};
 /// report the end of its damage needs one for each offset. The next round continues the search.
 pub(super) const SEARCH_STEPS_MAX: usize = 10_000;
 
+/// An empty range: no intact batch is taken from another replica.
 const NO_OFFSETS: Range<i64> = 0..0;
 
 /// Results of earlier rounds that would be expensive to get again.
@@ -216,6 +218,9 @@ impl Round<'_> {
         // The end of the last segment that the other replicas have compacted differently. All
         // segments up to there are replaced together.
         let mut prefix_end = None;
+        // A segment needs a repair if it is damaged, or if a check has requested a rewrite, for
+        // example because of a wrong index. `requested` has the readable offsets that this check
+        // distrusts.
         for (segment, requested) in self.log.segments_to_repair() {
             // This segment stands for the missing first records, for which `confirm_start` has just
             // failed.
@@ -230,10 +235,16 @@ impl Round<'_> {
             let copies =
                 self.survey_segment(&segment, &damaged_ranges, &requested, &mut outcome.lost);
 
-            // The intact offsets that are fetched as well.
+            // `preferred` has the offsets that are taken from another replica although the local
+            // batches are readable.
             let preferred = match copies {
+                // An earlier rewrite could not drop these lost offsets without exposing aborted
+                // records. Another attempt would fail in the same way until the operator accepts
+                // that.
                 Ok(_) if self.is_refused(&segment, &outcome.lost) => continue,
                 Ok(Copies::Exact) if self.log.is_uncompacted() => requested,
+                // A compacted log keeps its readable batches, so that it does not mix two states of
+                // compaction.
                 Ok(Copies::Exact) => NO_OFFSETS,
                 // Compaction cannot explain the difference, so the batches that surround the damage
                 // may not be the original ones either.
@@ -258,9 +269,12 @@ impl Round<'_> {
         }
 
         if let Some(end) = prefix_end {
-            // Records above the cleaner offset may be compacted, too, if they were copied from
+            // Replace everything from the log start to at least the high watermark. Even records
+            // that the local cleaner has not reached may be compacted, if they were copied from
             // another replica.
             let prefix = i64::MIN..end.max(self.log.high_watermark());
+            // The prefix is replaced as a whole, so a segment in it that cannot be repaired blocks
+            // it.
             if prefix.end <= blocked_from {
                 let repaired = self.rewrite_compacted(prefix, &mut outcome.lost);
                 self.add_to_outcome(repaired, &mut outcome);
@@ -278,6 +292,8 @@ impl Round<'_> {
     /// Adds the result of one step to the outcome. Lost offsets are already in it.
     fn add_to_outcome(&self, repaired: Result<(), Stop>, outcome: &mut Outcome) {
         match repaired {
+            // An aborted rewrite is no failure: the log or its damage has changed, and the next
+            // round starts from the new state.
             Ok(()) | Err(Stop::Lost | Stop::Local(CleanError::Aborted)) => {}
             Err(Stop::Waiting) => outcome.is_waiting = true,
             Err(Stop::Local(error)) => {
@@ -325,7 +341,9 @@ impl Round<'_> {
             let survey = self.survey(offsets_of(range))?;
             fetched_bytes += survey.bytes;
 
-            // The size of damage at the end of a segment may differ from that of its batches.
+            // Damage at the end of a segment may be smaller than its batches were, for example if
+            // the file was cut off. Without compaction, complete copies are the original batches
+            // whatever their size.
             let is_original = self.log.is_uncompacted()
                 && range.next_offset == segment.end
                 && !survey.is_compacted
@@ -391,7 +409,8 @@ impl Round<'_> {
             .any(|lost| overlaps(segment, lost) && self.needs_operator(lost))
     }
 
-    /// Returns whether the operator has accepted a loss in one of `damaged_ranges`.
+    /// Returns whether a loss in one of `damaged_ranges` is accepted, by the operator or because
+    /// the records were not synced.
     fn has_accepted(&self, damaged_ranges: &[DamagedRange]) -> bool {
         let is_damaged = |accepted| {
             damaged_ranges
@@ -425,7 +444,8 @@ impl Round<'_> {
         let oldest_ms = self.oldest_timestamp_ms(&prefix)?;
         let may_combine = self.is_recent(oldest_ms);
 
-        // If a tombstone may have expired, the batches of outdated replicas count as lost.
+        // Exclude the outdated replicas. If a tombstone may have expired, they stay excluded, and
+        // the batches that only they have count as lost.
         self.sources.high_watermark_min = prefix.end;
         if !may_combine {
             let lost_before = lost.len();
@@ -450,6 +470,7 @@ impl Round<'_> {
 
         // No single replica can replace this one, so combine them where that is safe or accepted.
         if may_combine {
+            // No tombstone can have expired, so outdated replicas are usable again.
             self.sources.high_watermark_min = i64::MIN;
         }
         for (segment, _) in self.log.segments_to_repair() {
@@ -457,6 +478,8 @@ impl Round<'_> {
             if may_combine || damaged_ranges.is_empty() || self.has_accepted(&damaged_ranges) {
                 self.rewrite(segment, &Plan::Combination { damaged_ranges })?;
             } else if segment.start < prefix.end {
+                // Report the damage as lost, so that an operator can accept the risk of a
+                // combination.
                 let damaged = damaged_ranges.iter().map(offsets_of);
                 lost.extend(damaged.filter(|offsets| !offsets.is_empty()));
             }
@@ -509,9 +532,12 @@ impl Round<'_> {
         timestamp_ms > self.now_ms.saturating_sub(delete_retention_ms)
     }
 
-    /// Returns the local values that the only replica of the sources must have. A replica that is
-    /// catching up needs no proof, because the records that have replaced its values may be beyond
-    /// its log end.
+    /// Returns the latest local value of each key before `end`. The source of `Plan::OneReplica`
+    /// must have each of them, or a later record of its key.
+    ///
+    /// Returns no values while this replica is catching up. The source may have removed a value
+    /// because of a later record that this replica has not fetched, and that the rewrite does not
+    /// read.
     fn values_to_confirm(&mut self, end: i64) -> Result<LatestValues, Stop> {
         if self.sources.is_catching_up() {
             return Ok(LatestValues::default());
@@ -537,8 +563,12 @@ impl Round<'_> {
             Plan::Segment { .. } | Plan::Combination { .. } => LatestValues::default(),
         };
 
+        // Records below the log start offset are deleted, so they are not fetched.
         let mut preferred = plan.preferred(&offsets);
         preferred.start = preferred.start.max(self.log.local_start_offset());
+
+        // Whether the result may be compacted differently than the old segments. `finish` then
+        // makes the cleaner process all records again.
         let is_compacted_differently = !matches!(plan, Plan::Segment { .. })
             || (!preferred.is_empty() && !self.log.is_uncompacted());
 
@@ -575,9 +605,14 @@ impl Round<'_> {
             }
 
             dropped.extend(fetched.lost);
+
+            // The only source must have everything. Even if the loss is accepted, the next replica
+            // may have these offsets.
             if *plan == Plan::OneReplica && !dropped.is_empty() {
                 return Err(Stop::Lost);
             }
+
+            // The last appended batch may reach beyond the range.
             offset = range.end.max(rewrite.next_offset());
         }
 
@@ -630,6 +665,7 @@ impl Round<'_> {
     ) -> Result<i64, Stop> {
         let offset = intact.start;
         if !preferred.contains(&offset) {
+            // Copy the local batches, but stop where the preferred offsets begin.
             let end = if offset < preferred.start {
                 intact.end.min(preferred.start)
             } else {
@@ -639,10 +675,13 @@ impl Round<'_> {
             return Ok(rewrite.copy(offset..end, is_single_batch)?);
         }
 
+        // With `Plan::OneReplica`, the source replaces the local batches, so there is no fallback
+        // to them.
         let is_replaced = *plan == Plan::OneReplica;
         let wanted = offset..intact.end.min(preferred.end);
         match self.sources.find(wanted, offset, Local::Readable) {
-            // A batch that lacks records is not better than the local one.
+            // The other plans take only a complete copy. One from which compaction has removed
+            // records is not better than the local batch.
             Found::Batches(copy) if is_replaced || !copy.is_compacted => {
                 let end = rewrite.offsets().end;
                 self.append(rewrite, &copy, offset..end)
@@ -738,6 +777,7 @@ impl Round<'_> {
                 return Ok(offsets.end);
             }
 
+            // `i64::MIN`: any batch with this offset counts, wherever it starts.
             match self
                 .sources
                 .find(offset..offsets.end, i64::MIN, Local::Damaged)
@@ -748,6 +788,7 @@ impl Round<'_> {
             }
         }
 
+        // The search has reached its limit of steps. Save its position for the next round.
         match resumed {
             Some(index) => self.progress.excluded[index].end = offset,
             None => self.progress.excluded.push(offsets.start..offset),

@@ -1,4 +1,6 @@
-//! Decides which batches of other replicas belong to the local log.
+//! Decides which batches of other replicas, the *sources*, may replace damaged batches of the local
+//! log. A *damaged range* is a part of a segment whose batches are corrupt or missing, and a
+//! *round* is one attempt to repair all of them.
 //!
 //! Another replica may have diverged, and then has different records at the same offsets. A leader
 //! epoch and an offset identify a batch (KIP-101), so a batch of any replica is accepted if its
@@ -99,6 +101,7 @@ impl Sources<'_> {
     /// Returns whether a replica may have a batch at the start of `lost` that `find` has rejected
     /// because of its leader epoch. A replica that does not respond may have one.
     pub fn may_have_rejected_copy(&mut self, lost: &Range<i64>) -> bool {
+        // A batch that reaches beyond the lost offsets cannot be the one that was there.
         let is_copy = |batch: AnyBatch| batch.last_offset() < lost.end;
 
         self.replicas.iter().any(|source| {
@@ -112,7 +115,7 @@ impl Sources<'_> {
     }
 
     /// Returns whether this replica is outside the ISR, and lacks committed records of the first
-    /// source.
+    /// source. False if that source does not report its high watermark.
     pub fn is_catching_up(&mut self) -> bool {
         let is_in_isr = self.consistent_end != i64::MIN;
         if is_in_isr {
@@ -179,6 +182,8 @@ impl Sources<'_> {
             return Found::Unavailable;
         }
 
+        // Skip only the offsets that every replica lacks, but at least one, so that the search
+        // advances.
         let next_offset = missing_end.min(gap_end.unwrap_or(i64::MAX));
         Found::Missing {
             next_offset: next_offset.max(offsets.start + 1),
@@ -192,7 +197,8 @@ impl Sources<'_> {
                 records,
                 high_watermark,
             } => {
-                // Without records, the offset is the log end of that replica.
+                // Without records, the offset is the log end of that replica. A replica below
+                // `high_watermark_min` must not be used. Neither can supply any of `offsets`.
                 let is_outdated = !source.is_in_sync && high_watermark < self.high_watermark_min;
                 if records.is_empty() || is_outdated {
                     return Found::Missing {
@@ -202,6 +208,8 @@ impl Sources<'_> {
 
                 self.accept_batches(source, records, high_watermark, offsets, floor)
             }
+            // If the replica has not reported where the missing offsets end, nothing is known about
+            // the later ones. `find` then advances by one offset.
             Response::Missing { next_offset } => Found::Missing {
                 next_offset: next_offset.unwrap_or(offsets.start),
             },
@@ -218,11 +226,15 @@ impl Sources<'_> {
         high_watermark: i64,
         range_end: i64,
     ) -> Option<i64> {
+        // A batch that is committed on an in-sync replica is the leader's, and so is the local one
+        // below `consistent_end`. For any other replica, this proves nothing: `i64::MIN`.
         let committed_end = if source.is_in_sync {
             high_watermark.min(self.consistent_end)
         } else {
             i64::MIN
         };
+
+        // That covers the whole range, so the fetches of a search are not needed.
         if range_end <= committed_end {
             return Some(committed_end);
         }
@@ -254,6 +266,8 @@ impl Sources<'_> {
                 {
                     return Some(batch.base_offset);
                 }
+                // The local epoch after the damaged range is certain. If even that differs, the
+                // replica has diverged.
                 if batch.base_offset >= range_end {
                     return Some(i64::MIN);
                 }
@@ -265,6 +279,8 @@ impl Sources<'_> {
                 next_offset = next_offset.map(|next| next.max(range_end));
             }
 
+            // Give up if the last response shows no offset at which to continue, if the local log
+            // has no epoch to compare there, or at the limit of requests.
             let Some(offset) = next_offset.take() else {
                 return Some(i64::MIN);
             };
@@ -283,6 +299,9 @@ impl Sources<'_> {
 
     /// Returns the batches at the start of a response that belong to the local log. Each batch is
     /// validated here, because Apache Kafka sends damaged batches as they are.
+    ///
+    /// The result ends before the first batch that fails a check. The caller's next search starts
+    /// there, so only a failure of the first batch must decide between `Missing` and `Unavailable`.
     fn accept_batches(
         &mut self,
         source: Source,
@@ -307,8 +326,11 @@ impl Sources<'_> {
             let record_count = record_count(&batch, first_offset);
             let is_first = copy.batches.is_empty();
 
-            // The batch must continue the previous one. The checksum does not cover the offset, so
-            // the next batch must not contradict it either.
+            // The batch must continue the previous one. Only a batch without records, which stands
+            // for dropped offsets, may start earlier; the caller trims it.
+            //
+            // The checksum does not cover the offset. If damage has raised it, the batch appears to
+            // follow a gap, and the next batch then has lower offsets and contradicts it.
             let lowest_offset = if is_first { floor } else { copy.next_offset };
             let advances = batch.next_offset() > copy.next_offset;
             let starts_too_early = first_offset < lowest_offset && record_count > 0;
@@ -334,10 +356,12 @@ impl Sources<'_> {
             let is_shared = batch.next_offset().min(offsets.end) <= shared_end;
             if is_other_epoch && !is_shared && !has_header(self.log, &bytes, first_offset) {
                 if is_first && source.is_in_sync {
-                    // An in-sync replica commits or truncates the batch soon.
+                    // An in-sync replica soon commits the batch, which is a proof, or truncates it.
+                    // Wait for that.
                     return Found::Unavailable;
                 }
                 if is_first && first_offset <= offsets.start {
+                    // The replica has diverged: it has other records at the offsets of this batch.
                     return Found::Missing {
                         next_offset: batch.next_offset(),
                     };
@@ -364,6 +388,7 @@ impl Sources<'_> {
                 }
             }
 
+            // Compaction can also remove records from within a batch.
             copy.is_compacted |= record_count < batch.next_offset() - first_offset;
             copy.next_offset = batch.next_offset();
             copy.batches.push((batch, bytes));
@@ -390,6 +415,7 @@ fn has_header(log: &Log, batch: &[u8], offset: i64) -> bool {
         return false;
     };
 
+    // Follow the lengths in the headers from the start of the range, as far as they can be parsed.
     let mut position = range.position;
     let mut bytes = [0; HEADER_BYTES];
     while position < range.end

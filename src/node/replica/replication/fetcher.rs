@@ -8,6 +8,9 @@
 //! starts to follow another partition meanwhile, `acks=all` writes to that partition wait as well.
 //! The fetcher therefore cancels the request in flight by closing the connection, and sends a new
 //! one that includes the partition.
+//!
+//! A replica is *unwritable* after a write has failed, usually because its disk is full. It fetches
+//! no records until a test write succeeds.
 
 use std::fmt::Display;
 use std::sync::Arc;
@@ -52,7 +55,8 @@ const CANCEL_INTERVAL_MIN: Duration = Duration::from_millis(500);
 const REGISTRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval at which unwritable replicas request the log start offset of the leader.
 const LOG_START_CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// Longest delay after a repeated truncation, in multiples of `replica.fetch.backoff.ms`.
+/// Longest delay before the next fetch if the follower keeps truncating to the same offset, in
+/// multiples of `replica.fetch.backoff.ms`.
 const TRUNCATION_BACKOFFS_MAX: u32 = 10;
 
 /// The parts of the leader's registration that a connection to it depends on.
@@ -70,6 +74,8 @@ pub(super) struct Fetcher {
     dirs: Arc<LogDirs>,
     pub(super) connect: Connect,
     pub(super) settings: FetchSettings,
+    /// State of the removal of local records that the leader has compacted away, which a follower
+    /// needs if it has missed their tombstones.
     pub(super) reconciliation: Reconciliation,
 
     schedule: Mutex<FetchSchedule>,
@@ -154,6 +160,8 @@ impl Fetcher {
     async fn fetch_until_idle(self: &Arc<Self>) {
         loop {
             match self.next_step() {
+                // `changes` has only the differences from the previous request of the fetch
+                // session.
                 Step::Fetch(changes) => self.send_fetch(changes).await,
                 Step::Sleep(None) => self.wake.notified().await,
                 Step::Sleep(Some(until)) => {
@@ -181,8 +189,8 @@ impl Fetcher {
                 continue;
             };
 
-            // On the connection of the fetch session, each request would wait for the Fetch request
-            // in flight.
+            // Use a separate connection. On that of the fetch session, each request would wait for
+            // the Fetch request in flight.
             let leader = (self.connect)(&registration.endpoint);
             for partition in partitions {
                 self.follow_log_start_offset(partition, &*leader).await;
@@ -247,6 +255,8 @@ impl Fetcher {
 
         let mut busy = Vec::new();
         for response in fetched.partitions {
+            // Skip a partition that has left this fetcher or its session since the request was
+            // sent, or that is still processing an earlier response.
             let Some(requested) = self.schedule.lock().begin_response(response.partition) else {
                 continue;
             };
@@ -262,7 +272,8 @@ impl Fetcher {
         }
 
         if !busy.is_empty() {
-            // Partitions that take longer wake this fetcher when they are finished.
+            // Wait briefly, so that the next request can include these partitions. Those that take
+            // longer wake this fetcher when they are finished.
             let _ = timeout(BUSY_WAIT_MAX, join_all(busy)).await;
         }
     }
@@ -284,6 +295,7 @@ impl Fetcher {
         // The request was cancelled, or the leader has restarted. Neither calls for a backoff.
         let response = response.ok_or(NextFetch::Now)?;
 
+        // A closed or refused connection is a sign that the leader's process has ended.
         let now_ms = self.cluster.now_ms();
         self.cluster
             .disconnected_leaders
@@ -478,6 +490,8 @@ impl Fetcher {
                     error = error.name(),
                     "partition fetch failed"
                 );
+                // Double the delay with each attempt. The limit of 16 only keeps the shift from
+                // overflowing.
                 let delay = METADATA_DELAY_MIN.saturating_mul(1 << fetch.delays.min(16));
                 let delay = delay.min(self.settings.backoff);
                 Ok(NextFetch::At(Instant::now() + delay))
@@ -526,6 +540,9 @@ impl Fetcher {
             truncated.await.unwrap_or(Err(ReplicaError::Offline))?;
             return Ok(self.after_truncation(partition));
         }
+
+        // The leader has accepted this position. If it is past the last truncation, that resets the
+        // count of repetitions for `after_truncation`.
         partition.stall.record_accepted(&position);
 
         let data = LeaderData {
@@ -534,10 +551,15 @@ impl Fetcher {
             records: response.records,
         };
         let fetched_bytes = data.records.len();
+
+        // `may_append` returns false if it has first removed local records that the leader has
+        // compacted away. The next fetch then returns this data again.
         if partition.has_changes(&data) && self.may_append(fetch, &data).await? {
             self.append(fetch, data).await?;
         }
 
+        // A replica that the balancer is moving to this node syncs every few megabytes, so that the
+        // kernel does not write a whole segment at once and stall the disk.
         if partition.moving.record_fetched(fetched_bytes) {
             partition.start_sync();
         }
@@ -587,7 +609,8 @@ impl Fetcher {
     async fn skip_remote(&self, fetch: &RequestedPartition, leader_start: i64) -> NextFetch {
         let partition = &fetch.partition;
         if partition.log().config().remote.is_none() && partition.remote_tier().is_ok() {
-            // This broker has not received the configuration of the topic yet.
+            // This broker has tiered storage, but has not received the configuration that enables
+            // it for the topic yet.
             return self.after_backoff();
         }
 
@@ -662,6 +685,7 @@ impl Fetcher {
         let moved =
             partition.queue(move || replica.move_into_leader_range(&position, log_start, log_end));
         let has_moved = moved.await.unwrap_or(Err(ReplicaError::Offline))?;
+        // If the position is unchanged, an immediate fetch would fail in the same way.
         if has_moved {
             Ok(NextFetch::Now)
         } else {

@@ -1,8 +1,10 @@
 //! Replica fetchers of a node: `num.replica.fetchers` for each leader that it follows.
 //!
-//! Replicas that the balancer adds have separate fetchers until they are in the ISR. A fetcher has
-//! one request in flight, so in-sync replicas would otherwise wait for reads from the leader's
-//! disk, however low the rate of the move.
+//! The *balancer* evens out the load of the brokers by reassigning partitions; such a reassignment
+//! is a *move*. The replicas that it adds have separate fetchers until they are in the ISR. They
+//! copy old records, which the leader must read from its disk. A fetcher has one request in flight,
+//! so in-sync replicas on the same fetcher would wait for these reads, however low the rate of the
+//! move.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -130,7 +132,8 @@ impl Fetchers {
         }
     }
 
-    /// Returns which of a leader's fetchers is responsible for a partition.
+    /// Returns which of a leader's fetchers is responsible for a partition. Consecutive partitions
+    /// of a topic go to consecutive fetchers.
     fn number_of(&self, id: &TopicIdPartition) -> u128 {
         let count = self.count.load(Ordering::Acquire).max(1).unsigned_abs();
         let hash = id

@@ -18,6 +18,7 @@ pub(super) async fn watch(manager: Arc<ReplicaManager>) {
     let interval = Duration::from_millis(manager.cluster.lag_check_ms());
     loop {
         tokio::time::sleep(interval).await;
+        // A single broker has no followers, so the visit of every partition can be saved.
         if manager.cluster.is_only_broker() {
             continue;
         }

@@ -7,14 +7,17 @@
 //!   Partition -> isr_changes -> AlterPartition to the controller -> Partition::handle_isr_response
 //! ```
 //!
-//! Only the partition stores which leader it follows. A fetcher checks this after each response for
-//! the partition, and at intervals. It drops partitions that follow a different leader, so fetchers
-//! need not be stopped explicitly.
+//! Only the partition stores which leader it follows. A fetcher compares that with its own leader
+//! after each response for the partition, and at intervals. It drops partitions that follow a
+//! different leader, so fetchers need not be stopped explicitly.
+//!
+//! This module also starts the *repairs*, which replace damaged batches of local logs with those of
+//! other replicas and use the same clients.
 //!
 //! Reading order: `fetchers` (one or more for each leader), `fetcher` (the fetch loop), `schedule`
 //! (the partitions of the next request), `reconciliation` (followers of compacted topics that have
 //! missed records), `isr_changes` (requests to the controller), `throttle` (rate limits), `moves`
-//! (replicas that the balancer adds).
+//! (replicas that the balancer, which evens out the load of the brokers, adds).
 
 mod fetcher;
 pub(super) mod fetchers;
@@ -51,8 +54,9 @@ const RESPONSE_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// Client of a fetcher for its leader.
 pub trait Leader: Send + Sync {
-    /// Sends a request of the fetch session, see [`FollowedPeer::fetch`]. The timeout `limit` must
-    /// include the time for which the leader may wait for records.
+    /// Sends a request of the fetch session. `fetch` has the new and changed partitions, and
+    /// `removed` those that leave the session. The timeout `limit` must include the time for which
+    /// the leader may wait for records.
     fn fetch(
         &self,
         fetch: Fetch,
@@ -60,7 +64,8 @@ pub trait Leader: Send + Sync {
         limit: Duration,
     ) -> BoxFuture<'_, Result<Fetched, PeerError>>;
 
-    /// Sends a full request, which does not affect the fetch session.
+    /// Sends a full request, which does not affect the fetch session. The default is only correct
+    /// for implementations that keep no session.
     fn fetch_without_session(
         &self,
         fetch: Fetch,
@@ -69,7 +74,8 @@ pub trait Leader: Send + Sync {
         self.fetch(fetch, Vec::new(), limit)
     }
 
-    /// Requests the start or end offset of the leader's log.
+    /// Requests the start or end offset of the leader's log. The outer error is a failure of the
+    /// request, and the inner one is the leader's error for the partition.
     fn offset(
         &self,
         request: OffsetQuery,

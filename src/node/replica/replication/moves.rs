@@ -1,8 +1,11 @@
-//! The role of a replica in a move of the balancer. Kafka's replication throttle limits the rate of
-//! the move.
+//! The role of a replica in a *move*: a partition reassignment that the *balancer* has started to
+//! even out the load of the brokers. The *source* is the leader, and a *destination* is a new
+//! replica that is not in the ISR yet. Kafka's replication throttle limits the rate of the move.
 //!
-//! A move belongs to the balancer if the cluster-wide defaults have a [`Directive::Move`] with its
-//! target.
+//! The metadata of a partition does not show what has started a reassignment. The balancer
+//! therefore records each move as a *directive*: a cluster-wide default of the broker configuration
+//! whose name contains the partition and the *target*, the list of replicas after the move. A
+//! reassignment without a matching directive is not a move.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -30,6 +33,7 @@ impl MoveState {
     pub fn update(&self, image: &Image, id: TopicIdPartition, node_id: i32) -> bool {
         let topic = image.topics.by_id(id.topic_id);
         let state = topic.and_then(|topic| topic.partitions.get(&id.partition));
+        // A move matters here only while one of its new replicas is still copying the log.
         let moving = state.filter(|state| {
             let is_copying = state.adding.iter().any(|id| !state.isr.contains(id));
             is_copying && belongs_to_balancer(image, id, state)
@@ -88,6 +92,7 @@ fn belongs_to_balancer(image: &Image, id: TopicIdPartition, state: &image::Parti
         directive.target.iter().eq(target)
     };
 
+    // The configs are sorted by name, so the directives for this partition are adjacent.
     let defaults = image.configs.get(&ConfigResource::cluster_default());
     defaults
         .range(prefix.clone()..)

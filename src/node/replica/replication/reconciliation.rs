@@ -46,7 +46,8 @@ use crate::{FetchPosition, LeaderData, NO_EPOCH, Partition, ReplicaError};
 /// Time for which a leader retains expired tombstones and markers after an out-of-sync follower has
 /// made progress.
 pub(crate) const TOMBSTONES_RETAINED_MS: i64 = 2 * 3_600_000;
-/// Longest pause between two appends during which a follower relies on [`TOMBSTONES_RETAINED_MS`].
+/// Longest pause between two appends during which a follower relies on `TOMBSTONES_RETAINED_MS`. It
+/// is half of that time, to leave a margin.
 const PAUSE_MAX_MS: i64 = TOMBSTONES_RETAINED_MS / 2;
 /// Time without records after which a reconciliation fails, so that other partitions get their
 /// turn.
@@ -99,7 +100,7 @@ impl Fetcher {
         }
 
         // The leader retains tombstones and markers for a follower that has been catching up since
-        // it was empty or reconciled.
+        // it was empty (offset 0) or reconciled (`progress`).
         let batches = split(&data.records);
         let progress = self.take_progress(fetch, now_ms);
         if position.offset == 0 || progress.is_some() {
@@ -120,6 +121,8 @@ impl Fetcher {
             return Ok(true);
         }
 
+        // Without a gap, the follower has missed nothing. With one, it has missed a tombstone or
+        // marker only if that can have expired.
         if !has_gap(position.offset, &batches) {
             return Ok(true);
         }
@@ -140,6 +143,7 @@ impl Fetcher {
         let id = fetch.partition.id();
         let progress = self.reconciliation.catching_up.lock().remove(&id)?;
 
+        // A negative pause means that the clock was set back, so the real pause is unknown.
         let is_valid = progress.position.leader_epoch == fetch.position.leader_epoch
             && (0..PAUSE_MAX_MS).contains(&(now_ms - progress.at_ms));
         is_valid.then_some(progress)
@@ -184,6 +188,7 @@ impl Fetcher {
         let registration = self
             .registration()
             .ok_or_else(|| failed("the leader is not registered"))?;
+        // Connect again if the leader has restarted or changed its address.
         connection.take_if(|connection| connection.registration != registration);
         let connection = connection.get_or_insert_with(|| Connection {
             leader: (self.connect)(&registration.endpoint),
@@ -193,8 +198,9 @@ impl Fetcher {
         let partition = &fetch.partition;
         let position = &fetch.position;
 
-        // Read from the leader before starting the removal. If the leader's first batch is damaged,
-        // every attempt fails here, without any work on the local disk.
+        // Compare from the first offset that both logs have. Read from the leader before starting
+        // the removal: if the leader's first batch is damaged, every attempt fails here, without
+        // any work on the local disk.
         let start = leader_start.max(position.log_start_offset);
         let first_chunk = self.read_leader(connection, fetch, start).await?;
         tracing::info!(
@@ -215,6 +221,8 @@ impl Fetcher {
         // Wait for the blocking thread even after a failed read. The failure has closed the channel
         // early, which aborts the removal.
         let removal_result = removal.await.map_err(failed)?;
+        // Report the cause. A removal that was merely aborted is the consequence of a failed read,
+        // if there is one.
         match (removal_result, read_result) {
             (Ok(()), _) => Ok(()),
             (Err(CleanError::Storage(error)), _) => Err(error.into()),
@@ -260,6 +268,7 @@ impl Fetcher {
         let id = partition.id();
         let position = FetchPosition {
             offset,
+            // This is not the end of the local log, so the leader must not check it for divergence.
             last_fetched_epoch: NO_EPOCH,
             ..fetch.position
         };
@@ -331,12 +340,16 @@ impl Fetcher {
 /// have been removed. Blocks.
 fn may_have_expired(log: &Log, now_ms: i64) -> Result<bool, ReplicaError> {
     let config = log.config();
-    // A leader accepts timestamps that are ahead of its clock by this much.
+    // A leader accepts timestamps that are ahead of its clock by `timestamp_after_max_ms`, so the
+    // newest record may be that much older than it appears.
     let age_max_ms = config
         .delete_retention_ms
         .saturating_sub(config.timestamp_after_max_ms);
 
     let newest_ms = log.newest_record_ms()?;
+
+    // Without records, the age is unknown, so assume the worst. A timestamp in the future counts as
+    // age 0, which still reaches `age_max_ms` if that is not positive.
     Ok(newest_ms.is_none_or(|newest_ms| now_ms.saturating_sub(newest_ms).max(0) >= age_max_ms))
 }
 

@@ -1,9 +1,13 @@
 //! Fetch schedule of a replica fetcher: which partitions the next request to a leader adds to the
 //! fetch session, updates, or removes from it.
 //!
-//! A partition stays in the session at its position until a response contains it. Only the other
-//! partitions are examined for each request, so its cost does not depend on the number of
+//! A *position* is the fetch offset of a partition with its epochs and its log start offset. The
+//! leader remembers it in the session, so it needs no update until a response contains the
+//! partition. Each request examines only the *pending* partitions: those that are new, were in a
+//! response, or wait outside the session. Its cost therefore does not depend on the number of
 //! partitions without new records.
+//!
+//! A replica is *unwritable* after a write has failed, usually because its disk is full.
 //!
 //! This module only does the bookkeeping. The caller passes the time in and sends the requests.
 
@@ -18,8 +22,9 @@ use crate::{FetchPosition, Partition};
 
 /// Maximum delay of the next request while partitions still process the previous response.
 pub(super) const BUSY_WAIT_MAX: Duration = Duration::from_millis(50);
-/// Interval at which the positions of all partitions are checked. Retention, or a role that the
-/// leader does not know yet, changes a position without a response.
+/// Interval at which the positions of all partitions are checked. A position can change without a
+/// response: retention advances the log start offset, or the replica gets another role before the
+/// leader learns of that.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(3);
 /// Delay before an unwritable replica is examined again.
 const UNWRITABLE_DELAY: Duration = Duration::from_millis(500);
@@ -152,6 +157,7 @@ impl FetchSchedule {
             match state.decide(leader, now, throttled_until) {
                 Decision::Fetch(position) => {
                     state.next_fetch = NextFetch::Now;
+                    // The session already has an unchanged position, so it need not be sent.
                     if state.position != Some(position) {
                         state.position = Some(position);
                         self.removed.remove(id);
@@ -160,6 +166,8 @@ impl FetchSchedule {
                     false
                 }
                 Decision::Wait(until) => {
+                    // A waiting partition leaves the session. Otherwise, the leader would keep
+                    // sending its records.
                     if state.position.take().is_some() {
                         self.removed.insert(*id);
                     }
@@ -313,6 +321,8 @@ impl FetchSchedule {
 
 impl PartitionState {
     fn decide(&self, leader: i32, now: Instant, throttled_until: Option<Instant>) -> Decision {
+        // The position is not final while an append may be running. `finish_response` ends this
+        // wait.
         if self.next_fetch == NextFetch::AfterResponse {
             return Decision::Wait(None);
         }

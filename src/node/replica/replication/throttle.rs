@@ -15,8 +15,11 @@ use ottla_quota::{WindowedRate, Windows};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Periods over which a limit is measured. They correspond to Kafka's sample windows, of which the
-/// oldest one is dropped.
+/// Time spans that bound the token bucket of a throttle.
+///
+/// Kafka measures a rate over several sample windows (`replication.quota.window.num` and
+/// `replication.quota.window.size.seconds`), and forgets older traffic. The bucket imitates that:
+/// it saves up the bytes of at most one window, and owes those of at most all windows.
 #[derive(Clone, Copy, Debug)]
 struct Periods {
     /// Maximum burst after a short pause, in seconds at the configured rate: one window.
@@ -26,6 +29,7 @@ struct Periods {
 }
 
 impl Periods {
+    /// Converts the spans back to the number and the size of Kafka's windows.
     fn windows(self) -> Windows {
         let count = (self.delay_max_s / self.burst_max_s) as i32;
         Windows::new(count, self.burst_max_s as i32)
@@ -140,7 +144,8 @@ impl Throttle {
         let now_ms = budget.age_ms();
         let windows = budget.periods.windows();
 
-        // As in Kafka, an idle throttle accumulates no burst.
+        // A rate of 0 means that no window has traffic. As in Kafka, such an idle throttle starts
+        // without saved bytes, so the first transfer gets no burst. A debt remains.
         if budget.rate.per_second(windows, now_ms) == 0.0 {
             budget.available_bytes = budget.available_bytes.min(0.0);
         }
@@ -196,7 +201,8 @@ impl Budget {
         let now = Instant::now();
         let elapsed = now.saturating_duration_since(self.refilled_at);
 
-        // The balance may have been carried over from a different limit.
+        // The balance may have been carried over from a higher limit. Cut its debt to the maximum
+        // of this limit first, so that the elapsed time counts against the reduced debt.
         self.clamp();
         self.available_bytes += self.bytes_for(elapsed.as_secs_f64());
         self.clamp();

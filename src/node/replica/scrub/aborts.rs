@@ -3,12 +3,13 @@
 //!
 //! The transaction index (`.txnindex`) lists the aborted transactions, which consumers use to skip
 //! their records. It has no checksum, and a missing file is valid. If an entry is lost, aborted
-//! records look committed, and the background scrub may take days to notice.
+//! records look committed. The *scrubber*, which verifies all logs in the background, may take days
+//! to notice.
 //!
 //! Records below `Log::unchecked_end` may come from files that this process has not written. The
 //! first fetch of such records reads on to the markers of their transactions, and compares the
-//! markers with the index. A wrong index is *rejected*: lookups in it fail until the repair has
-//! rebuilt it.
+//! markers with the index. A wrong index is *rejected*: lookups in it fail until the *repair*, a
+//! background task that rewrites damaged segments, has rebuilt it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -26,7 +27,8 @@ use super::indexes::{Transactions, is_entry_for};
 
 /// Size of a read that follows transactions.
 const READ_BYTES: usize = 256 << 10;
-/// Maximum number of verified ranges. Each consumer that starts outside of them adds one.
+/// Maximum number of verified ranges. Each consumer that starts outside of them adds one. At the
+/// limit, the least recently extended range is forgotten, and a later fetch verifies it again.
 const RANGES_MAX: usize = 64;
 
 /// The offsets of a log whose transactions are verified.
@@ -128,6 +130,7 @@ impl VerifiedAborts {
             return Err(StorageError::WouldBlock.into());
         }
 
+        // The result of a read does not contain its end offset, so find that in the last header.
         let mut headers = headers_of(slice);
         let last = std::iter::from_fn(|| headers.next_header()?.ok()).last();
         let end = last.map_or(start, |last| last.batch.next_offset());
@@ -152,10 +155,13 @@ impl VerifiedAborts {
         while verified_end < offsets.end {
             offset = offset.max(log.local_start_offset());
             let read = match log.read(&ReadOptions::new(offset, READ_BYTES, ReadBound::LogEnd)) {
-                // The log itself withholds the transactions whose markers may be damaged.
+                // Nothing can be verified beyond corrupt batches. That is safe, because the log
+                // does not serve transactions whose markers may be among them. The range stays
+                // unverified.
                 Err(ReadError::Corrupt { .. }) => return Ok(()),
                 read => read?,
             };
+            // Stop at the log end, or if the read contains no usable batch.
             let Some(slice) = &read.slice else {
                 break;
             };
@@ -167,10 +173,13 @@ impl VerifiedAborts {
                 self.reject(log, base)?;
             }
 
+            // Advance by at least one offset, so that the loop ends whatever the headers contain.
             offset = end.max(offset + 1);
             verified_end = transactions.first_open_offset().unwrap_or(offset);
         }
 
+        // After an early stop, the transactions that are still open have no marker to compare, so
+        // all of `offsets` counts as verified.
         self.add(offsets.start..verified_end.max(offsets.end));
         Ok(())
     }
@@ -264,6 +273,8 @@ fn wrong_indexes(
         return Ok(Vec::new());
     };
 
+    // The entry of a transaction is in the index of the segment with its marker. That is the
+    // segment of the first batch, or a later one.
     let segments = log.segments();
     let index = segments.partition_point(|segment| segment.base_offset() <= first.base_offset);
     let segments = segments.get(index.saturating_sub(1)..).unwrap_or_default();
@@ -312,6 +323,8 @@ fn wrong_indexes(
         }
     }
 
+    // An earlier entry is wrong, too, if its last stable offset is so high that a fetch would end
+    // its search there and miss one of these entries.
     wrong.extend(transactions.hiding_segment.take());
     Ok(wrong)
 }

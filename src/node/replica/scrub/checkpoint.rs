@@ -1,5 +1,5 @@
-//! `scrub-checkpoint`: progress of the scrubber in a log directory, so that a pass continues after
-//! a restart.
+//! `scrub-checkpoint`: progress of the scrubber, which verifies all logs of a log directory in
+//! periodic *passes*. With this file, a pass continues after a restart.
 //!
 //! ```text
 //! 0                        version

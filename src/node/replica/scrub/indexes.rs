@@ -1,4 +1,6 @@
-//! Compares the indexes of a segment with its batches.
+//! Compares the indexes of a segment with its batches, as part of a *scrub*: a background read of a
+//! log that looks for damage. The caller passes in the batches in order, and each index is read
+//! alongside them.
 //!
 //! The checks do not rebuild an index and compare the bytes, because the entries depend on
 //! `index.interval.bytes` and on the release of Apache Kafka that wrote them. They verify the
@@ -17,7 +19,8 @@ use ottla_storage::{offset_index, time_index};
 
 use super::reader::{DirectReader, Throttle};
 
-/// Maximum number of producers whose last marker is remembered.
+/// Maximum number of producers whose last marker is remembered. At the limit, all are forgotten.
+/// That can only hide a wrong entry, and never makes a correct one look wrong.
 const PRODUCERS_MAX: usize = 100_000;
 
 /// Reads the entries of an index file in order. Each has `N` bytes.
@@ -84,7 +87,8 @@ pub(super) struct Indexes<'a> {
     times: Entries<'a, { time_index::ENTRY_BYTES }>,
     aborts: Entries<'a, { txn_index::ENTRY_BYTES }>,
 
-    /// Offset of the last verified entry of the offset index.
+    /// Offset of the last verified entry of the offset index. This field and the next two start at
+    /// -1, which means none.
     indexed_offset: i64,
     /// Timestamp of the last verified entry of the time index.
     indexed_timestamp: i64,
@@ -202,9 +206,12 @@ impl<'a> Indexes<'a> {
     /// between these two offsets is valid. Any other remaining entry is *stray*: it has no batch.
     pub fn finish(self, end_offset: i64, appended_to: i64, is_closed: bool) -> Vec<FileKind> {
         let is_stray = |offset: i64| !(end_offset..appended_to).contains(&offset);
+        // An entry that cannot be decoded counts as stray.
         let is_stray_abort =
             |bytes| AbortedTxn::decode(&bytes).map_or(true, |txn| is_stray(txn.last_offset));
 
+        // An entry may name the offset of a later batch than the one at its position, so only now
+        // is it clear whether the last checked entry has such a batch.
         let offsets_are_wrong = self.offsets.is_wrong
             || self.indexed_offset >= end_offset
             || self
@@ -233,14 +240,16 @@ impl<'a> Indexes<'a> {
             .collect()
     }
 
-    /// Returns an offset and a position.
+    /// Decodes the next entry of the offset index, a relative offset and a position of 4 bytes
+    /// each. Returns the offset in the log and the position.
     fn next_offset_entry(&self) -> Option<(i64, u64)> {
         let [delta @ .., a, b, c, d] = self.offsets.next?;
         let position = u32::from_be_bytes([a, b, c, d]);
         Some((self.absolute(delta), position.into()))
     }
 
-    /// Returns a timestamp and an offset.
+    /// Decodes the next entry of the time index, a timestamp of 8 bytes and a relative offset of 4.
+    /// Returns the timestamp and the offset in the log.
     fn next_time_entry(&self) -> Option<(i64, i64)> {
         let [timestamp @ .., a, b, c, d] = self.times.next?;
         Some((i64::from_be_bytes(timestamp), self.absolute([a, b, c, d])))
@@ -343,6 +352,9 @@ impl Transactions {
             self.stable = self.stable.max(stable);
         }
 
+        // The entry must start after the producer's previous marker, or it would abort records of
+        // an earlier transaction. It must not start after the first record, or that record would
+        // look committed. If no record was read, the marker itself is the bound.
         let follows_previous_marker = entry.first_offset > previous_marker.unwrap_or(-1);
         let covers_first_record = entry.first_offset <= first_record.unwrap_or(entry.last_offset);
         follows_previous_marker && covers_first_record

@@ -1,4 +1,11 @@
-//! Scrubs the segments of one log in order, and passes the findings on to the repair.
+//! Scrubs one log: reads its segments from the disk in order, and verifies their batches and
+//! indexes.
+//!
+//! A *finding* is a problem in one segment. Findings go to the *repair*, a background task that
+//! rewrites segments, if necessary with the batches of other replicas. A *damaged range* is a part
+//! of a segment that the log itself has recorded as corrupt or missing. An *extent* is a snapshot
+//! of the offsets and the size of a segment, which also shows whether the segment has been replaced
+//! or truncated since.
 
 use std::io;
 use std::sync::Arc;
@@ -19,6 +26,7 @@ pub(super) struct LogScrub {
     next_offset: i64,
     end_offset: i64,
 
+    /// The open transactions, which are needed to verify the transaction index of later segments.
     transactions: Transactions,
     /// The segment up to which `transactions` is complete.
     previous: Option<SegmentExtent>,
@@ -40,9 +48,11 @@ impl LogScrub {
         }
     }
 
-    /// Omits the active segment if its file is younger than `age`. A direct read delays appends to
-    /// the same file, and the active segment of a busy partition is closed before the next pass.
+    /// Omits the active segment if its file is younger than `age`. The scrub reads with `O_DIRECT`,
+    /// which delays appends to the same file. Little is lost: a busy partition closes the segment
+    /// before the next periodic scrub, which then reads it.
     pub fn without_recent_segment(mut self, age: Duration) -> Self {
+        // The highest offset selects the last segment.
         let base = self.log.extent_at(i64::MAX).offsets.start;
         let path = self.log.path().join(FileKind::Log.file_name(base));
 
@@ -58,6 +68,7 @@ impl LogScrub {
     /// Returns the offset at which the scrub continues, or `None` if it is complete.
     pub fn next_offset(&self) -> Option<i64> {
         let is_available = !self.log.is_closed() && !self.log.is_offline();
+        // The log may have been truncated since the scrub began.
         let end_offset = self.end_offset.min(self.log.log_end_offset());
         (is_available && self.next_offset < end_offset).then_some(self.next_offset)
     }
@@ -106,6 +117,8 @@ impl LogScrub {
             Ok(findings) if is_obsolete && !findings.is_empty() => return Ok(Vec::new()),
             verified => verified?,
         };
+
+        // Advance by at least one offset, so that the scrub ends even if the extent is empty.
         self.next_offset = extent.offsets.end.max(self.next_offset + 1);
 
         let finding = |(kind, offsets)| Finding {
@@ -116,7 +129,9 @@ impl LogScrub {
         let mut findings: Vec<Finding> = segment_findings.into_iter().map(finding).collect();
         findings.retain(|finding| !precedes_epoch_reset(log, finding));
 
-        // A marker in this segment can reveal a wrong entry in the index of an earlier one.
+        // A marker in this segment can reveal that an entry in the transaction index of an earlier
+        // one has too high a last stable offset. Fetches end their search at that entry, so it
+        // hides later ones.
         let hiding_segment = self.transactions.hiding_segment.take();
         if let Some(offset) = hiding_segment
             && !is_obsolete
@@ -172,8 +187,9 @@ fn precedes_epoch_reset(log: &Log, finding: &Finding) -> bool {
         && log.epoch_of(finding.offsets.start).is_none()
 }
 
-/// Passes the findings of a segment to the repair. If the log finds damaged ranges, they replace
-/// the findings.
+/// Passes the findings of a segment to the repair, except for offset gaps, which `report_gaps`
+/// handles. If the log's own scan finds damaged ranges, a single finding for them replaces all
+/// others.
 fn request_repair(log: &Log, extent: &SegmentExtent, findings: &mut Vec<Finding>) {
     let base = extent.offsets.start;
 
@@ -211,6 +227,8 @@ fn request_repair(log: &Log, extent: &SegmentExtent, findings: &mut Vec<Finding>
     for finding in findings {
         match finding.kind {
             FindingKind::OffsetGap => {}
+            // The checksum does not cover the leader epoch, so take these batches from another
+            // replica.
             FindingKind::LeaderEpoch => log.request_rewrite(finding.offsets.clone()),
             FindingKind::TransactionIndex => log.reject_txn_index(finding.offsets.start),
             // The empty range rewrites the segment and its indexes from the local batches. This

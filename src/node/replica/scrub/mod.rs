@@ -2,6 +2,12 @@
 //! before a client needs the records, and before another replica is damaged at the same offsets
 //! (decision 28).
 //!
+//! Each log directory has its own task. A *pass* is one slow, periodic read of all logs in a
+//! directory, and its *checkpoint* is the stored position from which it continues after a restart.
+//! An operator can also *request* a scrub, which interrupts the pass and runs at the maximum rate.
+//! A *finding* is a problem in one segment. It goes to the *repair*, which rewrites the segment, if
+//! necessary with the batches of other replicas.
+//!
 //! Reading order: `worker` (passes over a log directory), `checkpoint`, `log_scrub` (one log),
 //! `segment` (one segment), `indexes`, `reader`, `aborts` (the check of the transaction index
 //! before a fetch).
@@ -159,6 +165,8 @@ impl Scrubber {
 
         Self::new(dirs, clock, move || {
             let config = replicas.config();
+            // Unless it is configured, the scrubber runs only with several brokers. A single one
+            // has no other replica from which to repair damage.
             let is_enabled = config.get(keys::OTTLA_SCRUB_ENABLE);
             ScrubSettings {
                 is_enabled: is_enabled.unwrap_or_else(|| replicas.image().has_several_brokers()),
@@ -212,7 +220,8 @@ impl Scrubber {
         let mut requested = self.requested.lock();
 
         // Derive the id from the time, so that a client does not mistake a scrub after a restart
-        // for its own.
+        // for its own. It must also exceed the previous id, because the tasks detect a request by a
+        // change of the id.
         let previous_id = self.command.borrow().request_id;
         let id = self.clock.now_ms().max(previous_id + 1);
 

@@ -1,4 +1,5 @@
-//! Sequential reads of a file from the disk.
+//! Sequential reads of a file from the disk, for the *scrubber*, which verifies logs in the
+//! background.
 //!
 //! The file is opened with `O_DIRECT`: an intact copy in the page cache must not hide damage on the
 //! disk, and the scrubber must not evict the pages that consumers need. If the file system rejects
@@ -84,6 +85,7 @@ impl<'a> DirectReader<'a> {
         if !(self.throttle)(wanted as u64) {
             return Err(ErrorKind::Interrupted.into());
         }
+        // Let threads that serve requests use this core.
         background::yield_if_due();
 
         // A `Vec` has no particular alignment, so the buffer starts at the first aligned address
@@ -94,8 +96,9 @@ impl<'a> DirectReader<'a> {
         let padding = address.next_multiple_of(ALIGNMENT_BYTES) - address;
         let buffer = &mut self.chunk[padding..][..aligned_len];
 
-        // After a short read, the next read reports the error. It is not aligned, so it uses the
-        // page cache.
+        // A direct read fails with `InvalidInput` if it is not aligned. That happens after a short
+        // read, such as one that has stopped before an unreadable sector. Continue through the page
+        // cache, so that the read returns the data or the actual error.
         let read = match self.file.read_at(buffer, self.read_to) {
             Err(error) if error.kind() == ErrorKind::InvalidInput => {
                 self.file = open_buffered(&self.path)?;
@@ -104,6 +107,7 @@ impl<'a> DirectReader<'a> {
             read => read?,
         };
 
+        // The size was rounded up for the alignment, so the read may have passed `end`.
         let read = read.min(wanted);
         self.window.drain(..self.consumed);
         self.consumed = 0;

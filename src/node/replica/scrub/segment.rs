@@ -1,4 +1,8 @@
-//! Verifies one segment: checksums, offsets, leader epochs and indexes.
+//! Verifies one segment for the *scrubber*, which reads all logs in the background: checksums,
+//! offsets, leader epochs and indexes.
+//!
+//! A *finding* is a problem that a check has detected. The *extent* of a segment has its offsets
+//! and its size at the start of the check; later appends are not read.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -66,6 +70,7 @@ pub(super) fn verify(
         return Ok(Findings::from([(kind, first_offset..extent.offsets.end)]));
     }
 
+    // Offsets may also be missing between the last batch and the end of the segment.
     scan.check_gap(extent.offsets.end);
     for index in indexes.finish(extent.offsets.end, appended_to(), extent.is_closed) {
         let kind = match index {
@@ -112,6 +117,8 @@ impl Scan<'_> {
                 return Ok(false);
             };
             let positioned = PositionedBatch { batch, position };
+            // The checksum does not cover the offsets. A batch that overlaps its predecessor or
+            // reaches beyond the segment is therefore damaged, too.
             if positioned.first_offset() < self.next_offset || batch.next_offset() > offsets.end {
                 return Ok(false);
             }
@@ -172,6 +179,7 @@ fn read_batch(reader: &mut DirectReader<'_>) -> io::Result<Option<(AnyBatch, Opt
     let size_bytes = batch.size_bytes();
     if size_bytes > CHUNK_BYTES {
         let is_intact = consume_large_batch(reader, &batch)?;
+        // A transaction marker is never this large.
         return Ok(is_intact.then_some((batch, None)));
     }
 
@@ -188,9 +196,11 @@ fn read_batch(reader: &mut DirectReader<'_>) -> io::Result<Option<(AnyBatch, Opt
     Ok(Some((batch, marker.map(|(outcome, _)| outcome))))
 }
 
-/// Verifies the checksum one chunk at a time, because a damaged length may announce the rest of the
-/// segment.
+/// Consumes a batch, and returns whether it is complete and has a valid checksum. It reads one
+/// chunk at a time: a damaged length may announce the rest of the segment, which must not be loaded
+/// into memory at once.
 fn consume_large_batch(reader: &mut DirectReader<'_>, batch: &AnyBatch) -> io::Result<bool> {
+    // Record batches use CRC-32C. Messages of magic 0 and 1 use CRC-32, from the magic byte on.
     let (algorithm, crc_from, crc) = match batch {
         AnyBatch::Current(batch) => (CrcAlgorithm::Crc32Iscsi, header::CRC_FROM, batch.crc),
         AnyBatch::Legacy(message) => (CrcAlgorithm::Crc32IsoHdlc, header::MAGIC_AT, message.crc),

@@ -1,5 +1,9 @@
-//! Schedules the scrubs of one log directory: a background pass per interval, and the scrubs that
-//! operators request.
+//! Schedules the *scrubs* of one log directory, which read its logs from the disk to find damage.
+//!
+//! A *pass* scrubs all logs at a low rate, once per `ottla.scrub.interval.ms`. Its *checkpoint*
+//! stores the log and the offset at which it continues after an interruption or a restart. A scrub
+//! that an operator *requests* runs at the maximum rate. The shared `Command` has the id of the
+//! latest request and the flag to stop; any change of it cancels the current work.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -21,8 +25,8 @@ const BYTES_PER_SECOND_MIN: u64 = 1 << 20;
 /// Smaller reads count as this size for the rate limit, which therefore also limits the number of
 /// reads.
 const READ_COST_BYTES_MIN: u64 = 64 << 10;
-/// A pass omits active segments that are younger than this part of the interval: one day by
-/// default.
+/// A pass omits active segments that are younger than this part of the interval, because its reads
+/// would delay the appends. With the default interval of a week, that is one day.
 const RECENT_SEGMENT_DIVISOR: u32 = 7;
 /// Minimum time between two writes of the checkpoint during a pass.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(60);
@@ -55,6 +59,7 @@ pub(super) async fn run(scrubber: Arc<Scrubber>, dir: Arc<LogDir>, initial_delay
             let idle = background::run(|| worker.run_due_work(command));
             (worker, idle)
         }));
+        // The blocking task is cancelled if the runtime shuts down.
         let Ok((returned, idle)) = round.await else {
             return;
         };
@@ -111,10 +116,12 @@ impl Worker {
     ) -> Duration {
         let wait_ms = match checkpoint.started_ms {
             _ if !settings.is_enabled || self.dir.is_offline() => IDLE_MAX_MS,
-            // A start in the future means that the clock was wrong.
+            // Between passes, wait until an interval has passed since the last start. A start in
+            // the future means that the clock was wrong, and is ignored.
             Some(started_ms) if checkpoint.next.is_none() && started_ms <= now_ms => {
                 (settings.interval_ms - (now_ms - started_ms)).clamp(0, IDLE_MAX_MS)
             }
+            // A pass is unfinished, none has run yet, or the last start is in the future.
             _ => 0,
         };
         let initial_delay = match self.passes_from {
@@ -196,6 +203,7 @@ impl Worker {
     }
 
     fn complete_pass(&self, started_ms: Option<i64>) {
+        // The logs of an offline directory were skipped, so the pass has not verified them.
         if self.dir.is_offline() {
             return;
         }
@@ -244,9 +252,11 @@ impl Worker {
     }
 }
 
-/// Returns the rate at which a pass takes half of the interval. The other half allows for downtime
-/// and for growing logs.
+/// Returns the rate in bytes per second at which a pass takes half of the interval. The other half
+/// allows for downtime and for growing logs. The configured maximum takes precedence over the
+/// lowest rate.
 pub(super) fn background_rate(size_bytes: u64, settings: &ScrubSettings) -> u64 {
+    // 2000 is 1000 milliseconds per second, times 2 for half of the interval.
     let rate = size_bytes.saturating_mul(2000) / settings.interval_ms.max(1).unsigned_abs();
     rate.max(BYTES_PER_SECOND_MIN)
         .min(settings.bytes_per_second_max)

@@ -1,6 +1,12 @@
 //! Acknowledgements of share group members for acquired records: accept, release, reject or renew.
 //!
 //! A request is applied completely or not at all.
+//!
+//! `Records` has the delivery state from `start`, the first unfinished offset, to `next`, the
+//! offset after the last delivered one. It consists of *runs*: ranges of offsets with the same
+//! state. A *write* persists changes in the share coordinator, and writes are numbered. An
+//! acknowledgement is stored in its runs with the number of the next write, and takes effect when
+//! that write succeeds. Only a renewal takes effect at once, because locks are not persisted.
 
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -84,6 +90,7 @@ impl Records {
             if batch.last_offset < self.start {
                 continue;
             }
+            // The batches must ascend without overlaps, or a record could be acknowledged twice.
             if batch.first_offset <= acknowledged_until {
                 return Err(InvalidAcknowledgement::AlreadyAcknowledged);
             }
@@ -130,6 +137,8 @@ impl Records {
         batch: &AcknowledgedBatch,
         settings: &ShareSettings,
     ) -> Result<(), InvalidAcknowledgement> {
+        // Without runs, no member holds any record, for example after a change of the leader. That
+        // is an invalid record state, not the invalid request of the next check.
         if self.runs.is_empty() {
             return Err(InvalidAcknowledgement::NotHeld);
         }
@@ -169,6 +178,7 @@ impl Records {
         let mut must_write = false;
 
         self.runs.change(first, *offsets.end(), |run| {
+            // After `check_acquired`, any other run consists of offsets without records.
             let DeliveryState::Acquired { until_ms, .. } = &mut run.state else {
                 return;
             };
@@ -195,6 +205,7 @@ impl Records {
 /// Checks that the member may acknowledge the offsets of a run.
 fn check_run(member: &str, run: &OffsetRange) -> Result<(), InvalidAcknowledgement> {
     match &run.state {
+        // A range may span offsets whose records compaction has removed.
         DeliveryState::Absent => Ok(()),
         DeliveryState::Acquired { member: holder, .. } if Arc::as_ref(holder) != member => {
             Err(InvalidAcknowledgement::NotHeld)

@@ -12,6 +12,9 @@
 //! - An *acquired batch* is a range of offsets that was first delivered as a unit. It may span
 //!   several log batches, and keeps its bounds when its records are delivered again.
 //! - A *run* is a range of offsets with the same delivery state, within one acquired batch.
+//! - `Records` has the runs from `start`, the first unfinished offset, to `next`, the offset after
+//!   the last delivered one. The records between them are *in flight*, and `record_locks_max`
+//!   limits their number.
 //! - A record is *suspect* once it has used half of its delivery attempts.
 
 use std::ops::ControlFlow;
@@ -67,8 +70,11 @@ impl Records {
             return Vec::new();
         };
         let last_batch = batches.last().unwrap_or(first_batch);
+
+        // If the first batch starts after the requested offset, compaction has left a gap.
         self.mark_absent(from, first_batch.first);
 
+        // The first batch may begin with records that are already finished.
         let first = first_batch.first.max(self.start);
         let (last, records_max) = self.limits(request, settings, from, last_batch.last);
         if records_max <= 0 {
@@ -109,7 +115,9 @@ impl Records {
             return (last, request.records_max.min(locks_remaining));
         }
 
-        // Released records can be acquired again even if the limit of record locks is reached.
+        // The limit of record locks is reached. Records before `next` can be acquired again,
+        // because they already count towards it. So both the offsets and their number end at
+        // `next`.
         let last_delivered = last.min(self.next - 1);
         (last_delivered, request.records_max.min(self.next - from))
     }
@@ -267,6 +275,8 @@ impl Acquisition<'_> {
     /// Acquires records that have no state yet, up to the end of the log batch in which the
     /// member's limit is reached.
     fn acquire_new(&mut self, first: i64, last: i64) {
+        // `last_needed` is the offset at which the member has enough records. The acquired batch
+        // extends to the end of that log batch, but not beyond the given offsets.
         let last_needed = last.min(first + self.remaining - 1);
         let last = end_of_batch(self.batches, last_needed).min(last);
 
@@ -367,6 +377,7 @@ impl Acquisition<'_> {
             return ControlFlow::Break(());
         }
 
+        // Without a strict limit, the member gets all available records of the batch.
         let mut limit = if self.request.counts_records {
             self.remaining
         } else {
@@ -383,11 +394,13 @@ impl Acquisition<'_> {
             if delivery_count >= suspect_from && !has_shrunk {
                 has_shrunk = true;
                 let batch_size = batch_last - batch_first + 1;
+                // The limit of 62 only keeps the shift from overflowing.
                 let halvings = (delivery_count - suspect_from + 1).min(62);
                 limit = limit.min((batch_size >> halvings).max(1));
             }
 
-            // In its last attempt, a record is delivered alone.
+            // In its last attempt, a record is delivered alone. This does not apply to a delivery
+            // limit of 2, with which every redelivery is the last attempt.
             let is_last_attempt =
                 delivery_count_max > 2 && delivery_count == delivery_count_max - 1;
             if taken >= limit || (is_last_attempt && taken > 0) {
@@ -453,7 +466,8 @@ fn suspicious_delivery_count(delivery_count_max: i16) -> i16 {
     (delivery_count_max / 2 + delivery_count_max % 2).max(2)
 }
 
-/// Returns the last offset of the batch that contains `offset`.
+/// Returns the last offset of the log batch that contains `offset`, or `offset` itself if it is in
+/// a gap between batches.
 fn end_of_batch(batches: &[LogBatch], offset: i64) -> i64 {
     let started = batches.partition_point(|batch| batch.first <= offset);
     match batches[..started].last() {

@@ -10,6 +10,10 @@
 //!
 //! A leader that loads the state `Archiving` continues with step 2, so the queue may receive a
 //! record twice.
+//!
+//! `Records` keeps the delivery state in *runs*: ranges of offsets with the same state. The
+//! `acknowledgement` of a run is a change whose write to the share coordinator has not completed.
+//! `is_unsaved` marks a state that is in effect already, and that the next such write must contain.
 
 use std::sync::Arc;
 

@@ -3,6 +3,9 @@
 //! Memory usage depends on the number of different ranges, not on the number of records: a batch
 //! that is acquired and acknowledged as a whole needs one entry, and so does a gap of a million
 //! offsets after compaction.
+//!
+//! Such a range is called a *run*. A *write* persists changed runs in the share coordinator. Writes
+//! are numbered, so that a run can name the one that it waits for.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -50,7 +53,8 @@ pub enum Outcome {
 }
 
 impl Outcome {
-    /// Returns the code of the state in the coordinator's records.
+    /// Returns Kafka's code of the state in the coordinator's records. Code 1 is `Acquired`, which
+    /// is never persisted.
     pub fn code(self) -> i8 {
         match self {
             Self::Available => 0,
@@ -182,6 +186,7 @@ impl OffsetRanges {
     /// Returns the ranges that overlap the offsets from `first` to `last`, clipped to these
     /// offsets.
     pub fn within(&self, first: i64, last: i64) -> impl Iterator<Item = (i64, i64, &OffsetRange)> {
+        // A range that starts before `first` may still contain it.
         let from = match self.0.range(..=first).next_back() {
             Some((run_first, run)) if run.last >= first => *run_first,
             _ => first,

@@ -5,6 +5,11 @@
 //! reports that the state was changed elsewhere, or after a panic. Later requests create a new one
 //! ([`super::partitions`]).
 //!
+//! A *write* persists changes of the delivery state in the share coordinator. Writes are numbered,
+//! and one is in flight at a time. A request that has made a change waits for the write with the
+//! number that the state machine has returned. A record in the state `Archiving` must be copied to
+//! the group's dead-letter queue (KIP-1191) before it is archived.
+//!
 //! The lock of `state` is held during computations, but never while the log is read or the state is
 //! written. Therefore two members may read the same records; the first one acquires them.
 
@@ -68,6 +73,8 @@ enum State {
 /// A share partition whose state is loaded.
 struct Active {
     records: Records,
+    /// The epoch of the loaded state. The coordinator rejects writes with it once the state has
+    /// been initialized again.
     state_epoch: i32,
     /// Settings from the latest request.
     settings: ShareSettings,
@@ -163,6 +170,7 @@ impl SharePartition {
             State::Ended(ErrorCode::CoordinatorNotAvailable) => Ok(None),
             State::Ended(error) => Err(*error),
             State::Active(active) => {
+                // A fetch shows that the group has a member again, which cancels a pending `leave`.
                 active.is_abandoned = false;
                 active.settings = *settings;
                 active.records.log_starts_at(log_start);
@@ -221,6 +229,8 @@ impl SharePartition {
         let mut state = self.lock_state();
         let active = match &mut *state {
             State::Active(active) => active,
+            // Acquisitions are not persisted, so no member holds a record before the load has
+            // ended.
             State::Loading => return Err(InvalidAcknowledgement::NotHeld.into()),
             State::Ended(error) => return Err(AcknowledgeError::Unwritten(*error)),
         };
@@ -376,6 +386,7 @@ impl SharePartition {
         stored: &ShareState,
         settings: ShareSettings,
     ) -> Result<Active, ErrorCode> {
+        // The start offset is -1 if it was never set for this group.
         let start = if stored.start_offset >= 0 {
             stored.start_offset
         } else {
@@ -414,8 +425,11 @@ impl SharePartition {
         }
     }
 
+    /// The expiry task: sleeps until the earliest acquisition lock expires, releases its records,
+    /// and repeats.
     async fn expire_locks(self: Arc<Self>, mut next_ms: i64) {
         loop {
+            // Sleep even if the time has passed, so that the loop always yields.
             let wait_ms = next_ms.saturating_sub(self.clock.monotonic_ms()).max(1);
             sleep(Duration::from_millis(wait_ms.unsigned_abs())).await;
             match self.expire(next_ms) {
@@ -576,6 +590,8 @@ async fn first_offset(
         ShareOffsetReset::ByDuration { duration_ms } => Some(duration_ms),
     };
 
+    // The high watermark of a new leader may still be behind that of the previous one, so the group
+    // would start too early.
     partition.check_offsets_available()?;
     let end = log.high_watermark();
     let Some(duration_ms) = duration_ms else {
@@ -584,6 +600,8 @@ async fn first_offset(
 
     let since_ms = now_ms.saturating_sub(duration_ms);
     let offset = partition.offset_for_timestamp(since_ms).await?;
+    // Start at the high watermark if no record is recent enough, or if the first such record is not
+    // committed yet.
     Ok(offset.map_or(end, |offset| offset.offset.min(end)))
 }
 
@@ -600,6 +618,8 @@ fn member_error(error: ErrorCode) -> ErrorCode {
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::CoordinatorLoadInProgress => ErrorCode::CoordinatorNotAvailable,
         ErrorCode::GroupIdNotFound | ErrorCode::UnknownTopicOrPartition => error,
+        // Another leader has loaded the state, or it was initialized again. The member refreshes
+        // its metadata and retries.
         ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => {
             ErrorCode::NotLeaderOrFollower
         }

@@ -1,5 +1,7 @@
-//! Share partitions of this node, by group. They are created by the first fetch and removed when
-//! the group has no members left on this node.
+//! Share partitions of this node, by group. A *share partition* is the delivery state of one
+//! partition for one share group (KIP-932), on the partition's leader. It is created by the first
+//! fetch, and removed when the group has no members left on this node. To *retire* one means to end
+//! it, so that its waiting requests fail.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -31,6 +33,7 @@ pub struct SharePartitions {
 /// name thousands of partitions of a group that does not exist.
 #[derive(Default)]
 pub(super) struct FailedLoads {
+    /// Limits the lines of all groups together.
     limit: LogLimit,
     /// Start of the current interval, and the groups that were logged since then.
     logged: Mutex<Option<(Instant, HashSet<String>)>>,
@@ -142,6 +145,7 @@ impl SharePartitions {
     pub fn leave(&self, group_id: &str) {
         let mut groups = self.groups.lock();
         if let Some(group) = groups.get_mut(group_id) {
+            // A share partition with a pending write stays, and removes itself after that write.
             group.retain(|_, share| !share.leave());
             if group.is_empty() {
                 groups.remove(group_id);

@@ -1,5 +1,9 @@
 //! Log reads for share groups. Only the batch headers are read; the records stay in the file until
 //! they are sent to the socket.
+//!
+//! A fetch has two steps. `SharePartition::read` finds the batches without locking the delivery
+//! state. `UnacquiredBatches::acquire` then acquires those of their records that are still
+//! available, and trims the data to the batches that contain them.
 
 use std::cmp::Reverse;
 use std::collections::HashSet;
@@ -134,6 +138,7 @@ impl SharePartition {
         let result = match partition.read(&request) {
             Err(ReplicaError::Read(ReadError::Tiered)) => {
                 match partition.read_remote(&request.options, reader) {
+                    // The download has started, and wakes the fetch when it ends.
                     Err(ReplicaError::RemotePending) => return Ok(None),
                     result => result?,
                 }
@@ -141,12 +146,15 @@ impl SharePartition {
             // Either the log start offset has advanced, which is taken into account before the next
             // read, or the log was truncated and will reach this offset again.
             Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Ok(None),
+            // The batches are damaged or missing here, but are expected to arrive from another
+            // replica or from remote storage. The fetch waits instead of failing.
             Err(error) if partition.awaits_repair(&error) => return Ok(None),
             result => result?,
         };
 
-        // Up to `record_locks_max` offsets after the first available record may already be acquired
-        // by other members.
+        // `reach` is the number of offsets that are worth parsing. The member needs `records_max`
+        // records, and up to `record_locks_max` offsets among them may already be acquired by other
+        // members.
         let reach = settings.record_locks_max.saturating_add(read.records_max);
         UnacquiredBatches::of(from, reach, result, read.blocking)
     }
@@ -183,7 +191,8 @@ impl UnacquiredBatches {
         for next in slice.headers(blocking) {
             let positioned = match next {
                 Ok(positioned) => positioned,
-                // The last batch may be incomplete.
+                // The size limit of the read may have cut off the last batch. That is an error only
+                // if there is no complete one.
                 Err(BatchIterError::Batch {
                     source: BatchError::Truncated,
                     ..
@@ -197,7 +206,7 @@ impl UnacquiredBatches {
             let first = match positioned.batch {
                 AnyBatch::Current(header) => header.base_offset,
                 // The first field of a legacy batch contains the offset of its last record. Its
-                // first record follows the previous batch.
+                // first record is assumed to follow the previous batch, or to be the requested one.
                 AnyBatch::Legacy(_) => match batches.last() {
                     Some(previous) => last.min(previous.last + 1),
                     None => last.min(from),

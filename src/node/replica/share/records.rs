@@ -74,6 +74,7 @@ impl Records {
     pub fn load(start: i64, state: &ShareState, settings: &ShareSettings) -> Option<Self> {
         let mut records = Self::new(start);
         for batch in &state.batches {
+            // The batches must ascend from the start offset, and must not overlap or be empty.
             if batch.first_offset < records.next || batch.last_offset < batch.first_offset {
                 return None;
             }
@@ -133,6 +134,7 @@ impl Records {
     fn first_available(&self) -> i64 {
         let mut expected = self.start;
         for (first, run) in self.runs.iter() {
+            // A gap before this run has no state, so its records are available too.
             if first > expected || run.is_available() {
                 return expected;
             }
@@ -163,8 +165,8 @@ impl Records {
             let outcome = released_state(run.delivery_count, settings);
             run.state = outcome.into();
             match outcome {
-                // The write to the dead-letter queue waits for this write, as after an
-                // acknowledgement.
+                // The state `Archiving` must be persisted before the record goes to the dead-letter
+                // queue. Marking it as a pending acknowledgement holds the record back until then.
                 Outcome::Archiving(_) => run.acknowledgement = Some((write, outcome)),
                 _ => run.is_unsaved = true,
             }
@@ -383,6 +385,8 @@ fn unwritten_change(run: &OffsetRange, write: u64) -> Option<(Outcome, i16)> {
         // Acquisitions are not persisted, so write the state from before the new one.
         (DeliveryState::Acquired { .. }, _) => Some((Outcome::Available, count - 1)),
         (DeliveryState::Archived, _) => Some((Outcome::Archived, count)),
+        // `Acknowledged` and `Archiving` are written as pending acknowledgements, in the first arm.
+        // `Absent` is never written.
         (DeliveryState::Acknowledged | DeliveryState::Archiving(_) | DeliveryState::Absent, _) => {
             None
         }

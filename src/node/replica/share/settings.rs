@@ -39,6 +39,8 @@ impl ShareSettings {
                 .map(|(key, value)| (key.as_str(), value.as_str())),
         );
 
+        // Only the group's own values are limited. Without one, the broker's default applies as it
+        // is.
         let bounded = |key: Key<i32, keys::Group>, min: Key<i32>, max: Key<i32>| {
             if overrides.contains_key(key.name()) {
                 group.get(key).max(broker.get(min)).min(broker.get(max))

@@ -1,8 +1,8 @@
 //! Interface of a partition leader to the persisted state of share partitions.
 //!
 //! The share coordinator of the group stores the state in `__share_group_state`, on this node or on
-//! another one. Leader and coordinator do not depend on each other: the composition root connects
-//! them.
+//! another one. The crates of the leader and the coordinator do not depend on each other: the
+//! broker passes in an implementation of `ShareStates` when it starts.
 
 use std::sync::Arc;
 

@@ -20,6 +20,7 @@ pub fn open(path: &Path) -> Arc<LogDirs> {
 /// Opens formatted directories without logs, on disks that the test provides. All but the first may
 /// fail without stopping the process.
 pub fn open_on(paths: &[&Path], disk: impl Fn(&Path) -> Disk) -> Arc<LogDirs> {
+    // The directory ids start at 1000, because Kafka reserves the lowest ones (KIP-858).
     for (path, id) in paths.iter().zip(1000..) {
         let identity = ClusterIdentity {
             cluster_id: "c".to_owned(),

@@ -125,9 +125,12 @@ impl TestNode {
         self.image = image;
     }
 
-    /// Damages the newest segment of partition 0 of topic `t`, which must not be in use. Depending
-    /// on `kind`, its end is lost or some bytes are wrong. Returns false if there is nothing to
-    /// damage.
+    /// Damages the newest segment of partition 0 of topic `t`, which must not be in use. Returns
+    /// false if there is no segment, or if it is empty afterwards.
+    ///
+    /// If `kind` is a multiple of 3, the file is cut off at position `at`. Otherwise, 24 bytes from
+    /// there on are overwritten. `at` wraps around at the file size, so both arguments can be
+    /// random numbers.
     pub fn damage_log(&self, kind: u64, at: u64) -> bool {
         let Ok(entries) = std::fs::read_dir(self.folder.path().join("dir0/t-0")) else {
             return false;
@@ -144,7 +147,8 @@ impl TestNode {
         let at = at as usize % bytes.len().max(1);
         match kind % 3 {
             0 => bytes.truncate(at),
-            // Overwrite enough bytes to reach the part of a batch that the checksum covers.
+            // The checksum does not cover the first 17 bytes of a batch, so overwrite more than
+            // that.
             _ => {
                 let end = bytes.len().min(at + 24);
                 bytes[at..end].fill(0xff);
@@ -276,8 +280,8 @@ pub fn partition(replicas: &[i32], isr: &[i32]) -> PartitionRecord {
     }
 }
 
-/// Returns the name of the config that marks the move of a partition to `target` as one of the
-/// balancer.
+/// Returns the name of the broker config with which the balancer records that it is reassigning a
+/// partition to the replicas `target`.
 pub fn move_directive(partition: i32, target: &[i32]) -> String {
     let directive = MoveDirective {
         partition: TopicIdPartition {
