@@ -1,9 +1,15 @@
 """The p99 of Produce at 1,000 requests per second, without and with expensive work in the broker.
 
+The load generator benches/driver (the driver) sends the measured traffic and causes the work. Each
+function in `WORKS` runs one kind of work, and returns the megabytes that the work covers and the
+measured values. `kind` is "kafka" or "ottla".
+
 The clients that cause the work run at idle priority. They can still delay other threads, so the
-column "floor" of the replay has the p99 while `cat` reads the same files at idle priority. That is
-a control, not a lower bound. benches/run tiered, benches/run console and benches/run repair measure
-the same for transfers, searches and the scrubber.
+replay has a control, in the column "floor": the p99 while `cat` reads the same files at idle
+priority. It is not a lower bound.
+
+benches/run tiered, benches/run console and benches/run repair measure the same for tiered storage,
+console searches and the background verification of logs.
 """
 
 import os
@@ -16,17 +22,25 @@ from benches.lib.side_by_side import create_topic, drive, driver_command
 
 KINDS = SMOKE_KINDS = ("kafka", "ottla")
 IDLE = ("chrt", "--idle", "0")
+# The measured traffic. The high limit of requests in flight keeps the rate during a stall.
 LIVE = {"topic": "live", "record_bytes": 100, "batch_records": 1, "in_flight": 1000, "rate": 1000}
 CONSUMERS = 8
 PRODUCERS = 4
+# The driver's default record size.
 RECORD_BYTES = 1024
 
 
 def beside(broker, *commands, quiet_s=3):
-    """Measures the latency while the commands run concurrently, and before that."""
+    """Measures the latency for `quiet_s` seconds, and again while the commands run concurrently.
+
+    `times_quiet` in the result is the second p99 divided by the first.
+    """
+    # Keep the writeback of earlier steps out of the measurement.
     subprocess.run(["sync"], check=True)
+    # The driver checks once per second whether the command has ended, so end it between two checks.
     quiet = drive("produce-during", broker, exec=f"sleep {quiet_s - 0.5}", **LIVE)["produce-during"]
 
+    # A shell script that starts all commands, waits for each, and fails if one of them fails.
     starts = "".join(f'{shlex.join([*IDLE, *command])} & all="$all $!"; ' for command in commands)
     phase = drive(
         "produce-during",
@@ -48,6 +62,7 @@ def measure(bench, kind):
         for row in bench.wanted("background"):
             megabytes, result = WORKS[row.key](broker, bench.sizes)
             bench.add("background", row.key, kind, mb_per_s=megabytes / result["seconds"], **result)
+            # The floor does not depend on the broker, so it is measured once per round.
             if row.floor and kind == "ottla":
                 readers = (["cat", str(path)] for path in evicted_segments(broker))
                 bench.add("background", row.key, "floor", **beside(broker, *readers))
@@ -58,13 +73,16 @@ def evicted_segments(broker):
     paths = list(broker.partition_dir("old").glob("*.log"))
     for path in paths:
         with path.open() as file:
+            # The kernel only drops clean pages.
             os.fsync(file.fileno())
             os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
     return paths
 
 
 def replay(broker, sizes):
+    """Consumers read separate, equal parts of a topic that is not in the page cache."""
     size_bytes = 2 * CONSUMERS * sizes.megabytes * 1_000_000
+    # One segment per consumer, up to Kafka's default segment size of 1 GiB.
     create_topic(broker, "old", 1, segment_bytes=min(size_bytes // CONSUMERS, 1 << 30))
     drive("produce", broker, topic="old", bytes=size_bytes)
     evicted_segments(broker)
@@ -76,12 +94,16 @@ def replay(broker, sizes):
         topic="old",
         consumers=CONSUMERS,
         bytes=share,
+        # The distance between the start offsets of the consumers.
         spacing=share // RECORD_BYTES,
     )
     return size_bytes / 1e6, beside(broker, command)
 
 
 def gzip(broker, sizes):
+    """Producers send uncompressed batches, which the broker has to compress. Together they send
+    half of `sizes.megabytes`.
+    """
     create_topic(broker, "gzip", 1, compression_type="gzip")
     command = driver_command(
         "produce",
@@ -94,13 +116,17 @@ def gzip(broker, sizes):
 
 
 def dirty_topic(broker, topic, sizes):
-    """Fills a topic, and returns the driver's options that compact it."""
+    """Fills a topic, and returns the driver's options that compact it.
+
+    The dirty ratio of 1 prevents compaction until the driver's command `clean` lowers it.
+    """
     create_topic(
         broker,
         topic,
         1,
         cleanup_policy="compact",
         min_cleanable_dirty_ratio=1,
+        # About 100 segments, because the active one is not compacted. Kafka's minimum is 1 MiB.
         segment_bytes=max(sizes.cold_megabytes * 10_000, 1 << 20),
     )
 
@@ -128,6 +154,7 @@ def progress(broker, sizes):
             seconds = drive("clean", broker, **options)["clean"]["seconds"]
         finally:
             is_over.set()
+        # Raises the exception of a producer that has failed.
         list(producers)
     return sizes.cold_megabytes, {"seconds": seconds}
 

@@ -1,5 +1,12 @@
-"""The frame of the benchmark vs_kafka: command line, alternating rounds, and one table. rows.py
-defines the rows, and one module per part measures them.
+"""The command line and the main loop of the benchmark vs_kafka, which prints one table.
+
+rows.py defines the rows of the table. Each row belongs to a part: a module in this directory that
+measures it. A part has a function `measure(bench, kind)`, and lists the kinds that it supports in
+`KINDS` and `SMOKE_KINDS`. A kind is "kafka", "ottla" or "floor". The floor does the same I/O
+without a broker, and so shows what the machine permits. A round measures each kind once, and the
+measured values are called figures.
+
+A smoke run is short, and only detects broken scripts and large regressions.
 """
 
 import argparse
@@ -25,14 +32,16 @@ KINDS = ("floor", "kafka", "ottla")
 
 @dataclass
 class Sizes:
+    """The sizes of the workloads. Each field is also an option of the command line."""
+
     rounds: int
     megabytes: int  # per run
     seconds: float  # for workloads with a fixed rate or without an end
     partitions: int
     connections: int
-    cold_megabytes: int
-    log_megabytes: int
-    seeks: int
+    cold_megabytes: int  # the log that is read from disk, or compacted
+    log_megabytes: int  # the log for startup and lookups by timestamp
+    seeks: int  # lookups by timestamp
     rest_seconds: float  # before memory is measured
 
 
@@ -55,26 +64,31 @@ class Bench:
 
     def run(self):
         try:
+            # Each part once, in the order of the table.
             for part in dict.fromkeys(row.part for row in self.rows.values()):
                 self._run_part(part)
         finally:
             self.tools.close()
 
     def wanted(self, part):
+        """Returns the rows of this part that the command line selects."""
         return [row for row in self.rows.values() if row.part == part]
 
     def wants(self, part, *keys):
+        """Returns whether any of these rows of the part is selected."""
         return any((part, key) in self.rows for key in keys)
 
     def add(self, part, key, kind, **figures):
-        """Ignores rows that were not requested."""
+        """Records the figures of one round, unless the row is not selected."""
         if self.wants(part, key):
             self.figures.add(self.rows[part, key].name, kind, **figures)
 
     @contextmanager
     def broker(self, kind, settings=None, source=None):
-        """Creates a broker without starting it, on new directories or on the directories of a
-        stopped broker, which are kept. It is stopped at the end.
+        """Yields a broker that is not started yet, and stops it at the end.
+
+        By default, the broker has new directories, which are removed. With `source`, a stopped
+        broker, it uses and keeps the directories and settings of that broker instead.
         """
         broker = source.hand_over(kind) if source else self.new_broker(kind, settings)
         try:
@@ -120,6 +134,7 @@ def main(doc):
     kinds = tuple(kind for kind in KINDS if kind != "kafka" or not options.no_kafka)
     build(
         "ottla-bench-driver",
+        # The performance tools come with Apache Kafka, even if only Ottla is measured.
         with_kafka="kafka" in kinds or any(row.clients == table_rows.PERF_TOOLS for row in rows),
     )
 
@@ -132,7 +147,9 @@ def main(doc):
         Bench(rows, sizes, figures, run_dir, options.smoke).run()
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)
+        # Judge this run alone: with --add, write() merges earlier runs into the figures.
         bad = list(report.regressions(figures, rows)) if options.smoke else []
+        # Pass all rows, because earlier runs may have measured others than the selected ones.
         write(options, NAME, figures, table_rows.rows(sizes))
 
     for line in bad:
@@ -192,7 +209,7 @@ def parse(doc):
 
 
 def sizes_of(options):
-    """Returns the sizes of the selected preset, with those of the command line instead."""
+    """Returns the sizes of the selected preset, overridden by those on the command line."""
     if options.smoke:
         preset = SMOKE
     elif options.full:

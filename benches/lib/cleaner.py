@@ -6,6 +6,9 @@ idle. Then the ratio is lowered. Time and CPU are measured from this moment unti
 `cleaner-offset-checkpoint` contains the topic. The cleaner has its default settings, except for a
 lower `log.cleaner.backoff.ms`, which would add up to 15 s. The floor of a compressed topic is the
 codec alone: two decompressions of each batch, and one compression of each changed batch.
+
+`drive` runs the load generator benches/driver, and returns its measurements by phase. A floor is
+the cost of the same work without a broker.
 """
 
 import shutil
@@ -25,6 +28,7 @@ def run(figures, megabytes, rounds, run_dir, tools, codecs=CODECS):
         source = BenchBroker("kafka", run_dir / f"cleaner-{codec}", tools, SETTINGS)
         source.start()
         try:
+            # About ten segments, because the active one is not compacted. Kafka's minimum is 1 MiB.
             segment_bytes = max(megabytes * 100_000, 1 << 20)
             create_topic(
                 source,
@@ -54,10 +58,14 @@ def run(figures, megabytes, rounds, run_dir, tools, codecs=CODECS):
 def closed_segment_bytes(broker):
     """Returns the size of all segments but the active one."""
     segments = list(broker.partition_dir(TOPIC).glob("*.log"))
+    # Segment names are zero-padded base offsets, so the greatest one is the active segment.
     return sum(segment.stat().st_size for segment in segments) - max(segments).stat().st_size
 
 
 def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
+    """Measures the compaction of a copy of the stopped broker `source` by a broker of this kind,
+    and adds the result to `figures`. `closed_bytes` is the size before the compaction.
+    """
     broker = source.copy(kind, work_dir)
     broker.start()
     try:
@@ -69,6 +77,7 @@ def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
         figures.add(
             row,
             kind,
+            # Microseconds of CPU per GB.
             cpu_us=cpu(phase) * 1e6 * 1e9 / closed_bytes,
             seconds=phase["seconds"],
             rss_mb=phase["rss_mb"],
@@ -76,6 +85,8 @@ def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
             left_percent=100 * left / closed_bytes,
         )
 
+        # The floor compares the log before and after a compaction to find the changed batches. It
+        # is measured once per round, and only where there is a codec.
         if kind == "ottla" and codec != "none":
             phase = drive(
                 "floor-clean", before=source.partition_dir(TOPIC), after=broker.partition_dir(TOPIC)

@@ -1,5 +1,7 @@
 """A cluster of three combined nodes and any number of additional brokers, with default timeouts, of
 Ottla or Apache Kafka.
+
+A combined node is both a broker and a controller. The driver is the load generator benches/driver.
 """
 
 import json
@@ -15,6 +17,7 @@ from compat.lib.cluster.base import BROKER, COMBINED, Cluster, Node
 from compat.lib.cluster.broker import BASE_PROPERTIES
 from compat.lib.ports import free_ports
 
+# The time limit of wait_until().
 SETTLE_S = 120
 VOTERS = 3
 REPLICATED = {
@@ -32,6 +35,7 @@ class BenchNode(Node, BenchBroker):
         super().__init__(*arguments)
         self.tls_bootstrap = f"127.0.0.1:{free_ports(1)[0]}"
 
+        # The setting is the same for the whole cluster, but each node needs its own directory.
         if shared := self.cluster.settings.get("metadata.log.dir"):
             self.overrides["metadata.log.dir"] = f"{shared}/node-{self.id}"
 
@@ -75,6 +79,7 @@ class BenchCluster(Cluster):
             raise
 
     def _connect(self):
+        # Imported late: the package only exists after run_with_librdkafka().
         from confluent_kafka.admin import AdminClient
 
         self.bootstrap = ",".join(node.bootstrap for node in self.brokers)
@@ -99,6 +104,7 @@ class BenchCluster(Cluster):
         self.admin.create_topics([topic])[name].result()
 
     def reassign(self, topic, partition, replicas):
+        """Starts a reassignment, and waits until the partition has exactly these replicas."""
         plan = self.directory / "reassignment.json"
         move = {"topic": topic, "partition": partition, "replicas": replicas}
         plan.write_text(json.dumps({"version": 1, "partitions": [move]}))
@@ -116,7 +122,11 @@ class BenchCluster(Cluster):
         self.tool("kafka-leader-election", "--election-type", "preferred", "--all-topic-partitions")
 
     def tool(self, *arguments):
-        """Runs one of Apache Kafka's tools from the Ottla binary, which works with both brokers."""
+        """Runs one of Apache Kafka's tools from the Ottla binary, which works with both brokers.
+
+        Returns its stdout and ignores a failure: an election, for example, may fail while a node
+        restarts, and settle() repeats it.
+        """
         command = [
             os.environ["OTTLA_BIN"],
             arguments[0],
@@ -132,8 +142,8 @@ class BenchCluster(Cluster):
         return self.admin.list_topics(topic, timeout=60).topics[topic].partitions
 
     def leaders(self, topic):
-        """Returns the leader of each partition, or None if not every replica is in sync or the
-        preferred leader.
+        """Returns the leader of each partition. Returns None if the topic has no partitions yet, a
+        replica is out of sync, or a partition is not led by its preferred leader.
         """
         partitions = self.partitions(topic)
         is_settled = partitions and all(
@@ -155,9 +165,11 @@ class BenchCluster(Cluster):
         return wait_until(is_settled)
 
     def controller(self):
+        """Returns the id of the active controller."""
         return self.quorum_status("LeaderId")
 
     def quorum_status(self, name):
+        """Returns the number with this name in the output of `kafka-metadata-quorum`."""
         status = self.tool("kafka-metadata-quorum", "describe", "--status")
         return next(int(line.split()[-1]) for line in status.splitlines() if line.startswith(name))
 
@@ -173,8 +185,8 @@ class BenchCluster(Cluster):
         return (self.cpu_s() - before_s) / (time.monotonic() - start)
 
     def first_leader(self):
-        """Returns the driver's options for the leader of the first partition of each topic, and for
-        the CPU time of all running nodes.
+        """Returns the driver's options for sending to node 1, which leads partition 0 of each
+        topic, and for measuring the CPU time of all running nodes.
         """
         return {
             "pid": ",".join(str(node.pid) for node in self.brokers if node.running()),
@@ -186,6 +198,7 @@ class BenchCluster(Cluster):
 
 
 def wait_until(condition):
+    """Returns the first true value of `condition()`, or raises Unfinished after SETTLE_S."""
     deadline = time.monotonic() + SETTLE_S
     while time.monotonic() < deadline:
         if found := condition():
@@ -199,5 +212,6 @@ def run_with_librdkafka():
     there.
     """
     python = toolchains.python_interpreter()
+    # The interpreter of a virtual environment is `bin/python` below its prefix.
     if Path(sys.prefix) != Path(python).parent.parent:
         os.execv(python, [python, *sys.orig_argv[1:]])

@@ -1,7 +1,11 @@
 """End-to-end latency at 1,000 records per second, without and with a consumer that reads another
-topic from disk at full speed. The files of that topic are dropped from the page cache before each
-pass (benches/driver/src/catch_up.rs). For the floor, Ottla serves the traffic, and a thread without
-a protocol sends the file; the remaining effect is caused by the shared CPU and disk.
+topic from disk at full speed.
+
+The load generator benches/driver runs both, and drops the files of that topic from the page cache
+before each pass (benches/driver/src/catch_up.rs).
+
+`kind` is "kafka", "ottla" or "floor". The floor is a control that shows the effect of the shared
+CPU and disk alone: Ottla serves the traffic, but a thread outside of the broker sends the file.
 """
 
 from benches.lib.side_by_side import drive
@@ -19,6 +23,7 @@ WARM_UP_SECONDS = 2
 
 
 def measure(bench, kind):
+    # All kinds share one directory, so the names of the topics below contain the kind.
     source = bench.prepared("old", lambda: old_log(bench))
     with bench.broker("ottla" if kind == "floor" else kind, source=source) as broker:
         broker.start()
@@ -37,18 +42,22 @@ def measure(bench, kind):
             kind,
             p99_ms=phase["p99_ms"],
             quiet_ms=quiet["p99_ms"],
+            # The factor by which the cold read raises the p99.
             times_quiet=phase["p99_ms"] / quiet["p99_ms"],
             cold_mb_per_s=phase["bytes"] / 1e6 / phase["seconds"],
         )
 
 
 def traffic(broker, topic, seconds, command="produce", **options):
+    """Produces and consumes at the fixed rate. Returns the measurements by phase."""
     size_bytes = int(TRAFFIC["rate"] * seconds * TRAFFIC["record_bytes"])
     return drive(command, broker, topic=topic, bytes=size_bytes, **TRAFFIC, **options)
 
 
 def old_log(bench):
-    """Written once. Both brokers use the same directory in turn."""
+    """Writes the topic `old`, and returns the stopped broker. Both brokers use its directory in
+    turn.
+    """
     broker = bench.new_broker("ottla")
     broker.start()
     try:

@@ -10,14 +10,16 @@ from benches.lib.cluster import wait_until
 from benches.lib.side_by_side import BenchBroker
 from compat.lib.ports import free_ports
 
-# The console has a limit for connections that do not stream yet.
+# The console limits the connections that do not stream a response yet, so only this many requests
+# wait for their response headers at a time.
 CONNECTING_MAX = 8
 
 
 class ConsoleBroker:
     def __init__(self, work_dir):
         (self.port,) = free_ports(1)
-        # All searches and tails come from one address, whose default share is too small for them.
+        # The console gives each client address a share of its memory. All searches and live tails
+        # of the benchmark come from one address, for which the default share is too small.
         settings = {
             "ottla.console.listeners": f"127.0.0.1:{self.port}",
             "ottla.console.memory.bytes": str(2 << 30),
@@ -30,6 +32,7 @@ class ConsoleBroker:
             "Content-Type": "application/json",
             "Origin": f"http://127.0.0.1:{self.port}",
         }
+        # Later requests need the CSRF token of the session, and its cookie if it has one.
         with self.request("session") as response:
             self.headers["X-CSRF-Token"] = json.load(response)["csrf_token"]
             if cookie := response.getheader("Set-Cookie"):
@@ -41,6 +44,7 @@ class ConsoleBroker:
 
     @contextmanager
     def request(self, path, body=None):
+        """Yields the response, whose body is not read yet. With a body, the request is a POST."""
         with closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=300)) as connection:
             with self.connecting:
                 connection.request(

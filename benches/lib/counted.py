@@ -12,6 +12,7 @@ VGDB_TIMEOUT_S = 60
 class CountedBroker(Broker):
     """Ottla under callgrind."""
 
+    # Additional options of valgrind.
     OPTIONS = ()
 
     def _command(self):
@@ -29,7 +30,11 @@ class CountedBroker(Broker):
         return self.work_dir / "callgrind.out"
 
     def instructions(self, parts):
-        """Instructions since the last call. Callgrind writes each count to a separate file."""
+        """Returns the number of instructions since the last call, and the file with the profile.
+
+        Callgrind writes each dump to a new file, numbered from 1. `parts` is the number of this
+        dump, so the caller has to count its calls.
+        """
         self._tell("dump")
         path = self.work_dir / f"callgrind.out.{parts}"
         for line in path.read_text(errors="replace").splitlines():
@@ -38,6 +43,7 @@ class CountedBroker(Broker):
         raise SystemExit(f"{path} has no total")
 
     def _tell(self, command):
+        """Sends a monitor command to the running callgrind."""
         done = subprocess.run(
             ["vgdb", f"--pid={self.pid}", command],
             capture_output=True,

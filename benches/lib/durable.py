@@ -1,14 +1,17 @@
-"""Durable acknowledgements: each of many producers waits until its record is synced
-(benches/driver/src/durable.rs).
+"""Durable acknowledgements: each of many producers waits until its record is synced.
 
-The floor writes a record and syncs it, repeatedly. A broker that syncs once for several producers
-is faster.
+The load generator benches/driver runs the producers (benches/driver/src/durable.rs). The `work` of
+a row of the result table names the generator's command and options.
+
+`kind` is "kafka", "ottla" or "floor". The floor uses no broker: it writes a record and syncs it,
+repeatedly. A broker that syncs once for several producers is faster.
 """
 
 from benches.lib.side_by_side import cpu, drive
 
 KINDS = ("floor", "kafka", "ottla")
 SMOKE_KINDS = ("floor", "ottla")
+# The duration of the warm-up, as a fraction of the measured time.
 WARM_UP = 0.5
 
 

@@ -1,12 +1,13 @@
-"""Produce and fetch at full speed or at a fixed rate. rows.py defines the load, and benches/driver
-generates it.
+"""Produce and fetch of data in the page cache, at full speed or at a fixed rate.
 
-The floor is a server without a protocol (benches/driver/src/floor/mod.rs). It receives data,
-computes checksums and writes to a file, and at a fixed rate also sends the data to a waiting
-consumer. For reads, it sends a file with `sendfile`. For compressed batches, it is the decoder
-alone. CPU is measured for the serving process, and for the floor for its serving threads. Memory
-that the machine has not used before is several times more expensive, so a file of the size of the
-run is written and removed before each run.
+Each row of the result table has a `work` (rows.py): a command of the load generator benches/driver
+with its options. `drive` runs it, and returns the measurements by phase. `kind` is "kafka", "ottla"
+or "floor".
+
+The floor is a lower bound: a server without a protocol (benches/driver/src/floor/mod.rs). It
+receives data, computes checksums and writes to a file, and at a fixed rate also sends the data to a
+waiting consumer. For reads, it sends a file with `sendfile`. For compressed batches, it is the
+decoder alone. CPU is measured for the serving process, and for the floor for its serving threads.
 
 Producers send prepared batches repeatedly, and consumers discard the records, so one client can
 saturate a broker on two cores. Throughput still depends on the client as well. With a fixed rate,
@@ -18,14 +19,17 @@ from benches.lib.side_by_side import drive
 
 KINDS = SMOKE_KINDS = ("floor", "ottla", "kafka")
 READ_TOPIC = "read"
+# The default record size of the load generator.
 RECORD_BYTES = 1024
 
 
 def measure(bench, kind):
+    # The row "rss-after" has no workload: it is measured after all others.
     rows = [row for row in bench.wanted("hot") if row.work]
     if kind == "floor":
         for row in rows:
             floor = row.work.floor
+            # The decoder alone writes no file.
             place = {} if floor == "floor-decode" else {"dir": bench.part_dir}
             phases = drive(floor, **place, **options_of(row.work, bench.sizes))
             add(bench, row, kind, phases[floor])
@@ -50,6 +54,10 @@ def run(bench, row, kind, broker):
 
 
 def options_of(work, sizes):
+    """Returns the options of the load generator. At a fixed rate, the bytes last for
+    `sizes.seconds`. At full speed, they are the workload's share of `sizes.megabytes`, but at least
+    1 MB, which is about the largest request.
+    """
     if work.records_per_s:
         return {
             "bytes": int(work.records_per_s * sizes.seconds * RECORD_BYTES),
@@ -63,12 +71,16 @@ def warm_up(broker, size_bytes):
     """Warms up the JVM, and fills the topic for consumers."""
     touch_memory(broker.work_dir, size_bytes)
     drive("produce", broker, topic=READ_TOPIC, bytes=size_bytes)
+    # Small requests take other code paths. Send 100 of them for each MB of the run.
     drive("produce-small", broker, topic="warm", requests=size_bytes // 10_000)
     drive("consume", broker, topic=READ_TOPIC, bytes=size_bytes)
 
 
 def touch_memory(directory, size_bytes):
-    """Writes and removes a file, so that the next run uses memory that was used before."""
+    """Writes and removes a file, so that the next run gets page cache memory that was used before.
+    Memory that the machine has never used is several times more expensive, which would distort the
+    result.
+    """
     chunk = b"." * (1 << 20)
     path = directory / "touched"
     with path.open("wb") as file:
@@ -78,6 +90,7 @@ def touch_memory(directory, size_bytes):
 
 
 def add(bench, row, kind, phase):
+    # An operation is one request.
     operations = phase["operations"]
     records = operations * row.work.options.get("batch_records", 1)
     size_bytes = phase["bytes"]

@@ -3,6 +3,9 @@
 The log is written once, with the append time in each batch, and both brokers use the same directory
 in turn. Each broker is started and stopped once before the measured start, so that it opens files
 that it has closed itself.
+
+`drive` runs the load generator benches/driver, and returns its measurements by phase. The floor of
+a lookup is a lower bound: an exchange of the same bytes without a broker.
 """
 
 from benches.lib.side_by_side import cpu, drive
@@ -23,9 +26,11 @@ def measure(bench, kind):
         phase = broker.first_ack("large")
         bench.add("large", "open", kind, seconds=phase["seconds"], cpu_s=cpu(phase))
 
+        # The first run is a warm-up.
         drive("seek", broker, topic="large", count=bench.sizes.seeks)
         phases = drive("seek", broker, topic="large", count=bench.sizes.seeks)
         add_seek(bench, kind, phases["seek"])
+        # Each run also measures the floor. Record it once per round.
         if kind == "ottla":
             add_seek(bench, "floor", phases["floor-seek"])
 
@@ -42,6 +47,7 @@ def add_seek(bench, kind, phase):
 
 
 def large_log(bench):
+    """Writes the log, and returns the stopped broker."""
     broker = bench.new_broker("ottla", SETTINGS)
     broker.start()
     try:

@@ -24,9 +24,11 @@ class Handler(BaseHTTPRequestHandler):
             super().handle()
 
     def parse_request(self):
+        """Adds the latency, and reads the path and the body, for all HTTP methods."""
         if not super().parse_request():
             return False
 
+        # Read for each request, so that a benchmark can change the latency while the server runs.
         time.sleep(float((ROOT / "latency_s").read_text()))
         url = urlsplit(self.path)
         self.file = ROOT / url.path.lstrip("/")
@@ -37,6 +39,7 @@ class Handler(BaseHTTPRequestHandler):
     def respond(self, status, length=0, **headers):
         all_headers = {
             "Content-Length": length,
+            # S3 clients expect these headers. Constant values are enough for the benchmarks.
             "ETag": "1",
             "Last-Modified": "Thu, 01 Jan 2026 00:00:00 GMT",
             **headers,
@@ -60,6 +63,7 @@ class Handler(BaseHTTPRequestHandler):
         byte_range = re.fullmatch(r"bytes=(\d+)-(\d+)", self.headers.get("Range", ""))
         if byte_range:
             first = int(byte_range[1])
+            # The end of a range is inclusive, and may be beyond the end of the object.
             last = min(int(byte_range[2]), last)
 
         status = 206 if byte_range else 200
@@ -70,17 +74,21 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_PUT(self):
         self.file.parent.mkdir(parents=True, exist_ok=True)
+        # A part of a multipart upload gets a suffix, padded so that the parts sort by number. A
+        # plain upload has no `partNumber` and gets none.
         part = "".join(f".part{int(number):05}" for number in self.query.get("partNumber", []))
         Path(f"{self.file}{part}").write_bytes(self.body)
         self.respond(200)
 
     def do_POST(self):
         """Starts a multipart upload, or completes it by joining its parts."""
+        # At the start of an upload there are no parts yet.
         for part in sorted(self.file.parent.glob(f"{self.file.name}.part*")):
             with self.file.open("ab") as file:
                 file.write(part.read_bytes())
             part.unlink()
 
+        # One body has the fields of both responses.
         result = b"<Result><UploadId>1</UploadId><ETag>1</ETag></Result>"
         self.respond(200, len(result))
         self.wfile.write(result)

@@ -4,6 +4,11 @@ startup after a clean stop and after a kill.
 Creation ends when every partition responds, not with the response to CreateTopics. Each partition
 then gets a record, so that recovery has to read every log. The first acknowledgement after a start
 is measured on a partition of the last topic.
+
+`drive` runs the load generator benches/driver, and returns its measurements by phase. `kind` is
+"kafka", "ottla" or "floor". The floor is a lower bound for the creation: it only creates the
+directories and writes a topic id into each. `bench.wants` returns whether the command line selects
+any of the given rows of the result table.
 """
 
 import time
@@ -37,6 +42,7 @@ def measure(bench, kind):
             return
 
         bench.add("partitions", "stop", kind, seconds=broker.timed_stop())
+        # first_ack() starts the broker, and measures until it acknowledges a record.
         add_phase(bench, kind, "restart-clean", broker.first_ack(last))
 
         if bench.wants("partitions", "restart-kill"):

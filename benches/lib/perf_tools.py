@@ -1,7 +1,8 @@
-"""The same brokers with Apache Kafka's own performance tools as clients.
+"""Produce and fetch with Apache Kafka's own performance tools as clients, as a cross-check of the
+results with benches/driver.
 
-The tools need more CPU than either broker, so throughput mostly describes the tools; broker CPU
-does not.
+The tools need more CPU than either broker, so the throughput mostly shows the limit of the tools.
+The broker's CPU time per GB is the meaningful result.
 """
 
 import time
@@ -12,10 +13,15 @@ from benches.lib.side_by_side import create_topic
 KINDS = SMOKE_KINDS = ("kafka", "ottla")
 WARM_UP_BYTES = 40_000_000
 TIMEOUT_S = 900
+# The default settings of the producers, which let them fill large batches.
 LINGERING = {"acks": 1, "enable.idempotence": "false", "linger.ms": 5, "batch.size": 262144}
 
 
 def producer(record_bytes, **settings):
+    """Returns a function that produces about `size_bytes` to a new topic, and returns the exact
+    number of bytes.
+    """
+
     def run(broker, topic, size_bytes):
         properties = {"bootstrap.servers": broker.bootstrap, **LINGERING, **settings}
         create_topic(broker, topic, 1)
@@ -30,7 +36,7 @@ def producer(record_bytes, **settings):
             "--record-size",
             record_bytes,
             "--throughput",
-            -1,
+            -1,  # no limit
             "--producer-props",
             *(f"{key}={value}" for key, value in properties.items()),
         )
@@ -40,6 +46,8 @@ def producer(record_bytes, **settings):
 
 
 def consumer(record_bytes, read):
+    """Returns a function like that of producer(), which consumes the topic `read` instead."""
+
     def run(broker, _topic, size_bytes):
         records = size_bytes // record_bytes
         call(
@@ -73,7 +81,10 @@ def measure(bench, kind):
     size_bytes = bench.sizes.megabytes * 1_000_000
     with bench.broker(kind) as broker:
         broker.start()
+        # Warm up the JVMs of the tools and of Apache Kafka.
         producer(1024, **{"compression.type": "snappy"})(broker, "warm", WARM_UP_BYTES)
+        # Fill the topic for the consumer. If its row is not selected, this is only a second
+        # warm-up.
         read_bytes = size_bytes if bench.wants("perf_tools", "consume-1024") else WARM_UP_BYTES
         producer(1024)(broker, "read", read_bytes)
 
@@ -83,6 +94,8 @@ def measure(bench, kind):
 
 
 def add(bench, row, kind, broker, run, size_bytes):
+    """Measures one run of a tool, and adds the result to the row of the table."""
+    # Memory that the machine has never used is more expensive, so use it once before the run.
     touch_memory(bench.part_dir, size_bytes)
 
     user_before, system_before = broker.cpu()

@@ -1,5 +1,10 @@
-"""Plots the table as SVG: the factor by which each row is better than Apache Kafka, and the used
-part of its target.
+"""Plots the results of a benchmark as SVG, with one line per metric and two panels.
+
+The left panel shows the factor by which Ottla is better than Apache Kafka. The right panel shows
+Ottla's result relative to its target, where a value up to 1 meets the target.
+
+A row is a workload, and a figure is one of its metrics (rows.py). The argument `figures` holds the
+measured values of all rounds.
 """
 
 import math
@@ -10,7 +15,7 @@ from benches.lib import report
 ROW_PX = 20
 TOP_PX = 56
 BOTTOM_PX = 24
-NAMES_PX = 540
+NAMES_PX = 540  # width of the titles on the left
 PANEL_PX = 340
 GAP_PX = 40
 
@@ -30,6 +35,7 @@ class Axis:
         self.most = most
 
     def x(self, value):
+        """Returns the position of a value. Values outside of the scale are drawn at its ends."""
         clamped = min(max(value, self.least), self.most)
         span = math.log(self.most / self.least)
         return self.left + PANEL_PX * math.log(clamped / self.least) / span
@@ -42,6 +48,7 @@ class Axis:
 
 
 def svg(figures, rows):
+    # Omit metrics that would be empty in both panels.
     lines = [
         (row, figure)
         for row in rows
@@ -60,6 +67,7 @@ def svg(figures, rows):
     for number, (row, figure) in enumerate(lines):
         y = TOP_PX + ROW_PX * (number + 0.5)
         unit = f" [{figure.unit}]" if figure.unit else ""
+        # The title ends 8 px before the panel. Text is placed by its baseline, so 4 px center it.
         shapes.append(text(NAMES_PX - 8, y + 4, report.title(row, figure) + unit, "end"))
         shapes += [
             *advantage(better, y, report.advantage(figures, row, figure)),
@@ -78,6 +86,7 @@ def svg(figures, rows):
 
 
 def frame(axis, bottom, title):
+    """Yields the title and the grid of a panel."""
     yield text(axis.left, TOP_PX - 30, title, "start", "bold")
     for mark in axis.marks():
         yield line(axis.x(mark), TOP_PX, axis.x(mark), bottom, "black" if mark == 1 else GRID)
@@ -85,10 +94,13 @@ def frame(axis, bottom, title):
 
 
 def advantage(axis, y, ratios):
-    """Bar up to the median, with a line from the minimum to the maximum."""
+    """Yields a bar from 1 to the median of the ratios, and a line from their minimum to their
+    maximum. There are no ratios if one of the brokers was not measured.
+    """
     if not ratios:
         return
     ordered = sorted(ratios)
+    # The bar extends to the left of 1 if Ottla is worse, but a width must not be negative.
     ends = sorted((axis.x(1), axis.x(ordered[len(ordered) // 2])))
     yield (
         f'<rect x="{ends[0]:.1f}" y="{y - 5:.1f}" width="{ends[1] - ends[0]:.1f}" height="10"'
@@ -98,6 +110,9 @@ def advantage(axis, y, ratios):
 
 
 def share(axis, y, miss):
+    """Yields a dot at `miss`, the result relative to its target. It is None without a target or a
+    measurement.
+    """
     if miss is not None:
         yield (
             f'<circle cx="{axis.x(miss):.1f}" cy="{y:.1f}" r="4"'

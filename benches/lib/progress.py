@@ -1,8 +1,9 @@
 """Clients that work continuously and record the time of each acknowledgement: librdkafka and Apache
-Kafka's Java client.
+Kafka's Java client. The gaps between these times show how long a failover blocks a client.
 
-Each has the workloads `records`, `transactions` and `commits`. Transactions and offset commits
-count for partition 0.
+Each has the workloads `records`, `transactions` and `commits`. A transaction or an offset commit
+has one acknowledgement for all partitions, which is recorded under partition 0. Times are those of
+the wall clock, which the Java process shares.
 """
 
 import itertools
@@ -16,6 +17,7 @@ from compat.lib.build import java_classes
 from compat.lib.jvm import java_command
 
 TOPIC = "written"
+# The pause between two iterations of a workload.
 INTERVAL_S = 0.005
 
 
@@ -49,6 +51,9 @@ class Client(threading.Thread):
         )
 
     def longest_gap_ms(self, partition, since):
+        """Returns the longest time between two acknowledgements after `since`. Requires at least
+        two.
+        """
         times = [at for at in self.times[partition] if at > since]
         return 1000 * max(later - earlier for earlier, later in itertools.pairwise(times))
 
@@ -57,6 +62,7 @@ class Librdkafka(Client):
     """Default settings, except for `linger.ms=0`, idempotence and the request timeout."""
 
     def run(self):
+        # Each workload is the method of the same name.
         getattr(self, self.workload)()
 
     def records(self):
@@ -64,6 +70,7 @@ class Librdkafka(Client):
         while not self.has_ended.is_set():
             for partition in range(self.partitions):
                 producer.produce(TOPIC, b"x" * 100, partition=partition, on_delivery=self.delivered)
+            # Runs the delivery callbacks.
             producer.poll(0)
             time.sleep(INTERVAL_S)
 
@@ -79,6 +86,7 @@ class Librdkafka(Client):
             time.sleep(INTERVAL_S)
 
     def commits(self):
+        # Imported late: the package is only in the virtual environment of the Python clients.
         from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 
         consumer = Consumer(
@@ -102,6 +110,8 @@ class Librdkafka(Client):
         while not self.has_ended.is_set():
             consumer.poll(INTERVAL_S)
             try:
+                # Commit only as a member of the group. Only the time matters, so the offset is
+                # always 0.
                 if consumer.assignment():
                     consumer.commit(offsets=[TopicPartition(TOPIC, 0, 0)], asynchronous=False)
                     self.times[0].append(time.time())

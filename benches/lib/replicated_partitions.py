@@ -3,6 +3,9 @@ every node.
 
 After `kill -9` of a node, librdkafka writes a record to every partition; the failover ends with the
 last acknowledgement. The start of the node ends when it is in all ISRs again.
+
+`drive` runs the load generator benches/driver, and returns its measurements by phase. `figures`
+collects the results by the name of their table row, and `kind` is "kafka" or "ottla".
 """
 
 import time
@@ -14,10 +17,12 @@ from benches.lib.side_by_side import Unfinished, cpu, drive, optional_for_kafka
 
 TOPICS = [f"many-{number}" for number in range(40)]
 PER_TOPIC = 100
+# Requests per second to the one busy partition, each with one record of 100 bytes.
 RATE = 500
 
 
 def row(key, name, *figures, also=()):
+    """Returns a row of the result table. `also` names values for its last column."""
     return rows.Row(
         "partitions",
         key,
@@ -45,9 +50,12 @@ ROWS = (REST, ONE_BUSY, FAILOVER, START)
 
 
 def measure(figures, kind, options, work_dir, tools):
+    # Imported late: the package is only in the virtual environment of the Python clients.
     from confluent_kafka import Producer
 
     with (
+        # Apache Kafka may time out with this many partitions. It then only lacks the remaining
+        # results.
         optional_for_kafka(kind, "4,000 partitions"),
         closing(BenchCluster(kind, work_dir, tools)) as cluster,
     ):
@@ -87,6 +95,8 @@ def measure(figures, kind, options, work_dir, tools):
             rss_mb=sum(node.rss_mb() for node in cluster.brokers),
         )
 
+        # Spare the active controller, so that the failover does not include an election in the
+        # quorum.
         node = next(node for node in cluster.brokers if node.id != cluster.controller())
         start = time.monotonic()
         node.kill9()
@@ -100,6 +110,8 @@ def measure(figures, kind, options, work_dir, tools):
 
 
 def write_to_all(producer):
+    """Writes one record to every partition, and waits for all acknowledgements."""
+    # One entry per record: its error, or None if it was delivered.
     errors = []
     for topic in TOPICS:
         for partition in range(PER_TOPIC):

@@ -1,9 +1,11 @@
 """Part of the benchmark `replication`: TLS between the clients and the brokers, and between the
 brokers.
 
-The clients are those of the other rows, behind a proxy that adds TLS. All connections use TLS 1.3
-with AES-GCM. The floor adds one pass of that cipher for each connection that the records cross. The
-row with one replica has the CPU time of one node.
+The clients are those of the load generator benches/driver, which `drive` runs. They use plaintext,
+so they connect through a proxy that adds TLS. All connections use TLS 1.3 with AES-GCM.
+
+The floor is a lower bound: servers that move the same bytes without a protocol, with one pass of
+that cipher for each connection that the records cross.
 """
 
 import subprocess
@@ -15,10 +17,12 @@ from benches.lib.hot import touch_memory
 from benches.lib.side_by_side import cpu, drive, driver_command
 
 BATCHES = {"batch_records": 250, "acks": -1}
-# A consumer reads the topic this often.
+# The consumer reads each topic this many times.
 PASSES = 4
+# The number of unmeasured runs. The JVM needs more, to compile its hot code.
 WARM_UPS = {"kafka": 4, "ottla": 1}
 CPU = rows.Figure("cpu", rows.CPU, rows.at_most(1.2, "floor"), smoke=rows.STEADY)
+# The rows of the result table. The key of each is the load generator's command for its floor.
 ROWS = SINGLE, PRODUCE, CONSUME = tuple(
     rows.Row(
         "tls", key, f"TLS: {name}", (CPU,), floor, guarantees, also=("mb_per_s",), in_smoke=False
@@ -63,6 +67,7 @@ def cluster_with_proxy(kind, work_dir, tools):
         )
         proxy = stack.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE, text=True))
         stack.callback(proxy.kill)
+        # The proxy prints its address when it listens.
         yield cluster, proxy.stdout.readline().strip()
 
 
@@ -74,17 +79,21 @@ def measure(figures, kind, options, work_dir, tools):
         for topic, replicas, row in (*warm_ups, ("single", 1, SINGLE), ("measured", 3, PRODUCE)):
             cluster.create_topic(topic, 1, replicas)
             wait_until(lambda topic=topic: cluster.leaders(topic))
+            # Memory that the machine has never used is more expensive, so use it once before the
+            # run.
             touch_memory(work_dir, replicas * size_bytes)
 
             target = {
                 "bootstrap": bootstrap,
                 "topic": topic,
+                # Count the CPU time of the nodes with a replica, which are the first ones.
                 "pid": ",".join(str(node.pid) for node in cluster.brokers[:replicas]),
             }
             produced = drive("produce", **target, bytes=size_bytes, **BATCHES)
             consumed = drive("consume", **target, bytes=PASSES * size_bytes)
             if row:
                 add(figures, row, kind, produced)
+    # The read of the last topic, which has three replicas.
     add(figures, CONSUME, kind, consumed)
 
 
@@ -128,6 +137,7 @@ def tls_settings(directory):
 
 
 def add(figures, row, kind, phases):
+    """Records the CPU seconds per GB and the throughput of a run that has a single phase."""
     (phase,) = phases.values()
     figures.add(
         row.name,

@@ -1,5 +1,11 @@
-"""Formats the table as Markdown: medians with their spread, ratios, and whether the targets are
-met. Also detects regressions of smoke runs.
+"""Formats the results of a benchmark as a Markdown table, and detects regressions.
+
+A row is a workload, and a figure is one of its metrics and one line of the table (rows.py). The
+argument `figures` holds the measured values of all rounds for each kind: Apache Kafka, Ottla, and
+the floor, which does the same I/O without a broker.
+
+A figure may have a target for Ottla. Its miss is the factor by which the result is worse than the
+target, so a miss up to 1 meets it.
 """
 
 from statistics import median
@@ -75,10 +81,14 @@ def brief_cells(figures, row, figure):
 
 
 def regressions(figures, table_rows):
-    """Regressions: figures that exceed their target several times, or that are worse than with
-    Apache Kafka. Neither is acceptable on any machine.
+    """Yields a message for each figure of a smoke run that is unacceptable on any machine.
+
+    A smoke run is short and the machine may be busy, so a figure may miss its target by the factor
+    `figure.smoke`. A figure that is reliable even then (STEADY) must also be no worse than Apache
+    Kafka's. Less is better for all of those.
     """
     for row in table_rows:
+        # The row was not measured, for example because the run was interrupted.
         if row.name not in figures.rows:
             continue
 
@@ -100,17 +110,19 @@ def regressions(figures, table_rows):
 
 
 def miss_of(figures, row, figure):
+    """Returns the miss of Ottla's median, or None without a target or a required measurement."""
     medians = {kind: figures.median(row.name, kind, figure.key) for kind in NAMES}
     return figure.target.miss(medians["ottla"], medians) if figure.target else None
 
 
 def advantage(figures, row, figure):
-    """Factor compared with Apache Kafka, by round."""
+    """Returns the factor by which Ottla is better than Apache Kafka, for each round."""
     over, under = ("ottla", "kafka") if figure.more_is_better else ("kafka", "ottla")
     return figures.ratios(row.name, figure.key, over, under)
 
 
 def cells(figures, row, figure, is_first):
+    """Returns the cells of one line. Only the first line of a row has the additional values."""
     values = [spread(figures.values(row.name, kind, figure.key), number) for kind in NAMES]
     over_kafka = advantage(figures, row, figure)
     over_floor = figures.ratios(row.name, figure.key, "ottla", "floor")
@@ -135,6 +147,7 @@ def verdict(figures, row, figure):
         return target, "-"
     if miss <= 1:
         return target, "yes"
+    # No factor exists for a target of zero.
     if figure.target.bound == 0:
         return target, "no"
     return target, f"no, {miss:.2f} x"
@@ -145,7 +158,9 @@ def title(row, figure):
 
 
 def spread(values, shape):
-    """Median, with minimum and maximum if there are several values."""
+    """Formats the median with the function `shape`, and adds the minimum and the maximum if there
+    are several values.
+    """
     if not values:
         return "-"
 
@@ -157,7 +172,7 @@ def spread(values, shape):
 
 
 def number(value):
-    """Formats a number with three significant digits."""
+    """Formats a number with about three significant digits."""
     if value == 0 or abs(value) >= 100:
         return f"{value:,.0f}"
     if abs(value) >= 10:
@@ -191,7 +206,11 @@ def notes(table_rows):
 
 
 def grouped(what, pairs, default):
-    """Yields a note that lists each value with the names of its rows, and the default without."""
+    """Yields one note from pairs of a value and a row name, or none without pairs.
+
+    Each value is followed by the names of its rows. The value `default` comes first and has no
+    names, because it applies to all other rows.
+    """
     names = {}
     for value, name in pairs:
         names.setdefault(value, []).append(name)

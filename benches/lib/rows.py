@@ -1,5 +1,9 @@
-"""All rows of the table: the measured quantity, and the target for Ottla. `part` names the module
-that measures a row.
+"""The rows of the result table of the benchmark vs_kafka, with the targets for Ottla.
+
+A row is a workload, and a figure is one of its metrics. Each is measured for Apache Kafka and
+Ottla, and many also for the floor: a program that does the same I/O without a broker, and so shows
+what the machine permits. The driver is the load generator benches/driver. A smoke run is a short
+run that only detects large regressions.
 """
 
 import math
@@ -9,9 +13,9 @@ DRIVER = "benches/driver"
 PERF_TOOLS = "Apache Kafka's own perf tools"
 PAGE_CACHE = "acks=1, page cache"
 REPLICATED = "acks=all, three replicas, page cache"
-# In a smoke run, a value may exceed its target by this factor. STEADY: values that are reliable on
-# a busy machine, which also must not be better with Apache Kafka. TIMED: times. NOISY: values that
-# are meaningless in a short run on a busy machine.
+# Values for `Figure.smoke`: the factor by which a smoke run may miss a target. STEADY is for
+# metrics that are reliable on a busy machine; they must also be no worse than Apache Kafka's. TIMED
+# is for durations. NOISY is for metrics that are meaningless in a short run on a busy machine.
 STEADY = 4
 TIMED = 10
 NOISY = math.inf
@@ -19,8 +23,9 @@ NOISY = math.inf
 
 @dataclass(frozen=True)
 class Target:
-    """Ottla's figure must be at most `bound`, or at most `bound` times the figure of `of`; or at
-    least, with `at_least`.
+    """An upper limit for Ottla's result, or a lower limit with `at_least`.
+
+    The limit is `bound` itself. If `of` is "kafka" or "floor", it is `bound` times that result.
     """
 
     bound: float
@@ -28,21 +33,27 @@ class Target:
     at_least: bool = False
 
     def miss(self, ottla, others):
-        """Factor by which the target is missed; up to 1 it is met. None if a measurement is
-        missing.
+        """Returns the factor by which the result `ottla` is worse than the target; up to 1 meets
+        it.
+
+        `others` has the results that `of` may name. Returns None if a required result is missing,
+        or if the result of `of` is zero.
         """
         base = others.get(self.of) if self.of else 1
         if ottla is None or not base:
             return None
+        # A limit of zero cannot be a divisor, and only a result of zero meets it.
         if self.bound == 0:
             return math.inf if ottla else 0
 
         share = ottla / (self.bound * base)
         if not self.at_least:
             return share
+        # For a lower limit, less is worse, and zero is infinitely bad.
         return 1 / share if share else math.inf
 
     def words(self, unit):
+        """Returns the target as text for the table."""
         sign = "≥" if self.at_least else "≤"
         if self.of == "kafka":
             factor = f"{self.bound:g} x" if self.bound >= 1 else f"1/{1 / self.bound:g} of"
@@ -60,7 +71,7 @@ class Figure:
     unit: str
     target: Target = None
     name: str = ""  # if the row has several
-    smoke: float = TIMED
+    smoke: float = TIMED  # STEADY, TIMED or NOISY
     more_is_better: bool = False
 
 
@@ -77,16 +88,18 @@ class Work:
 
 @dataclass(frozen=True)
 class Row:
-    part: str
+    """A workload and its metrics."""
+
+    part: str  # the module in this directory that measures the row
     key: str  # within the part
     name: str
     figures: tuple
-    floor: str = ""  # text in its column
-    guarantees: str = PAGE_CACHE
+    floor: str = ""  # what the floor does, for the notes below the table; empty without a floor
+    guarantees: str = PAGE_CACHE  # when a write is acknowledged
     clients: str = DRIVER
     also: tuple = ()  # additional values at the end of the line
     in_smoke: bool = True
-    work: Work = None
+    work: Work = None  # for the parts `hot` and `durable`
 
 
 def at_most(bound, of=""):
@@ -118,6 +131,7 @@ THROUGHPUT = ("user", "system", "us_per_request", "mb_per_s")
 
 
 def produced(batch_records, share=1, codec="none", **options):
+    """Returns a produce workload. With a codec, its floor is the decompression alone."""
     if codec != "none":
         return Work(
             "produce",
@@ -213,6 +227,9 @@ def consume_rows():
 
 
 def latency_rows():
+    """Returns the rows for fixed rates. Each sends 1,000 requests per second, so the rate
+    determines the records per request.
+    """
     figures = tuple(
         Figure(key, "ms", at_most(bound, "kafka"), name, NOISY)
         for key, name, bound in (
@@ -331,6 +348,9 @@ def partition_rows(sizes):
 
 
 def log_rows(sizes):
+    """Returns the rows for large logs. A cold read comes from the disk, and the quiet p99 is the
+    one without that read.
+    """
     cold = size(sizes.cold_megabytes)
     large = size(sizes.log_megabytes)
     return [
@@ -365,6 +385,7 @@ def log_rows(sizes):
 
 
 def background_rows():
+    """Returns the rows for Produce during expensive work. The quiet p99 is the one without it."""
     figures = (
         Figure("times_quiet", "x its quiet p99", at_most(2), smoke=NOISY),
         Figure("p99_ms", "ms", name="p99 beside it"),
@@ -398,6 +419,7 @@ def background_rows():
 
 
 def second_opinions():
+    """Returns the rows that repeat workloads with Apache Kafka's tools instead of the driver."""
     figures = (Figure("cpu", CPU, smoke=STEADY),)
     also = ("user", "system", "mb_per_s", "rss_mb")
     works = [

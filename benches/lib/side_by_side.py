@@ -1,5 +1,10 @@
-"""Common parts of the benchmarks that compare with Apache Kafka 4.4.0: production settings of both
-brokers, builds, and evaluation.
+"""Shared code of the benchmarks that compare Ottla with Apache Kafka 4.4.0: starts either broker
+with production settings, runs the load, and collects the results.
+
+The `kind` of a broker is "kafka" or "ottla", and a round measures each kind once. The driver is the
+load generator benches/driver. It prints one JSON object per phase of a workload, with the duration,
+the latencies and the broker's CPU time. The measured values are called figures, and a row is the
+title under which a result table shows them.
 """
 
 import json
@@ -31,8 +36,8 @@ class Unfinished(SystemExit):
 
 @contextmanager
 def optional_for_kafka(kind, name):
-    """Continues without the remaining figures of Apache Kafka, for workloads that can be too large
-    for it on this machine.
+    """Skips the rest of the block if Apache Kafka does not finish a workload, which can be too
+    large for it on this machine. The same failure of Ottla ends the benchmark.
     """
     try:
         yield
@@ -47,14 +52,15 @@ class BenchBroker(Broker):
     Both log at their default level.
     """
 
-    # In a smoke test, Apache Kafka has the JVM flags of the compat checks. The optimizing compiler
-    # would use half of its CPU time.
+    # In a smoke test, which is a short run, Apache Kafka has the low-CPU JVM flags of the tests in
+    # compat/. The optimizing compiler would otherwise use half of its CPU time.
     is_smoke_test = False
 
     def default_properties(self):
         return {**super().default_properties(), **PRODUCTION_SETTINGS}
 
     def launch(self):
+        # The driver measures startup times from this moment.
         self.launched_s = time.monotonic()
         return super().launch()
 
@@ -67,6 +73,7 @@ class BenchBroker(Broker):
         return drive("first-ack", self, since=self.launched_s, topic=topic, **options)["first-ack"]
 
     def timed_stop(self):
+        """Stops the broker, and returns the seconds that this took."""
         begun = time.monotonic()
         self.stop()
         return time.monotonic() - begun
@@ -76,14 +83,19 @@ class BenchBroker(Broker):
         return int(re.search(r"VmRSS:\s+(\d+)", status).group(1)) / 1024
 
     def cpu(self):
-        """User and system time of the process in seconds. The sum is exact, the parts have the
-        resolution of clock ticks.
+        """Returns the user and the system time of the process in seconds.
+
+        /proc reports both only in clock ticks, so their proportion is used to divide the exact
+        total of the process's CPU clock.
         """
+        # The command name ends with ")" and may contain spaces. The fields after it begin with
+        # number 3 of proc(5), so `utime` (14) and `stime` (15) have the indexes 11 and 12.
         fields = Path(f"/proc/{self.pid}/stat").read_text().rsplit(")", 1)[1].split()
         user = int(fields[11])
         system = int(fields[12])
 
         total = process_cpu_s(self.pid)
+        # A process that has just started may have no ticks yet.
         user_s = total * user / max(user + system, 1)
         return user_s, total - user_s
 
@@ -112,13 +124,18 @@ class BenchBroker(Broker):
 
 
 def process_cpu_s(pid):
-    # The clock id is computed as in clock_getcpuclockid.
+    """Returns the CPU time of all threads of another process in seconds."""
+    # Python lacks clock_getcpuclockid, so compute the id as it does on Linux: the complement of the
+    # pid, followed by three bits for the type of clock. Type 2 (CPUCLOCK_SCHED) is the run time
+    # that the scheduler counts in nanoseconds.
     return time.clock_gettime((~pid << 3) | 2)
 
 
 def build(*packages, with_kafka=True):
-    """Builds the required programs with the profile of released binaries, unless OTTLA_BIN names a
-    broker. In that case, bench-driver must be in the same directory.
+    """Builds Ottla and these Cargo packages in release mode, and sets OTTLA_BIN. `with_kafka` also
+    installs Apache Kafka.
+
+    If OTTLA_BIN is already set, nothing is compiled, and bench-driver must be in its directory.
     """
     if with_kafka:
         subprocess.run([LIB / "kafka-home.sh"], check=True, stdout=subprocess.DEVNULL)
@@ -133,8 +150,8 @@ def build(*packages, with_kafka=True):
 
 
 def in_turn(rounds, kinds=KINDS):
-    """The brokers in the order of their runs, which alternates, so that none always benefits from a
-    warm machine.
+    """Yields the round number and the kind of each run. Every other round has the reverse order, so
+    that no kind always benefits from a warm machine.
     """
     for number in range(rounds):
         order = kinds if number % 2 == 0 else reversed(kinds)
@@ -171,15 +188,18 @@ def drive(command, broker=None, **options):
 
 
 def cpu(phase):
+    """Returns the measured CPU time of a phase in seconds."""
     return phase["cpu_user_s"] + phase["cpu_system_s"]
 
 
 def create_topic(broker, topic, partitions, **configs):
+    """Creates a topic. Underscores in the names of `configs` stand for dots."""
     arguments = ["--bootstrap-server", broker.bootstrap, "--create", "--topic", topic]
     arguments += ["--partitions", partitions]
     for key, value in configs.items():
         arguments += ["--config", f"{key.replace('_', '.')}={value}"]
 
+    # No stdin, and a timeout of 120 s.
     result = broker.tools.call("kafka-topics", arguments, b"", 120)
     if result.rc != 0:
         raise SystemExit(f"cannot create {topic}\n{result}")
@@ -190,9 +210,11 @@ class Figures:
 
     def __init__(self, kinds=KINDS):
         self.kinds = kinds
+        # `rows[row][kind]` is a list with one dict of figures per round.
         self.rows = {}
 
     def add(self, row, kind, **figures):
+        """Records the figures of one round, and prints them. None means not measured."""
         self.rows.setdefault(row, {}).setdefault(kind, []).append(figures)
 
         summary = ", ".join(
@@ -215,7 +237,11 @@ class Figures:
         return statistics.median(values) if values else None
 
     def ratios(self, row, name, over="kafka", under="ottla"):
-        """Factor between two brokers, by round."""
+        """Returns the figure of the kind `over` divided by that of `under`, for each round.
+
+        Omits rounds with a divisor of zero, and the surplus rounds of a kind that has more values,
+        for example after an interrupted run.
+        """
         pairs = zip(self.values(row, over, name), self.values(row, under, name), strict=False)
         return [over / under for over, under in pairs if under]
 

@@ -1,5 +1,8 @@
 """An empty broker: time until its first acknowledged record, resources at rest and with idle
 connections, and the duration of its stop. Its directory is formatted before the run.
+
+`drive` runs the load generator benches/driver, and returns its measurements by phase. `bench.add`
+records values in a row of the result table, for the `kind` "kafka" or "ottla".
 """
 
 import time
@@ -24,6 +27,7 @@ def measure(bench, kind):
             phase = drive(
                 "connections", broker, count=count, rest_seconds=bench.sizes.rest_seconds
             )["connections"]
+            # The additional memory per connection.
             bench.add("starts", "connections", kind, kib=(phase["rss_mb"] - idle) * 1024 / count)
 
         bench.add("starts", "stop", kind, ms=broker.timed_stop() * 1e3)

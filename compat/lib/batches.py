@@ -16,6 +16,7 @@ LOG_OVERHEAD = 12
 def _crc32c_table():
     for byte in range(256):
         for _ in range(8):
+            # The CRC-32C (Castagnoli) polynomial, with its bits reversed.
             byte = byte >> 1 ^ (0x82F63B78 if byte & 1 else 0)
         yield byte
 
@@ -31,7 +32,10 @@ def crc32c(data):
 
 
 def batch(values, producer_id=-1, epoch=-1, sequence=-1, transactional=False, timestamp=1_000):
-    """One uncompressed batch, one record per value."""
+    """One uncompressed batch, one record per value.
+
+    The defaults of -1 are those of a producer that is not idempotent.
+    """
     records = b"".join(record(delta, value) for delta, value in enumerate(values))
     attributes = TRANSACTIONAL if transactional else 0
     return with_header(
@@ -67,6 +71,7 @@ def with_header(
     """A batch of `count` encoded records, which are already compressed if `attributes` names a
     codec.
     """
+    # The fields of HEADER that the CRC covers: from the attributes to the record count.
     checked_header = struct.pack(
         ">hiqqqhii",
         attributes,
@@ -82,23 +87,27 @@ def with_header(
 
     # The length also covers the leader epoch, the magic and the CRC, which take 9 bytes.
     length = len(body) + 9
+    # Base offset 0, the length, no leader epoch, magic 2, and the CRC.
     return struct.pack(">qiibI", 0, length, -1, 2, crc32c(body)) + body
 
 
 def record(offset_delta, value, timestamp_delta=0):
     """One record without a key and headers."""
+    # The last byte is the header count.
     return record_start(offset_delta, len(value), timestamp_delta) + value + varint(0)
 
 
 def record_start(offset_delta, value_bytes, timestamp_delta=0):
-    """The part of such a record before its value."""
+    """Encodes a record without a key and headers, up to the first byte of its value."""
+    # Attributes, timestamp delta, offset delta, a null key, and the length of the value.
     body = b"\0" + varint(timestamp_delta) + varint(offset_delta) + varint(-1) + varint(value_bytes)
+    # The length of the record also covers the value and one byte for the header count.
     return varint(len(body) + value_bytes + 1) + body
 
 
 def whole_batches(data):
     """Returns the complete batches of a response as (first offset, last offset, attributes,
-    producer id, epoch, sequence, records).
+    producer id, epoch, sequence, record count).
     """
     batches = []
     while len(data) >= HEADER.size:
@@ -106,6 +115,7 @@ def whole_batches(data):
             HEADER.unpack_from(data)
         )
         size = LOG_OVERHEAD + length
+        # The size limit of a Fetch response may cut off the last batch.
         if len(data) < size:
             break
 

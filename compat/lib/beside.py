@@ -1,4 +1,4 @@
-"""A process that runs beside a check."""
+"""The base class of the background processes of a check, which is a test in compat/."""
 
 import subprocess
 

@@ -34,13 +34,16 @@ def locked(name, directory=TARGET):
 
 
 def once(name, inputs, build):
-    """Runs `build` unless it has already succeeded with the same inputs."""
+    """Runs `build` unless it has already succeeded with the same content of the files `inputs`. A
+    stamp file stores their hash.
+    """
     stamp = TARGET / f"{name}.stamp"
     digest = hashlib.sha256(b"".join(Path(p).read_bytes() for p in inputs)).hexdigest()
     with locked(name):
         if stamp.exists() and stamp.read_text() == digest:
             return
 
+        # If the build fails halfway, the stamp must not match the earlier inputs either.
         stamp.unlink(missing_ok=True)
         print(f"Preparing {name}", file=sys.stderr, flush=True)
         build()
@@ -88,6 +91,7 @@ def rust_program(name, package, package_dir, env=None, not_resumable=()):
 
     def build():
         program.unlink(missing_ok=True)
+        # This file exists during a build, so finding it means that the last one did not finish.
         incomplete = CARGO_CACHE / f"{name}.incomplete"
         with locked(name, CARGO_CACHE) as lock:
             # Always clean the package: Cargo compares modification times, so it could reuse the

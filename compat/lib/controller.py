@@ -1,5 +1,9 @@
 """A scripted controller for brokers that follow a metadata log. It records the requests of the
 brokers, and can return responses that Apache Kafka's controllers rarely send.
+
+The controller keeps its log in memory, and commits each record when it is appended, so the high
+watermark is always the log end offset `end`. Requests and responses are dicts with the field names
+of Kafka's message schemas.
 """
 
 import socket
@@ -12,6 +16,7 @@ from compat.lib.kafka_codec import Layout, Schemas, uvarint
 from compat.lib.paths import KAFKA_HOME
 
 NODE_ID = 101
+# The leader epoch of the quorum.
 EPOCH = 3
 
 NOT_LEADER = 6
@@ -77,6 +82,7 @@ class Controller:
         """Appends records, each given as name, version and fields. Returns the offset of the first
         one.
         """
+        # A metadata record begins with the frame version 1, its type and its version.
         values = [
             uvarint(1)
             + uvarint(self.records[name]["apiKey"])
@@ -88,7 +94,8 @@ class Controller:
 
         with self.changed:
             first = self.end
-            # The checksum does not cover the base offset and the leader epoch.
+            # Replace the base offset (bytes 0 to 8) and the leader epoch (12 to 16), and keep the
+            # length between them. The checksum covers none of these.
             prefix = struct.pack(">q", first) + data[8:12] + struct.pack(">i", self.epoch)
             self.batches.append((first, prefix + data[16:]))
             self.end += len(values)
@@ -100,6 +107,7 @@ class Controller:
         topic_id = uuid.uuid4().bytes
         records = [("TopicRecord", 0, {"Name": name, "TopicId": topic_id})]
         for index, replicas in enumerate(partitions):
+            # A broker that has not registered gets the reserved directory id 1.
             directories = [self.dirs.get(broker, bytes(15) + b"\1") for broker in replicas]
             partition = {
                 "PartitionId": index,
@@ -145,21 +153,25 @@ class Controller:
         api = self.requests.api(key)
         flexible = Layout(self.requests[api + "Request"], version).flexible
 
-        # A flexible header ends with one byte for its empty list of tagged fields.
+        # The fixed fields take 10 bytes. The client id follows, with the length -1 if it is null. A
+        # flexible header ends with one byte for its empty list of tagged fields.
         header_bytes = 10 + max(client_id_bytes, 0) + (1 if flexible else 0)
         request = self.requests.decode(api + "Request", version, frame[header_bytes:])
         self.asked.append((api, request))
 
+        # A former leader still answers Fetch, because that response names the new leader.
         if self.leader is self or api in ("ApiVersions", "Fetch"):
             response = getattr(self, "_" + api)(request)
         else:
             response = {"ErrorCode": NOT_CONTROLLER}
 
         body = self.requests.encode(api + "Response", version, response)
+        # The response header of ApiVersions never has tagged fields.
         tags = b"\0" if flexible and api != "ApiVersions" else b""
         return struct.pack(">i", correlation_id) + tags + body
 
     def _ApiVersions(self, _request):
+        # The handlers are the methods whose names have a capital letter after the underscore.
         served = [name[1:] for name in dir(self) if name[1:2].isupper()]
         ranges = [
             (self.requests[api + "Request"]["apiKey"], *self.requests.versions(api))
@@ -187,6 +199,9 @@ class Controller:
         }
 
     def _read(self, requested, wait_ms):
+        """Returns the fields of a Fetch response for the metadata partition: an error, the id of
+        the snapshot, or records.
+        """
         if self.leader is not self:
             return {"ErrorCode": NOT_LEADER}
         if requested["CurrentLeaderEpoch"] < self.epoch:
@@ -194,6 +209,7 @@ class Controller:
 
         # Apache Kafka's controllers reject all other values.
         assert 0 <= requested["LastFetchedEpoch"] <= requested["CurrentLeaderEpoch"], requested
+        # The snapshot replaces the start of the log, and ends where the first batch begins.
         if self.snapshot and requested["FetchOffset"] == 0:
             first = self.batches[0][0] if self.batches else self.end
             return {
@@ -202,6 +218,7 @@ class Controller:
             }
 
         with self.changed:
+            # Wait only if the broker has all records and already knows the high watermark.
             if requested["FetchOffset"] >= self.end and requested["HighWatermark"] >= self.end:
                 self.changed.wait(wait_ms / 1000)
             records = b"".join(
@@ -224,6 +241,7 @@ class Controller:
         broker = request["BrokerId"]
         self.dirs[broker] = request["LogDirs"][0]
 
+        # The broker epoch is the offset of the registration record.
         epoch = self.end
         registration = {
             "BrokerId": broker,
@@ -243,8 +261,10 @@ class Controller:
     def _BrokerHeartbeat(self, request):
         broker = request["BrokerId"]
         epoch, is_fenced = self.epochs[broker]
+        # The broker has caught up when it has read its own registration.
         is_caught_up = request["CurrentMetadataOffset"] >= epoch
         if is_fenced and is_caught_up and not request["WantFence"] and not request["WantShutDown"]:
+            # In this record, -1 means unfence, 0 no change, and 1 fence.
             unfence = {"BrokerId": broker, "BrokerEpoch": epoch, "Fenced": -1}
             self.append(("BrokerRegistrationChangeRecord", 3, unfence))
             is_fenced = False
@@ -260,6 +280,7 @@ class Controller:
         created = []
         for topic in request["Topics"]:
             first_broker = next(iter(self.epochs))
+            # A request for the default number of partitions has -1.
             partition_count = max(topic["NumPartitions"], 1)
             assignments = [[first_broker]] * partition_count
             topic_id = self.topic(topic["Name"], *assignments)
@@ -275,6 +296,7 @@ class Controller:
         return {"Topics": created}
 
     def _AlterPartition(self, request):
+        """Accepts every change of an ISR without validation."""
         topics = []
         for topic in request["Topics"]:
             partitions = []
@@ -306,4 +328,5 @@ class Controller:
         return {"Directories": []}
 
     def _Envelope(self, request):
+        """Answers a client request that a broker has forwarded."""
         return {"ResponseData": self._answer(request["RequestData"])}

@@ -35,14 +35,16 @@ class Denials:
         text = data.decode(errors="replace")
         if self.broker.kind == "ottla":
             return set(OTTLA.findall(text))
+        # Convert to Ottla's form: the host before the operation, and `DescribeConfigs` for
+        # `DESCRIBE_CONFIGS`.
         return {
             (principal, host, operation.title().replace("_", ""), *rest)
             for principal, operation, host, *rest in KAFKA.findall(text)
         }
 
     def missing(self, expected, timeout_s):
-        """Returns the expected denials that the log lacks since the last call. A broker may write
-        them after its response.
+        """Returns those of the expected denials that do not appear in the new part of the log
+        within the timeout. It waits because a broker may log a denial after its response.
         """
         deadline = time.monotonic() + timeout_s
         missing = expected - self.new()

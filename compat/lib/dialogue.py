@@ -43,7 +43,8 @@ from compat.lib.jvm import own_tools, table
 from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
 
-# Patterns for text that differs between runs and is replaced.
+# Ids that differ between runs: a UUID in hexadecimal form, and the 22 characters of Kafka's base64
+# form as a member id before the host column, or as a topic id.
 UUID = re.compile(
     r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}|(?<= )[\w-]{22}(?= +(instance-\d+ +)?/127\.0\.0\.1"
     r" )|(?<=TopicId: )[\w-]{22}"
@@ -53,8 +54,9 @@ NOISE = re.compile(
     r"^\s+(at .*\)( ~?\[.*\])?|\.\.\. \d+ (more|common frames"
     r" omitted))$|\(org\.apache\.kafka\.clients\.NetworkClient\)$"
 )
-# The lines on stderr that Ottla's tools have to print too. Their other messages have their own
-# words. Whether they print a total of 0 after an error can differ.
+# The lines on stderr that Ottla's own implementations of the tools have to print too. They word
+# their other messages differently, and may differ in whether they print a total of 0 after an
+# error.
 SHARED = re.compile(
     r"! (Processed a total of [1-9]\d* messages|\w+ group '.*' has no active members\.|Warning: \w+"
     r" group '.*' is rebalancing\.)$"
@@ -69,6 +71,7 @@ CONFIGS = re.compile(r"(?<=\tConfigs: ).*")
 OWN = re.compile(
     r'("(?:\w*[tT]imestamp|topicId|TopicId|memberId|metadataHash|leader)":)("[\w-]{22}"|-?\d{5,})'
 )
+# A record in the output of kafka-dump-log: its key, and its value unless it is a tombstone.
 RECORD = re.compile(r"^\| offset: .*? key: (.*?)(?: payload: (.*))?$")
 # Values in the output of single tools that differ between runs.
 VARIABLE = {
@@ -84,7 +87,9 @@ VARIABLE = {
     "kafka-transactions": [(r"\d{13}", "TIME"), (r"(TIME\s+)\d+(?=\s+\S+-\d+$)", r"\1N")],
 }
 WORD = re.compile(r"[\w-]+")
+# The heading of the list of options in a usage message.
 USAGE = re.compile(r"^Option( \(\* = required\))? +Description")
+# The timestamp of a log line, and the serial number of an admin client.
 LOGGED = re.compile(r"^\[\d{4}-[^]]*\] |(?<=clientId=adminclient-)\d+")
 
 
@@ -98,6 +103,7 @@ def run_dialogue(ctx, broker, path):
     for line in expected:
         if line.startswith("$ "):
             got += [line, *dialogue.answer(line[2:])]
+        # Keep the comments, and replace the recorded output with the actual one.
         elif not line.startswith(("  ", "! ", "? ")):
             got.append(line)
 
@@ -105,6 +111,7 @@ def run_dialogue(ctx, broker, path):
         path.write_text("".join(f"{line}\n" for line in got))
         return
 
+    # With $OTTLA_TOOLS, Ottla's implementations of the tools have run instead of Apache Kafka's.
     if own_tools():
         expected = [line for line in expected if is_shared(line)]
         got = [line for line in got if is_shared(line)]
@@ -132,6 +139,7 @@ class Moment:
     """
 
     def __init__(self):
+        # The pauses keep the records before and after the mark out of its millisecond.
         time.sleep(0.02)
         self.at = datetime.now(timezone.utc)
         time.sleep(0.02)
@@ -169,6 +177,7 @@ class Dialogue:
         return self.tool(words)
 
     def tool(self, words):
+        """Runs a tool with its redirections. Returns its normalized output as lines of the file."""
         output_file = None
         if len(words) > 2 and words[-2] == ">":
             *words, _, output_file = words
@@ -226,6 +235,7 @@ class Dialogue:
                     lambda found: found[1] + ", ".join(sorted(WORD.findall(found[2]))), line
                 )
                 line = CONFIGS.sub(lambda found: ",".join(sorted(found[0].split(","))), line)
+                # Column widths depend on the replaced values, so reduce all padding to two spaces.
                 lines.append(re.sub(" {2,}", "  ", line))
         return lines
 
@@ -274,6 +284,7 @@ class Dialogue:
         self.wait_for(group, "Stable", count)
 
     def ids(self, group):
+        """Returns the member ids of the group."""
         result = self.ctx.tool(
             "kafka-consumer-groups", "--describe", "--group", group, "--members", broker=self.broker
         )
@@ -283,6 +294,7 @@ class Dialogue:
         for _, process in self.members:
             process.stop()
 
+        # A static member stays in its group after it stops, so that group does not become empty.
         dynamic_groups = {
             name for name, process in self.members if "group.instance.id" not in process.command
         }
@@ -334,7 +346,8 @@ class Dialogue:
         )
 
     def do_hang(self, producer_id, topic):
-        # Needs transaction.partition.verification.enable=false.
+        # The coordinator does not know the id "x". The broker only accepts the batch with
+        # transaction.partition.verification.enable=false.
         connection = Connection(Schemas(KAFKA_HOME / "libs"), self.broker.bootstrap)
         self.produce_in_transaction(connection, "x", topic, int(producer_id), epoch=0)
 

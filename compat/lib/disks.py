@@ -17,6 +17,7 @@ MIB = 1 << 20
 PAGE = 4096
 SECTOR = 512
 
+# Constants of the Linux ioctl interface, from fs/ext4/ext4.h and linux/fs.h.
 _EXT4_IOC_SHUTDOWN = 0x8004587D
 _NO_LOG_FLUSH = 2
 _EXT4_IOC_MOVE_EXT = 0xC028660F
@@ -26,7 +27,9 @@ _FITHAW = 0xC0045878
 # Without these options, ext4 commits its journal every 5 s and writes a file when it is renamed.
 # Both hide a missing fsync.
 _MOUNT_OPTIONS = "loop,noatime,commit=600,noauto_da_alloc"
-# Runs until its standard input is closed, which also happens if the owner of the disk is killed.
+# A script that removes a disk: `$1` is its mount point, `$2` the directory of the image, and `$3`
+# the image. It waits until its standard input is closed, which also happens if the Python process
+# is killed.
 _CLEANUP = (
     'read -r _; fsfreeze -u "$1"; umount -l "$1"; umount -l "$2"; rm -f "$3"; rmdir "$1" "$2"'
 )
@@ -64,6 +67,7 @@ class Disk:
             stdin=subprocess.PIPE,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
+            # Survives a signal to the process group of the tests, such as Ctrl-C.
             start_new_session=True,
         )
 
@@ -74,6 +78,8 @@ class Disk:
                 )
             with open(self._image, "wb") as image:
                 image.truncate(size_mib * MIB)
+            # No blocks are reserved for root (`-m 0`). The image stays sparse, because neither the
+            # journal is zeroed nor the device discarded.
             _run(
                 "mkfs.ext4",
                 "-q",
@@ -126,6 +132,7 @@ class Disk:
         """Stops all writes to the device without flushing the journal. Every operation fails with
         EIO until remount().
         """
+        # A frozen file system would keep its writers blocked, and they could not exit.
         self.thaw()
         self._ioctl(_EXT4_IOC_SHUTDOWN, _NO_LOG_FLUSH)
 
@@ -140,6 +147,7 @@ class Disk:
         self.path.rmdir()
         self.path.mkdir()
 
+        # The old file system is only gone when the kernel has released its loop device.
         deadline = time.monotonic() + 30
         while self._has_loop_device():
             if time.monotonic() > deadline:
@@ -178,6 +186,7 @@ class Disk:
         """
         if not self.can_fail:
             raise DiskError(f"{self.path}: fail_writes() requires can_fail=True")
+        # The image is sparse, so such a write needs a new page of the tmpfs, which is now full.
         _fill(self._image_dir / "filler")
 
     def repair(self):
@@ -188,13 +197,16 @@ class Disk:
         """Makes reads of one page of a file fail with EIO: moves it to the last block of the
         device, and then shrinks the device.
         """
-        # With delayed allocation, the file could otherwise get blocks after those of the filler,
-        # and all of it would become unreadable.
+        # The filler is a file that takes all free blocks, including the last one of the device.
+        # Sync the target file first: with delayed allocation, it could otherwise get blocks after
+        # those of the filler, and all of it would become unreadable.
         _run("sync", path)
         self.fill()
         filler = self.path / "filler"
 
-        # Find the last logical and physical block of the extent that is last on the device.
+        # Find the filler's block that is last on the device: `logical` is its number in the file,
+        # and `physical` on the device. filefrag prints an extent as "N: first..last: first..last:",
+        # in this order.
         extents = re.findall(
             r"\d+: +\d+\.\. *(\d+): +\d+\.\. *(\d+):", _run("filefrag", "-v", filler)
         )
@@ -203,9 +215,12 @@ class Disk:
             key=lambda ends: ends[1],
         )
 
-        # The move needs free blocks.
+        # The move needs free blocks, so release those of the filler before that block.
         _run("fallocate", "--punch-hole", "--length", logical * PAGE, filler)
         with open(path, "r+b") as file, open(filler, "r+b") as donor:
+            # `struct move_extent`: reserved, donor file, block of the file, block of the donor,
+            # number of blocks, and a result field. The ioctl swaps the two blocks and keeps the
+            # content.
             move_extent = struct.pack("IIQQQQ", 0, donor.fileno(), position // PAGE, logical, 1, 0)
             fcntl.ioctl(file, _EXT4_IOC_MOVE_EXT, move_extent)
             os.fsync(file.fileno())
@@ -213,6 +228,7 @@ class Disk:
 
         self.unfill()
         _run("sync", "--file-system", self.path)
+        # Cut the device off just before the block.
         os.truncate(self._image, physical * PAGE)
         device = _run("findmnt", "--noheadings", "--output", "SOURCE", self.path).strip()
         _run("losetup", "--set-capacity", device)
@@ -317,6 +333,7 @@ def damage(path, mutator, chance):
     # A running broker may replace the file, so it is opened only once.
     with open(path, "r+b") as file:
         before = file.read()
+        # A mutator may change nothing, for example by zeroing zeros, so it gets 20 attempts.
         attempts = (mutator(before, chance) for _ in range(20 if before else 0))
         after = next((attempt for attempt in attempts if attempt != before), None)
         if after is None:
@@ -338,4 +355,5 @@ def damage(path, mutator, chance):
 
 
 def _overwrite(data, at, chunk):
+    """Overwrites bytes at a position. Any part of `chunk` beyond the end is dropped."""
     return (data[:at] + chunk + data[at + len(chunk) :])[: len(data)]

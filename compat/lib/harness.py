@@ -1,5 +1,11 @@
-"""The context of a check, and assertions that `eventually` can repeat or that print the output of a
-tool. ../conftest.py has the fixtures.
+"""The context of a check, and its assertions. ../conftest.py has the fixtures.
+
+A check is a pytest test in compat/. It runs against Ottla, or against Apache Kafka with `--peer`;
+the `kind` of a broker is "ottla" or "kafka". With `--record`, checks write their files of expected
+output instead of comparing them.
+
+Kafka's console tools run in the warm JVM: one long-lived process that saves a JVM start per call.
+Most timeouts are multiplied by PATIENCE, to allow for a busy machine.
 """
 
 import difflib
@@ -86,6 +92,7 @@ class Ctx:
         self.work_dir = suite.run_dir / re.sub(r"[^a-z0-9]+", "-", name.lower())
         self.work_dir.mkdir(parents=True, exist_ok=True)
         self._brokers = []
+        # Objects whose stop() is called when the check ends.
         self.processes = []
 
     @property
@@ -145,7 +152,8 @@ class Ctx:
 
         --bootstrap-server is added unless the tool reads files or `args` name a server. The exit
         code must be `rc`; rc=None leaves it to the check. `input` (str or bytes) is the tool's
-        stdin. `original` runs Apache Kafka's tool in any case.
+        stdin. `original` runs Apache Kafka's tool even if $OTTLA_TOOLS selects Ottla's
+        implementations.
         """
         args = self._with_server(name, [*map(str, args)], broker)
         if name in _OWN_PROCESS:
@@ -162,6 +170,7 @@ class Ctx:
         that mostly wait.
         """
         lists = [self._with_server(name, [*map(str, args)], broker) for args in runs]
+        # Together.java takes the class of the tool, and the lists of arguments separated by "--".
         args = [self.tools.classes[name], *lists[0]]
         for more in lists[1:]:
             args += ["--", *more]
@@ -218,7 +227,9 @@ class Ctx:
         return result
 
     def product(self, subcommand, *args, rc=0, timeout=60):
-        """Runs `ottla <subcommand>`, or the equivalent tool of Apache Kafka with --peer."""
+        """Runs `ottla dump-log` or a storage command such as `ottla format`. With --peer, runs the
+        equivalent tool of Apache Kafka.
+        """
         if not self.peer:
             return self.sh(os.environ["OTTLA_BIN"], subcommand, *args, rc=rc, timeout=timeout)
         if subcommand == "dump-log":
@@ -262,8 +273,10 @@ class Ctx:
         return lines
 
     def read(self, topic, broker=None):
-        """Key and value of every committed record, None as "null". The console consumer needs the
-        number of records, which is unknown if the log has gaps or transaction markers.
+        """Returns the key and value of every committed record, with "null" for a missing one.
+
+        This uses TopicData.java, because the console consumer needs the number of records, which is
+        unknown if the log has gaps or transaction markers.
         """
         result = self.tools.call(
             "topic-data", ["read", (broker or self.broker).bootstrap, topic], b"", 60
@@ -390,6 +403,7 @@ def expect_golden(ctx, path, lines):
     ]
     expect(
         not diff,
+        # The first two lines of the diff are its header.
         f"not what Apache Kafka answers ({path.name}), {max(0, len(diff) - 2)} lines differ:\n"
         + "\n".join(diff[:60]),
     )

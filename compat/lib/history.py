@@ -1,4 +1,10 @@
-"""Runs the clients and the checker of `tests/checker` while the brokers suffer injected faults."""
+"""Runs the program in `tests/checker` while the brokers suffer injected faults.
+
+The checker runs clients for a given time and records their operations, the history. It then does
+its final reads of the topics, and verifies the history against rules for Kafka's guarantees. A
+violation of a rule is a finding. `patience_s` is the time that the checker allows for the last
+restart, open transactions and the final reads.
+"""
 
 import os
 import random
@@ -21,12 +27,14 @@ SETTINGS = {
 # One of this many restarts is a clean shutdown.
 CLEAN_ONE_IN = 4
 
+# The result of a run: whether the checker succeeded, the names of the violated rules, the counters
+# that it printed, the number of faults, and its output for a failure message.
 Run = namedtuple("Run", "is_clean rules counts kills text")
 
 
 def run(broker, directory, seconds, seed, life_s, patience_s=60):
-    """Runs them on a single broker that is killed repeatedly. `life_s` contains the minimum and
-    maximum time between two kills.
+    """Runs the checker against a single broker that is killed repeatedly, and returns a Run.
+    `life_s` contains the minimum and maximum time between two kills.
     """
 
     def trouble(clients, chance, until):
@@ -36,8 +44,10 @@ def run(broker, directory, seconds, seed, life_s, patience_s=60):
 
 
 def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1, options=()):
-    """Calls `trouble` with the process of the clients, the random generator and the end time. It
-    injects failures until then and returns their number.
+    """Runs the checker against these brokers, and returns a Run.
+
+    `trouble` is called with the checker's process, a random generator and the end time. It injects
+    faults until then and returns their number.
     """
     directory.mkdir(parents=True, exist_ok=True)
     output = directory / "findings"
@@ -77,6 +87,8 @@ def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1
             clients.wait()
 
     text = output.read_text()
+    # The output has counters as "name: 12", and a summary such as "3 findings {RuleA: 1, RuleB:
+    # 2}", which is missing if the checker ended early.
     counts = {name: int(count) for name, count in re.findall(r"^(.+): (\d+)$", text, re.MULTILINE)}
     by_rule = re.search(r"^\d+ findings \{(.*)\}$", text, re.MULTILINE)
     rules = re.findall(r"\w+(?=: )", by_rule[1]) if by_rule else []
@@ -84,8 +96,8 @@ def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1
 
 
 def kill_at_random(broker, clients, chance, until, life_s):
-    """Kills the broker at random times, possibly right after it has started, until the clients do
-    their final reads.
+    """Restarts the broker at random intervals until the time `until`, or until the process
+    `clients` exits. Returns the number of kills, which excludes clean shutdowns.
     """
     kills = 0
     while True:

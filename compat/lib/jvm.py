@@ -1,6 +1,10 @@
-"""Calls Kafka's console tools from Python, in a warm JVM (ToolRunner.java) or in a separate
-process. If $OTTLA_TOOLS names a program, such as `ottla`, its tools run instead, which have to
-behave like the originals.
+"""Runs Kafka's console tools for the checks, which are the tests in compat/.
+
+A tool runs either in a long-lived JVM (ToolRunner.java), which saves a JVM start per call, or in a
+separate process. If $OTTLA_TOOLS names a program, such as `ottla`, its implementations run instead.
+They are called own tools here, and have to behave like the originals.
+
+Timeouts are multiplied by PATIENCE, to allow for a busy machine.
 """
 
 import base64
@@ -104,9 +108,9 @@ def own_command(name, args):
 
 def java_command(heap, *rest):
     log4j = KAFKA_HOME / "config" / "log4j2.properties"
-    # Kafka's tools print times and numbers in the locale and time zone of the machine, so set them
-    # explicitly. The archive applies if the class path starts with Kafka's jars. Otherwise, or
-    # without the file, the JVM ignores it.
+    # A class data sharing archive shortens the start. It applies if the class path starts with
+    # Kafka's jars. Otherwise, or without the file, the JVM ignores it, and the log options keep its
+    # warnings out of the tool's output.
     archive = [
         f"-XX:SharedArchiveFile={KAFKA_HOME}/classes.jsa",
         "-Xlog:disable",
@@ -117,6 +121,7 @@ def java_command(heap, *rest):
         heap,
         *LOW_CPU_OPTIONS,
         *archive,
+        # Kafka's tools print times and numbers in the locale and time zone of the JVM.
         "-Duser.language=en",
         "-Duser.country=US",
         "-Duser.timezone=UTC",
@@ -154,6 +159,7 @@ class ToolJvm:
             if self.process is None or self.process.poll() is not None:
                 self.process = self._start()
 
+            # The read of the response has no timeout. Killing the JVM ends it with an EOFError.
             watchdog = threading.Timer(PATIENCE * timeout_s, self.process.kill)
             watchdog.start()
             try:
@@ -200,7 +206,8 @@ class ToolJvm:
             done.stdout,
         )
 
-        # Most checks ignore the error messages of these tools.
+        # Most checks ignore the error messages of own tools, so one that expects a failure would
+        # also pass after a crash. Detect that here.
         if "panicked at" in result.err or (result.rc and not result.all.strip()):
             raise AssertionError(f"a tool panicked, or failed without a message\n{result}")
         return result
@@ -218,6 +225,7 @@ class ToolJvm:
 
     def close(self):
         if self.process is not None and self.process.poll() is None:
+            # ToolRunner exits at the end of its input.
             self.process.stdin.close()
             try:
                 self.process.wait(5)
@@ -258,6 +266,7 @@ class ToolJvm:
 
 
 def _thread_names(pid):
+    # The process, or any of its threads, may end during the listing.
     with suppress(OSError):
         for thread in os.listdir(f"/proc/{pid}/task"):
             with suppress(OSError):

@@ -2,6 +2,9 @@
 
 Messages are dicts by field name. Missing fields have their default, or null if the schema has no
 default but allows null.
+
+A flexible version (KIP-482) encodes lengths as unsigned varints, and ends each struct with tagged
+fields, which are optional and identified by a number.
 """
 
 import json
@@ -11,6 +14,7 @@ import struct
 import zipfile
 from functools import cache
 
+# The `struct` format of each numeric type.
 NUMBERS = {
     "int8": "b",
     "int16": "h",
@@ -20,8 +24,8 @@ NUMBERS = {
     "uint32": "I",
     "float64": "d",
 }
-NIL = bytes(16)
-PATIENCE_S = 30
+NIL = bytes(16)  # the zero UUID
+PATIENCE_S = 30  # socket timeout
 
 
 class Schemas:
@@ -83,6 +87,8 @@ class Connection:
             return None
 
         assert answer[:4] == struct.pack(">i", self.correlation_id), "an answer to another request"
+        # The response header is the correlation id, and in flexible versions an empty list of
+        # tagged fields. ApiVersions never has that list, so that any client can parse its response.
         has_tags = flexible and api != "ApiVersions"
         assert not has_tags or answer[4:5] == b"\0", "tagged fields in a header that has none"
         return self.schemas.decode(api + "Response", version, answer[5 if has_tags else 4 :])
@@ -140,6 +146,7 @@ class Layout:
         return _has(versions, self.version)
 
     def fields_of(self, field, type_name):
+        """Returns the fields of a struct, which the schema defines inline or as a common struct."""
         return field.get("fields") or self.structs[type_name]
 
 
@@ -181,6 +188,7 @@ def _read_schemas(jar_path, files):
 
 def parse_schema(text):
     """Parses a schema file, which is JSON with comments."""
+    # Remove whole comment lines, and then comments that follow a JSON token and white space.
     text = re.sub(r"^\s*//.*$", "", text, flags=re.MULTILINE)
     return json.loads(re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.MULTILINE))
 
@@ -188,10 +196,12 @@ def parse_schema(text):
 def _range(versions):
     """Returns the first and last version of a range such as "3", "3-5", "3+" or "none"."""
     if versions in (None, "none"):
+        # An empty range.
         return 1, 0
 
     first, _, last = versions.rstrip("+").partition("-")
     if versions.endswith("+"):
+        # Above every version, which is an int16.
         return int(first), 1 << 15
     return int(first), int(last or first)
 
@@ -210,6 +220,7 @@ def _default(field, layout):
         return None
 
     if type_name in NUMBERS:
+        # Base 0 also accepts hexadecimal defaults, such as "0x7fffffff".
         return int(default, 0) if isinstance(default, str) else default or 0
     if type_name == "bool":
         return default in ("true", True)
@@ -217,6 +228,7 @@ def _default(field, layout):
         return NIL
     if type_name.startswith("[]"):
         return []
+    # Any other type is a struct, whose own fields then get their defaults.
     return {"string": default or "", "bytes": b"", "records": b""}.get(type_name, {})
 
 
@@ -240,7 +252,9 @@ def uvarint(value):
 
 
 def _length(size, code, layout):
-    """A length or count; None represents null."""
+    """Encodes a length or count, with None for null. A flexible version stores it plus one, and 0
+    for null. Others use the `struct` format `code`, and -1 for null.
+    """
     if layout.flexible:
         return uvarint(0 if size is None else size + 1)
     return struct.pack(">" + code, -1 if size is None else size)
@@ -258,6 +272,7 @@ def _encode_fields(fields, message, layout):
         value = message[field["name"]] if field["name"] in message else _default(field, layout)
         if not _is_tagged(field, layout):
             out += _encode(field, field["type"], value, layout)
+        # A tagged field with its default value is omitted.
         elif value != _default(field, layout):
             tagged.append((field["tag"], _encode(field, field["type"], value, layout)))
 
@@ -303,6 +318,7 @@ def _decode_fields(fields, reader, layout):
         else:
             message[field["name"]] = _decode(field, field["type"], reader, layout)
 
+    # The tagged fields that are present replace their defaults. Unknown tags are skipped.
     if layout.flexible:
         for _ in range(reader.uvarint()):
             tag = reader.uvarint()
@@ -323,6 +339,7 @@ def _decode(field, type_name, reader, layout):
         return reader.take(16)
 
     if type_name in ("string", "bytes", "records") or type_name.startswith("[]"):
+        # Both encodings result in -1 for null.
         if layout.flexible:
             size = reader.uvarint() - 1
         else:
@@ -335,6 +352,7 @@ def _decode(field, type_name, reader, layout):
         data = reader.take(size)
         return data.decode() if type_name == "string" else data
 
+    # The type is a struct. A nullable one begins with -1 for null, and with 1 otherwise.
     if _may_be_null(field, type_name, layout) and reader.number("b") < 0:
         return None
     return _decode_fields(layout.fields_of(field, type_name), reader, layout)

@@ -17,6 +17,7 @@ PACKAGES = ("krb5-kdc", "krb5-admin-server", "krb5-user", "libsasl2-modules-gssa
 
 def install():
     """Installs MIT Kerberos from the system's packages."""
+    # The Kerberos server programs are installed there.
     os.environ["PATH"] += ":/usr/sbin:/usr/local/sbin"
     with locked("apt"):
         if not all(map(shutil.which, PROGRAMS)) and os.geteuid() == 0 and shutil.which("apt-get"):
@@ -42,6 +43,7 @@ class Kdc(Beside):
 
         self.config = self.dir / "krb5.conf"
         profile = self.dir / "kdc.conf"
+        # No DNS lookups, so that host names stay as given. `udp_preference_limit = 1` selects TCP.
         self.config.write_text(f"""[libdefaults]
 default_realm = {REALM}
 dns_lookup_kdc = false
@@ -72,6 +74,7 @@ kdc = FILE:{self.dir}/kdc.log
         self.process = subprocess.Popen(
             ["krb5kdc", "-n"], env={**os.environ, **self.env}, stdout=log, stderr=subprocess.STDOUT
         )
+        # The context of the test stops the process when the test ends.
         ctx.processes.append(self)
 
         log_file = self.dir / "kdc.log"

@@ -63,6 +63,7 @@ class Minio:
             raise
 
     def _put(self, path, body):
+        """Sends a signed PUT request. The retries wait for the server to start."""
         build.run(
             [
                 "curl",

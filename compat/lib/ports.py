@@ -13,10 +13,13 @@ def first_of_clients():
     try:
         return int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     except OSError:
+        # The default of Linux.
         return 32768
 
 
-# Each worker of pytest-xdist ("gw0", "gw1", ...) has its own share of the ports.
+# Each worker of pytest-xdist ("gw0", "gw1", ...) takes every Nth port, so that no two workers
+# choose the same one. The ports end where those for outgoing connections begin. If that is below
+# 20,000, they overlap, so that enough ports remain.
 _worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
 _workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
 _mine = range(FIRST_PORT + _worker, max(first_of_clients(), 2 * FIRST_PORT), _workers)

@@ -70,7 +70,7 @@ class Provider:
 
     @property
     def trust(self):
-        """Returns the options with which a login module accepts the tokens of this provider."""
+        """Returns the login module options for trusting the TLS certificate of this provider."""
         return f'ssl.truststore.type="PEM" ssl.truststore.location="{self.certificate}"'
 
     def use_key(self, name):
@@ -88,6 +88,8 @@ class Provider:
             "sub": subject,
             "iss": "https://provider",
             "aud": "kafka",
+            # In the past, so that a token with a small negative lifetime has expired without ending
+            # before it was issued.
             "iat": now - 100,
             "exp": now + (lifetime_s or self.lifetime_s),
             "scope": "all",
@@ -106,6 +108,7 @@ class Provider:
         return path
 
     def _public(self, name):
+        """Returns the public part of the key as a JSON Web Key."""
         result = self.ctx.sh("openssl", "rsa", "-in", self._key(name), "-noout", "-modulus")
         modulus = result.out.strip().removeprefix("Modulus=")
         return {
@@ -113,9 +116,11 @@ class Provider:
             "kid": name,
             "use": "sig",
             "n": url64(bytes.fromhex(modulus)),
+            # The exponent 65537, which is the default of openssl, in base64.
             "e": "AQAB",
         }
 
+    # The first parameter is not called `self`, because the methods of Handler would shadow it.
     def _handler(provider):
         class Handler(BaseHTTPRequestHandler):
             def do_GET(self):

@@ -1,4 +1,6 @@
-"""A topic with three replicas, and helpers for checking its state."""
+"""A topic with three partitions of three replicas, and functions that write to it, verify its
+replicas and simulate a power failure. `ctx` is the context of the test, which runs Kafka's tools.
+"""
 # The functions that loops define are called in the same iteration.
 # ruff: noqa: B023
 
@@ -12,6 +14,7 @@ from compat.lib.harness import eventually, expect, expect_in
 BROKERS = (1, 2, 3)
 # Partition 0 is led by broker 1, partition 1 by broker 2, and partition 2 by broker 3.
 ASSIGNMENT = "1:2:3,2:3:1,3:1:2"
+# The number of records per call of send().
 PER_ROUND = 300
 # A broker may reject the first request of a new producer because it is not the leader yet, and
 # accept the second. The first one then fails with OUT_OF_ORDER_SEQUENCE_NUMBER.
@@ -62,7 +65,9 @@ def batches(broker, topic, partition):
 
 
 def send(ctx, topic, broker, sent):
-    """Writes lines with acks=all. Fails if the producer fails."""
+    """Writes PER_ROUND numbered lines with acks=all, and appends them to the list `sent`. Fails if
+    the producer fails.
+    """
     lines = [f"line {number}" for number in range(len(sent), len(sent) + PER_ROUND)]
     # By default, the tool gives up after three attempts, which take less time than some leaders
     # need for a new topic.
@@ -75,6 +80,7 @@ def send(ctx, topic, broker, sent):
         "batch.size=500",
     )
     result = ctx.produce(topic, lines, *options, *ONE_IN_FLIGHT, broker=broker)
+    # The console producer logs a failed send, but still exits with 0.
     expect("ERROR" not in result.out + result.err, "not everything was acknowledged", result)
     sent += lines
 
@@ -85,6 +91,7 @@ def expect_same_bytes(brokers, topic):
             lambda: len({batches(broker, topic, partition) for broker in brokers}) == 1,
             f"the replicas of partition {partition} are the same bytes",
         )
+        # Empty logs would be equal too.
         expect(all(batches(broker, topic, partition) for broker in brokers), "there are records")
 
 
@@ -105,6 +112,9 @@ def power_cut(node):
 
 
 def _is_data_partition(path):
+    """Returns whether this is the directory of a partition other than the metadata log, whose
+    records are synced and so survive a power failure.
+    """
     return re.fullmatch(r".+-\d+", path.name) and not path.name.startswith("__cluster_metadata")
 
 
@@ -119,7 +129,9 @@ def _offsets(checkpoint):
 
 
 def _batch_ends(path, first_offset):
-    """Returns the possible log ends that include everything before this offset."""
+    """Returns the sizes to which the segment can be truncated without losing a record before
+    `first_offset`: the position of each batch from that offset on, and the full size.
+    """
     data = path.read_bytes()
     at = 0
     ends = []

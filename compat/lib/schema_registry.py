@@ -12,17 +12,18 @@ from urllib.parse import unquote, urlsplit
 
 
 class Registry:
-    """The part of the registry's API that serializers, consumers and the console use. With `texts`,
-    Protobuf schemas are returned as text, like Confluent's registry does, and not as the serialized
-    descriptors that the serializer registers.
+    """The part of the registry's API that serializers, consumers and the console use.
+
+    A serializer registers a Protobuf schema as a serialized descriptor, but Confluent's registry
+    returns it as text. To do the same, pass `texts`, the directory with the `.proto` files.
     """
 
     def __init__(self, ctx, texts=None):
         self.texts = texts
         self.schemas = []
-        self.subjects = {}
+        self.subjects = {}  # the versions of each subject, oldest first
         self.lock = threading.Lock()
-        self.authorization = None
+        self.authorization = None  # the required Authorization header, if any
         self.port = self.serve(None)
 
         self.certificate = ctx.work_dir / "registry.pem"
@@ -65,6 +66,7 @@ class Registry:
                         return schema
             case ["subjects", subject, "versions"] if method == "POST":
                 return self.register(subject, body)
+            # Looks up a schema by the body with which it was registered.
             case ["subjects", subject] if method == "POST":
                 for schema in self.subjects.get(subject, []):
                     if schema["sent"] == body:
@@ -87,7 +89,8 @@ class Registry:
         versions = self.subjects.setdefault(subject, [])
         text = body["schema"]
         if self.texts and body.get("schemaType") == "PROTOBUF":
-            # The descriptor begins with the name of the file.
+            # The descriptor begins with the name of the file: one byte for the field tag, one for
+            # the length (for names below 128 bytes), and the name.
             descriptor = base64.b64decode(text)
             file_name = descriptor[2 : 2 + descriptor[1]].decode()
             text = (self.texts / file_name).read_text()
@@ -104,6 +107,7 @@ class Registry:
         self.schemas.append(schema)
         return schema
 
+    # The first parameter is not called `self`, because the methods of Handler would shadow it.
     def _handler(registry):
         class Handler(BaseHTTPRequestHandler):
             def respond(self):
@@ -118,6 +122,7 @@ class Registry:
                     status = 404 if found is None else 200
 
                 if found is None:
+                    # Confluent's code for an unknown schema. This body is used for all errors.
                     found = {"error_code": 40403, "message": "not found"}
                 payload = json.dumps(found).encode()
 

@@ -15,10 +15,12 @@ from compat.lib.batches import (
 from compat.lib.kafka_codec import Reader
 
 Record = namedtuple("Record", "offset key value")
+# `position` and `size` are in bytes, `first` and `last` are offsets, and `is_intact` means that the
+# CRC matches.
 Batch = namedtuple("Batch", "position size first last attributes producer_id is_intact records")
 # The position in a batch of the first byte that the CRC covers.
 CRC_START = 21
-# The key of the control record that aborts a transaction.
+# The key of the control record that aborts a transaction: version 0 and type 0.
 ABORT = b"\0\0\0\0"
 
 
@@ -27,6 +29,10 @@ def numbered(count, prefix="v"):
 
 
 def encode(records, producer=(-1, -1), sequence=-1, is_transactional=False, timestamp=None):
+    """Returns one uncompressed batch of ASCII records. `producer` is the producer id and epoch. The
+    defaults of -1 are those of a producer that is not idempotent.
+    """
+
     def sized(text):
         return varint(-1) if text is None else varint(len(text)) + text.encode()
 
@@ -34,6 +40,7 @@ def encode(records, producer=(-1, -1), sequence=-1, is_transactional=False, time
     body = b""
     for delta, record in enumerate(records):
         key, value = record if isinstance(record, tuple) else (None, record)
+        # The zero bytes are the attributes, the timestamp delta, and at the end the header count.
         fields = b"\0\0" + varint(delta) + sized(key) + sized(value) + b"\0"
         body += varint(len(fields)) + fields
 
@@ -51,6 +58,7 @@ def decode(data):
             HEADER.unpack_from(data, position)
         )
         end = position + LOG_OVERHEAD + length
+        # Stop at a zeroed or damaged length, and at a batch that is cut off.
         if length <= 0 or end > len(data):
             return
 
@@ -71,11 +79,15 @@ def decode(data):
 
 
 def visible(batches, aborted_transactions):
-    """Yields the records that a consumer returns."""
+    """Yields the records that a read_committed consumer returns: neither control records nor those
+    of aborted transactions. `aborted_transactions` is the list in the Fetch response.
+    """
     upcoming = sorted(
         (transaction["FirstOffset"], transaction["ProducerId"])
         for transaction in aborted_transactions
     )
+    # The producers that are inside an aborted transaction at the current batch. A producer enters
+    # at the first offset of the transaction, and leaves at its abort marker.
     aborted = set()
     for batch in batches:
         while upcoming and upcoming[0][0] <= batch.last:
@@ -92,6 +104,7 @@ def visible(batches, aborted_transactions):
 def _record(reader, first_offset):
     def signed():
         number = reader.uvarint()
+        # Zigzag decoding.
         return number >> 1 ^ -(number & 1)
 
     def sized():

@@ -1,8 +1,8 @@
-"""Installs the pinned client libraries below compat/target/ and builds the client programs, each
-once per change of its files.
+"""Installs the pinned clients and other programs that the tests in compat/ need, mostly below
+compat/target/. once() repeats a step only if its input files have changed.
 
-Every function returns the command that runs its client, and raises an AssertionError that names
-what the machine lacks.
+Unless documented otherwise, a function that is named after a client or program returns the command
+that runs it. It raises an AssertionError that names what the machine lacks.
 """
 
 import importlib
@@ -54,6 +54,7 @@ def rust():
             "ottla-compat-rdkafka",
             CLIENTS / "rust",
             environment,
+            # The build of librdkafka cannot continue after an interruption, so it is then cleaned.
             not_resumable=["rdkafka-sys"],
         )
     ]
@@ -103,6 +104,7 @@ def older_kafka(release):
     """Returns the directory with the jars of the broker and the clients of a release such as "3.9".
     Those of 4.3 include Kafka Connect.
     """
+    # This release has its own pom, which adds Kafka Connect.
     if release == "4.3":
         return maven_jars("kafka-4.3", COMPARISONS / "tools" / "kafka-4.3.pom.xml")
     version = next(version for version in OLDER_VERSIONS if version.startswith(f"{release}."))
@@ -320,6 +322,7 @@ def install_if_missing(package, find):
     if find() or os.geteuid() != 0 or not shutil.which("apt-get"):
         return
     with locked("apt"):
+        # Another process may have installed it while this one waited for the lock.
         if not find():
             _update_package_lists()
             run(

@@ -1,5 +1,8 @@
-"""Nodes and clusters of Ottla or Apache Kafka. All clusters of the checks and the benchmarks are
-built on these classes.
+"""Nodes and clusters of Ottla or Apache Kafka. All clusters of the checks (the tests in compat/)
+and the benchmarks are built on these classes.
+
+The `kind` of a node is "ottla" or "kafka". `tools` runs Kafka's console tools, and an `authority`
+is the certificate authority for TLS between the nodes.
 """
 
 import socket
@@ -19,8 +22,8 @@ FIRST_CONTROLLER = 101
 
 
 class Node(Broker):
-    """A member of a cluster. Its settings are its own, then those of the cluster, then its
-    overrides.
+    """A member of a cluster. The cluster's settings replace the node's defaults, and the node's
+    overrides replace both.
 
     Clients use the listener PLAINTEXT. In a cluster with a certificate authority, brokers connect
     to each other's listener INTERNAL.
@@ -66,7 +69,7 @@ class Node(Broker):
         return {"PLAINTEXT": self.bootstrap}
 
     def listeners(self, host):
-        """Returns a value for `listeners` with the listeners for other nodes on this host."""
+        """Returns the setting `listeners`. The listeners for other nodes use `host`."""
         addresses = {}
         if self.is_broker:
             addresses |= self.client_listeners()
@@ -99,6 +102,8 @@ class Node(Broker):
         if self.is_broker:
             return super().is_serving()
 
+        # A dedicated controller has no listener for clients, so only test that it accepts
+        # connections.
         try:
             socket.create_connection(("127.0.0.1", self.controller_port), timeout=1).close()
         except OSError:
@@ -127,7 +132,7 @@ class Cluster:
 
         self.id = new_id()
         self.nodes = {}
-        # The controllers that the settings of the nodes name.
+        # The controllers that quorum_settings() lists.
         self.voters = []
 
     def __getitem__(self, node_id):

@@ -22,6 +22,8 @@ from compat.lib.ports import free_ports
 START_TIMEOUT_S = 60 * PATIENCE
 STOP_TIMEOUT_S = 60 * PATIENCE
 
+# Settings for a cluster of one node that starts quickly: internal topics have one replica and few
+# partitions.
 BASE_PROPERTIES = {
     "controller.listener.names": "CONTROLLER",
     "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
@@ -54,7 +56,11 @@ def new_id():
 
 
 class Broker:
-    """One node. `kind` is "ottla" or "kafka"; both use the same files and options."""
+    """One node. `kind` is "ottla" or "kafka"; both use the same files and options.
+
+    `tools` is the JVM that runs Kafka's console tools. `overrides` are settings that replace the
+    defaults, and `log_dirs` is the number of log directories.
+    """
 
     program = None  # path of another Ottla binary than $OTTLA_BIN
 
@@ -128,6 +134,8 @@ class Broker:
         server.properties.
         """
         for key, value in (overrides or {}).items():
+            # Moves the key to the end, so that new keys are written in the order of their last
+            # change.
             self.overrides.pop(key, None)
             self.overrides[key] = None if value is None else str(value)
 
@@ -147,8 +155,8 @@ class Broker:
 
     def format(self, *options):
         """Formats the log directories, with these options in addition to `format_options`."""
-        # A separate file, because settings that a check adds to server.properties may require the
-        # broker's environment.
+        # Use a separate file: a test may have edited server.properties, which must be kept, and its
+        # additions may require the environment of the running broker.
         path = self.work_dir / "format.properties"
         self.write_properties(path)
         arguments = [
@@ -231,8 +239,10 @@ class Broker:
         return self._signal(signal.SIGKILL)
 
     def pause(self):
+        """Freezes the process with SIGSTOP, and returns when it has stopped."""
         self.process.send_signal(signal.SIGSTOP)
-        # Other threads keep running until one of them has handled the signal.
+        # Other threads keep running until one of them has handled the signal, so wait for the stop.
+        # WEXITED covers a process that dies instead, and WNOWAIT leaves its exit code to Popen.
         os.waitid(os.P_PID, self.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
         self.is_paused = True
 
@@ -261,7 +271,9 @@ class Broker:
         return twin
 
     def hand_over(self, kind):
-        """Sets the kind of the next start. The broker must be stopped."""
+        """Lets a broker of this kind use the same directories from the next start on. The broker
+        must be stopped.
+        """
         if self.running():
             raise BrokerError(f"{self.kind} still runs")
         self.kind = kind
@@ -307,6 +319,7 @@ class Broker:
 
     def _signal(self, number):
         """Sends the signal, waits for the end of the process, and returns its exit code."""
+        # The process has already ended, or was never started.
         if not self.running():
             return self.process.returncode if self.process else None
 

@@ -9,13 +9,16 @@ USER = "node"
 PASSWORD = "node-secret"
 PLAIN = "org.apache.kafka.common.security.plain.PlainLoginModule required"
 SCRAM = "org.apache.kafka.common.security.scram.ScramLoginModule required"
-# Options for formatting a controller.
+# Options for formatting a controller. They store the SCRAM credential in the first metadata,
+# because brokers need it before a client could create it.
 FORMAT_OPTIONS = ("--add-scram", f"SCRAM-SHA-512=[name={USER},password={PASSWORD}]")
 # Changes of `settings` for releases without SCRAM.
 WITHOUT_SCRAM = {
     "listener.name.internal.sasl.enabled.mechanisms": "PLAIN",
     "sasl.mechanism.inter.broker.protocol": "PLAIN",
     "listener.name.internal.plain.sasl.jaas.config": (
+        # In a PLAIN login module, `username` and `password` are for outgoing connections, and each
+        # `user_NAME` option is an account for incoming ones.
         f'{PLAIN} username="{USER}" password="{PASSWORD}" user_{USER}="{PASSWORD}";'
     ),
 }
@@ -111,5 +114,6 @@ def settings(authority):
             f'{PLAIN} {login} user_{USER}="{PASSWORD}";'
         ),
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        # Clients of the listener PLAINTEXT are ANONYMOUS.
         "super.users": f"User:{USER};User:ANONYMOUS",
     }

@@ -1,5 +1,8 @@
-"""A cluster that grows node by node, with brokers and controllers of both Apache Kafka and
-Ottla.
+"""A cluster that grows node by node, with brokers and controllers of both Apache Kafka and Ottla.
+
+The `kind` of a node is "kafka" or "ottla", and `ctx` is the context of the test, which kills the
+nodes at its end. A static quorum lists its voters in a setting. A dynamic one stores them in the
+metadata log (KIP-853).
 """
 
 from compat.lib.cluster import inter_node
@@ -27,6 +30,7 @@ class MixedCluster(CheckCluster):
         release=None,
     ):
         kinds = [kind] * controllers if isinstance(controllers, int) else controllers
+        # A dynamic quorum is formatted with `--standalone`, which allows only one initial voter.
         super().__init__(ctx, kind, is_dynamic=not is_static and len(kinds) <= 1)
         self.settings = {**BASE_PROPERTIES, **self.settings}
         self.release = release
@@ -41,14 +45,15 @@ class MixedCluster(CheckCluster):
         return self.add(BROKER, node_id, kind, log_dirs).start(settings)
 
     def controller(self, kind, node_id, role=COMBINED, settings=None):
-        """Starts a controller that is not a voter yet, and returns it when it responds. Requires
-        voters in the log.
+        """Starts a controller that is not a voter yet, and returns it when it responds. The quorum
+        must be dynamic by now, even if it was static at the start.
         """
         self.is_dynamic = True
         node = self.add(role, node_id, kind)
         node.format_options = ["--no-initial-controllers"]
         node.start(settings)
 
+        # Later nodes get its address as a bootstrap server. This does not add it to the quorum.
         self.voters.append(node)
         return node
 
@@ -65,15 +70,17 @@ class MixedCluster(CheckCluster):
             self._use_older_release(node)
 
     def _use_older_release(self, node):
+        """Runs the node with the jars of `release`, and with settings that it supports."""
         node.jars = older_kafka(self.release)
 
-        # Several log directories need 3.8.
+        # Give the node more than one directory. Several log directories need 3.8, so earlier
+        # releases get a separate metadata directory instead.
         if self.release < "3.8":
             node.overrides["metadata.log.dir"] = str(node.work_dir / "metadata")
         elif node.is_controller:
             node.log_dirs.append(node.work_dir / "data-1")
 
-        # SCRAM needs 3.5.
+        # SCRAM needs 3.5, so earlier releases store no credential and use PLAIN.
         if self.release < "3.5":
             node.format_options = []
             node.overrides.update(inter_node.WITHOUT_SCRAM)

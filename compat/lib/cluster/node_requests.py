@@ -1,4 +1,9 @@
-"""Requests to one node of a ProductionCluster, and the files of its replicas."""
+"""Test access to one node of a ProductionCluster: sends requests, and reads or damages the files of
+its replicas.
+
+Requests and responses are dicts with the field names of Kafka's message schemas. Failures raise
+CheckFailed, which the polling function eventually() retries.
+"""
 
 import ssl
 from contextlib import closing
@@ -11,7 +16,7 @@ from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
 
 CORRUPT_MESSAGE = 2
-# The versions that the scenarios use. They identify topics by name.
+# The default version of each request. These versions identify topics by name, not by id.
 VERSIONS = {
     "AlterShareGroupOffsets": 0,
     "ConsumerGroupHeartbeat": 1,
@@ -70,7 +75,9 @@ class NodeRequests:
     """
 
     def connect(self, user=None):
-        """Connects to the listener PLAINTEXT, or to APPS as a user whose password is its name."""
+        """Connects to the listener PLAINTEXT. With `user`, connects to the SASL listener APPS
+        instead, where the password of each user is its name.
+        """
         port = self.apps_port if user else self.port
         connection = Connection(Schemas(KAFKA_HOME / "libs"), f"127.0.0.1:{port}")
         return _log_in(connection, user, user) if user else connection
@@ -82,6 +89,8 @@ class NodeRequests:
         return self._call(lambda: self.connect(user), api, fields, wait_s, version)
 
     def call_controller(self, api, **fields):
+        """Like call(), but to the controller listener, with TLS and the login of the nodes."""
+
         def connect():
             connection = Connection(
                 Schemas(KAFKA_HOME / "libs"), f"{self.address}:{self.controller_port}"
@@ -117,6 +126,7 @@ class NodeRequests:
         """
         values = []
         while True:
+            # Isolation level 1 is read_committed.
             response = self.fetch(topic, offset, partition, IsolationLevel=1)
             batches = [
                 batch
@@ -126,11 +136,14 @@ class NodeRequests:
             if response["ErrorCode"] or not batches:
                 return values, response["ErrorCode"]
 
+            # Like a consumer, verify the checksums and stop at the first damaged batch.
             intact = list(takewhile(lambda batch: batch.is_intact, batches))
             records = text_batches.visible(intact, response["AbortedTransactions"] or [])
             values += [
+                # The value of a tombstone stays None.
                 record.value and record.value.decode()
                 for record in records
+                # The first batch may begin before the requested offset.
                 if record.offset >= offset
             ]
             if len(intact) < len(batches):
@@ -159,8 +172,11 @@ class NodeRequests:
                 for batch in text_batches.decode(segment.read_bytes())
             ]
         except FileNotFoundError as error:
+            # Retention or compaction removed it after the listing, so the caller may retry.
             raise CheckFailed(f"a segment was deleted: {error}") from None
         return [
+            # Latin-1 decodes any bytes. Without a list of aborted transactions, their records are
+            # included.
             record.value and record.value.decode("latin-1")
             for record in text_batches.visible(batches, [])
         ]
@@ -171,6 +187,8 @@ class NodeRequests:
             data = bytearray(segment.read_bytes())
             for batch in text_batches.decode(data):
                 if batch.first <= offset <= batch.last:
+                    # The last byte is the header count of the last record, so this is the end of
+                    # its value. The batch header stays valid, and only the CRC fails.
                     data[batch.position + batch.size - 2] ^= 1
                     return segment.write_bytes(data)
         raise CheckFailed(f"node {self.id} has no batch with offset {offset}")

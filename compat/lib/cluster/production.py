@@ -3,6 +3,9 @@ requires user namespaces.
 
 By default it has more brokers than replicas, a dedicated controller, TLS and SASL between the
 nodes, and an authorizer.
+
+`ctx` is the context of the test, which stops the nodes at its end. A scenario is such a test.
+eventually() polls a condition, and treats the exception CheckFailed as false.
 """
 
 from compat.lib.cluster import inter_node
@@ -55,11 +58,14 @@ class ProductionNode(Node, NodeRequests):
     def __init__(self, *arguments):
         super().__init__(*arguments)
         self.name = f"node-{self.id}.{inter_node.DOMAIN}"
+        # All of 127.0.0.0/8 is loopback, so each node can have its own address.
         self.address = f"127.0.1.{self.id}"
         (self.apps_port,) = free_ports(1)
+        # The directory id with which a dynamic quorum (KIP-853) lists this node as an initial
+        # voter.
         self.initial_directory_id = new_id()
 
-        # A command that runs the node, inside its mount namespace.
+        # A command prefix, with which the node runs inside its mount namespace.
         self.wrapper = []
         # By default, the JVM caches addresses for 30 s.
         self.env = {"KAFKA_OPTS": "-Dsun.net.inetaddr.ttl=1 -Dsun.net.inetaddr.negative.ttl=1"}
@@ -77,6 +83,7 @@ class ProductionNode(Node, NodeRequests):
             properties |= {
                 "listeners": self.listeners(self.address),
                 "advertised.listeners": self.listeners(self.name),
+                # Applied again, so that the settings of a scenario can replace these two.
                 **self.cluster.settings,
             }
         return properties
@@ -86,6 +93,8 @@ class ProductionNode(Node, NodeRequests):
         # Scenarios change the role of a node and the kind of quorum, so the options are chosen
         # anew.
         self.format_options = ["--ignore-formatted", *self.credential_options()]
+        # An initial voter gets `--initial-controllers` in `options`. Any other node joins an
+        # existing quorum.
         if self.cluster.is_dynamic and not options:
             self.format_options.append("--no-initial-controllers")
         return super().format(*options)
@@ -116,7 +125,8 @@ class ProductionNode(Node, NodeRequests):
         eventually(serves, f"node {self.id} serves requests; see {self.log_path}", timeout_s=40)
 
     def _command(self):
-        # As with a pod, other nodes cannot resolve the name of the machine.
+        # Run the node with its own /etc/hosts (`$0`) and host name. As with a Kubernetes pod, other
+        # nodes cannot resolve that host name. `$@` is the command of the node.
         prepare = f'mount --bind "$0" /etc/hosts && hostname pod-{self.id} && exec "$@"'
         return [
             "unshare",
@@ -155,6 +165,8 @@ class ProductionCluster(CheckCluster, ClusterRequests):
         start=True,
     ):
         super().__init__(ctx, ctx.suite.kind, is_dynamic)
+        # Up to three replicas for internal topics. Unless there is only one broker, at least one
+        # has no replica of a given partition.
         replicas = min(3, max(1, brokers - 1))
         self.settings |= {
             **SETTINGS,
@@ -165,7 +177,9 @@ class ProductionCluster(CheckCluster, ClusterRequests):
 
         self.is_proxied = is_proxied
         self.is_advertised = is_advertised or is_proxied
+        # Additional lines for the /etc/hosts of all nodes.
         self.more_hosts = []
+        # The proxies, by source id, target id and port.
         self._links = {}
         ctx.processes.append(_Closing(self._links))
 
@@ -188,6 +202,7 @@ class ProductionCluster(CheckCluster, ClusterRequests):
         node.format(*options)
 
     def wait_until_serving(self):
+        """Waits until every broker lists all brokers, which implies that the quorum works."""
         for node in self.brokers:
             node.wait_until_serving()
         for node in self.brokers:
@@ -202,7 +217,7 @@ class ProductionCluster(CheckCluster, ClusterRequests):
             ]
 
             # The file is a mount point and is read at any time, so it is neither replaced nor
-            # truncated.
+            # truncated. The padding overwrites the rest of a longer previous content.
             source.hosts_path.touch()
             with open(source.hosts_path, "r+") as file:
                 file.write("\n".join(lines).ljust(2000) + "\n")
@@ -220,6 +235,7 @@ class ProductionCluster(CheckCluster, ClusterRequests):
         if not self.is_proxied:
             return target.address
 
+        # Each pair of nodes has its own address, so that a scenario can break one direction alone.
         address = f"127.1.{source.id}.{target.id}"
         for role, port in ((BROKER, target.internal_port), (CONTROLLER, target.controller_port)):
             key = (source.id, target.id, port)

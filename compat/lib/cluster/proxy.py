@@ -1,4 +1,8 @@
-"""TCP proxies for the connections between nodes."""
+"""TCP proxies for the connections between nodes, with which tests inject network faults.
+
+A silent connection stays open but forwards nothing, not even the close of one side. Its ends can
+only detect the fault with a timeout.
+"""
 
 import socket
 import threading
@@ -13,8 +17,8 @@ class Link:
         self.address = address
         self.target = target
         self.is_dropping = False
-        self.delay_s = 0
-        self.accepted = 0
+        self.delay_s = 0  # added before each chunk of data is forwarded
+        self.accepted = 0  # the number of connections so far
         self._connections = set()
         self.listen()
 
@@ -24,6 +28,7 @@ class Link:
 
     def close(self):
         """Closes the open connections, and refuses new ones until listen() is called."""
+        # Unlike close(), shutdown() wakes the thread that is blocked in accept().
         with suppress(OSError):
             self._listener.shutdown(socket.SHUT_RDWR)
         self._listener.close()
@@ -47,6 +52,7 @@ class Link:
         self.silence()
 
     def heal(self):
+        """Ends drop(). Closes the open connections, because their streams have lost data."""
         self.is_dropping = False
         self.reset()
 
@@ -59,12 +65,15 @@ class Link:
     def _serve(self, client):
         connection = _Connection(client)
         self._connections.add(connection)
+        # Read the flag after the connection is registered, and never clear `is_silent`, so that a
+        # concurrent drop() cannot miss this connection.
         connection.is_silent |= self.is_dropping
         self.accepted += 1
 
         try:
             connection.server.connect(self.target)
         except OSError:
+            # A silent connection does not reveal that the target is down.
             if not connection.is_silent:
                 self._end(connection)
             return
@@ -102,6 +111,7 @@ def unresponsive(address):
     when the backlog is full.
     """
     server = socket.create_server(address, backlog=0)
+    # Linux queues one connection even with a backlog of 0. These are never accepted and fill it.
     clients = [socket.socket() for _ in range(3)]
     for client in clients:
         client.setblocking(False)

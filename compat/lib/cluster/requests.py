@@ -1,4 +1,11 @@
-"""The requests with which scenarios operate a ProductionCluster."""
+"""The requests with which tests operate a ProductionCluster: administration, records, offsets and
+transactions.
+
+Requests and responses are dicts with the field names of Kafka's message schemas. eventually() calls
+a function until it returns a true value, for a timeout in seconds, and returns that value. It also
+retries after a failed expect() or succeeded(), so inside such a function these mean "not yet".
+`via` selects the broker whose metadata is read, because brokers apply changes at different times.
+"""
 
 import os
 import subprocess
@@ -28,6 +35,7 @@ TRANSACTION = 1
 EARLIEST_TIMESTAMP = -2
 LATEST_TIMESTAMP = -1
 
+# The metadata of a partition. `elr` has the eligible leader replicas (KIP-966).
 State = namedtuple("State", "leader epoch replicas isr elr offline")
 
 
@@ -96,6 +104,7 @@ class ClusterRequests:
         return eventually(matches, f"{topic}-{partition} has {fields}", 20)
 
     def leader(self, topic, partition=0):
+        """Waits until the partition has a leader, and returns that node."""
         return eventually(
             lambda: self.nodes.get(self.state(topic, partition).leader),
             f"{topic}-{partition} has a leader",
@@ -103,6 +112,8 @@ class ClusterRequests:
         )
 
     def quorum(self):
+        """Waits until the metadata quorum has a leader, and returns its description."""
+
         def described():
             response = self.any.call(
                 "DescribeQuorum",
@@ -127,6 +138,7 @@ class ClusterRequests:
         """
         request = {
             "Name": topic,
+            # Both must be -1 with explicit assignments.
             "NumPartitions": -1,
             "ReplicationFactor": -1,
             "Assignments": [
@@ -138,9 +150,12 @@ class ClusterRequests:
                 for name, value in configs.items()
             ],
         }
+        # The schema of this request spells the field with a lowercase letter.
         response = self.any.call("CreateTopics", Topics=[request], timeoutMs=25000)
         succeeded(response["Topics"][0])
 
+        # The controller responds before the brokers know the topic. Wait for the replicas of the
+        # last partition, whose record is the last one, unless they are stopped, paused or fenced.
         for node in self.brokers:
             is_responsive = node.running() and not node.is_paused
             if is_responsive and node.id in assignments[-1] and node.id in self.any.live_brokers():
@@ -157,6 +172,7 @@ class ClusterRequests:
         changes = [
             {
                 "Name": name.replace("_", "."),
+                # 0 is SET and 1 is DELETE.
                 "ConfigOperation": int(value is None),
                 "Value": None if value is None else str(value),
             }
@@ -168,14 +184,17 @@ class ClusterRequests:
             "Configs": changes,
         }
 
+        # The settings of one broker must be sent to that broker. Any broker takes the others.
         node = self.nodes.get(resource, self.any)
         response = node.call("IncrementalAlterConfigs", Resources=[request])
         succeeded(response["Responses"][0])
         self.wait_for_metadata()
 
     def wait_for_metadata(self):
-        """Waits until all live brokers have applied the earlier changes of the metadata, which
-        precede a new topic.
+        """Waits until all live brokers have applied all earlier changes of the metadata.
+
+        Brokers apply the metadata log in order, so a broker that knows a new, temporary topic has
+        applied everything before it.
         """
         live = [node for node in self.brokers if self._is_live(node)]
         expect(live, "no broker is live")
@@ -200,13 +219,14 @@ class ClusterRequests:
         self.wait_for(topic, partition, replicas=replicas, isr=sorted(replicas))
 
         def is_elected():
-            # The controller does not prefer a repaired replica before the next heartbeat of its
-            # broker.
+            # Repeat the election: the controller does not prefer a replica that was repaired after
+            # damage until the next heartbeat of its broker.
             self.elect(topic, partition)
             return self.state(topic, partition).leader == replicas[0]
 
         eventually(is_elected, f"broker {replicas[0]} leads {topic}-{partition}", 20)
 
+        # Both the new leader and the broker that later lookups use must know the result.
         for via in (self[replicas[0]], None):
             self.wait_for(topic, partition, via, leader=replicas[0])
 
@@ -278,6 +298,8 @@ class ClusterRequests:
             coordinator = self[lookup["NodeId"]]
 
             response = coordinator.call(api, **fields)
+            # An error of the whole request takes precedence, because the response may then lack the
+            # part.
             part = response if response.get("ErrorCode") else result(response)
             expect(part["ErrorCode"] not in RETRIED_AT_COORDINATOR, str(part))
             return part
@@ -313,7 +335,7 @@ class TransactionalProducer:
     def __init__(self, cluster, transactional_id="txn", timeout_s=600):
         self.cluster = cluster
         self.id = transactional_id
-        self.sequences = {}
+        self.sequences = {}  # the next sequence number, by topic
 
         response = self._call_coordinator(
             "InitProducerId", TransactionalId=self.id, TransactionTimeoutMs=timeout_s * 1000
@@ -328,6 +350,7 @@ class TransactionalProducer:
 
     def add(self, topic):
         request = {**self.identity, "Topics": [{"Name": topic, "Partitions": [0]}]}
+        # Version 4 batches several transactions, so the schema has a prefix on the older fields.
         fields = {f"V3AndBelow{name}": value for name, value in request.items()}
 
         def result(response):
@@ -337,6 +360,7 @@ class TransactionalProducer:
         self._call_coordinator("AddPartitionsToTxn", result=result, **fields)
 
     def batch(self, topic, *records):
+        """Encodes the next batch for the topic without sending it."""
         sequence = self.sequences.get(topic, 0)
         self.sequences[topic] = sequence + len(records)
         return text_batches.encode(records, self.producer, sequence, is_transactional=True)
