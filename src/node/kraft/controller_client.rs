@@ -2,8 +2,12 @@
 //!
 //! All requests of a broker to its controller go through this module, which hides where the
 //! controller runs. Admin operations run as closures on a controller in this process
-//! ([`ControllerLink::write`]). If the controller is on another node, `api` forwards the requests
-//! to it.
+//! (`ControllerLink::write`). If the controller is on another node, the request handlers forward
+//! the requests to it.
+//!
+//! An `Image` is the cluster metadata at one offset of the metadata log. It is *published* once the
+//! *subscribers*, the components of this node that act on metadata changes, have applied it. A
+//! `Problem` is a Kafka error code with a message.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -147,6 +151,7 @@ impl Controllers {
     async fn broker_epoch(&self) -> i64 {
         let mut epoch = self.epoch.subscribe();
         let current = epoch.wait_for(|epoch| *epoch >= 0).await;
+        // The wait cannot fail, because `self` owns the sender.
         current.map_or(-1, |epoch| *epoch)
     }
 
@@ -157,6 +162,8 @@ impl Controllers {
         topics: Vec<CreateTopic>,
         client: Option<Client>,
     ) -> Result<CreateTopicsResult, ErrorCode> {
+        // The controller is not responding. Another attempt would block the connection of its
+        // client for `CLIENT_WAIT_MAX`, and add one more background task.
         if self.overdue_creations.load(Ordering::Relaxed) > 0 {
             return Err(ErrorCode::NotController);
         }
@@ -311,7 +318,8 @@ impl ControllerLink {
     }
 
     /// Returns whether the metadata log of this node still contains the deletion of one of these
-    /// topics. Blocks.
+    /// topics. That proves that topics on disk which the metadata lacks did belong to this cluster.
+    /// Blocks.
     pub fn has_deleted_any(&self, topic_ids: &BTreeSet<Uuid>) -> bool {
         self.metadata_log().has_deleted_any(topic_ids)
     }
@@ -450,10 +458,12 @@ impl ControllerLink {
         }
     }
 
-    /// Creates topics that this broker needs, or that are created automatically for a client. This
-    /// node's metadata contains them when this returns. A controller in this process checks
-    /// `permit` (see [`ottla_metadata::controller::Permit`]); a controller on another node applies
-    /// the ACLs and the quota of `client`, or those of this broker if there is none.
+    /// Creates topics that this broker needs, or that are created automatically for a client. Then
+    /// waits, for a limited time, until this node's metadata contains them.
+    ///
+    /// A controller in this process calls `permit` with the number of new partitions; it fails if
+    /// the client has exceeded its quota (KIP-599). A controller on another node applies the ACLs
+    /// and the quota of `client`, or those of this broker if there is none.
     pub async fn create_topics(
         &self,
         topics: Vec<CreateTopic>,
@@ -471,6 +481,8 @@ impl ControllerLink {
             ControllerRoute::Remote(controllers) => {
                 let results = controllers.create_topics(topics, client).await?;
 
+                // A topic that another request has just created may not have reached this node
+                // either.
                 let exists = |result: &Result<_, Problem>| match result {
                     Ok(_) => true,
                     Err(problem) => problem.code == ErrorCode::TopicAlreadyExists,

@@ -87,6 +87,8 @@ impl FailedDirs {
                 continue;
             }
 
+            // The timeout runs from the first unacknowledged failure. Further failures do not
+            // restart it.
             let since = *unacknowledged_since.get_or_insert_with(Instant::now);
             tokio::select! {
                 _ = acknowledged.changed() => {}
@@ -106,6 +108,7 @@ impl FailedDirs {
             return Some("all log directories have failed");
         }
 
+        // `is_needed` marks the directory that contains the metadata log.
         let has_lost_metadata = dirs.iter().any(|dir| dir.is_offline() && dir.is_needed());
         has_lost_metadata.then_some("the metadata log directory has failed")
     }

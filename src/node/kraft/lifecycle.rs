@@ -6,6 +6,11 @@
 //! another process with the same `node.id` registered while this one sent no heartbeats. As in
 //! Kafka, an unregistered broker returns only with a restart. A replaced broker stops, because
 //! clients might confuse the two processes.
+//!
+//! A *cordoned* log directory receives no new replicas. Heartbeats report the cordoned and the
+//! failed directories. They also carry a `ReplicaReport`, Ottla's summary of problems such as
+//! damaged replicas and full disks. *Published* metadata is the metadata that this node has
+//! applied.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -48,7 +53,10 @@ pub struct Identity {
 }
 
 /// Returns the broker epoch of the previous process if all log directories have all its writes, and
-/// -1 otherwise. The controller then keeps the broker in its ELRs.
+/// -1 otherwise.
+///
+/// If the registration has that epoch, the controller keeps the broker among the eligible leader
+/// replicas (ELR, KIP-966) of its partitions. With -1, it assumes that the broker has lost records.
 pub fn previous_broker_epoch(dirs: &[Arc<LogDir>]) -> i64 {
     let mut epochs = dirs
         .iter()
@@ -139,6 +147,8 @@ impl BrokerLifecycle {
 
     /// Resolves when another process has registered with this `node.id`.
     pub async fn replaced(&self) {
+        // Until the metadata has caught up, it shows the registration of the previous process,
+        // which also has another incarnation id. The higher epoch excludes that one.
         let is_successor = |broker: &Arc<Broker>| {
             broker.epoch > self.epoch() && broker.incarnation_id != self.identity.incarnation_id
         };
@@ -184,6 +194,8 @@ impl BrokerLifecycle {
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         let mut published = self.controller.published();
+        // The metadata offset and the cordoned directories at the last heartbeat; -1 before the
+        // first.
         let mut reported_offset = -1;
         let mut reported_cordons = Vec::new();
         let mut was_fenced = true;
@@ -198,8 +210,8 @@ impl BrokerLifecycle {
             reported_cordons = self.cordoned_dirs();
 
             if self.controller.is_metadata_blocked() {
-                // This broker would not notice that it has become a leader, so its session must
-                // expire.
+                // The metadata log waits for disk space or file descriptors. This broker would not
+                // notice that it has become a leader, so its session must expire.
                 continue;
             }
 
@@ -301,6 +313,8 @@ impl BrokerLifecycle {
             return false;
         };
 
+        // The epoch shows that this is the current registration, not that of an earlier or a later
+        // process.
         image.features.metadata_version().has_directories()
             && broker.epoch == self.epoch()
             && broker.directories.is_empty()

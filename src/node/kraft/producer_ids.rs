@@ -61,6 +61,9 @@ impl ProducerIds {
 
         let PendingBlock { response, deadline } =
             supply.pending.get_or_insert_with(|| self.request_block());
+        // Only a controller on another node can be unreachable. The wait is then limited, because
+        // it delays the later requests of the client's connection. All callers share the deadline,
+        // so those that waited for the lock do not each wait for the full time.
         let joined = match self.controller.remote_controllers() {
             Some(_) => timeout_at(*deadline, response).await.map_err(|_| RETRY)?,
             None => response.await,
@@ -73,6 +76,7 @@ impl ProducerIds {
                 warn!(%problem, "failed to allocate producer IDs");
                 return Err(RETRY);
             }
+            // The task has panicked or was cancelled.
             Err(_) => return Err(RETRY),
         };
 

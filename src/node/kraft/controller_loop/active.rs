@@ -5,6 +5,11 @@
 //! The work is done in *rounds*. A round runs the queued operations of brokers, then the periodic
 //! tasks that are due, and then the operations of clients. All its records form one *proposal* and
 //! share one fsync. The proposal holds the responses until the high watermark has passed it.
+//!
+//! The *consensus module* is the Raft state machine, which runs on the same thread. *Subscribers*
+//! are the components of this node that act on metadata changes. *Maintenance* is a mode with an
+//! expiry time that an operator sets for a node, so that the controller moves partition leaders off
+//! it. The *balancer* is Ottla's component that moves replicas between brokers.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -293,6 +298,8 @@ impl Active {
             }
 
             let command_count = responses.len() + early_responses.len();
+            // `admin_jobs` is limited like the command queue. Otherwise moving jobs there would
+            // remove the backpressure on clients.
             if self.admin_jobs.len() >= QUEUED_MAX || self.is_round_full(command_count, deadline_ms)
             {
                 break;
@@ -341,6 +348,8 @@ impl Active {
             return;
         }
 
+        // A proposal without records only holds its responses until the earlier proposals are
+        // committed.
         let delta = self.replay.take_delta();
         let changes = (size_bytes > 0).then(|| (self.replay.clone(), delta));
         self.proposed.push_back(Proposed {
@@ -421,7 +430,8 @@ impl Active {
         Ok((respond, Ok(())))
     }
 
-    /// Appends the records of a periodic task.
+    /// Appends records for which no caller waits, such as those of a periodic task. Unlike in
+    /// `write`, a record that cannot be encoded stops the controller.
     fn append_in_batches(
         &mut self,
         records: &[Record],
@@ -436,6 +446,7 @@ impl Active {
     /// are applied completely or not at all.
     fn append_all(&mut self, batches: &[&[Record]], now_ms: i64) -> Result<(), MetadataLogError> {
         let version = self.replay.image().features.metadata_version();
+        // Older metadata versions have no transactions. Each batch is then applied on its own.
         let in_transaction = batches.len() > 1 && version.has_transactions();
 
         if in_transaction {
@@ -492,6 +503,8 @@ impl Active {
             PeriodicTaskKind::RemoveOldTokens => controller.remove_old_tokens(image, now_ms),
         };
 
+        // A step without records has changed nothing, so an immediate repetition would make the
+        // thread spin.
         if !has_more || records.is_empty() {
             task.due_ms = now_ms.saturating_add(task.interval_ms);
         }
@@ -507,7 +520,9 @@ impl Active {
         }
 
         if self.log.is_disk_full() {
-            // Keep the reserve for changes that free space.
+            // The log is using the disk space that is reserved for it. Keep that for changes that
+            // free space, such as the deletion of a topic. The next attempt follows after one
+            // interval.
             self.last_append_ms = now_ms;
             return Ok(());
         }
@@ -543,6 +558,8 @@ impl Active {
             .chain(no_op_due_ms)
             .min();
 
+        // An overdue task gives 0. The upper limit bounds the wait if the system clock was set
+        // back.
         let wait_ms = next_due_ms.map_or(FENCING_INTERVAL_MS, |due_ms| due_ms - now_ms);
         u64::try_from(wait_ms.clamp(0, FENCING_INTERVAL_MS)).unwrap_or(0)
     }

@@ -32,6 +32,8 @@ impl QuorumMember {
     /// Offers the leadership to the other voters if two consecutive checks find no spare file
     /// descriptors.
     pub(super) fn check_descriptors_if_due(&mut self) -> Result<(), OpenError> {
+        // Only a leader with other voters can hand over. The reset keeps a failed check from
+        // counting in a later leadership.
         if self.active.is_none() || self.is_only_voter() {
             self.descriptors = DescriptorCheck::default();
             return Ok(());

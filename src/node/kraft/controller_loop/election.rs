@@ -1,5 +1,11 @@
 //! Conditions for taking part in an election, and the first records of a new leader: the leader
 //! change, the voters, and the bootstrap records that the log still lacks.
+//!
+//! The *bootstrap records* are the feature levels and SCRAM users that formatting has stored for a
+//! new cluster. With `kraft.version` 0, the voters are *static*: they come from
+//! `controller.quorum.voters`, and their directory ids are unknown (nil). With version 1, they are
+//! stored in the log (KIP-853). The *consensus module* is the Raft state machine in
+//! `ottla_metadata::raft`.
 
 use std::sync::Arc;
 
@@ -33,10 +39,13 @@ pub(super) fn become_active(
     registration: RegisterControllerRecord,
     confirmations: Confirmations,
 ) -> Result<(Active, i64), OpenError> {
+    // A leader commits its whole log, so its state includes the uncommitted records of earlier
+    // epochs.
     let loaded = metadata.log.read_to_end(&metadata.loaded)?;
     loaded.replay.image().check_for_controller()?;
 
     let now_ms = options.clock.now_ms();
+    // The first metadata records of a log are its feature levels.
     let was_empty = loaded.replay.image().features.is_empty();
     let uncommitted_bytes = loaded.bytes_since_snapshot - metadata.loaded.bytes_since_snapshot;
     let served = Arc::new(LeaderLog::new(&metadata.log, start.epoch, confirmations));
@@ -59,10 +68,17 @@ pub(super) fn become_active(
 
     let bootstrap_records = bootstrap_records_to_append(options, &metadata.log, was_empty)?;
     active.bootstrap(bootstrap_records, now_ms)?;
+
+    // The log comes from a backup. The cluster may have used further partition leader epochs and
+    // producer ids after the backup was taken, and they must not be used twice.
     if metadata.log.is_restored() {
         active.skip_used_ids(now_ms)?;
     }
 
+    // Apache Kafka does not apply Ottla's authorization to requests for node maintenance and
+    // balancing. If the previous leader may have been Apache Kafka, the stored requests must
+    // therefore not take effect unconfirmed.
+    //
     // Any voter can have been the previous leader. The recent leaders are added, because the
     // previous leader may have removed itself from the voters.
     let predecessors: Vec<i32> = start
@@ -105,6 +121,7 @@ fn bootstrap_records_to_append(
 /// Returns the LeaderChange record, followed by the KRaftVersion and KRaftVoters records if the log
 /// lacks them or they are outdated.
 fn first_batch(options: &Options, start: &EpochStart) -> Vec<ControlRecord> {
+    // Version 0 of the LeaderChange record has no directory ids.
     let ids = |keys: &[ReplicaKey]| keys.iter().map(|key| (key.id, Uuid::nil())).collect();
     let mut records = vec![ControlRecord::LeaderChange(LeaderChange {
         version: 0,
@@ -201,6 +218,8 @@ fn check_membership(
 
     match voters {
         [_] if is_voter => return Ok(()),
+        // The only voter has this node's id, but another directory id. No other voter exists that
+        // could add this directory to the quorum.
         [voter] if voter.id == own_key.id => {
             return refuse(format!(
                 "directory.id of this node is {} in the metadata log, but {} in meta.properties",
@@ -280,6 +299,8 @@ pub(super) fn settings(options: &Options, log: &MetadataLog) -> Settings {
         first_election_requires_all: options
             .config
             .get(keys::OTTLA_FIRST_ELECTION_REQUIRES_ALL_VOTERS),
+        // A log that comes from a backup, or from which damaged records were removed, may lack
+        // committed records. These three fields restrict the elections of such a node.
         is_restored: log.is_restored(),
         lost_end: log.lost_end(),
         may_give_up_lost: log.may_give_up_lost(),

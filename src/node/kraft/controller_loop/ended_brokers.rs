@@ -11,9 +11,12 @@
 //! before: a broker opens its port after it was unfenced, and a firewall may reject all connections
 //! of the controllers. Each controller therefore connects to each broker once it is unfenced.
 //!
-//! The check can still be wrong, for example if a proxy restarts, so
-//! [`ottla_metadata::Controller::suspect_broker`] only makes harmless changes. The next refused
-//! connection counts only after the broker has accepted one again.
+//! A broker that has accepted this connection is *reached*.
+//!
+//! The check can still be wrong, for example if a proxy restarts. The controller therefore only
+//! *suspects* the broker: it removes it from the ISRs that keep `min.insync.replicas` other
+//! members, and fences it only if no partition needs it. The next refused connection counts only
+//! after the broker has accepted one again.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -45,13 +48,15 @@ const REACH_DELAY_MAX: Duration = Duration::from_secs(60);
 pub(super) struct BrokerConnections {
     /// Broker epochs of the brokers that have accepted a connection of this controller.
     pub reached: Mutex<BTreeMap<i32, i64>>,
-    /// Connection of the latest heartbeat.
+    /// Connection of the latest heartbeat. The connection owns the only strong reference, so the
+    /// entry is dead once it has closed.
     heartbeats: Mutex<BTreeMap<i32, Weak<HeartbeatSender>>>,
 }
 
 impl BrokerConnections {
     /// Returns whether a refused connection would be a sign that the process of the broker has
-    /// ended.
+    /// ended. It is not if the broker has an open heartbeat connection, or if this registration was
+    /// never reached.
     fn may_have_ended(&self, broker_id: i32, broker_epoch: i64) -> bool {
         let latest = self.heartbeats.lock().get(&broker_id).cloned();
         let sends_heartbeats = latest.is_some_and(|latest| latest.strong_count() > 0);
@@ -87,6 +92,7 @@ struct HeartbeatSender {
 impl HeartbeatConnection {
     /// Records a heartbeat that the controller has accepted.
     pub fn record(&mut self, controller: &ControllerHandle, broker_id: i32, broker_epoch: i64) {
+        // The check runs as a task that `drop` spawns, so there can be none without a runtime.
         let Ok(runtime) = Handle::try_current() else {
             return;
         };
@@ -129,7 +135,8 @@ pub(super) async fn reach_new_brokers(controller: ControllerHandle, own_id: i32)
     loop {
         let image = published.borrow_and_update().clone();
 
-        // A broker that was fenced may not have been reached.
+        // The attempts end when a broker is fenced, possibly without success. Forget such a broker,
+        // so that they start again when it is unfenced with the same epoch.
         attempted.retain(|id, _| image.brokers.get(id).is_some_and(|broker| !broker.fenced));
         controller.broker_connections.retain_registered(&image);
 
@@ -172,6 +179,7 @@ pub(super) async fn check_after_elections(controller: ControllerHandle, own_id: 
             let leader = leadership.borrow_and_update();
             (leader.epoch, leader.led.is_some())
         };
+        // The channel also signals changes within an epoch, such as a new voter set.
         if !is_active || checked_epoch == Some(leader_epoch) {
             continue;
         }

@@ -1,5 +1,9 @@
 //! Events that other threads send to the controller thread, except for commands to the active
 //! controller.
+//!
+//! The *consensus module* (`self.quorum`) is the Raft state machine. It does no I/O: it returns
+//! *actions*, such as storing a vote or sending a request, which `perform` carries out.
+//! *Subscribers* are the components of this node that act on metadata changes.
 
 use ottla_base::ErrorCode;
 use ottla_base::retry::has_spare_descriptors;
@@ -104,6 +108,7 @@ impl QuorumMember {
             Event::Followed(outcome) => self.handle_outcome(outcome)?,
 
             Event::Resign => {
+                // The only voter has no successor, so it leads until it stops.
                 if !self.is_only_voter() {
                     let actions = self.quorum.resign(now);
                     self.perform(actions)?;
@@ -123,10 +128,11 @@ impl QuorumMember {
         preferred: &[ReplicaKey],
     ) -> Result<PartitionResponse, OpenError> {
         if !has_spare_descriptors() && preferred.is_empty() {
-            // A leader without file descriptors sends this request without resigning (see
-            // `descriptors`). This node has none either, so it could not store a vote. It ignores
-            // the request, and keeps rejecting pre-votes. If the leader has really resigned, the
-            // fetch timeout starts an election.
+            // A leader without file descriptors offers its leadership: it sends this request
+            // without preferred successors, and does not resign (see `descriptors`). This node has
+            // no file descriptors either, so it could not store a vote. It ignores the request, and
+            // keeps rejecting pre-votes. If the leader has really resigned, the fetch timeout
+            // starts an election.
             return Ok(self.quorum.partition_response(ErrorCode::None));
         }
 

@@ -6,6 +6,14 @@
 //! Requests run in tasks, and their results return to the controller thread as a `FetchOutcome`.
 //! They are not cancelled when the leader changes. Instead, each carries the *generation* in which
 //! it was sent, a counter of leader changes, and results of earlier generations are ignored.
+//!
+//! The *consensus module* (`self.quorum`) is the Raft state machine; `perform` carries out the
+//! actions that it returns. Its `lost_end` is set if damaged records were removed from the local
+//! log, and is the position at which the log ended before.
+//!
+//! Before it replicates from a leader, this node runs the *leader check*: it fetches its own last
+//! committed batch and compares it. This detects a leader with an unrelated log, as after the other
+//! voters have lost their disks.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -35,8 +43,8 @@ use crate::metadata_log::store::{MetadataLogError, QuorumChange, quorum_changes}
 
 /// Delay before the next request after a failed one, to the same or another controller.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Delay before a retry after an authentication failure, a rejected registration, or a snapshot
-/// that could not be stored.
+/// Delay before a retry after an authentication failure or a snapshot that could not be stored.
+/// Also the interval between checks of this controller's registration.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// Maximum time to find a leader that accepts the registration.
 const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(10);
@@ -223,8 +231,12 @@ impl QuorumMember {
     /// controller that may know the leader.
     fn fetch_target(&self) -> Option<Address> {
         // A voter keeps fetching from a silent leader, because its fetch timeout starts an
-        // election. An observer cannot be a candidate, and neither can a voter that has lost
-        // records to damage (`lost_end`). They ask the other controllers for the new leader.
+        // election. Two kinds of nodes cannot rely on that, and ask the other controllers for the
+        // new leader:
+        // - An observer is never a candidate.
+        // - A voter that has lost records (`lost_end`) is a candidate only with `may_give_up_lost`,
+        //   when its log may come from a backup. Even then it needs all voters, including the
+        //   silent one.
         let starts_elections = self.quorum.is_voter() && self.quorum.lost_end().is_none();
         let stays_with_leader = starts_elections || !self.following.is_leader_silent;
         match self.quorum.fetch_from() {
@@ -235,6 +247,7 @@ impl QuorumMember {
 
         let mut controllers = election::other_controllers(&self.options);
         controllers.extend(self.other_voter_addresses());
+        // `max(1)` avoids a division by zero if no other controller is known.
         let index = self.following.next_controller % controllers.len().max(1);
         controllers.get(index).cloned()
     }
@@ -314,6 +327,9 @@ impl QuorumMember {
         sender: &Address,
         fetched: Fetched,
     ) -> Result<(), OpenError> {
+        // With an empty log, this node was probably formatted with the wrong cluster id, so it
+        // stops. A node that has records treats the sender as the misconfigured one, and tries
+        // another controller.
         if fetched.error == ErrorCode::InconsistentClusterId && self.metadata.is_new() {
             return Err(OpenError::OtherCluster(self.options.cluster_id.clone()));
         }
@@ -367,6 +383,7 @@ impl QuorumMember {
         self.following.is_leader_silent = false;
         let leader_check = &mut self.following.leader_check;
         if !leader_check.admits(&self.metadata, &partition)? {
+            // The response belongs to the leader check, and has nothing to append.
             return Ok(());
         }
 
@@ -390,6 +407,7 @@ impl QuorumMember {
         let actions = self.quorum.fetched(self.now(), known_high_watermark);
         self.perform(actions)?;
 
+        // `offset` is that of the last applied record, and the high watermark is exclusive.
         if high_watermark > 0 && self.metadata.offset() + 1 >= high_watermark {
             self.signal_caught_up();
         }
@@ -402,6 +420,8 @@ impl QuorumMember {
         let actions = self.quorum.truncated(self.now());
         self.perform(actions)?;
 
+        // The response also counts as a successful fetch. Its high watermark is not used, because
+        // the remaining records may still diverge.
         let actions = self.quorum.fetched(self.now(), None);
         self.perform(actions)
     }
@@ -420,6 +440,8 @@ impl QuorumMember {
             // The response had no records, so there is nothing to sync.
             Ok(()) if is_unchanged() => return Ok(true),
             Ok(()) => {}
+            // The response was damaged. It can be fetched again, provided that none of it was
+            // appended.
             Err(error) if error.is_bad_response() && is_unchanged() => {
                 self.following.switch_controller(&error);
                 return Ok(false);
@@ -535,6 +557,8 @@ impl QuorumMember {
     /// Registers this controller with the active one, unless the log already contains its current
     /// registration.
     fn register(&mut self) {
+        // A leader appends its own registration. A follower cannot tell whether it is registered
+        // until it has caught up.
         if self.active.is_some() || !self.is_caught_up() {
             return;
         }

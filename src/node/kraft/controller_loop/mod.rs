@@ -9,10 +9,15 @@
 //!          -> [publish thread: new image -> responses]
 //! ```
 //!
-//! All commands that are queued when a round starts share one fsync. Each closure sees an image
-//! that includes all earlier records, also the uncommitted ones, so that operations cannot
-//! conflict. A response is sent only when its records are committed and, where the caller requires
-//! it, this node's subscribers have applied them.
+//! An `Image` is the cluster metadata at one offset of the log. A *command* carries an *operation*:
+//! a closure that gets the image and the time in milliseconds, and returns records and a response.
+//! The thread runs the queued commands in *rounds*. The records of a round form one *proposal* and
+//! share one fsync. An *event* is any other input of the thread, such as a Vote request.
+//!
+//! Each closure sees an image that includes all earlier records, also the uncommitted ones, so that
+//! operations cannot conflict. A response is sent only when its records are committed and, where
+//! the caller requires it, *published*. That means that the *subscribers*, the components of this
+//! node that act on metadata changes, have applied them.
 //!
 //! If there is only one voter, it is elected before [`ControllerLoop::open`] returns, and its own
 //! fsync commits records. If there are several, this node follows the leader, and may be elected
@@ -172,8 +177,11 @@ pub struct ControllerHandle {
     log: MetadataLog,
     endpoints: Arc<[Endpoint]>,
 
+    /// The leader and the election state of this node.
     known_leader: watch::Receiver<KnownLeader>,
+    /// The leader to which requests can be sent; `None` while its id or address is unknown.
     leader: watch::Receiver<Option<Leader>>,
+    /// `None` until this node has all metadata that was committed when it started.
     caught_up: watch::Receiver<Option<Arc<Image>>>,
     published: watch::Receiver<Arc<Image>>,
 
@@ -457,6 +465,8 @@ impl ControllerLoop {
         let (event_sender, events) = mpsc::channel(QUEUED_MAX);
 
         let config = &options.config;
+        // Without a broker or an explicit setting, the listener name is only a default, which the
+        // brokers may not use.
         let knows_listener =
             config.is_broker || config.get(keys::INTER_BROKER_LISTENER_NAME).is_some();
         let inter_broker_listener =
@@ -479,8 +489,10 @@ impl ControllerLoop {
             broker_connections: Arc::default(),
         };
 
-        // Connect to each new broker once. A refused connection triggers a failover only after a
-        // successful one.
+        // Early fencing moves partitions away from a broker that refuses connections, before its
+        // session expires. A firewall also refuses connections, so a refusal counts only after the
+        // broker has accepted one. The first task makes that connection; the second looks for
+        // refusals after each election.
         if fences_early {
             runtime.spawn(critical(
                 "early fencing",
@@ -531,6 +543,8 @@ impl ControllerLoop {
             mut commands,
             mut events,
         } = self;
+        // From now on, a full disk or a lack of file descriptors makes the log wait instead of
+        // fail. During the startup, that wait would hang the node.
         member.metadata.log.set_waits_for_resources(true);
 
         std::thread::Builder::new()

@@ -4,6 +4,12 @@
 //! The thread only blocks on the disk. Requests to other nodes run elsewhere, and their results
 //! come back as an [`Event`].
 //!
+//! The *consensus module* is the Raft state machine, which does no I/O. A *command* is an operation
+//! for the active controller. The leader runs commands in *rounds*; the records of a round form one
+//! *proposal*, which holds the responses until it is committed. An `Image` is the cluster metadata
+//! at one offset. Committed images are *published*: a separate thread passes them to the
+//! *subscribers*, the components of this node that act on metadata changes.
+//!
 //! [`QuorumMember::process`] is one iteration of the thread. Further methods of [`QuorumMember`]
 //! are in `events`, `following`, `voters` and `descriptors`.
 
@@ -64,7 +70,8 @@ pub(super) struct QuorumMember {
     pub(super) descriptors: DescriptorCheck,
     pub(super) following: Following,
     pub(super) registration: RegisterControllerRecord,
-    /// Leader ids by epoch, starting with the epoch of the last committed record.
+    /// Leader ids by epoch, starting with the epoch of the last committed record. A new leader uses
+    /// them to find out whether its predecessor may have been Apache Kafka.
     recent_leaders: BTreeMap<i32, i32>,
 
     pub(super) connections: VoterConnections,
@@ -218,6 +225,8 @@ impl QuorumMember {
         commands: &mut mpsc::Receiver<Command>,
         events: &mut mpsc::Receiver<Event>,
     ) {
+        // The only voter was elected in `open`, before the node recovered its logs. Restart the
+        // broker sessions, because no heartbeat could be processed since then.
         if let Some(active) = &mut self.active {
             active.activate();
         }
@@ -319,6 +328,8 @@ impl QuorumMember {
     /// it.
     fn complete_repair_and_restore(&mut self) -> Result<(), MetadataLogError> {
         if self.is_repairing && self.quorum.lost_end().is_none() {
+            // The repair has copied the removed bytes. If the node may have given up records
+            // instead of fetching them, the copies may be all that is left of these records.
             let keeps_copies = self.quorum.may_give_up_lost();
             self.metadata.log.complete_repair(keeps_copies)?;
             self.is_repairing = false;
@@ -383,6 +394,8 @@ impl QuorumMember {
             return Ok(());
         }
 
+        // A leader performs these two actions all the time, and they must not wake all watchers of
+        // the leader.
         let affects_leader =
             |action: &Action| !matches!(action, Action::HighWatermark(_) | Action::Send(_));
         let may_change_leader = actions.iter().any(affects_leader);
@@ -470,6 +483,7 @@ impl QuorumMember {
 
     /// Writes the `quorum-state` file. Blocks.
     fn save(&mut self, saved: &PersistedState) -> Result<(), MetadataLogError> {
+        // The file lists the voters only if they come from `controller.quorum.voters`.
         let voters = &self.options.config.voters;
         let is_static = self.quorum.kraft_version() == 0 && !voters.is_empty();
         let static_voters = is_static.then(|| voters.iter().map(|voter| voter.id).collect());
@@ -577,6 +591,8 @@ impl QuorumMember {
         if let Some(leader_id) = leader_id {
             self.recent_leaders.insert(epoch, leader_id);
         }
+        // A future leader has all committed records, so its predecessor is from this epoch or a
+        // later one.
         let committed_epoch = self.metadata.loaded.replay.image().epoch;
         self.recent_leaders
             .retain(|epoch, _| *epoch >= committed_epoch);
@@ -654,6 +670,7 @@ impl QuorumMember {
 
     /// Resigns if this node leads, so that the other voters need not wait for a timeout.
     fn resign(&mut self, stopped: Option<oneshot::Sender<()>>) -> Stopping {
+        // Without a resignation, there are no responses to wait for, and the deadline is now.
         let mut deadline = Instant::now();
         if self.active.is_some() && !self.is_only_voter() {
             let actions = self.quorum.resign(self.now());
@@ -689,6 +706,8 @@ impl QuorumMember {
 
     /// Returns how long the thread may sleep if no event and no command arrives.
     fn time_to_next_deadline(&self) -> Duration {
+        // These two waits last at least 1 ms, so that a deadline in the past cannot make the thread
+        // spin.
         let quorum_wait = self.quorum.next_due_ms().map(|due_ms| {
             let wait_ms = due_ms.saturating_sub(self.now().ms).max(1);
             Duration::from_millis(u64::try_from(wait_ms).unwrap_or(1))

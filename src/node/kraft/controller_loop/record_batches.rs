@@ -24,6 +24,8 @@ pub(super) fn split_into_batches(
 
     for record in records {
         let record_bytes = record.encode(version)?.len() + RECORD_OVERHEAD_BYTES;
+        // Batches are filled to half of the largest size that Kafka accepts. Only a single large
+        // record can exceed that.
         let is_full =
             count == RECORDS_PER_BATCH_MAX || size_bytes + record_bytes > BATCH_BYTES_MAX / 2;
         if is_full && let Some((batch, remaining)) = rest.split_at_checked(count) {

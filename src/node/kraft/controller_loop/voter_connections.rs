@@ -1,5 +1,9 @@
 //! Connections to other controllers: one to each controller for votes, and a separate one to the
 //! leader for the log, because a Fetch response may wait for new records.
+//!
+//! Requests run in tasks, and their results return to the controller thread as an `Event`. A `Call`
+//! is a request of the *consensus module*, the Raft state machine: Vote or BeginQuorumEpoch, for
+//! example.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -76,6 +80,8 @@ impl VoterConnections {
         address: &Address,
         key: ReplicaKey,
     ) {
+        // The caller has checked the connection settings. Without a result, the voter change times
+        // out.
         let Some(peer) = self.voter(options, address) else {
             return;
         };

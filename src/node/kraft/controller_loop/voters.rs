@@ -4,6 +4,10 @@
 //! The request waits until the change is committed, but no longer than the timeout of a request to
 //! another controller. Before a voter is added, the leader requests the `kraft.version` levels that
 //! it supports. Only one change can be in progress.
+//!
+//! The *consensus module* (`self.quorum`) is the Raft state machine. It validates a change and
+//! returns the new voter set; `perform` carries out its other actions. A `Problem` rejects one
+//! request, whereas an `OpenError` stops the controller.
 
 use std::time::{Duration, Instant};
 
@@ -234,6 +238,8 @@ impl QuorumMember {
             return Err(Problem::new(ErrorCode::InvalidRequest, message));
         }
 
+        // `check_new_voter` has verified that the voter has an endpoint for the controller
+        // listener.
         if let Some(address) = self.quorum.listener_of(voter) {
             let key = ReplicaKey::of(voter);
             self.connections
@@ -295,9 +301,12 @@ impl QuorumMember {
 
         if let Some(version) = kraft_version {
             self.quorum.kraft_version_appended(offset, version);
+            // The voters record follows the version record.
             offset += 1;
         }
         info!(offset, voters = ?voter_ids(&voters), "voter set changed");
+        // Queue the records, so that this node applies them once they are committed. No responses
+        // are attached, because `pending_change` holds the response.
         active.propose(Vec::new(), Vec::new());
 
         // The consensus module gets the new voters before the sync, because their majority commits

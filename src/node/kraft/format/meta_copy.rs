@@ -1,5 +1,8 @@
 //! A copy of `meta.properties` in the same directory, from which an operator restores an invalid or
 //! deleted file (decision 27). Apache Kafka ignores the copy.
+//!
+//! The copy contains the text twice, so that damage to the copy itself is detected. If there is no
+//! usable copy, `ottla repair-metadata --cluster-id` writes the file again (`rewrite`).
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -179,7 +182,8 @@ fn previous_directory_id(
     }
 }
 
-/// Returns the error if the file is readable but invalid.
+/// Returns the error if the file is readable but invalid. `InvalidData` means that it is not UTF-8.
+/// A missing file and other I/O errors say nothing about the contents, and give `None`.
 fn content_error(dir: &Path) -> Option<StorageError> {
     match MetaProperties::read(dir) {
         Ok(_) => None,

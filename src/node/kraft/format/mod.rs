@@ -176,12 +176,15 @@ pub fn is_from_formatting(entry: &Path) -> bool {
         path == complete || path == snapshot_file::part_path(&complete)
     };
 
+    // Formatting creates two files in the log directory, each first under a temporary name.
     if !entry.ends_with(format!("{METADATA_TOPIC}-0")) {
         return is_snapshot(entry, BOOTSTRAP_FILE)
             || entry.ends_with("meta.properties")
             || entry.ends_with("meta.properties.tmp");
     }
 
+    // The directory of the metadata log counts only if it has nothing but the first snapshot. Any
+    // other file shows that a node has run on it.
     let first = FIRST_SNAPSHOT.file_name();
     let Ok(mut files) = fs::read_dir(entry) else {
         return false;
@@ -310,7 +313,8 @@ fn format_dir(
         write_snapshot(&disk, &dir.join(FIRST_SNAPSHOT.file_name()), &first, &[])?;
     }
 
-    // A remaining copy describes the previous use of this directory.
+    // A running node keeps a copy of `meta.properties`. One that remains here describes the
+    // previous use of this directory, and must not be restored.
     disk.remove(&path.join(meta_copy::COPY_NAME))?;
 
     // Write `meta.properties` last, because a directory that contains it counts as formatted.

@@ -94,12 +94,16 @@ impl MetadataLog {
 
     /// Returns whether the log has records, and the first of them is not a feature level.
     pub(super) fn begins_without_levels(&self) -> Result<bool, MetadataLogError> {
+        // The first records are deleted. A later snapshot replaces them, and contains the feature
+        // levels.
         if self.log().log_start_offset() > 0 {
             return Ok(false);
         }
 
         let mut has_other_first = false;
         self.for_each_record(|record| match record {
+            // These can precede the feature levels in a correct log, because the bootstrap records
+            // may be written as a transaction, which may be aborted and repeated.
             Record::NoOp(_) | Record::BeginTransaction(_) | Record::AbortTransaction(_) => {
                 ControlFlow::Continue(())
             }
@@ -165,6 +169,7 @@ impl MetadataLog {
                 offset = header.next_offset();
             }
 
+            // The read returned no complete batch, and repeating it would loop forever.
             if offset <= from {
                 return Err(MetadataLogError::Stuck { from });
             }

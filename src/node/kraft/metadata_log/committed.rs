@@ -3,6 +3,11 @@
 //!
 //! Both the leader and the followers keep this state. Uncommitted log records are not included,
 //! because they may still be truncated.
+//!
+//! The end of the committed records is also stored in the file `committed-offset`. It protects
+//! against a leader with *another history*: voters that have lost their disks can elect a leader
+//! whose log starts again at offset 0. This node then stops with `OtherHistory` instead of giving
+//! up its metadata.
 
 use std::sync::Arc;
 
@@ -149,7 +154,9 @@ impl CommittedMetadata {
             .truncate_diverging(epoch, end_offset, self.committed_end())
     }
 
-    /// Fails if a fetched snapshot conflicts with the metadata that this node has committed.
+    /// Fails if a fetched snapshot conflicts with the metadata that this node has committed: it
+    /// ends before the committed records, or it is *unrelated*. An unrelated snapshot has none of
+    /// this node's topics and lacks its registration.
     fn check_snapshot(&self, id: SnapshotId) -> Result<(), MetadataLogError> {
         let committed = self.committed_end();
 
@@ -201,7 +208,8 @@ impl CommittedMetadata {
         }
     }
 
-    /// Creates or refills the reserve of disk space at regular intervals.
+    /// Creates or refills, at regular intervals, the file that reserves disk space for the metadata
+    /// log. That space allows topics to be deleted on a full disk.
     pub fn fill_reserve_if_due(&mut self, now_ms: i64) {
         // Setting the clock back must not delay this.
         self.next_reserve_ms = self.next_reserve_ms.min(now_ms + RESERVE_INTERVAL_MS);

@@ -63,8 +63,11 @@ impl From<io::Error> for SnapshotFetchError {
 }
 
 impl MetadataFetcher {
-    /// Returns the Fetch request for the records after the end of this node's log, or for the batch
-    /// that `check` needs.
+    /// Returns the Fetch request for the records after the end of this node's log.
+    ///
+    /// Until `check` has passed, the request is for this node's last committed batch instead.
+    /// Comparing it with the local one detects a leader with an unrelated log. That batch exists
+    /// already, so the leader need not wait.
     pub fn next_request(
         &self,
         metadata: &CommittedMetadata,
@@ -91,6 +94,7 @@ impl MetadataFetcher {
             current_leader_epoch: epoch,
             offset,
             last_fetched_epoch,
+            // -1 is the protocol's value for "not set", here and in `replica_epoch`.
             log_start_offset: -1,
             // No separate limit for this partition: the limit of the whole request applies.
             max_bytes: 0,
@@ -98,6 +102,7 @@ impl MetadataFetcher {
             high_watermark: Some(log.high_watermark()),
         };
         Fetch {
+            // Use the highest version that both sides support.
             version_max: i16::MAX,
             cluster_id: Some(self.cluster_id.clone()),
             replica_id,
@@ -109,7 +114,8 @@ impl MetadataFetcher {
         }
     }
 
-    /// Returns the timeout of one request.
+    /// Returns the timeout of one request. It includes the time that the leader may wait for new
+    /// records.
     pub fn limit(&self) -> Duration {
         let request_timeout_ms = self.config.get(keys::CONTROLLER_QUORUM_REQUEST_TIMEOUT_MS);
         let limit_ms = u64::try_from(request_timeout_ms.saturating_add(WAIT_MS)).unwrap_or(0);

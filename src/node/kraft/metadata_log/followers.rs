@@ -50,6 +50,7 @@ impl Followers {
         let progress = Progress {
             log_end_offset: offset,
             last_fetch_ms: now_ms,
+            // The value never decreases, even if the system clock is set back.
             last_caught_up_ms: caught_up_ms.max(previous_caught_up_ms),
             leader_end_at_last_fetch: leader_end,
         };

@@ -1,6 +1,9 @@
 //! Follower side of the metadata log on a node: appends the batches of the quorum leader unchanged
 //! and applies them once the leader reports them as committed.
 //!
+//! `Loaded` is the metadata that results from a snapshot and the records applied to it. `retry`
+//! repeats an operation that fails for lack of disk space, file descriptors or memory.
+//!
 //! Appends are not synced here. A voter syncs the log itself before its next Fetch request. An
 //! observer does not, as in Kafka: it fetches the records that it loses in a crash again.
 
@@ -32,6 +35,8 @@ impl MetadataLog {
             this.log().truncate_fully_and_start_at(snapshot_end)?;
         }
 
+        // The node must not return to an earlier epoch. The log can be ahead of the snapshot, and
+        // `quorum-state` can be ahead of both, because an epoch begins before it has records.
         loaded.epoch = loaded.epoch.max(this.log().latest_epoch().unwrap_or(0));
         if let Some(state) = QuorumState::read(this.dir())? {
             loaded.epoch = loaded.epoch.max(state.leader_epoch);
@@ -54,6 +59,7 @@ impl MetadataLog {
         leader_epoch: i32,
         now_ms: i64,
     ) -> Result<(), MetadataLogError> {
+        // The response is empty, or too short to contain a batch.
         if records.len() < HEADER_BYTES {
             return Ok(());
         }
@@ -94,9 +100,12 @@ impl MetadataLog {
             Some((local_epoch, local_end)) if local_epoch == epoch => local_end.min(end_offset),
             // This log lacks the epoch, so the logs agree at most up to the end of the one before.
             Some((_, local_end)) => local_end,
+            // No common epoch is known, so no record is certain to match.
             None => log.log_start_offset(),
         };
         if to < committed {
+            // A legitimate leader has all committed records. This one has an unrelated or older
+            // log, for example because the voters have lost their disks.
             return Err(MetadataLogError::OtherHistory { committed });
         }
 
@@ -118,6 +127,8 @@ impl MetadataLog {
     pub fn install_snapshot(&self, id: SnapshotId) -> Result<Loaded, MetadataLogError> {
         let path = self.dir().join(id.file_name());
         self.retry(|| {
+            // An I/O error is a problem of the local disk. Any other error means that the download
+            // is damaged and can be fetched again.
             snapshot_file::adopt(&path).map_err(|error| match error {
                 SnapshotError::Io { .. } => MetadataLogError::Snapshot(error),
                 _ => MetadataLogError::FetchedSnapshot(error),

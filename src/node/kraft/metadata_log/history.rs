@@ -41,7 +41,9 @@ impl MetadataLog {
     pub(super) fn read_committed_end(&self) -> Option<i64> {
         let LogPosition { epoch, end_offset } = positions::read(self.dir(), COMMITTED)?;
 
-        // After a power failure, the file may be ahead of the log.
+        // After a power failure, the file may be ahead of the log. The offset is therefore limited
+        // to the end of its epoch in the log. If the log lacks that epoch, it is unknown which of
+        // its records are committed.
         let (log_epoch, end_of_epoch) = self.log().end_offset_for_epoch(epoch)?;
         (log_epoch == epoch).then_some(end_offset.min(end_of_epoch))
     }
@@ -68,6 +70,7 @@ impl MetadataLog {
                 }
                 offset = header.next_offset();
             }
+            // No batch could be decoded here.
             if offset <= start {
                 return false;
             }
@@ -169,6 +172,8 @@ fn last_committed_batch(metadata: &CommittedMetadata) -> Option<BatchHeader> {
 pub(super) fn is_unrelated(local: &Image, snapshot: &[Record], node_id: i32) -> bool {
     let is_registered =
         local.brokers.contains_key(&node_id) || local.controllers.contains_key(&node_id);
+    // Without both a registration and topics, there is too little evidence. A new cluster has no
+    // topics in common with any snapshot, for example.
     if !is_registered || local.topics.is_empty() {
         return false;
     }

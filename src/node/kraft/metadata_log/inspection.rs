@@ -1,5 +1,9 @@
 //! Reads the metadata log without a lock and without any write, before a start or while another
 //! process uses it.
+//!
+//! The *bootstrap records* are the feature levels and SCRAM users that formatting stores for a new
+//! cluster, either in the snapshot with end offset 0 or in `bootstrap.checkpoint`. They stand in
+//! for the metadata until the log has records.
 
 use std::fs::{self, File};
 use std::io::{self, BufReader, Read};
@@ -47,6 +51,8 @@ impl StoredMetadata {
         }
 
         let image = loaded.replay.image();
+        // A log normally begins with its feature levels. One that has brokers but no levels is not
+        // new either.
         let is_new = image.features.is_empty() && image.brokers.is_empty();
         if is_new {
             MetadataLog::check_levels(&dir, &bootstrap)?;
@@ -106,6 +112,8 @@ pub(super) fn apply_bootstrap(
 fn replay(dir: &Path, loaded: &mut Loaded) -> Result<(), MetadataLogError> {
     let mut next_offset = loaded.replay.image().offset + 1;
     let segments = segments(dir).map_err(io_error(dir))?;
+    // Start with the segment that contains `next_offset`. If all segments begin later, the first
+    // batch is detected as a gap below.
     let first_needed = segments
         .iter()
         .rposition(|(base_offset, _)| *base_offset <= next_offset)
@@ -126,6 +134,7 @@ fn replay(dir: &Path, loaded: &mut Loaded) -> Result<(), MetadataLogError> {
             let Some((_, entries)) = decode_first(&reader.batch)? else {
                 continue;
             };
+            // The snapshot may end in the middle of this batch.
             let entries = (header.base_offset..).zip(entries);
             for (offset, entry) in entries.filter(|(offset, _)| *offset >= next_offset) {
                 apply_entry(loaded, &entry, offset, header.leader_epoch)?;

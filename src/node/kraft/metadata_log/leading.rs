@@ -146,6 +146,8 @@ impl LeaderLog {
     /// Sets the durable end and the high watermark. Both are set together, so that waiting fetches
     /// are woken only once.
     pub fn advance(&self, durable_end: i64, high_watermark: Option<i64>) {
+        // Neither offset may decrease. An unknown high watermark is -1, and so leaves the stored
+        // one unchanged.
         self.limits.send_if_modified(|limits| {
             let before = *limits;
             limits.durable_end = before.durable_end.max(durable_end);
@@ -202,6 +204,8 @@ impl LeaderLog {
     /// Returns the next records as soon as there are any, or when the wait time has expired.
     pub async fn fetch(self: &Arc<Self>, request: FollowerFetch) -> Result<BatchRange, ErrorCode> {
         self.check_epoch(request.leader_epoch)?;
+        // `wait_for` below also checks the current limits, so records that arrive during the first
+        // read are not missed.
         let mut limits = self.limits.subscribe();
         let response = self.respond_on_blocking_pool(request).await?;
 
@@ -264,6 +268,8 @@ impl LeaderLog {
             // and then fail to load it.
             if position == 0 && matches!(snapshot_file::is_intact(&path), Ok(false)) {
                 warn!(file = %path.display(), "metadata snapshot is damaged; writing a new one");
+                // Report the last offset in the snapshot, so that its replacement covers at least
+                // the same records.
                 damage.fetch_max(id.end_offset - 1, Ordering::AcqRel);
                 return Err(ErrorCode::SnapshotNotFound);
             }
@@ -355,6 +361,8 @@ impl LeaderLog {
                 self.log.log_end_offset(),
             ),
         };
+        // The follower has records of an epoch that this log lacks, or more records of that epoch
+        // than this log.
         let diverges = epoch != last_epoch || offset > end_offset;
         Ok(diverges.then_some(FetchResult::Diverging { epoch, end_offset }))
     }
@@ -386,6 +394,7 @@ impl LeaderLog {
 
         match snapshots.last() {
             Some((newest, _)) => Ok(Some(*newest)),
+            // Nothing has been deleted, so the follower can read from offset 0.
             None if log_start == 0 => Ok(None),
             None => Err(MetadataLogError::NoSnapshot {
                 log_start,

@@ -1,4 +1,8 @@
 //! Files next to the metadata log that each contain one position in it.
+//!
+//! A position is an end offset and the leader epoch of the last record before it. Each file
+//! contains its text twice, so that damage or a torn write is detected (`doubled_file`). Apache
+//! Kafka ignores these files.
 
 use std::fs::File;
 use std::io;

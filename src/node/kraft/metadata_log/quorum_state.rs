@@ -96,7 +96,8 @@ impl QuorumState {
     }
 
     /// Returns the state to continue with, from the file and its copy. `log_epoch` is the epoch of
-    /// the last record in the log. Fails if the file is damaged and there is no current copy.
+    /// the last record in the log. `may_vote` is set for a controller. Fails if the file is damaged
+    /// and there is no current copy.
     pub(super) fn restored(
         dir: &Path,
         log_epoch: i32,
@@ -125,6 +126,9 @@ impl QuorumState {
             let state = Self::abstaining(file.leader_epoch, copy.static_voters);
             return Ok(Some(state));
         }
+
+        // The file is equal, missing, invalid or from an earlier epoch, or this node never votes.
+        // The copy is written first, so it has every state that Ottla has acted on.
         Ok(Some(copy))
     }
 

@@ -5,6 +5,9 @@
 //! hangs: the node acknowledges nothing and does not vote, and the other voters elect a new leader.
 //! Its broker sends no heartbeats, so it is fenced, and closes the connections of clients if there
 //! are other brokers. A failed fsync takes the log directory offline and is never retried.
+//!
+//! The *reserve* is a file of preallocated space next to the metadata log. It is released in steps,
+//! so that topics can still be deleted on a full disk.
 
 use std::io::{self, ErrorKind};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -101,6 +104,8 @@ impl MetadataLog {
             if is_disk_full(cause) && self.log().disk().release_reserve() {
                 self.set_disk_full(true);
             } else if is_out_of_descriptors(cause) && !has_closed_files {
+                // This is tried only once. If it does not help, the descriptors are in use
+                // elsewhere.
                 has_closed_files = true;
                 self.log().disk().close_idle_files();
             } else if self.resources.may_wait.load(Ordering::Acquire) {

@@ -44,8 +44,8 @@ pub fn prepare(config: &BrokerConfig) -> Result<String, MetadataLogError> {
 
 /// Marks the log of a controller, so that its next election needs all voters.
 fn mark_restored(disk: &Disk, dir: &Path) -> Result<String, MetadataLogError> {
-    // A backup that copies one file after the other can have an offset beyond the end of its log,
-    // which would count as damage.
+    // `synced-offset` has the end of the log at its last fsync. A backup that copies one file after
+    // the other can have an offset beyond the end of its log, which would count as damage.
     disk.remove(&dir.join(SYNCED))?;
     doubled_file::replace(
         disk,

@@ -304,6 +304,7 @@ impl Writer<'_> {
             .map_err(WriteError::Record)?;
 
         let is_too_large = batch.len() > BATCH_BYTES_MAX - HEADER_BYTES;
+        // A single record cannot be split, and is written whatever its size.
         if is_too_large && records.len() > 1 {
             let (left, right) = records.split_at(records.len() / 2);
             self.write_data(left)?;
@@ -366,6 +367,8 @@ impl Reader {
     fn into_snapshot(self) -> Snapshot {
         let quorum = match (self.kraft_version, self.voters) {
             (None, None) => None,
+            // If only one of the two records is present, the other has its default: version 0, or
+            // no voters.
             (version, voters) => Some(Quorum {
                 kraft_version: version.unwrap_or(0),
                 voters: voters.unwrap_or_default(),

@@ -100,10 +100,13 @@ impl Snapshots {
             .writing
             .as_ref()
             .is_some_and(|writing| !writing.is_finished());
+        // A snapshot must not end within a metadata transaction, because its records take effect
+        // only together.
         if is_writing || replay.in_transaction() {
             return;
         }
 
+        // The snapshot that replaces damaged records has finished. This is step 3 of the repair.
         if self.is_repairing {
             self.is_repairing = false;
             let has_succeeded = self.wait();
@@ -143,7 +146,8 @@ impl Snapshots {
     fn is_due(&self, image: &Image, has_damage: bool, now_ms: i64) -> bool {
         let age_ms = now_ms - self.last_snapshot_ms;
 
-        // The interval limits the attempts if the snapshot cannot be written.
+        // The interval limits the attempts if the snapshot cannot be written. A negative age means
+        // that the clock was set back, which must not delay the repair.
         let is_recent = (0..REPAIR_INTERVAL_MS).contains(&age_ms);
         if has_damage && !is_recent {
             return true;
@@ -237,6 +241,8 @@ impl Snapshots {
         }
 
         if let Some(end_offset) = keep_from {
+            // The first call advances the log start offset, and the second deletes the segments
+            // before it.
             if let Err(error) = log.log().delete_records_before(end_offset) {
                 warn!(%error, "failed to delete metadata log segments before the snapshot");
             }

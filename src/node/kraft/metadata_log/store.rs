@@ -1,5 +1,9 @@
-//! The metadata log and its snapshots on disk: loads them into an image, appends and syncs records,
-//! and deletes log segments that a snapshot has replaced.
+//! The metadata log and its snapshots on disk: loads them into an image, and appends and syncs
+//! records.
+//!
+//! An `Image` is the cluster metadata at one offset; its `offset` is that of the last applied
+//! record. A `Replay` builds an image from records and collects the changes. `MetadataLog::retry`
+//! repeats an operation that fails for lack of disk space, file descriptors or memory.
 //!
 //! A record is committed when it is durable on a majority of the voters. [`MetadataLog::sync`]
 //! makes it durable on this node, and must complete before any response or confirmation is sent.
@@ -200,7 +204,7 @@ pub struct MetadataLog {
     dir: PathBuf,
     pub(super) resources: Arc<ResourceState>,
     /// Highest offset at which a follower's request has hit damage in the log or in a snapshot, or
-    /// -1.
+    /// -1. The leader then writes a new snapshot that replaces these records.
     pub(super) served_damage: Arc<AtomicI64>,
     pub(crate) meters: Arc<RaftMeters>,
 }
@@ -231,6 +235,7 @@ impl MetadataLog {
         while offset < self.log.log_end_offset() {
             let bytes = self.read_bytes(offset, ReadBound::LogEnd)?;
             let (new_changes, next_offset) = quorum_changes(&bytes)?;
+            // The read returned no complete batch, and repeating it would loop forever.
             if next_offset <= offset {
                 return Err(MetadataLogError::Stuck { from: offset });
             }
@@ -327,7 +332,8 @@ impl MetadataLog {
             epoch: self.log.latest_epoch().unwrap_or(0),
             end_offset: end,
         };
-        // An outdated position only limits the detection of damage.
+        // The file `synced-offset` lets the next start distinguish a damaged last batch from a torn
+        // write. An outdated position only limits that detection, so a failure is not fatal.
         if let Err(error) = positions::overwrite(&self.dir, SYNCED, synced) {
             tracing::debug!(%error, "failed to store the synced offset of the metadata log");
         }
@@ -413,8 +419,10 @@ impl MetadataLog {
             Self::check_levels(&self.dir, &snapshot_file::read(&path)?.records)?;
         }
 
-        // The snapshot with end offset 0 only contains bootstrap records, which are normally also
-        // in the log. See `bootstrap` for the exception.
+        // The snapshot with end offset 0 only contains bootstrap records: the initial feature
+        // levels and SCRAM users. The first leader appends them to the log, so they are not applied
+        // here. The exception is a log that begins without feature levels, for which this snapshot
+        // is their only source (see `bootstrap`).
         let is_metadata = id.end_offset > 0 || self.begins_without_levels()?;
         let last_offset = id.end_offset - 1;
         let snapshot = snapshot_file::read_batches(&path, |records| {
@@ -485,8 +493,8 @@ pub fn apply_control(image: &mut Image, record: &ControlRecord) {
     }
 }
 
-/// Returns the quorum changes in the batches by offset, and the end offset of the batches. The
-/// changes take effect as soon as they are in the log.
+/// Returns the quorum changes in the complete batches by offset, and the end offset of these
+/// batches, or -1 if there are none. The changes take effect as soon as they are in the log.
 pub fn quorum_changes(batches: &[u8]) -> Result<(Vec<(i64, QuorumChange)>, i64), MetadataLogError> {
     let mut changes = Vec::new();
     let mut end_offset = -1;
@@ -558,7 +566,7 @@ fn apply_batch(
     entries: Vec<Entry>,
     from: i64,
 ) -> Result<(), MetadataLogError> {
-    // The checksum does not cover the offset.
+    // The log has no gaps, so the base offset is damaged. The checksum does not cover it.
     if header.base_offset > from {
         return Err(MetadataLogError::Stuck { from });
     }

@@ -1,5 +1,8 @@
 //! Delays a subscriber until this process is registered as a broker.
 //!
+//! A *subscriber* is a component that acts on metadata changes. It receives the new metadata
+//! (`Image`) and the parts that have changed (`Delta`).
+//!
 //! After a crash, the metadata may still name this node as leader until the controller has detected
 //! the failure. A subscriber that acted on it would append to logs that may have lost their last
 //! records, in a leader epoch for which other replicas have different records. Truncation by leader

@@ -3,6 +3,9 @@
 //! The order ensures that clients never learn of a partition that their broker does not serve yet:
 //! first the replicas (which create, delete, lead and follow), then the image that request handlers
 //! use, then the coordinators (which load the contents of their partitions).
+//!
+//! A change consists of an `Image`, the complete new metadata, and a `Delta`, which names the parts
+//! that have changed.
 
 pub mod membership;
 pub(super) mod thread;

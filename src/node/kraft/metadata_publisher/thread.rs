@@ -2,6 +2,9 @@
 //! thousand partitions) does not delay the next commit or a heartbeat. Changes are delivered in log
 //! order.
 //!
+//! A *subscriber* is a component of this node that acts on metadata changes. A change that it fails
+//! to apply is published again, with a backoff.
+//!
 //! The caller of a write gets its response after the subscribers have applied the change, so that a
 //! client finds the topic that it has just created. A slow subscriber cannot delay the response
 //! forever: the write is committed, and the client sees the result later.
@@ -81,6 +84,8 @@ impl Publishing {
 
     /// Sends the responses that have waited for the maximum time.
     pub(crate) fn send_overdue_responses(&mut self, now_ms: i64) {
+        // The entries are in the order of their times, so the first one that may still wait ends
+        // the loop. An entry is empty once the publish thread has sent its responses.
         while let Some((since_ms, pending)) = self.waiting.front() {
             let is_done = pending.lock().is_empty();
             if !is_done && now_ms - since_ms < RESPONSE_WAIT_MS {
@@ -134,6 +139,7 @@ fn run(mut publisher: Publisher, changes: &mpsc::Receiver<(MetadataChange, Pendi
             }
         }
 
+        // Schedule a retry if changes have failed. One that is already scheduled keeps its time.
         if retry_at.is_none() {
             match publisher.failed_changes() {
                 Some(_) => retry_at = Some(Instant::now() + backoff.next_delay()),

@@ -1,4 +1,9 @@
 //! One Fetch request to a controller, and the handling of its response.
+//!
+//! Before it replicates from a leader, this node runs the *leader check*: it fetches its own last
+//! committed batch and compares it. This detects a leader with an unrelated log, as after the
+//! voters have lost their disks. The check is repeated after each failed request, because another
+//! process may then answer.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -63,6 +68,9 @@ impl Follower {
         sender: &Address,
         fetched: Fetched,
     ) -> Result<Option<Delta>, ObserverError> {
+        // With an empty log, this node was probably formatted with the wrong cluster id, so it
+        // stops. A node that has records treats the sender as the misconfigured one, and tries
+        // another controller.
         if fetched.error == ErrorCode::InconsistentClusterId && self.metadata.is_new() {
             return Err(ObserverError::OtherCluster(self.fetcher.cluster_id.clone()));
         }
@@ -72,6 +80,7 @@ impl Follower {
             return Ok(None);
         };
 
+        // A response that names no leader and no epoch leaves the known ones unchanged.
         let (leader_id, epoch) = partition.leader.unwrap_or((NO_NODE, self.quorum.epoch()));
         let leader_endpoint = fetched
             .endpoints
@@ -120,6 +129,7 @@ impl Follower {
         self.failures.clear();
 
         if !self.leader_check.admits(&self.metadata, &partition)? {
+            // The response belongs to the leader check, and has nothing to append.
             return Ok(None);
         }
         if let Some((end_offset, epoch)) = partition.snapshot {

@@ -10,6 +10,9 @@
 //! node with a controller in the same process. A record that this build does not support stops the
 //! node, because skipping it would lead to different metadata.
 //!
+//! An *image* is the cluster metadata at one offset. It is *published* by passing it to the
+//! *subscribers*, the components of this node that act on metadata changes.
+//!
 //! Reading order: `quorum` (finds the leader), `fetching` (one request and its response).
 
 mod fetching;
@@ -94,6 +97,8 @@ struct Follower {
     settings: PeerSettings,
     /// Connection to the controller that got the last request.
     controller: Option<Peer>,
+    /// Verifies that a leader has this node's last committed batch, before this node replicates
+    /// from it.
     leader_check: LeaderCheck,
 
     /// Reason for the last failure to get metadata from a controller; empty after a success.
@@ -163,6 +168,8 @@ impl Observer {
         });
         let publishing = Publishing::start(publisher)?;
 
+        // From now on, a full disk or a lack of file descriptors makes the log wait instead of
+        // fail. During the startup, that wait would hang the node.
         self.follower.metadata.log.set_waits_for_resources(true);
         std::thread::Builder::new()
             .name("metadata-observer".into())
@@ -235,6 +242,7 @@ impl Follower {
         let everything = Delta::from_empty(&image);
         self.publish(&mut publishing, image, everything);
 
+        // The loop ends with the sender to notify, or with `None` if no stop was requested.
         let stopped = loop {
             let result = tokio::select! {
                 stopped = stops.recv() => break stopped,
@@ -303,6 +311,7 @@ impl ObserverHandle {
 
     /// Stops the observer, and waits until it has closed the metadata log.
     pub async fn stop(&self) {
+        // A thread that waits for disk space or file descriptors would never see the stop request.
         self.log.set_waits_for_resources(false);
 
         let (sender, receiver) = oneshot::channel();

@@ -62,6 +62,7 @@ impl Quorum {
         }
 
         let controller_count = self.bootstrap.len() + self.voters.len();
+        // `max(1)` avoids a division by zero if no controller is known.
         let index = self.next % controller_count.max(1);
         self.bootstrap.iter().chain(&self.voters).nth(index)
     }
@@ -106,6 +107,7 @@ impl Quorum {
 
         let is_new = epoch > self.epoch || (self.leader.is_none() && id >= 0);
         if is_new {
+            // If the response has no address, try the sender, which may be the leader itself.
             let address = leader_address.unwrap_or_else(|| sender.clone());
             self.epoch = epoch;
             self.leader = (id >= 0).then_some(Leader { id, epoch, address });

@@ -1,5 +1,11 @@
 //! The repairs of `ottla repair-metadata`, which need information or consent from the operator. The
 //! node must be stopped. Each function blocks, and returns a text for the operator.
+//!
+//! A `RepairPlan` describes the damage. Its `scan.end()` is the end of the *intact part*: the
+//! newest intact snapshot and the batches that continue it. Its *lost end* is where the log ended
+//! before the damage. A controller keeps the lost end in the file `lost-offset` (`LOST`), and votes
+//! as if it still had these records until it has fetched them again. The file `synced-offset`
+//! (`SYNCED`) has the end of the log at the last fsync.
 
 use std::sync::Arc;
 
@@ -31,6 +37,7 @@ const EPOCH_MAX: i32 = 1 << 30;
 pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, MetadataLogError> {
     let (plan, disk, _lock) = prepare(config)?;
 
+    // Any of the three sources may be damaged or outdated, so the highest epoch counts.
     let stored_epoch = match &plan.quorum_state {
         Ok(Some(state)) => state.leader_epoch,
         _ => 0,
@@ -44,6 +51,7 @@ pub fn set_leader_epoch(config: &BrokerConfig, epoch: i32) -> Result<String, Met
              the quorum"
         )));
     }
+    // An epoch that the quorum has already reached is allowed even above the limit.
     if epoch > EPOCH_MAX.max(known) {
         return Err(MetadataLogError::NeedsOperator(format!(
             "epoch {epoch} leaves too few epochs for future elections; the last epoch that this \
@@ -183,6 +191,7 @@ fn salvage(
     let first_offset = loaded.replay.image().offset + 1;
     let first_segment = plan.scan.segments.first();
     let has_log_start = first_segment.is_some_and(|segment| segment.base_offset <= 0);
+    // Neither a snapshot nor the log has the oldest records, on which the later ones depend.
     if first_offset == 0 && !has_log_start {
         return Err(MetadataLogError::NeedsOperator(format!(
             "{} has no intact snapshot for the start of its log. Restore the directory from a \
@@ -204,6 +213,7 @@ fn salvage(
     }
 
     let id = SnapshotId {
+        // The snapshot must cover both the lost records and all records that were just read.
         end_offset: end.end_offset.max(next_offset),
         epoch: end.epoch,
     };

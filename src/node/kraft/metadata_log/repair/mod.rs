@@ -197,9 +197,12 @@ impl RepairPlan {
 
     /// Caps the epoch of `position` at the highest epoch that this node can have seen.
     ///
-    /// The position comes from a batch after the run, whose epoch may be damaged. With an epoch
-    /// that is too high, this controller would reject every candidate. No valid batch has a later
-    /// epoch than `quorum-state`.
+    /// The epoch can be too high in two ways. The position may come from a batch after the run,
+    /// whose epoch may be damaged. Or it is the stored `lost-offset`, which counts as the highest
+    /// possible position if that file is unreadable.
+    ///
+    /// With an epoch that is too high, this controller would reject every candidate. No valid batch
+    /// has a later epoch than `quorum-state`. If that state is unknown, there is no limit to apply.
     fn limit_epoch(&self, position: LogPosition) -> LogPosition {
         let Ok(Some(state)) = &self.quorum_state else {
             return position;
@@ -249,6 +252,8 @@ impl RepairPlan {
             return false;
         }
 
+        // Without `committed-offset`, every synced record may be a committed change. Without both
+        // files, no loss is known.
         let committed = positions::read(&self.dir, COMMITTED).or(synced);
         committed.is_none_or(|committed| committed <= end)
     }
@@ -288,6 +293,8 @@ impl RepairPlan {
                 command(config, "--fetch-from-quorum"),
                 command(config, "--accept-loss")
             )),
+            // Only the snapshot from formatting is damaged. No metadata is lost, but its initial
+            // voters and feature levels are needed.
             (None, Some((_, path))) if self.scan.end().end_offset == 0 => refuse(format!(
                 "{} is damaged. The metadata log is still empty: remove meta.properties and \
                  __cluster_metadata-0 from {}, and run `ottla format` again",
@@ -346,6 +353,8 @@ impl RepairPlan {
         }
         self.remove_outdated_synced_offset(disk)?;
 
+        // The removed records of a controller may be the last copy, so it keeps them. A broker can
+        // always fetch them again.
         let removes_records = self.lost_end.is_some() || self.scan.after_run.is_some();
         let disposal = if config.is_controller && removes_records {
             Disposal::KeepCopy
@@ -356,6 +365,7 @@ impl RepairPlan {
             warn!(file = %path.display(), "removing damaged metadata snapshot");
             remove_file(disk, path, disposal)?;
         }
+        // The segments are removed from the end, so that an interruption leaves no new gap.
         for (segment, position) in self.scan.rest().rev() {
             warn!(
                 file = %segment.path.display(),
@@ -471,6 +481,7 @@ impl RepairPlan {
             if start.position > 0 || !keeps_name {
                 copy_from(disk, &segment.path, start.position, &path)?;
             }
+            // If the copy has another name, the segment from which it was made is removed too.
             old_segment_count = if keeps_name {
                 start.segment
             } else {
@@ -523,7 +534,7 @@ impl MetadataLog {
 }
 
 /// Returns the position in `lost-offset`, or the highest possible one if the file exists but is
-/// unreadable.
+/// unreadable. Any record may then be lost, so no candidate's log may count as long enough.
 fn stored_lost_end(dir: &Path) -> Option<LogPosition> {
     if !dir.join(LOST).exists() {
         return None;

@@ -22,6 +22,9 @@
 //! The first batch of an epoch is *unconfirmed* until a second batch has the same epoch, because a
 //! damaged epoch field can look like a new epoch. If other evidence contradicts an unconfirmed
 //! batch, it is removed from the run.
+//!
+//! One such piece of evidence is the file `synced-offset`, which has the end offset and the epoch
+//! of the log at its last fsync.
 
 use std::cmp::Ordering;
 use std::fs::{self, File};
@@ -106,7 +109,8 @@ pub(super) struct Scan {
     /// Ids of the voters in the last readable control record that lists them.
     pub voters: Option<Vec<i32>>,
     /// The run without its last batch, which `drop_unconfirmed` goes back to. `None` if the run has
-    /// only one batch.
+    /// at most one batch, and also after `drop_unconfirmed` has gone back, which it can do by only
+    /// one batch.
     previous: Option<Run>,
 }
 
@@ -290,6 +294,7 @@ impl Scan {
         }
 
         if self.may_start_run(start, header, adjacent.is_some()) {
+            // In an undamaged log, the only run begins with the first batch.
             self.has_old_damage |= start != self.log_start();
             self.append_to_run(None, start, header, starts_epoch);
             return;
@@ -339,6 +344,8 @@ impl Scan {
         }
 
         let run_in_same_epoch = previous.filter(|run| run.epoch == header.leader_epoch);
+        // An epoch that begins without a LeaderChange record keeps the timestamp of its first batch
+        // until that record arrives. `accepts_epoch` compares the two.
         let unannounced_since_ms = if starts_epoch {
             None
         } else if let Some(run) = run_in_same_epoch {
@@ -383,6 +390,8 @@ impl Scan {
             return true;
         }
 
+        // Across segments, `end` must be the end of one file, and `start` the beginning of a file
+        // that is named after its offset.
         let ends_segment = |segment: &Segment| segment.size_bytes == end.position;
         let starts_segment =
             |segment: &Segment| start.position == 0 && segment.base_offset == start.offset;
