@@ -17,7 +17,8 @@ pub struct Delta {
     pub topics: BTreeMap<Uuid, TopicDelta>,
     /// Deleted topics with their last state.
     pub deleted_topics: BTreeMap<Uuid, Arc<Topic>>,
-    /// Resources whose configs have changed. The keys of the balancer do not count.
+    /// Resources whose configs have changed. The `ottla.balancer.*` keys do not count: they store
+    /// the state of Ottla's replica balancer, and do not reconfigure a broker.
     pub configs: BTreeSet<ConfigResource>,
     /// Brokers that were registered, changed or unregistered.
     pub brokers: BTreeSet<i32>,
@@ -68,7 +69,8 @@ impl Delta {
     }
 
     /// Returns the delta between two images if the records between them are unknown because the new
-    /// image was loaded from a snapshot.
+    /// image was loaded from a snapshot. The entries are not compared: everything in `after` counts
+    /// as changed, and each of its topics as created.
     pub fn between(before: &Image, after: &Image) -> Self {
         let mut delta = Self::from_empty(after);
 

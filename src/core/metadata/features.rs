@@ -52,7 +52,9 @@ pub struct SupportedFeature {
 }
 
 impl SupportedFeature {
-    /// Returns the first metadata version whose release supports `level` in production.
+    /// Returns the first metadata version whose release supports `level` in production, which is
+    /// the first one with that level or a higher one as its default. Returns `None` if there is
+    /// none, and for level 0, which means that the feature is disabled.
     pub fn supported_since(&self, level: i16) -> Option<MetadataVersion> {
         let (since, _) = self
             .defaults
@@ -206,6 +208,7 @@ impl MetadataVersion {
     /// Returns whether a downgrade from `self` to `to` loses metadata, because `to` does not
     /// support some of the records in the log.
     pub fn downgrade_loses_metadata(self, to: Self) -> bool {
+        // The versions that have changed the records in a way that earlier ones cannot represent.
         const CHANGED_METADATA: &[i16] = &[
             IBP_3_4_IV0,
             IBP_3_5_IV2,

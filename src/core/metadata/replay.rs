@@ -15,7 +15,9 @@ pub struct Replay {
     image: Image,
     /// Changes of `image` that the caller has not taken yet.
     delta: Delta,
+    /// The transaction whose BeginTransaction record has been applied, but not yet its end.
     transaction: Option<Box<OpenTransaction>>,
+    /// End of the last applied record that is not a NoOpRecord.
     changes_end: LogPosition,
 }
 
@@ -52,7 +54,7 @@ impl Replay {
     }
 
     /// Returns the end of the applied records, without the NoOpRecords that follow the last other
-    /// record.
+    /// record. An idle log keeps growing by these, but a log that lacks them has lost no metadata.
     pub fn changes_end(&self) -> LogPosition {
         self.changes_end
     }
@@ -85,6 +87,7 @@ impl Replay {
             (_, None) => self.image.apply(record, offset, &mut self.delta)?,
         }
 
+        // The position advances inside a transaction too, although its records are not visible yet.
         self.image.offset = offset;
         self.image.epoch = epoch;
         if !matches!(record, Record::NoOp(_)) {

@@ -37,7 +37,8 @@ impl Image {
         })
     }
 
-    /// Only Apache Kafka 3 can migrate from ZooKeeper, so later metadata versions omit the state.
+    /// Returns the state of a migration from ZooKeeper, unless it is 0, which means that there was
+    /// none. Only Apache Kafka 3 can migrate, so later metadata versions omit the state.
     fn migration_record(&self) -> Option<Record> {
         let zk_migration_state = self.zk_migration_state;
         if zk_migration_state == 0 || !self.features.metadata_version().is_of_release_3() {
@@ -79,8 +80,9 @@ impl Image {
     }
 
     fn config_records(&self) -> impl Iterator<Item = Record> {
-        // The configs that release 4.0 has removed are kept while a return to release 3 is
-        // possible.
+        // Besides the effective configs, the image has two kinds of topic configs without effect.
+        // Those that Apache Kafka 4.0 has removed are written while a return to release 3 is
+        // possible. Those of other Kafka distributions (`of_vendors`) are always written.
         let is_of_release_3 = self.features.metadata_version().is_of_release_3();
         let removed = self.configs.removed().filter(move |_| is_of_release_3);
         let resources = self

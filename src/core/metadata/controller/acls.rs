@@ -17,12 +17,14 @@ const RECORDS_MAX: usize = 10_000;
 /// Maximum number of ACLs in a DeleteAcls response, which lists an ACL for each filter that matches
 /// it.
 const MATCHES_MAX: usize = 100_000;
-/// An ACL with long names counts as one more match for each multiple of this size.
+/// An ACL with long names counts as one more match for each multiple of this size, so that
+/// `MATCHES_MAX` also limits the bytes of the response.
 const MATCH_BYTES: usize = 512;
 /// Maximum number of comparisons between filters and ACLs per request. They take about 250 ms of
 /// the controller thread.
 const COMPARISONS_MAX: usize = 20_000_000;
 
+/// Kafka's code of the resource type CLUSTER.
 const CLUSTER_TYPE: i8 = 4;
 const CLUSTER_NAME: &str = "kafka-cluster";
 
@@ -110,6 +112,8 @@ fn delete_matching(
     let mut comparisons = 0;
     let mut matches = 0;
     for (&id, acl) in acls {
+        // A filter that can match this ACL has one of four keys, because it may leave the name, the
+        // principal or both open.
         let name = Some(acl.resource_name.as_str());
         let principal = Some(acl.principal.as_str());
         let keys = [
@@ -129,6 +133,7 @@ fn delete_matching(
                 }
             }
         }
+        // One record deletes the ACL, however many filters have matched it.
         if matches > earlier_matches {
             records.push(Record::from(RemoveAccessControlEntryRecord { id }));
         }
@@ -212,7 +217,8 @@ fn check_host(host: &str, version: MetadataVersion) -> Result<(), Problem> {
 }
 
 fn check_filter(filter: &AclFilter) -> Result<(), Problem> {
-    // The codes of each kind start with ANY; pattern types also have MATCH.
+    // A filter can also use the codes between UNKNOWN (0) and those of an ACL: ANY (1), and the
+    // pattern type MATCH (2).
     let is_known = |code: i8, codes: RangeInclusive<i8>| (1..=*codes.end()).contains(&code);
 
     if !is_known(filter.resource_type, RESOURCE_TYPES)

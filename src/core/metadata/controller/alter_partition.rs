@@ -51,6 +51,8 @@ impl Controller {
         Ok(draft.into_outcome(response))
     }
 
+    /// Validates the change of one partition, and adds its record to `draft`. The draft has a copy
+    /// of the image with the earlier changes of the request applied.
     fn alter_one(
         &self,
         draft: &mut Draft,
@@ -71,8 +73,8 @@ impl Controller {
         check_epochs(partition, broker_id, request)?;
         check_isr(image, partition, request)?;
 
-        // Do not add a suspected broker to the ISR. The leader may have received its last fetch
-        // just before it exited.
+        // Do not add a suspected broker to the ISR, that is one that has refused a connection since
+        // its last heartbeat. The leader may have received its last fetch just before it exited.
         let is_new_and_suspected = |member: &IsrMember| {
             self.is_suspected(member.broker_id) && !partition.isr.contains(&member.broker_id)
         };
@@ -84,6 +86,7 @@ impl Controller {
         let mut change = rules.change(image, topic, request.partition_id, partition);
         change.isr = request.isr.iter().map(|member| member.broker_id).collect();
         change.leader_recovery = request.leader_recovery;
+        // Without a record, the partition already has the requested state.
         let Some(record) = change.build() else {
             return Ok(partition.as_ref().clone());
         };

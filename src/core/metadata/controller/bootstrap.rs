@@ -16,6 +16,8 @@ impl Controller {
     pub fn bootstrap(&self, image: &Image, bootstrap: Vec<Record>) -> Result<Outcome<()>, Problem> {
         let mut draft = Draft::new(image);
         draft.extend(bootstrap)?;
+        // Eligible leader replicas (ELR) are safe only if all nodes use the same
+        // `min.insync.replicas`, so store a cluster-wide value in the log.
         if draft.image.features.is_elr_enabled() {
             let records = self.min_isr_for_elr(&draft.image);
             draft.extend(records)?;
@@ -30,7 +32,8 @@ impl Controller {
         Ok(Outcome::new(records, ()))
     }
 
-    /// Registers this controller, unless the log already contains the same registration.
+    /// Registers this controller, unless the log already contains the same registration, or the
+    /// metadata version has no record for it.
     pub fn register_controller(
         &self,
         image: &Image,

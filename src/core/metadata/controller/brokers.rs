@@ -4,6 +4,10 @@
 //! the metadata log. It is fenced again when its session expires or it shuts down. A broker that
 //! leads partitions first goes through a controlled shutdown, in which other brokers take them
 //! over.
+//!
+//! Ottla adds two things to Kafka's protocol. A heartbeat can carry a *report* about the broker's
+//! logs, disks and replica limit, for which elections and reassignments may wait. A broker that
+//! refuses connections is *suspected* until its next heartbeat, and elections avoid it.
 
 use std::sync::Arc;
 
@@ -22,7 +26,7 @@ const CONTROLLER_DISCOVERY_MS: i64 = 2_000;
 #[derive(Clone, Debug)]
 pub(super) struct Session {
     last_contact_ms: i64,
-    /// Offset up to which the broker has applied the metadata log.
+    /// Offset up to which the broker has applied the metadata log; -1 before its first heartbeat.
     metadata_offset: i64,
     /// The controlled shutdown completes when every active broker has applied the log up to this
     /// offset.
@@ -134,10 +138,13 @@ impl Controller {
             // applied the log up to here.
             session.shutdown_offset.get_or_insert(image.offset);
         }
+
+        // The heartbeat shows that the broker is running, which ends a suspicion.
         let elapsed_ms = now_ms - session.last_contact_ms;
         let was_suspected = std::mem::take(&mut session.is_suspected);
 
-        // A broker that stops or starts sends no report, but its replica limit still applies.
+        // A broker that stops or starts sends no report. Keep the previous one, because the replica
+        // limit in it still applies.
         let keeps_report =
             request.report.is_none() && (request.want_shut_down || request.want_fence);
         let may_end_waits = if keeps_report {
@@ -209,9 +216,12 @@ impl Controller {
         }
     }
 
-    /// Returns the time without a heartbeat after which the broker is fenced. It can be longer
-    /// after an election: if the previous controller hangs, a broker finds this one only after a
-    /// request has timed out (decision 40).
+    /// Returns the time without a heartbeat after which the broker is fenced.
+    ///
+    /// This is the session timeout, except for the first heartbeat after the election of this
+    /// controller. If the previous controller hangs, a healthy broker first waits for its request
+    /// to time out, and then has to find this controller. The broker gets at least that much time,
+    /// even if the session timeout is shorter (decision 40).
     fn fencing_timeout_ms(&self, session: &Session) -> i64 {
         let timeout_ms = i64::from(self.config.get(keys::BROKER_SESSION_TIMEOUT_MS));
         if session.last_event != SessionEvent::Election {
@@ -258,6 +268,8 @@ impl Controller {
             }
 
             State::Unfenced if request.want_shut_down => {
+                // A controlled shutdown is needed only to hand over leaderships. A broker that also
+                // requests fencing does not wait for that.
                 if !request.want_fence && leads_anything(image, broker.id) {
                     State::ControlledShutdown
                 } else {
@@ -281,8 +293,8 @@ impl Controller {
         }
     }
 
-    /// A broker may stop only after all other active brokers have applied the new leaders of its
-    /// partitions.
+    /// Returns whether all other active brokers have applied the new leaders of this broker's
+    /// partitions. It may stop only then, because until then they direct clients to it.
     fn others_applied_shutdown(&self, image: &Image, broker_id: i32) -> bool {
         let session = self.sessions.get(&broker_id);
         let Some(shutdown_offset) = session.and_then(|session| session.shutdown_offset) else {
@@ -335,6 +347,7 @@ impl Controller {
 
         let is_offline = |id: &Uuid| request.offline_log_dirs.contains(id);
         if version.has_directories() && broker.directories.iter().any(is_offline) {
+            // The record lists the directories that remain online, not the failed ones.
             let online = broker.directories.iter().filter(|id| !is_offline(id));
             draft.push(BrokerRegistrationChangeRecord {
                 log_dirs: online.copied().collect(),

@@ -1,7 +1,12 @@
 //! Changes dynamic configs, by key or as a whole.
 //!
-//! Both requests are converted to a list of [`Update`]s for each resource, which are then
-//! authorized, validated and turned into records in the same way.
+//! IncrementalAlterConfigs and AlterConfigs are both converted to a list of `Update`s for each
+//! resource, which are then authorized, validated and turned into records in the same way.
+//!
+//! Ottla's *balancer*, which moves replicas between brokers, stores its state in broker configs
+//! with the prefix `ottla.balancer.`. Such a key is a *directive*. A *maintenance* directive
+//! announces that a node will be stopped. The controller accepts it only if the cluster stays
+//! available without that node, and then moves the leaders off it.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +36,8 @@ pub struct AlterOptions {
     /// Whether the client has Alter on the cluster, which the keys of the balancer require.
     pub may_change_balancer: bool,
     pub now_ms: i64,
-    /// Needed only if the request begins the maintenance of a node.
+    /// The voters of the quorum, to check that it keeps a majority. Needed only if the request
+    /// begins the maintenance of a node.
     pub voters: Voters,
 }
 
@@ -123,7 +129,9 @@ impl Controller {
             outcome.records.clear();
         }
 
-        // Some configs also change partitions. Those records do not count towards the limit.
+        // Some configs also change partitions: offline partitions get back the ELRs that a new
+        // `min.insync.replicas` has cleared, and the leaders move off a node whose maintenance
+        // begins. Those records do not count towards the limit.
         self.keep_eligible_leaders(image, &mut outcome.records);
         self.begin_maintenance(image, &mut outcome.records);
         outcome
@@ -219,6 +227,8 @@ fn check_metadata_version(
         return Err(Problem::new(ErrorCode::InvalidConfig, message));
     }
 
+    // Nodes of older releases would damage the configs of a resource type that they do not know.
+    // Deleting such a config is always allowed.
     let sets_value = updates.iter().any(|(_, value)| value.is_some());
     if sets_value && !image.features.has_configs_of(resource.kind) {
         let message = format!(
@@ -292,6 +302,7 @@ fn check_exists(
             ErrorCode::UnknownTopicOrPartition,
             format!("The topic '{name}' does not exist."),
         )),
+        // The empty name stands for the defaults of all brokers, which always exist.
         ConfigKind::Broker if !name.is_empty() => match name.parse::<i32>() {
             Ok(id) if is_node(image, config, id) => Ok(()),
             Ok(id) => Err(Problem::new(
@@ -324,7 +335,9 @@ fn check_min_isr(resource: &ConfigResource, after: &BTreeMap<&str, &str>) -> Res
     Ok(())
 }
 
-/// A new `min.insync.replicas` invalidates the ELRs. The cluster's value affects all topics.
+/// Returns the record that clears the ELRs of a topic, or of all topics (the empty name) if the
+/// cluster's value changes. With a lower `min.insync.replicas`, a leader could commit records that
+/// the members of the ELR lack.
 fn clear_elr(resource: &ConfigResource) -> Record {
     let topic_name = match resource.kind {
         ConfigKind::Topic => resource.name.clone(),

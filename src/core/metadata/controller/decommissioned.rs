@@ -1,7 +1,12 @@
 //! Keeps a drained broker decommissioned if it starts again after its unregistration (decision 42).
 //!
-//! A service manager may restart the broker before the operator removes it. The ids of its log
-//! directories distinguish it from a new broker with the same id.
+//! To decommission a broker, Ottla's balancer *drains* it: it moves all replicas off the broker,
+//! and unregisters it once it has stopped. The request is stored as a *directive*, a cluster-wide
+//! config such as `ottla.balancer.drain.3` (`Directive::Drain`).
+//!
+//! A service manager may restart the broker before the operator removes it. The unregistration
+//! therefore stores the ids of its log directories in another directive
+//! (`Directive::Decommissioned`). They distinguish it from a new broker with the same id.
 
 use ottla_base::ids::uuid_to_string;
 use ottla_base::{ErrorCode, Uuid};
@@ -80,6 +85,8 @@ pub(super) fn resume_decommission(image: &Image, request: &RegisterBroker) -> Ve
     };
     let has_returned = !image.brokers.contains_key(&id) && request.log_dirs.iter().any(is_old);
 
+    // The stored ids are deleted in either case. A returning broker is drained again, and its next
+    // unregistration stores them again.
     let mut records = vec![directive_record(&directive, None)];
     if has_returned {
         let value = Some(Directive::VALUE.to_owned());

@@ -1,4 +1,8 @@
 //! AssignReplicasToDirs: a broker reports in which log directory each replica is (KIP-858).
+//!
+//! The reserved id `DIRECTORY_LOST` means that the replica is offline. An Ottla broker also reports
+//! it for a replica that it cannot write, for example on a full disk, so that another replica takes
+//! over.
 
 use ottla_base::ids::DIRECTORY_LOST;
 use ottla_base::{ErrorCode, TopicIdPartition, Uuid};
@@ -61,8 +65,9 @@ fn assign_replica(
     }
 
     if directory == DIRECTORY_LOST && partition.isr == [broker_id] {
-        // The broker is the last in-sync replica, but does not know it yet. Keep it, because an
-        // empty ISR could cause an unclean election (decision 19).
+        // The broker is the last in-sync replica, but does not know it yet, for example because the
+        // disks of all replicas have filled up at the same time. Keep it, because an empty ISR
+        // could cause an unclean election (decision 19).
         return Ok(None);
     }
 

@@ -8,7 +8,7 @@ use super::{Controller, Election, Outcome, Problem, Rules, TopicRules, limit_rec
 use crate::image::{Image, Partition, Topic};
 use crate::records::Record;
 
-/// Maximum number of leaders moved per run of the leader balancer.
+/// Maximum number of leaders that one call of `run_elections` moves.
 const BALANCED_PER_PASS_MAX: usize = 1000;
 
 /// Election type of an ElectLeaders request.
@@ -54,10 +54,13 @@ impl Controller {
         limit_records(Outcome { records, response })
     }
 
-    /// Elects the preferred replicas that can lead, except on brokers whose leaders return
-    /// gradually after maintenance. The response is true if more partitions may remain. The next
-    /// call then continues with them.
+    /// Elects the preferred replicas that can lead. The response is true if more partitions may
+    /// remain. The next call then continues with them.
+    ///
+    /// The brokers in `displaced` are skipped. Their leaders were moved away for a planned stop (a
+    /// maintenance), and `run_maintenance` returns them gradually.
     pub fn balance_leaders(&mut self, image: &Image) -> Outcome<bool> {
+        // The empty name sorts before all topics, so a new round starts with it.
         let first_topic = self.next_balanced_topic.take().unwrap_or_default();
         let topics = image.topics.from(&first_topic);
         let is_imbalanced = |partition: &Partition| {
@@ -84,8 +87,9 @@ impl Controller {
         outcome.map(|unfinished| unfinished.is_some())
     }
 
-    /// Runs a limited number of elections. The response is the topic in which the limit was
-    /// reached.
+    /// Runs elections for the partitions that pass `is_candidate`, in the topics whose settings
+    /// pass `is_allowed`. The response is the topic in which `BALANCED_PER_PASS_MAX` was reached,
+    /// or `None` if all topics are done.
     fn run_elections<'a>(
         &self,
         image: &Image,

@@ -1,5 +1,8 @@
 //! Eligible leaders of offline partitions during a change of `min.insync.replicas` (decision 31).
 //!
+//! The eligible leader replicas (ELR, KIP-966) of a partition are outside its ISR, but have all
+//! committed records, and can therefore be elected without data loss.
+//!
 //! A change of `min.insync.replicas` writes a ClearElrRecord. With a lower minimum, a leader could
 //! commit records that the members of the ELR lack, so they must no longer be eligible.
 //!
@@ -23,6 +26,8 @@ impl Controller {
             return;
         }
 
+        // Apply the records to a copy of the image, to see what they clear. If they contradict the
+        // image, they cannot take effect, and there is nothing to restore.
         let mut draft = Draft::new(before);
         if draft.extend(records.clone()).is_err() {
             return;
@@ -57,8 +62,9 @@ impl Controller {
 /// Returns the ELR of an offline partition under the new `min_isr`.
 ///
 /// With a minimum of 1, the next leader commits records alone. Its election does not remove the
-/// other members from the ELR, also in Apache Kafka, so they would stay eligible without these
-/// records. Only one member is therefore restored, preferably the last known leader.
+/// other members from the ELR, also in Apache Kafka, so they would stay eligible although they lack
+/// the newly committed records. Only one member is therefore restored, preferably the last known
+/// leader.
 fn restored_elr(partition: &Partition, min_isr: usize) -> Vec<i32> {
     let mut elr = partition.elr.clone();
     if min_isr <= 1 {

@@ -48,6 +48,7 @@ impl Controller {
             if update.level == image.features.level(&update.name) {
                 continue;
             }
+            // `kraft.version` is stored in a control record, which the quorum writes.
             if update.name == KRAFT_VERSION {
                 kraft_version = Some(update.level);
                 continue;
@@ -57,6 +58,8 @@ impl Controller {
                 name: update.name.clone(),
                 feature_level: update.level,
             }));
+            // Eligible leader replicas (ELR, KIP-966) must have all committed records. Establish
+            // that in the batch that enables the feature.
             if update.name == ELR_VERSION && update.level > 0 {
                 records.extend(self.min_isr_for_elr(image));
                 records.extend(clear_outdated_elrs(image));
@@ -94,6 +97,9 @@ impl Controller {
     /// Checks that the features of all static voters are known. A voter that has never registered
     /// may run an older release.
     fn check_voters(&self, image: &Image, update: &FeatureUpdate) -> Result<(), Problem> {
+        // The image has voters only if they are stored in the log. Static voters come from
+        // `controller.quorum.voters`. With an old metadata version, no controller registers, so a
+        // missing registration means nothing.
         let has_static_voters = image.voters.is_empty();
         let version = image.features.metadata_version();
         if !has_static_voters || !version.has_controller_registration() {
@@ -152,6 +158,7 @@ fn check_nodes(image: &Image, controller_id: i32, update: &FeatureUpdate) -> Res
     }
 
     let name = &update.name;
+    // A node supports only level 0, that is "disabled", of a feature that it does not know.
     let local_range = features::find(name).map_or(0..=0, |feature| feature.min..=feature.max);
     check_range(
         &format!("Local controller {controller_id}"),
@@ -165,6 +172,7 @@ fn check_nodes(image: &Image, controller_id: i32, update: &FeatureUpdate) -> Res
     }
 
     for controller in image.controllers.values() {
+        // This controller was checked above, with the levels of the running build.
         if controller.id != controller_id {
             let node_name = format!("Controller {}", controller.id);
             check_range(&node_name, &controller.feature_range(name), update)?;

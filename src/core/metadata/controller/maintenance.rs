@@ -1,9 +1,10 @@
-//! Maintenance of nodes (decision 32).
+//! Maintenance of nodes: prepares the cluster for a planned stop, such as a restart (decision 32).
 //!
-//! The directive `ottla.balancer.maintenance.<node>` is a lock: the controller accepts it only if
-//! the cluster stays available without all nodes that have one. The leaders move off these nodes,
-//! and return gradually after the directive has been deleted or has expired. The order of the
-//! replicas does not change.
+//! An operator announces the stop with a *directive*: the cluster-wide config
+//! `ottla.balancer.maintenance.<node>`, whose value contains an expiry time. The directive is a
+//! lock: the controller accepts it only if the cluster stays available without all nodes that have
+//! one. The leaders move off these nodes, and return gradually after the directive has been deleted
+//! or has expired. The order of the replicas does not change.
 //!
 //! A broker is *displaced* from the start of its maintenance until its leaders have returned.
 //! `Controller::displaced` maps each such broker to the number of *passes*, that is calls of
@@ -22,9 +23,9 @@ use crate::records::Record;
 const DIRECTIVE_PREFIX: &str = "ottla.balancer.maintenance.";
 /// Maximum number of leaders that return to a broker in one pass.
 const RETURNED_PER_PASS_MAX: usize = 50;
-/// After this many passes in which a running broker is missing from an ISR, its leaders are left to
-/// `auto.leader.rebalance.enable`. One replica that never catches up must not keep all of them
-/// away.
+/// After this many passes (10 minutes) in which a running broker is missing from an ISR, its
+/// leaders are left to `auto.leader.rebalance.enable`. Otherwise one replica that never catches up
+/// would prevent the return of all leaders of its broker.
 const WAITING_PASSES_MAX: u32 = 600;
 
 pub(super) fn is_in_maintenance(image: &Image, id: i32) -> bool {
@@ -128,6 +129,9 @@ impl Controller {
             .filter(|id| image.active_broker(*id).is_none())
             .collect();
 
+        // An in-sync replica cannot replace a stopping one if, for example, its disk is full. The
+        // metadata does not show such impairments; the controller knows them from heartbeats and
+        // refused connections.
         let states = self.replica_states();
         let impairment = |partition: &PartitionState<'_>, broker_id| {
             let topic = image.topics.by_name(partition.topic)?;
@@ -282,6 +286,7 @@ impl Controller {
     /// Returns the displaced brokers whose maintenance has ended and that are in all their ISRs.
     /// Counts a waiting pass for those that are still catching up.
     fn recovered_brokers(&mut self, image: &Image) -> BTreeSet<i32> {
+        // A suspected broker has refused a connection since its last heartbeat.
         let is_running = |id: &i32| image.active_broker(*id).is_some() && !self.is_suspected(*id);
         let mut recovered: BTreeSet<i32> = self
             .nodes_after_maintenance(image)
@@ -289,7 +294,8 @@ impl Controller {
             .collect();
 
         // Remove the brokers that are missing from an ISR. Each is removed only once, so its count
-        // of waiting passes grows by at most one.
+        // of waiting passes grows by at most one. Offline partitions do not count, because they
+        // have no leader to catch up with. Neither do replicas that a reassignment is still adding.
         let online_partitions = image
             .topics
             .iter()

@@ -8,6 +8,15 @@
 //! fencing of a broker by at most one session timeout, and leaves these leaders to
 //! `auto.leader.rebalance.enable`.
 //!
+//! Ottla adds these concepts to Kafka's controller:
+//!
+//! - A *report* is a part of a heartbeat that describes the broker's logs and disks. Elections use
+//!   it to prefer healthy replicas.
+//! - A node in *maintenance* is one that an operator is about to stop. Its leaders move to other
+//!   brokers, and return gradually afterwards.
+//! - The *balancer* moves replicas between brokers. It stores its state in dynamic configs whose
+//!   keys start with `ottla.balancer.` (`PREFIX`).
+//!
 //! Each file of this module adds the operations of one subject to [`Controller`]. Those that change
 //! an existing partition build their records with [`PartitionChange`].
 
@@ -161,7 +170,8 @@ pub struct Controller {
     /// The session of each broker that has one, by broker id.
     sessions: BTreeMap<i32, brokers::Session>,
     /// Nodes that are in maintenance, or whose leaders have not returned since. The value counts
-    /// the passes of [`Self::run_maintenance`] that have waited for the ISRs.
+    /// the calls of `run_maintenance` in which the broker was running again but missing from an
+    /// ISR. It limits the wait for that broker.
     displaced: BTreeMap<i32, u32>,
     /// The reports from the latest heartbeats of the brokers.
     reports: Arc<ReplicaReports>,
@@ -207,7 +217,8 @@ impl Controller {
     /// values of the cluster and of the node.
     pub fn effective(&self, image: &Image) -> EffectiveConfig {
         // Skip the keys of the balancer without reading them: there may be thousands, and this runs
-        // for each ISR change.
+        // for each ISR change. The map is sorted, so they lie between the prefix and the prefix
+        // followed by the highest character.
         let defaults = image.configs.get(&ConfigResource::cluster_default());
         let before_balancer = defaults.range(..PREFIX.to_owned());
         let after_balancer = defaults.range(format!("{PREFIX}{}", char::MAX)..);
@@ -267,6 +278,8 @@ impl TopicRules {
         partition: &'a Partition,
     ) -> PartitionChange<'a> {
         let mut change = PartitionChange::new(image, topic.id, partition_id, partition);
+        // As in Kafka, the minimum is capped at the number of replicas. Otherwise even a complete
+        // ISR would be too small.
         change.min_isr = self.min_isr.min(partition.replicas.len());
         change.states = Some(Arc::clone(&self.states));
         if self.allows_unclean_election {

@@ -3,6 +3,15 @@
 //! The order of the steps matters (KIP-455, KIP-841, KIP-966): complete a reassignment if possible,
 //! update the ELR, elect a leader, start a new leader epoch if needed, then write the fields that
 //! differ from the current state.
+//!
+//! The eligible leader replicas (ELR) have left the ISR, but have all committed records. If the ISR
+//! and the ELR are both empty, the *last known leader* is the fallback. It is stored as the only
+//! element of `last_known_elr`.
+//!
+//! Unlike Apache Kafka, elections prefer replicas without an *impairment*, such as a full disk or a
+//! damaged log, which the brokers report in their heartbeats. A broker is also impaired if it
+//! refuses connections (it is *suspected*), or if an operator has announced its stop (it is in
+//! *maintenance*). Impairments are ordered by severity, and `None` is less than all of them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -56,7 +65,8 @@ pub struct PartitionChange<'a> {
     pub unclean_shutdown: Option<i32>,
     /// Broker that must not lead, although the image still lists it as active.
     pub leaving: Option<i32>,
-    /// Reports of the brokers about their logs and disks, and the suspected brokers.
+    /// Reports of the brokers about their logs and disks, and the suspected brokers. With `None`,
+    /// no replica counts as impaired, and nothing waits for a report.
     pub(super) states: Option<Arc<ReplicaStates>>,
 }
 
@@ -210,6 +220,7 @@ impl<'a> PartitionChange<'a> {
         let stays = |id: &i32| !self.removing.contains(id);
         let replicas: Vec<i32> = self.replicas.iter().copied().filter(stays).collect();
         let isr: Vec<i32> = self.isr.iter().copied().filter(stays).collect();
+        // Completing it now would remove the last in-sync replica.
         if isr.is_empty() || replicas.is_empty() {
             return;
         }
@@ -259,6 +270,9 @@ impl<'a> PartitionChange<'a> {
         let available_before = count_outside_maintenance(&self.isr);
         let available_after = count_outside_maintenance(remaining);
 
+        // Wait only if the completion itself takes away an available replica. Otherwise waiting
+        // would not help. The minimum is capped, so that a partition with fewer remaining replicas
+        // than `min_isr` does not wait when all of them are available.
         let required = self.min_isr.min(remaining.len());
         available_after < required && available_after < available_before
     }
@@ -277,8 +291,9 @@ impl<'a> PartitionChange<'a> {
         }
     }
 
-    /// A partition whose ISR was empty when ELR was disabled keeps its ELR until it has a leader
-    /// again.
+    /// Returns whether the ELR of this partition is maintained. That is also the case after the
+    /// feature was disabled, while the ISR is still empty: the partition needs its ELR to elect a
+    /// leader again.
     fn tracks_elr(&self) -> bool {
         self.image.features.is_elr_enabled() || self.partition.isr.is_empty()
     }
@@ -329,6 +344,7 @@ impl<'a> PartitionChange<'a> {
         if unclean {
             self.isr = vec![leader];
             self.elr.clear();
+            // The leader stays in this state until it reports the end of its recovery (KIP-704).
             if self.partition.leader_recovery != RECOVERING {
                 self.leader_recovery = RECOVERING;
             }
@@ -373,6 +389,9 @@ impl<'a> PartitionChange<'a> {
 
     /// Returns the last known leader if the ISR and the ELR are empty. It can be elected uncleanly,
     /// because it has most of the data. If another replica has more, that one is returned instead.
+    ///
+    /// Returns `None` if there is no such candidate, if it is down, or while the election waits for
+    /// the reports of the other replicas.
     fn last_known_leader(&self) -> Option<i32> {
         let [last_leader] = self.partition.last_known_elr[..] else {
             return None;
@@ -390,7 +409,8 @@ impl<'a> PartitionChange<'a> {
         self.is_reachable(most_complete).then_some(most_complete)
     }
 
-    /// Returns `None` while the election waits for the reports of other replicas.
+    /// Returns `last_leader`, or a replica whose reported log continues beyond the end of that
+    /// leader's log. Returns `None` while the election waits for the reports of other replicas.
     fn most_complete_replica(&self, last_leader: i32) -> Option<i32> {
         let Some(states) = &self.states else {
             return Some(last_leader);
@@ -491,6 +511,9 @@ impl<'a> PartitionChange<'a> {
             return;
         }
 
+        // `record.leader` is a broker id, `NO_LEADER` or `NO_LEADER_CHANGE`, and the last two are
+        // negative. The partition has a leader if the record elects one, or leaves the old one in
+        // place.
         let keeps_leader = old_leader != NO_LEADER && record.leader != NO_LEADER;
         let has_leader = record.leader >= 0 || keeps_leader;
         if has_leader && !stored.is_empty() {

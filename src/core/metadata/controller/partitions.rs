@@ -28,6 +28,7 @@ impl Controller {
         validate_only: bool,
         permit: Permit<'_>,
     ) -> Outcome<Vec<(String, Result<(), Problem>)>> {
+        // Invalid topics add nothing to the total. They get their own errors below.
         let total = requests
             .iter()
             .filter_map(|request| {
@@ -88,7 +89,8 @@ impl Controller {
             }
         };
 
-        // The quota comes last, so that an invalid request does not consume it.
+        // `permit` charges the client's quota of partition changes (KIP-599). It comes last, so
+        // that an invalid request does not consume the quota.
         self.check_replica_limits(image, &placed)?;
         permit(additional)?;
 

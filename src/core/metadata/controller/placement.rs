@@ -6,9 +6,10 @@
 //! leaders are distributed evenly. Fenced brokers come last in their rack and are never the first
 //! replica.
 //!
-//! Brokers with an [`Impairment`], and those that would exceed their replica limit, get replicas
-//! only if the replication factor or the racks need them. They are then treated like fenced
-//! brokers.
+//! A broker is avoided if it has an *impairment*, such as a full disk or an announced stop
+//! (*maintenance*), or if it would exceed its *replica limit*, `ottla.broker.max.replicas`. It gets
+//! replicas only if the replication factor or the racks need it, and is then treated like a fenced
+//! broker.
 //!
 //! The order is shuffled again after as many partitions as there are unfenced brokers. With a fixed
 //! order, all partitions of a leader would have the same followers, and with several racks only
@@ -24,6 +25,8 @@ use ottla_config::balancer::Directive;
 use super::{Controller, Impairment, Problem, Random};
 use crate::image::{Broker, ConfigResource, Image};
 
+/// Prefix of the cluster-wide configs (directives) that mark a broker as being decommissioned, or
+/// drained. The broker id follows.
 const DRAIN_DIRECTIVE_PREFIX: &str = "ottla.balancer.drain.";
 
 /// Returns the log directory recorded for a new replica until the broker reports the actual one.
@@ -119,6 +122,8 @@ fn place(
              currently fenced or in controlled shutdown."
         )));
     };
+    // Drop the brokers that are worse than necessary. Fenced brokers with a better rank may suffice
+    // for the replication factor, but cannot lead, so the leaders' rank is always kept.
     let worst_rank = worst_needed(&usable, replication_factor).max(leader_rank);
     usable.retain(|(rank, _)| *rank <= worst_rank);
 
@@ -131,6 +136,8 @@ fn place(
 
     let mut placed = Vec::with_capacity(count);
     for index in 0..count {
+        // Change the order after as many partitions as there are leaders, so that the followers of
+        // a leader vary.
         if index % leader_count == 0 {
             placer.shuffle(random);
         }
@@ -227,7 +234,8 @@ impl Placer {
         random.shuffle(&mut self.racks);
     }
 
-    /// Returns the replicas of the next partition, taking one broker from each rack in turn.
+    /// Returns the replicas of the next partition, taking one broker from each rack in turn. The
+    /// racks must have at least `replication_factor` brokers in total, or the loop would not end.
     fn next(&mut self, replication_factor: usize) -> Vec<i32> {
         let leader_rack = self.next_leader_rack();
 

@@ -43,6 +43,7 @@ impl Controller {
             let quotas: BTreeMap<String, Option<f64>> = quotas.into_iter().collect();
             let has_duplicate_key = quotas.len() < requested_count;
 
+            // Kafka uses the message about a duplicate entity for a duplicate key too.
             let result = if has_duplicate_key || results.contains_key(&entity) {
                 invalid(format!("Ignoring duplicate entity {:?}", entity.parts()))
             } else {
@@ -112,6 +113,7 @@ fn check_entity(entity: &QuotaEntity, is_host: impl Fn(&str) -> bool) -> Result<
                 .to_owned(),
         );
     }
+    // The name `None` is the default for all addresses, so there is nothing to resolve.
     match host.as_deref() {
         Some(host) if !is_host(host) => {
             invalid(format!("{host} is not a valid IP or resolvable host."))

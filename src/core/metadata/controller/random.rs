@@ -14,6 +14,7 @@ impl Random {
     }
 
     pub fn next_u64(&mut self) -> u64 {
+        // The constants and shifts are those of the reference implementation of SplitMix64.
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
 
         let mut z = self.0;
@@ -22,7 +23,8 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// Returns an id of the same form as [`ottla_base::ids::random_id`].
+    /// Returns a version 4 UUID whose text contains no dash, like `ottla_base::ids::random_id`.
+    /// Tools would parse a leading dash as an option.
     pub fn uuid(&mut self) -> Uuid {
         id_without_dash(|| {
             let high = u128::from(self.next_u64());

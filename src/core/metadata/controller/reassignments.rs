@@ -17,8 +17,9 @@ use crate::records::Record;
 pub struct Reassignment {
     pub partition: TopicPartition,
     pub replicas: Option<Vec<i32>>,
-    /// If set, the partition must have exactly these replicas, in this order, and a target must not
-    /// replace a running reassignment.
+    /// Makes the change a compare-and-set, which is an extension of Ottla. If set, the partition
+    /// must have exactly these replicas, in this order, and a target must not replace a running
+    /// reassignment.
     pub expected: Option<Vec<i32>>,
 }
 
@@ -155,6 +156,7 @@ fn cancel(
     change.adding.clear();
     change.removing.clear();
 
+    // None of the original replicas is in sync, so the cancellation may lose committed records.
     if change.isr.is_empty() {
         if !rules.allows_unclean_election {
             let message = format!(
@@ -174,8 +176,9 @@ fn cancel(
 fn revert_uncleanly(image: &Image, change: &mut PartitionChange<'_>) {
     change.election = Election::Unclean;
 
-    // Without ELR, the ISR must not be empty, so one of the remaining replicas is added, although
-    // it may lack records.
+    // Without eligible leader replicas (ELR, KIP-966), the ISR must not be empty, so one of the
+    // remaining replicas is added, although it may lack records. `RECOVERING` marks the result as
+    // an unclean election (KIP-704).
     if !image.features.is_elr_enabled() {
         let is_active = |id: &&i32| image.active_broker(**id).is_some();
         let first_active = change.replicas.iter().find(is_active);

@@ -3,6 +3,10 @@
 //! Each process of a broker has its own incarnation id. A registration with a new id gets a new
 //! broker epoch, and removes the previous process from the ISRs. One with the same id only updates
 //! the registration.
+//!
+//! Ottla's *balancer* moves replicas between brokers, for example to *decommission* one. It stores
+//! its state in *directives*, which are dynamic configs with the prefix `ottla.balancer.`.
+//! Registration and unregistration keep the directives of the broker up to date.
 
 use std::sync::Arc;
 
@@ -72,7 +76,8 @@ impl Controller {
         request: &RegisterBroker,
         previous: Option<&Broker>,
     ) -> Outcome<i64> {
-        // Unless the previous process shut down cleanly, its unflushed records are lost.
+        // The previous process shut down cleanly if the broker knows its epoch. Otherwise its
+        // unflushed records may be lost, so it cannot remain an eligible leader (ELR) either.
         let mut records = match previous {
             None => Vec::new(),
             Some(broker) if request.previous_broker_epoch == broker.epoch => {
@@ -81,6 +86,7 @@ impl Controller {
             Some(broker) => self.leave_isrs_and_elrs(image, broker.id),
         };
 
+        // The epoch is the offset of the registration record, which follows the partition changes.
         let broker_epoch = image.offset + 1 + records.len() as i64;
         records.push(registration_record(image, request, broker_epoch).into());
         Outcome::new(records, broker_epoch)
@@ -102,7 +108,8 @@ impl Controller {
 
         // A broker registers again after an upgrade of `metadata.version` that adds log directories
         // to registrations. It omits the directories that have already failed, but replicas may
-        // still be assigned to them. These replicas are offline, and must leave their ISRs.
+        // still be assigned to them. These replicas are offline, and must leave their ISRs. A
+        // reserved id, such as UNASSIGNED, names no real directory, and so is never missing.
         let mut records = Vec::new();
         if !record.log_dirs.is_empty() {
             let is_missing =
@@ -152,6 +159,9 @@ impl Controller {
             return Ok(());
         };
 
+        // The same process may always register again. A new one need not wait for the session to
+        // expire if the old one has announced its shutdown, or has refused a connection since its
+        // last heartbeat (it is suspected).
         let may_register = broker.incarnation_id == request.incarnation_id
             || !self.has_live_session(broker.id, now_ms)
             || broker.in_controlled_shutdown
@@ -184,8 +194,10 @@ impl Controller {
             SessionEvent::Heartbeat => true,
             // As in Kafka, a registration can be replaced until its first heartbeat.
             SessionEvent::Registration => false,
-            // If the broker runs in this process, its previous process has ended, because this one
-            // holds the lock of the log directories.
+            // This controller started the session when it was elected, and has had no heartbeat
+            // since. Assume that the broker runs, with one exception. If the broker runs in this
+            // process, its previous process has ended, because this one holds the lock of the log
+            // directories.
             SessionEvent::Election => Some(broker_id) != self.local_broker(),
         }
     }
@@ -216,6 +228,7 @@ fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
         records.push(config_record(&resource, name.to_owned(), None));
     }
 
+    // Keep the directories that an operator has cordoned, and delete the config if there are none.
     if cordoned.len() < cordoned_before {
         let remaining = (!cordoned.is_empty()).then(|| cordoned.join(","));
         records.push(config_record(

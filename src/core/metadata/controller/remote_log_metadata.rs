@@ -1,5 +1,9 @@
 //! Refuses the changes of `__remote_log_metadata` that would make remote segments unreadable
 //! (decision 43).
+//!
+//! With tiered storage (KIP-405), this internal topic records which segments are in the remote
+//! store. A broker cannot find a segment whose record is deleted, or is in another partition than
+//! expected.
 
 use std::collections::BTreeMap;
 
@@ -83,6 +87,8 @@ fn may_delete_records(key: &str, old: Option<&str>, new: Option<&str>) -> bool {
         return false;
     }
 
+    // Without a value, the default of the brokers applies, which may be lower. A previous default
+    // is unknown here, so it counts as unlimited, and any new limit as a reduction.
     match new {
         None => true,
         Some(policy) if key == POLICY => policy.contains("compact"),
@@ -90,7 +96,8 @@ fn may_delete_records(key: &str, old: Option<&str>, new: Option<&str>) -> bool {
     }
 }
 
-/// Parses a retention limit. A negative value means that there is none.
+/// Parses a retention limit. A negative value means that there is none: it does not parse as `u64`,
+/// and becomes `u64::MAX`.
 fn retention_limit(value: &str) -> u64 {
     value.trim().parse().unwrap_or(u64::MAX)
 }

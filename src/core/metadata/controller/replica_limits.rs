@@ -44,7 +44,8 @@ impl Controller {
         Err(Problem::new(ErrorCode::PolicyViolation, message))
     }
 
-    /// Returns the limits that the replicas of these new partitions would exceed.
+    /// Returns the limits that the replicas of these new partitions would exceed. Each element of
+    /// `partitions` lists the broker ids of one partition.
     pub(super) fn exceeded_limits(
         &self,
         image: &Image,
@@ -57,6 +58,8 @@ impl Controller {
 
         added.into_iter().filter_map(move |(broker_id, added)| {
             let count = image.topics.replica_count(broker_id) + added;
+            // Brokers report their limit in heartbeats. One that has reported none, such as a
+            // broker of Apache Kafka, is not limited.
             let max = self.reports.replicas_max(broker_id)?;
             (count > max).then_some(ExceededLimit {
                 broker_id,

@@ -1,9 +1,12 @@
 //! Reports of the brokers about their logs, with which the controller avoids discarding the last
 //! copy of a record (decision 31).
 //!
-//! If the ISR and the ELR of a partition are empty, the last known leader may have lost the end of
-//! its log. The controller then elects a replica that has more records. It also delays the end of a
-//! reassignment while a remaining replica is damaged.
+//! If the ISR and the eligible leader replicas (ELR, KIP-966) of a partition are empty, Kafka
+//! elects the last known leader. That broker may have lost the end of its log in a crash, and the
+//! other replicas would then truncate their copies. This controller therefore waits for reports
+//! about their logs, for up to `ottla.unclean.recovery.timeout.ms`, and elects a replica that has
+//! more records. It also delays the end of a reassignment while a remaining replica is *damaged*,
+//! that is, has records that cannot be read until they are repaired from another replica.
 //!
 //! Each heartbeat of an Ottla broker contains a complete report, so a new active controller needs
 //! no state. Brokers of Apache Kafka send none.
@@ -110,6 +113,7 @@ impl ReportedLog {
             return self.last_epoch() >= other_epoch;
         }
 
+        // Without the epoch of the other log's last record, a divergence cannot be ruled out.
         let Some(other_epoch) = other.last_epoch() else {
             return false;
         };
@@ -121,6 +125,7 @@ impl ReportedLog {
             return self.last_epoch() >= Some(other_epoch);
         }
 
+        // Both logs contain the offset of the other log's last record, so compare its epoch.
         self.epoch_before(other_end) == Some(other_epoch)
     }
 
@@ -217,14 +222,18 @@ impl ReplicaReports {
         self.by_broker.get(&broker_id)?.replicas_max
     }
 
+    /// Returns what is known about the log of the partition's replica on this broker.
     fn log_state(&self, partition: &Leaderless<'_>, broker_id: i32) -> LogState<'_> {
         let Some(broker) = partition.image.brokers.get(&broker_id) else {
             return LogState::Unavailable;
         };
+        // A broker that is fenced or shutting down may return and report its log.
         if !broker.is_active() {
             return LogState::Awaited;
         }
 
+        // An active broker without an entry sends no reports, and one whose replica cannot lead has
+        // lost the log directory. Waiting would not help in either case.
         let Some(report) = self.by_broker.get(&broker_id) else {
             return LogState::Unavailable;
         };
@@ -258,12 +267,16 @@ impl ReplicaReports {
             return Some(partition.last_leader);
         }
 
+        // The other logs are compared with that of the last leader, so its report is needed first.
+        // If it cannot be awaited, elect the last leader as Kafka does.
         let last = match self.log_state(partition, partition.last_leader) {
             LogState::Reported(last) => last,
             LogState::Awaited if partition.may_wait => return None,
             LogState::Awaited | LogState::Unavailable => return Some(partition.last_leader),
         };
 
+        // A replica that has not reported yet may have the longest log. Wait for it until the
+        // timeout, unless the last leader appears to have lost nothing.
         let lacks_reports = others
             .iter()
             .any(|(_, state)| matches!(state, LogState::Awaited));
@@ -313,6 +326,7 @@ impl Controller {
         let timeout_ms = self.config.get(keys::OTTLA_UNCLEAN_RECOVERY_TIMEOUT_MS);
         let reports = &mut Arc::make_mut(&mut self.reports).by_broker;
         let previous = reports.remove(&broker.id).unwrap_or_default();
+        // The broker sends no reports, so the partitions that have waited for one can proceed.
         let Some(report) = report else {
             return previous.may_delay();
         };
@@ -348,13 +362,15 @@ impl Controller {
             has_hanging_dir: !report.hanging_dirs.is_empty(),
         };
 
+        // The old report may have blocked a partition, and the new one may be the awaited one, or
+        // have reached its timeout.
         let may_delay = previous.may_delay() || current.may_delay();
         reports.insert(broker.id, current);
         may_delay
     }
 
     /// Runs the elections and completes the reassignments that no longer wait for a report or for
-    /// the end of a maintenance.
+    /// the end of a maintenance (the planned stop of a broker).
     pub(super) fn delayed_changes(&self, image: &Image) -> Vec<Record> {
         self.pending_changes(image, |partition| {
             let is_removing_replicas = partition.has_leader() && !partition.removing.is_empty();

@@ -1,6 +1,11 @@
 //! Determines whether a replica is impaired, and how severely (decision 42).
 //!
-//! Elections, placement, reassignments and the maintenance lock derive their choices from it.
+//! An *impaired* replica is usable according to the metadata, but is a worse choice than others.
+//! The controller learns that from the *reports* about logs and disks in the brokers' heartbeats,
+//! from refused connections, and from *directives*: cluster-wide configs with which an operator
+//! announces the stop (maintenance) or the removal (drain) of a broker.
+//!
+//! Elections, placement, reassignments and the check before a maintenance all use this ranking.
 //! `docs/operating/replica-states.md` has the resulting table.
 
 use std::fmt;
@@ -18,8 +23,9 @@ use crate::image::Image;
 /// variants are in ascending order of severity, and `None` is less than all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Impairment {
+    /// The replicas of the broker are being moved to other brokers, so that it can be removed.
     Decommissioning,
-    /// The broker may stop at any time.
+    /// An operator has announced a planned stop, so the broker may stop at any time.
     Maintenance,
     /// Some offsets cannot be read until the repair ends.
     Damaged,
@@ -28,7 +34,8 @@ pub enum Impairment {
     /// A write to any log directory of the broker does not return. Metadata changes may be waiting
     /// behind it, so this affects all replicas of the broker.
     DiskHanging,
-    /// The broker refuses connections (decision 13), or does not respond to a command.
+    /// The broker refuses connections, so its process has probably ended (decision 13).
+    /// Command-line tools also use this for a broker that does not respond to them.
     Suspected,
 }
 
@@ -119,12 +126,15 @@ impl ReplicaStates {
             return false;
         };
 
+        // The metadata may have a placeholder such as UNASSIGNED, which is not among the broker's
+        // directories.
         if let Some(directory) = directory
             && broker.directories.contains(&directory)
         {
             return full.contains(&directory);
         }
 
+        // The broker places no new replica in a cordoned directory, even if that has space.
         let cordoned = broker.cordoned_directories.as_deref().unwrap_or_default();
         let is_unusable = |id: &Uuid| full.contains(id) || cordoned.contains(id);
         broker.directories.iter().all(is_unusable)

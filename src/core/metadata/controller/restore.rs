@@ -12,6 +12,7 @@ use crate::records::{PartitionRecord, ProducerIdsRecord, Record};
 /// More leader epochs than a partition uses between a backup and its restore. An `i32` has room for
 /// 20,000 such skips.
 const SKIPPED_EPOCHS: i32 = 100_000;
+/// More producer ids than a cluster allocates between a backup and its restore.
 const SKIPPED_PRODUCER_IDS: i64 = 1_000_000_000;
 
 impl Controller {
@@ -23,6 +24,9 @@ impl Controller {
 
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
+                // A change record can raise the leader epoch only by one, so the whole partition is
+                // written again. An epoch that would overflow stays as it is. The partition epoch
+                // increases as in every change.
                 let skipped_epoch = partition.leader_epoch.checked_add(SKIPPED_EPOCHS);
                 records.push(Record::from(PartitionRecord {
                     leader_epoch: skipped_epoch.unwrap_or(partition.leader_epoch),

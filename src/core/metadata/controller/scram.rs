@@ -44,6 +44,8 @@ impl Controller {
         image: &Image,
         changes: Vec<ScramChange>,
     ) -> Outcome<Vec<(String, Result<(), Problem>)>> {
+        // The response has one result per user. A second change fails a user whose first one was
+        // valid, and an earlier error stays.
         let mut by_user = BTreeMap::<String, Result<ScramChange, Problem>>::new();
         for change in changes {
             let user = change.user().to_owned();

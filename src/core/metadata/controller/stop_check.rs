@@ -1,8 +1,13 @@
 //! Decides whether nodes can be stopped without making partitions or the quorum unavailable
 //! (decision 32).
 //!
-//! The controller runs this check before it accepts a maintenance directive. Commands run it too,
-//! because Apache Kafka's controller accepts every directive.
+//! An operator announces a planned stop by putting a node into *maintenance*, with a cluster-wide
+//! config. The controller runs this check before it accepts that config. Command-line tools run it
+//! too, because Apache Kafka's controller stores the config without a check.
+//!
+//! The check also considers *impairments*: problems of a replica that the metadata does not show. A
+//! *fault* is an impairment that makes reads or writes fail now, such as a full disk or a damaged
+//! log. A *suspected* broker does not respond at all, and never counts as available.
 
 use std::collections::BTreeSet;
 
@@ -15,8 +20,9 @@ const NAMED_MAX: usize = 10;
 #[derive(Clone, Debug, Default)]
 pub struct StopCheck {
     pub stopping: Vec<i32>,
-    /// These nodes may stop at any time.
+    /// Nodes in maintenance. They may stop at any time, and so do not count as available.
     pub in_maintenance: Vec<i32>,
+    /// Brokers that are fenced or shutting down.
     pub fenced: Vec<i32>,
     /// Accepts the interruption of partitions, and of a quorum, that have too few members to
     /// survive any restart. Their other members must then be available.
@@ -29,8 +35,10 @@ pub struct PartitionState<'a> {
     pub topic: &'a str,
     pub index: i32,
     pub replicas: &'a [i32],
+    /// Replicas that a reassignment is adding. They are also in `replicas`.
     pub adding: &'a [i32],
     pub isr: &'a [i32],
+    /// Eligible leader replicas: outside the ISR, but with all committed records (KIP-966).
     pub elr: &'a [i32],
     /// `min.insync.replicas` of the topic.
     pub min_isr: usize,
@@ -194,7 +202,10 @@ impl StopCheck {
 
         let replica_count = partition.replicas.len();
         let remaining = self.remaining(partition, impairments);
+        // As in Kafka, `min.insync.replicas` is capped at the number of replicas. One replica is
+        // always needed, as the leader.
         let required = partition.min_isr.min(replica_count).max(1);
+        // A replica that a reassignment is still adding is not a spare member yet.
         let members = replica_count.saturating_sub(partition.adding.len());
         self.verdict(remaining, required, members)
     }
@@ -222,7 +233,7 @@ impl StopCheck {
         }
 
         // Without a spare member, any stop is an interruption. If the operator accepts that, the
-        // members must still stop one at a time.
+        // members must still stop one at a time, so all but one must remain.
         if !self.allows_unavailable {
             Verdict::Never
         } else if remaining + 1 >= members {

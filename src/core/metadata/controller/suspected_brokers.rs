@@ -1,9 +1,9 @@
 //! Failover before the session of a broker expires, because the broker refuses connections
 //! (decision 13).
 //!
-//! The process of such a broker has probably ended, but a proxy or a firewall causes the same
-//! symptom. The controller therefore only makes changes that do no harm if the broker is still
-//! running. All others wait for the session timeout.
+//! Such a broker is called *suspected*. Its process has probably ended, but a proxy or a firewall
+//! causes the same symptom. The controller therefore only makes changes that do no harm if the
+//! broker is still running. All others wait for the session timeout.
 
 use super::brokers::{State, check_epoch};
 use super::{Controller, Draft, Election, Impairment, Outcome, PartitionChange, Problem};
@@ -37,6 +37,7 @@ impl Controller {
         broker_epoch: i64,
     ) -> Result<Outcome<Failover>, Problem> {
         let broker = check_epoch(image, broker_id, broker_epoch)?;
+        // A broker in the controller's own process cannot have ended.
         if broker.fenced || Some(broker_id) == self.local_broker() {
             return Ok(Outcome::nothing(Failover::NotNeeded));
         }
@@ -55,6 +56,8 @@ impl Controller {
         let mut draft = Draft::new(image);
         draft.extend(records)?;
 
+        // Fencing would harm a running broker's partitions if it is the last active broker, or if
+        // some of them may still need it as their leader.
         let has_successor = image
             .brokers
             .keys()
@@ -70,10 +73,14 @@ impl Controller {
 
     /// Returns whether the suspected broker can leave the ISR of a partition without harm.
     fn can_spare(&self, image: &Image, change: &PartitionChange<'_>, suspect_id: i32) -> bool {
+        // The topic allows unclean elections, which could lose the records that a smaller ISR
+        // acknowledges.
         if change.election == Election::Unclean {
             return false;
         }
 
+        // A replica with a fault, such as a full disk or a damaged log, is in the ISR but fails
+        // reads or writes. At least one other replica must remain, as the leader.
         let has_fault = |id: i32| change.impairment(id).is_some_and(Impairment::is_fault);
         let others = change
             .isr

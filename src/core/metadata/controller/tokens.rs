@@ -20,7 +20,7 @@ pub struct CreateToken {
     pub owner: String,
     pub requester: String,
     pub renewers: Vec<String>,
-    /// A missing or negative value selects the maximum lifetime.
+    /// Zero or a negative value selects the maximum lifetime.
     pub lifetime_ms: i64,
 }
 
@@ -30,6 +30,8 @@ pub struct TokenChange {
     pub token_id: String,
     /// Principal that requests the change.
     pub principal: String,
+    /// Time from now until the token expires. In a renewal, zero or a negative value selects
+    /// `delegation.token.expiry.time.ms`. In an expiry request, a negative value removes the token.
     pub period_ms: i64,
 }
 

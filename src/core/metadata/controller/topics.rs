@@ -1,4 +1,9 @@
 //! Creates and deletes topics.
+//!
+//! Besides Kafka's checks, a new topic must fit the *replica limit* of each broker,
+//! `ottla.broker.max.replicas`. A `Permit` charges the client's quota of partition changes
+//! (KIP-599). A `Draft` collects records and applies them to a copy of the image, so that each
+//! topic of a request sees the earlier ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -122,8 +127,9 @@ impl Controller {
             assigned_partitions(&draft.image, &topic)?
         };
 
-        // Existing applications may need a coordinator or tiered storage for the first time while a
-        // broker is at its limit.
+        // Internal topics are created on first use, for example when the first consumer group needs
+        // a coordinator. They are exempt, so that a broker at its replica limit does not break the
+        // applications of existing topics.
         let is_exempt = is_internal_topic(&topic.name) || topic.name == REMOTE_LOG_METADATA_TOPIC;
         if !is_exempt {
             self.check_replica_limits(&draft.image, &partitions)?;
@@ -202,10 +208,14 @@ impl Controller {
     }
 }
 
-/// Returns the topic without the config [`INITIAL_LEADER_EPOCH`], and that epoch, which is 0 by
+/// Returns the topic without the config `INITIAL_LEADER_EPOCH`, and that epoch, which is 0 by
 /// default.
+///
+/// `ottla tier restore` passes this entry to choose the first leader epoch of a topic that it
+/// restores from remote segments. It is not a real topic config, and is not stored.
 fn split_leader_epoch(topic: &CreateTopic) -> Result<(CreateTopic, i32), Problem> {
     let mut topic = topic.clone();
+    // `None` stands for a null or malformed value. If the entry is repeated, the last one counts.
     let mut epoch = Some(0);
     let entries = topic
         .configs
@@ -404,7 +414,8 @@ pub(super) fn new_partition(
         .map(|id| placement::directory_for(image, *id))
         .collect();
 
-    // The first of the least impaired replicas leads.
+    // The first replica leads, unless another is less impaired, for example by a full disk or an
+    // announced stop of its broker.
     let leader = isr
         .iter()
         .copied()
@@ -441,6 +452,9 @@ fn push_configs(draft: &mut Draft, topic: &CreateTopic) -> Result<(), Problem> {
         })?;
     }
 
+    // A record that sets `min.insync.replicas` is accompanied by a ClearElrRecord, as in a later
+    // change of the config. The new topic has no eligible leader replicas yet, so this clears
+    // nothing.
     if sets_min_isr && draft.image.features.is_elr_enabled() {
         let topic_name = topic.name.clone();
         draft.push(ClearElrRecord { topic_name })?;

@@ -1,10 +1,10 @@
 //! Requests to the balancer that Apache Kafka's controller may have stored (decision 30).
 //!
-//! Requests to the balancer are stored as cluster configs. Apache Kafka's controller accepts these
-//! configs from principals without Alter on the cluster, and a config does not name its author.
-//! When an Ottla controller takes over from Apache Kafka, it cannot tell which requests were
-//! authorized. It therefore marks them as unconfirmed, and they wait until an operator confirms
-//! them.
+//! Ottla's *balancer* moves replicas between brokers, for example to empty one. Requests to it are
+//! stored as cluster configs, called *directives*. Apache Kafka's controller accepts these configs
+//! from principals without Alter on the cluster, and a config does not name its author. When an
+//! Ottla controller takes over from Apache Kafka, it cannot tell which requests were authorized. It
+//! therefore marks them as unconfirmed, and they wait until an operator confirms them.
 
 use ottla_base::ids::is_ottla_incarnation;
 use ottla_config::balancer::{Directive, PREFIX, needs_confirmation};
@@ -26,6 +26,9 @@ impl Controller {
             return Outcome::nothing(());
         }
 
+        // A maintenance directive announces the stop of a node, and makes the controller itself
+        // move the leaders off it. The mark stops only the balancer, so these directives are
+        // deleted.
         let mut records: Vec<_> = maintenance::nodes(image)
             .map(|id| directive_record(&Directive::Maintenance(id), None))
             .collect();
@@ -46,8 +49,10 @@ impl Controller {
 /// Returns whether this node may have been the active controller while it ran Apache Kafka.
 fn may_be_kafka(image: &Image, controller_id: i32) -> bool {
     match image.controllers.get(&controller_id) {
+        // Ottla's controllers register with a version 8 UUID, and Apache Kafka's with version 4.
         Some(controller) => !is_ottla_incarnation(controller.incarnation_id),
-        // A controller registers as soon as it is active, if the metadata version permits that.
+        // A controller registers as soon as it is active, so this node has never been active. If
+        // the metadata version has no registrations, nothing is known, and it may have been.
         None => !image
             .features
             .metadata_version()

@@ -99,8 +99,9 @@ impl Broker {
             .find(|endpoint| endpoint.name == listener)
     }
 
-    /// Returns whether a replica in this log directory is available. The reserved ids, except LOST,
-    /// mean directories that are not known yet; they count as online.
+    /// Returns whether a replica in this log directory is available. KIP-858 reserves three ids:
+    /// LOST for a replica that is offline, and MIGRATING and UNASSIGNED for one whose directory is
+    /// not known yet. These two count as online.
     pub fn has_online_directory(&self, directory: Uuid) -> bool {
         match directory {
             DIRECTORY_LOST => false,
@@ -116,8 +117,8 @@ impl Broker {
         !self.directories.is_empty() && self.directories.iter().all(|id| cordoned.contains(id))
     }
 
-    /// Returns the log directory for a new replica: the only one of the broker, or a reserved id if
-    /// the broker has to choose.
+    /// Returns the log directory for a new replica: the only one of the broker, UNASSIGNED if the
+    /// broker has to choose among several, or MIGRATING if its registration lists none.
     pub fn directory_for_new_replica(&self) -> Uuid {
         match self.directories.as_slice() {
             [only] => *only,
@@ -141,6 +142,7 @@ impl Broker {
             self.in_controlled_shutdown = true;
         }
 
+        // An empty list means that the directories have not changed.
         if !change.log_dirs.is_empty() {
             self.directories = sorted(&change.log_dirs);
         }

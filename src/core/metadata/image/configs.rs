@@ -1,4 +1,8 @@
 //! Dynamic configs of topics, brokers, all brokers, groups and client metrics subscriptions.
+//!
+//! Broker configs include the keys of Ottla's *balancer*, which moves replicas between brokers. It
+//! stores its state as *directives*: keys with the prefix `ottla.balancer.`, such as
+//! `ottla.balancer.drain.3`.
 
 use imbl::OrdMap;
 use ottla_config::balancer::{self, Directive};
@@ -73,9 +77,9 @@ impl ConfigResource {
 pub struct Configs {
     /// The configs that are in effect. A resource without configs has no entry.
     resources: OrdMap<ConfigResource, OrdMap<String, String>>,
-    /// See [`Self::removed`].
+    /// Topic configs that Apache Kafka 4.0 has removed. They have no effect.
     removed: OrdMap<ConfigResource, OrdMap<String, String>>,
-    /// See [`Self::of_vendors`].
+    /// Topic configs of other distributions of Kafka. Their values may prevent the start of a node.
     of_vendors: OrdMap<ConfigResource, OrdMap<String, String>>,
     /// Always empty, so that [`Self::get`] can return a reference for any resource.
     empty: OrdMap<String, String>,
@@ -140,7 +144,8 @@ impl Configs {
     }
 
     pub(super) fn apply(&mut self, record: &ConfigRecord, delta: &mut Delta) {
-        // Release 3 writes the types that it does not know as 0.
+        // Apache Kafka 3 writes the resource types that it does not know as 0, so such a record is
+        // not a sign of a corrupt log.
         let Some(kind) = ConfigKind::from_code(record.resource_type) else {
             tracing::warn!(
                 resource = record.resource_name,

@@ -54,6 +54,9 @@ impl Features {
             ConfigKind::Topic | ConfigKind::Broker => true,
             ConfigKind::ClientMetrics => self.metadata_version().has_client_metrics(),
             ConfigKind::Group => {
+                // Apache Kafka 4.0 has introduced group configs. These features need at least that
+                // release too, so an enabled one shows that no node is older, even with an old
+                // metadata version.
                 let group_features = [GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION];
                 let is_enabled = |name: &str| self.level(name) > 0;
                 !self.metadata_version().is_of_release_3()
@@ -92,6 +95,7 @@ impl Features {
 
         let level = record.feature_level;
         delta.features = true;
+        // Level 0 disables a feature, which is possible even if this build does not know it.
         if level == 0 {
             self.levels.remove(&record.name);
             return Ok(());

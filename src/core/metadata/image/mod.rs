@@ -4,6 +4,9 @@
 //! modified parts. An `Arc<Image>` remains a consistent view of one offset for as long as it is
 //! held. [`Image::apply`] applies records and collects the changes in a [`Delta`] for the other
 //! modules.
+//!
+//! A *vendor setting* is a config of another distribution of Kafka. Ottla refuses metadata with one
+//! that has stored data that Ottla cannot read, or that enforces a rule that Ottla would ignore.
 
 pub mod acls;
 pub mod cluster;
@@ -109,7 +112,8 @@ pub struct Image {
     pub client_quotas: ClientQuotas,
     /// First producer id that is not allocated yet; `None` before the first block.
     pub next_producer_id: Option<i64>,
-    /// See [`ZkMigrationStateRecord`].
+    /// State of a migration from ZooKeeper (KIP-866), as a code of `ZkMigrationStateRecord`; 0 if
+    /// there was none.
     pub zk_migration_state: i8,
 
     pub acls: Acls,
@@ -139,10 +143,14 @@ impl Image {
 
     /// Fails if a controller of Ottla must not continue this log.
     pub fn check_for_controller(&self) -> Result<(), ImageError> {
+        // Since release 3.3, a log starts with `metadata.version`. Brokers without any feature
+        // level were therefore registered by an older release.
         if self.features.is_empty() && !self.brokers.is_empty() {
             return Err(ImageError::BeforeRelease33);
         }
 
+        // During a migration, the controller must copy each change to ZooKeeper. Only Apache Kafka
+        // 3 can migrate, so the state is ignored with a later metadata version.
         let is_migrating = matches!(
             self.zk_migration_state,
             ZkMigrationStateRecord::IN_PROGRESS | ZkMigrationStateRecord::AWAITING_BROKERS
@@ -158,7 +166,8 @@ impl Image {
     /// enforces a rule.
     pub fn check_vendor_settings(&self) -> Result<(), ImageError> {
         for (name, values) in self.configs.of_kind(ConfigKind::Broker) {
-            // The settings of a removed broker stay in the metadata.
+            // The settings of a removed broker stay in the metadata, but have no effect. The empty
+            // name, which is not a number, stands for the defaults of all brokers.
             if let Ok(id) = name.parse::<i32>()
                 && !self.brokers.contains_key(&id)
             {

@@ -36,7 +36,9 @@ impl ReplicaIndex {
     /// changes, all later entries are moved, which copies up to 240 KB in a topic with 10,000
     /// partitions.
     pub fn update(&mut self, partition: i32, state: &Partition, counts: &mut ReplicaCounts) {
-        // The records do not guarantee that the members of the ISR and the ELR are replicas.
+        // The records do not guarantee that the members of the ISR and the ELR are replicas. Index
+        // them too, so that the controller finds every partition from which it has to remove a
+        // broker.
         let brokers = state.replicas.iter().chain(&state.isr).chain(&state.elr);
         let mut new = Vec::from_iter(brokers.map(|&broker_id| Replica {
             partition,
@@ -45,10 +47,12 @@ impl ReplicaIndex {
         new.sort_unstable();
         new.dedup();
 
+        // The entries are sorted by partition first, so those of this partition are adjacent.
         let entries = &self.entries;
         let start = entries.partition_point(|replica| replica.partition < partition);
         let end = entries.partition_point(|replica| replica.partition <= partition);
         let old = entries.get(start..end).unwrap_or_default();
+        // Most changes affect only the leader or the ISR. They must not copy the shared entries.
         if old == new {
             return;
         }

@@ -43,7 +43,8 @@ pub struct Topics {
     replica_counts: ReplicaCounts,
 }
 
-/// Topic name that is sorted by its metric name, in which `.` and `_` are the same character.
+/// Topic name that is sorted by its metric name, in which `.` and `_` are the same character. Kafka
+/// does not allow two topics with the same metric name, such as `a.b` and `a_b`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct MetricName(Arc<str>);
 
@@ -104,7 +105,8 @@ pub struct Partition {
     pub adding: Vec<i32>,
     /// Replicas outside the ISR that have all committed records (KIP-966).
     pub elr: Vec<i32>,
-    /// Last members of the ELR, used if the ISR and the ELR are empty.
+    /// Despite its name, the last known leader, as the only element. It is the fallback for an
+    /// election if the ISR and the ELR are empty.
     pub last_known_elr: Vec<i32>,
 
     /// Broker id, or [`NO_LEADER`].

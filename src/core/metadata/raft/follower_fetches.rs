@@ -44,14 +44,18 @@ impl Quorum {
         self.set_now(now);
         let voter = self.voter_key(&key);
 
+        // A negative id belongs to a client that reads the log without being a replica.
         let is_other_replica = key.id >= 0 && key.id != self.me.id;
         if is_other_replica && let State::Leader(leading) = &mut self.state {
+            // The number of tracked replicas is limited. Make room by dropping idle observers.
             if leading.is_full() {
                 leading.remove_inactive(&self.history, self.now.ms);
             }
 
             // Limit the offset, because a replica cannot have more records than the leader.
             let offset = offset.min(now.end_offset);
+            // A voter is tracked under the key of its voter entry, which may lack the directory id
+            // that the request has.
             leading.record_fetch(voter.unwrap_or(key), voter.is_some(), offset, &self.now);
         }
 
@@ -136,6 +140,8 @@ impl Quorum {
             return Vec::new();
         }
 
+        // With half the fetch timeout, a voter that does not know the leader learns of it before it
+        // starts an election. The minimum keeps the next round in the future.
         let interval_ms = (self.settings.fetch_timeout_ms / 2).max(1);
         leading.begin_epoch_due_ms = now_ms.saturating_add(interval_ms);
 

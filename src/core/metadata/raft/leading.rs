@@ -79,6 +79,8 @@ impl Leading {
         );
 
         let previous = self.followers.get(&key).copied();
+        // Only observers are subject to the limit, because the high watermark depends on the
+        // voters. An untracked observer can still fetch.
         let is_new_observer = previous.is_none() && !is_voter;
         if is_new_observer && self.is_full() {
             return;
@@ -91,6 +93,8 @@ impl Leading {
             Some(previous) if offset >= previous.leader_end => Some(previous.last_fetch_ms),
             _ => None,
         };
+        // A replica that lags now keeps the time at which it last was caught up: `None` is less
+        // than any time in the `max` below.
         let previously_caught_up_ms = previous.and_then(|previous| previous.last_caught_up_ms);
 
         let progress = Progress {
@@ -144,7 +148,8 @@ impl Leading {
             }
         };
 
-        // In descending order, the voters up to and including the middle one are a majority.
+        // In descending order, the voters up to and including the middle one are a majority. A
+        // voter whose offset is unknown (`None`) sorts last.
         let mut ends: Vec<Option<i64>> = history.keys().map(synced_end).collect();
         ends.sort_unstable_by(|a, b| b.cmp(a));
         let majority_end = ends.get(ends.len() / 2).copied().flatten()?;

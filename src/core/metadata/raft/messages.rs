@@ -21,8 +21,8 @@ pub struct ReplicaKey {
 }
 
 impl ReplicaKey {
-    /// The stored vote of a node that does not know whether it has voted in its epoch. It matches
-    /// no candidate.
+    /// The stored vote of a node that does not know whether it has voted in its epoch, because its
+    /// `quorum-state` file was damaged. It matches no candidate, so the node cannot vote twice.
     pub const ABSTENTION: Self = Self {
         id: i32::MAX,
         directory_id: Uuid::nil(),
@@ -101,18 +101,19 @@ pub struct Settings {
 
     /// `controller.quorum.auto.join.enable`: the node requests to become a voter.
     pub auto_join: bool,
-    /// `ottla.first.election.requires.all.voters`: see
-    /// [`Quorum::needs_all_voters`](super::Quorum::needs_all_voters).
+    /// `ottla.first.election.requires.all.voters`: a node with an empty log needs the consent of
+    /// all voters to become the leader. A majority with new disks then cannot replace the log of a
+    /// voter that is down.
     pub first_election_requires_all: bool,
 
-    /// Whether the log comes from a backup: see
-    /// [`Quorum::is_restoring`](super::Quorum::is_restoring).
+    /// Whether the log comes from a backup. Until a record is committed, the node then needs the
+    /// consent of all voters to become the leader, because another one may have a newer log.
     pub is_restored: bool,
-    /// End of the log before damaged records were removed: see
-    /// [`Quorum::lost_end`](super::Quorum::lost_end).
+    /// End of the log before damaged records were removed from it. These *lost records* may be
+    /// committed, so the node votes as if it still had them until it has fetched them again.
     pub lost_end: Option<LogPosition>,
-    /// Whether the node gives up the lost records that no voter has, because all logs may come from
-    /// backups.
+    /// Whether the node stops waiting for the lost records that no voter has. If all logs come from
+    /// backups, the quorum would otherwise never elect a leader.
     pub may_give_up_lost: bool,
 
     /// Seed for the random election timeouts.

@@ -23,9 +23,10 @@
 //! - A voter's Fetch acknowledges all records before its offset, so they must be synced before it
 //!   is sent. The leader counts its own log only up to [`Quorum::synced`].
 //! - Records of older epochs are not committed before a record of the leader's own epoch is.
-//! - A node that has lost acknowledged records to disk damage votes as if it still had them, and is
-//!   no candidate: [`Quorum::lost_end`]. If its log may come from a backup, it stops waiting for
-//!   the records that no voter has. The header of `states` explains both cases.
+//! - A node whose log has lost acknowledged records to disk damage (its *lost records*) votes as if
+//!   it still had them, and is no candidate until it has fetched them again. If all logs may come
+//!   from backups, no voter may have these records. The node then *gives up* those that no voter
+//!   has, so that the quorum does not wait forever.
 //! - Voters change one at a time, after the previous change is committed.
 //!
 //! Differences from Apache Kafka, with which it can share a quorum:
@@ -37,8 +38,8 @@
 //!   that it can reach.
 //! - Followers vote for a successor as soon as the leader resigns or refuses connections, and
 //!   observers as soon as it stops responding.
-//! - A leader can offer its leadership, and keeps it if the other voters cannot elect a successor
-//!   (decision 25).
+//! - A leader can *offer* its leadership: it asks the other voters to elect a successor, but does
+//!   not resign, and so remains the leader if they cannot (decision 25).
 //! - Other nodes never receive data that makes Apache Kafka's nodes terminate: that they are the
 //!   leader themselves, a leader without an address, or a decreasing high watermark.
 //!
@@ -94,11 +95,13 @@ pub struct Quorum {
     state: State,
     /// Highest known high watermark since the start of this node.
     high_watermark: Option<i64>,
-    /// Whether this node has been a voter with a complete log since its start. It then does not
-    /// join again (decision 37).
+    /// Whether this node has been a voter with a complete log since its start. If it is then
+    /// removed from the voters, `controller.quorum.auto.join.enable` does not add it again
+    /// (decision 37).
     has_joined: bool,
-    /// Log ends in the vote requests of the other voters, and when they expire. Used while this
-    /// node lacks records that it may give up.
+    /// The log end that each other voter has sent in its last vote request, and the time at which
+    /// that entry expires. A node that may give up lost records learns from them which records no
+    /// voter has.
     log_ends: BTreeMap<ReplicaKey, (LogPosition, i64)>,
 
     /// Requests to send, which have not been returned to the caller yet.
@@ -115,8 +118,8 @@ struct Term {
     /// Number of times since the last fetch that a refused connection to the leader has shortened
     /// the fetch timeout.
     refusals: u32,
-    /// Whether the leader has sent EndQuorumEpoch without preferred successors since the last
-    /// fetch.
+    /// Whether the leader has offered its leadership since the last fetch, by sending
+    /// EndQuorumEpoch without preferred successors.
     is_offered: bool,
     /// Whether the leader has sent EndQuorumEpoch since the last successful fetch.
     has_ended: bool,
@@ -226,9 +229,14 @@ impl Quorum {
         self.history.voter(&self.me).is_some()
     }
 
-    /// Returns whether this node needs the votes of all voters to start a new log. Only voters with
-    /// an empty log vote for a candidate with an empty log, so a majority with new disks cannot
-    /// replace the log of a voter that is down.
+    /// Returns whether this node needs the consent of all voters to become the leader, not just
+    /// that of a majority. There are two cases.
+    ///
+    /// Its log is empty, and `first_election_requires_all` is set. Only voters with an empty log
+    /// vote for a candidate with an empty log, so a majority with new disks cannot replace the log
+    /// of a voter that is down.
+    ///
+    /// Or its log may lack committed records, because it comes from a backup or has lost records.
     pub fn needs_all_voters(&self) -> bool {
         let starts_log = self.settings.first_election_requires_all && self.now.end_offset == 0;
         // If all voters grant their pre-votes, none of them has the lost records.
@@ -257,8 +265,9 @@ impl Quorum {
         self.settings.lost_end
     }
 
-    /// Returns [`Settings::may_give_up_lost`], unless the lost records are known to have added a
-    /// voter.
+    /// Returns whether this node may give up the lost records that no voter has. The setting is
+    /// overridden at the start if the lost records have added a voter: this node could not ask that
+    /// voter, which may still have them.
     pub fn may_give_up_lost(&self) -> bool {
         self.settings.may_give_up_lost
     }
@@ -293,6 +302,7 @@ impl Quorum {
 
         let was_only_voter = !self.has_other_voters();
         self.history.add_voters(offset, voters);
+        // A sole voter needs no fetches to remain the leader. From now on it does.
         if was_only_voter {
             self.wait_for_majority();
         }
@@ -356,6 +366,8 @@ impl Quorum {
     fn report(&mut self) -> Vec<Action> {
         self.debug_assert_invariants();
 
+        // A leader has all committed records, so its entry among the voters shows that it has
+        // joined.
         if self.is_leader() {
             self.record_membership();
         }

@@ -1,4 +1,9 @@
 //! Handling of requests from other voters: votes, and the start or end of a leader's epoch.
+//!
+//! A node has *lost records* if it has found the end of its log damaged or missing at startup;
+//! `lost_end` is the position at which they ended. They may be committed, so the node votes as if
+//! it still had them. If all logs may come from backups (`may_give_up_lost`), possibly no voter has
+//! them. The node then *gives up* the unrecoverable ones, so that a leader can be elected.
 
 use ottla_base::ErrorCode;
 use ottla_config::Address;
@@ -64,6 +69,8 @@ impl Quorum {
     /// Replaces the fetch timeout of a follower whose leader has ended its epoch with the delay for
     /// its position in `preferred`.
     fn schedule_succession(&mut self, preferred: &[ReplicaKey]) {
+        // A leader names no successors when it offers its leadership without resigning, or after a
+        // restart. All voters then start their pre-votes at once.
         self.term.is_offered = preferred.is_empty();
         self.term.has_ended = true;
 
@@ -77,7 +84,8 @@ impl Quorum {
 
     /// Returns the election delay by position among the preferred successors. The first starts
     /// immediately. The delay doubles with each position, up to half of `election_backoff_max_ms`
-    /// for the last. Without preferred successors, all voters start immediately.
+    /// for the last. A voter that is not listed waits for the whole maximum. Without preferred
+    /// successors, all voters start immediately.
     fn succession_delay_ms(&self, preferred: &[ReplicaKey]) -> i64 {
         if preferred.is_empty() {
             return 0;
@@ -137,6 +145,7 @@ impl Quorum {
         }
         self.check_voter_request(request.epoch, request.candidate.id)?;
 
+        // As in Kafka, a higher epoch is adopted even if the request is addressed to another voter.
         if request.epoch > self.term.epoch {
             self.enter_epoch(request.epoch);
             self.become_unattached();
@@ -171,8 +180,7 @@ impl Quorum {
         Ok(is_granted)
     }
 
-    /// Stops waiting for the lost records that no voter has (decision 27). The header of `states`
-    /// introduces these terms.
+    /// Stops waiting for the lost records that no voter has (decision 27).
     ///
     /// Each vote request contains the log end of its sender, which this function stores. Once there
     /// is a recent log end from every other voter, the longest of these logs shows what can be
@@ -215,7 +223,8 @@ impl Quorum {
             longest = longest.max(*end);
         }
 
-        // If no voter has a longer log, none of the lost records can be recovered.
+        // If no voter has a longer log, none of the lost records can be recovered. Otherwise wait
+        // for the longest log, but never for more than this node has lost.
         self.settings.lost_end = if longest > local_end {
             Some(longest.min(lost_end))
         } else {

@@ -64,6 +64,8 @@ impl Quorum {
         if let Some(high_watermark) = high_watermark {
             // The leader's high watermark may be beyond the records that this node has fetched.
             self.commit(high_watermark.min(now.end_offset));
+            // This node now has all committed records, so its list of voters is current. If it is
+            // among them, it must not join automatically after a later removal.
             if high_watermark <= now.end_offset {
                 self.record_membership();
             }
@@ -105,6 +107,7 @@ impl Quorum {
     fn handle_response(&mut self, call: &Call, response: &PartitionResponse) {
         let is_current = self.observe_response(response);
 
+        // This request is repeated on its own schedule, and is not a vote to be counted.
         if let Request::UpdateRaftVoter { epoch, .. } = &call.request {
             self.handle_update_response(*epoch, response);
             return;
@@ -130,6 +133,7 @@ impl Quorum {
     /// Updates the epoch and the leader from a response. Returns whether the response belongs to
     /// the current epoch and has no error.
     fn observe_response(&mut self, response: &PartitionResponse) -> bool {
+        // The sender is behind this node's epoch, so its view of the leader is outdated.
         if response.epoch < self.term.epoch || response.error == ErrorCode::UnknownLeaderEpoch {
             return false;
         }
@@ -139,6 +143,8 @@ impl Quorum {
         let is_consistent =
             self.observe_leader(response.epoch, leader_id, response.address.as_ref());
 
+        // A newer epoch has just been adopted, but the request was sent in the old one, so the rest
+        // of the response no longer applies.
         is_consistent && !is_new_epoch && response.error == ErrorCode::None
     }
 
@@ -158,6 +164,8 @@ impl Quorum {
             Request::EndQuorumEpoch { epoch, .. } => {
                 epoch == self.term.epoch && matches!(self.state, State::Resigned { .. })
             }
+            // The other requests are repeated periodically while they are needed, not after a
+            // failure.
             _ => false,
         }
     }

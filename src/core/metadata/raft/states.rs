@@ -70,8 +70,8 @@ pub(super) enum State {
 pub(super) struct Following {
     /// When the fetch timeout expires.
     pub fetch_by_ms: i64,
-    /// Whether the leader has responded since this state began. If so, this node rejects
-    /// pre-votes.
+    /// Whether the leader has responded since this state began. If so, this node rejects pre-votes.
+    /// It is reset when the leader refuses a connection or ends its epoch.
     pub has_fetched: bool,
     /// When to send this node's data to the leader, if it has changed.
     pub update_due_ms: i64,
@@ -323,6 +323,8 @@ impl Quorum {
             "an election must follow a pre-vote"
         );
 
+        // A request from another node can raise the epoch to `i32::MAX`. No further election is
+        // possible then.
         let Some(epoch) = self.term.epoch.checked_add(1) else {
             return;
         };
@@ -380,6 +382,8 @@ impl Quorum {
 
         let timeout_ms = self.majority_timeout_ms();
         let mut leading = Leading::new(start, self.now.end_offset, self.now.ms, timeout_ms);
+        // Static voters are not in the log. The leader collects their directory ids and addresses
+        // for an upgrade of `kraft.version`, starting with its own.
         if self.kraft_version() == 0 {
             leading.announced_voters = self.voters_with(&self.settings.me);
         }
@@ -408,6 +412,8 @@ impl Quorum {
     pub fn leader_refused(&mut self, now: Now) -> Vec<Action> {
         self.set_now(now);
 
+        // The refusal only ever shortens the timeout, so that repeated refusals cannot postpone the
+        // pre-vote.
         let election_ms = self.now.ms.saturating_add(self.delay_after_refusal_ms());
         if let State::Follower(following) = &mut self.state
             && election_ms < following.fetch_by_ms
@@ -536,6 +542,8 @@ impl Quorum {
     /// A leader resigns when no majority fetches in time, or when its own removal is committed.
     fn has_to_resign(&self, leading: &Leading) -> bool {
         let has_lost_majority = self.has_other_voters() && leading.majority_by_ms <= self.now.ms;
+        // The removal is in the latest voters record, which is committed once the high watermark
+        // has passed its offset.
         let was_removed = !self.is_voter() && leading.high_watermark > self.history.voters_offset();
         has_lost_majority || was_removed
     }

@@ -1,6 +1,7 @@
 //! Changes of the voters (KIP-853): the rules of AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter,
-//! and of the upgrade from static voters to voters in the log. Each function returns the records
-//! that the leader has to append. Requests complete when these are committed.
+//! and of the upgrade from static voters (`controller.quorum.voters`) to voters in the log. The
+//! functions return the new set of voters, which the leader has to append as a record. A request
+//! completes when that record is committed.
 //!
 //! The majorities before and after a change must have a voter in common. Therefore only one voter
 //! changes at a time, after the previous change is committed. A new leader must first commit a
@@ -194,6 +195,8 @@ impl Quorum {
             return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
         }
 
+        // Voters without an offset come from formatting. The leader's first batch writes them to
+        // the log, so they count as an uncommitted change too.
         match self.history.voters_offset() {
             Some(offset) if offset < high_watermark => Ok(()),
             _ => Err(retriable(

@@ -33,6 +33,7 @@ impl VoterRequests {
             if voter.matches(me) {
                 VoterProgress::Granted
             } else {
+                // The earliest possible time makes the first request due at once.
                 VoterProgress::Pending { send_ms: i64::MIN }
             }
         };

@@ -1,5 +1,9 @@
 //! Updates that a follower sends to the leader: its addresses and supported levels if they have
 //! changed, and, with `controller.quorum.auto.join.enable`, the request to become a voter.
+//!
+//! "Supported levels" are those of `kraft.version`. With level 0, the voters are static: they come
+//! from `controller.quorum.voters`. With level 1 (KIP-853), they are stored in the log, and each is
+//! identified by its node id and the id of its metadata directory, which changes with a new disk.
 
 use ottla_base::{ErrorCode, Uuid};
 
@@ -53,7 +57,8 @@ impl Quorum {
             VoterUpdate::Remove(voter) => Request::RemoveRaftVoter { voter },
         };
 
-        // The voters in this node's log may not include the leader yet.
+        // The voters in this node's log may not include the leader yet. The nil directory id then
+        // stands for an unknown one.
         let leader_key = self.history.keys().find(|voter| voter.id == leader_id);
         let to = leader_key.unwrap_or(ReplicaKey {
             id: leader_id,
@@ -88,8 +93,11 @@ impl Quorum {
         }
     }
 
-    /// If this node is a voter, notes that it has joined the quorum, so that it does not join again
-    /// automatically after a removal (decision 37). The log must contain all committed records.
+    /// If this node is a voter, notes that it has joined the quorum. It then does not join again
+    /// automatically, which would undo an operator's removal at once (decision 37).
+    ///
+    /// Call it only if the log contains all committed records. An older part of the log may list
+    /// this node as a voter although it has been removed since.
     pub(super) fn record_membership(&mut self) {
         if self.kraft_version() >= VOTERS_IN_LOG && self.is_voter() {
             self.has_joined = true;

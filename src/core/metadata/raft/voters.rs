@@ -22,6 +22,8 @@ impl QuorumHistory {
     /// snapshot from formatting, and for `controller.quorum.voters`, whose voters have no directory
     /// ids.
     pub fn new(end_offset: i64, kraft_version: i16, voters: Vec<Voter>) -> Self {
+        // The entries of a snapshot count as written at its last offset. An end offset of 0 gives
+        // `NO_OFFSET`.
         let offset = (end_offset - 1).max(NO_OFFSET);
         Self {
             kraft_versions: vec![(offset, kraft_version)],
@@ -78,6 +80,8 @@ impl QuorumHistory {
     /// Returns whether `key` is in the latest set of voters, or in the previous set while the
     /// latest may still be uncommitted.
     pub(super) fn is_recent_voter(&self, key: &ReplicaKey) -> bool {
+        // A commit discards the sets before the committed one, so a previous set exists only while
+        // it may still apply.
         self.voters
             .iter()
             .rev()
@@ -107,7 +111,8 @@ pub(super) fn is_same(a: &Voter, b: &Voter) -> bool {
         && a.endpoints.iter().all(is_in_b)
 }
 
-/// Removes the entries at and after `end_offset`, but never the first one.
+/// Removes the entries at and after `end_offset`, but never the first one: it comes from a snapshot
+/// or the settings, or is committed.
 fn truncate<T>(entries: &mut Vec<(i64, T)>, end_offset: i64) {
     while let [_, .., (offset, _)] = entries.as_slice()
         && *offset >= end_offset

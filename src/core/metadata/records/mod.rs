@@ -173,6 +173,8 @@ impl Record {
         }
 
         let code = reader.uvarint()?;
+        // A version beyond `i16` becomes one that no record supports, so decoding the body rejects
+        // it.
         let version = i16::try_from(reader.uvarint()?).unwrap_or(i16::MAX);
         let record = Self::decode_body(code, version, &mut reader)?;
         Ok((record, version))
@@ -198,6 +200,7 @@ impl Record {
             Self::RegisterBroker(_) => metadata_version.register_broker_version(),
             Self::BrokerRegistrationChange(change) => change.lowest_version(),
             Self::Partition(_) | Self::PartitionChange(_) => metadata_version.partition_version(),
+            // All other record types have only one version.
             _ => 0,
         }
     }
