@@ -76,6 +76,7 @@ fn check_unknown_key(
             let message = format!("there is no config {key} to reset");
             Err(OperationError::Failed(with_suggestion(message)))
         }
+        // The key may be set although it has no definition, so the reset is allowed.
         None => Ok(Some(format!("{key} is not a config of Apache Kafka"))),
         Some(_) if kind == ResourceKind::Broker => {
             let message = format!(
@@ -124,6 +125,7 @@ fn is_known(kind: ResourceKind, key: &str) -> bool {
 fn scope(kind: ResourceKind, key: &str) -> Option<Scope> {
     match kind {
         ResourceKind::Topic => Some(Scope::Topic),
+        // These names contain variable parts, such as a listener name or a broker id.
         ResourceKind::Broker if key.starts_with("listener.name.") || balancer::is_key(key) => None,
         ResourceKind::Broker => Some(Scope::Broker),
         ResourceKind::Group => Some(Scope::Group),

@@ -1,5 +1,11 @@
 //! Scrubs and damaged records on the brokers of a cluster.
 //!
+//! A *scrub* reads the logs of a broker and verifies them. A broker repairs a damaged range of
+//! offsets from the other replicas, and keeps the replaced files in a directory called the
+//! *quarantine*. A range is *lost* if no replica has an intact copy. The operator can then *accept*
+//! the loss: the broker rewrites the segment without those records, and the other replicas copy
+//! this *replacement*.
+//!
 //! [`scrub`] makes the brokers check their replicas, and [`damage`] lists the damaged ranges that
 //! they have found. To give up lost records, a caller shows the result of [`plan_losses`] and
 //! passes it to [`accept_losses`].

@@ -1,5 +1,8 @@
-//! Distinguishes the completion of a request to even out the brokers from its cancellation. Both
-//! only delete its directive.
+//! Distinguishes the completion of a request to even out the brokers from its cancellation.
+//!
+//! The balancer stores a request as a *directive*, a dynamic broker config. Both outcomes only
+//! delete that config, so a command that waits for the request has to infer which one has occurred.
+//! It compares later plans with the *preview*, the plan from before the submission.
 
 use std::collections::BTreeSet;
 
@@ -21,7 +24,7 @@ pub struct Completion {
     request: Request,
     /// The moves of the preview.
     previewed: BTreeSet<Origin>,
-    /// The moves that were planned or running when the request was last seen without obstacles.
+    /// The moves that were planned or running when the request was last seen without blocked work.
     last_seen: BTreeSet<Origin>,
 }
 
@@ -66,6 +69,7 @@ impl Completion {
     pub async fn check(&self, end: &Progress) -> Result<(), OperationError> {
         let is_balancing =
             |goal: &Goal| matches!(goal, Goal::Balance | Goal::BalanceLeaders | Goal::Fill(_));
+        // For the other goals, `Request::stage` sees from the replicas whether they were reached.
         if !self.request.goals.iter().all(is_balancing) {
             return Ok(());
         }

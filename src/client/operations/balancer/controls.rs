@@ -1,4 +1,10 @@
 //! Changes of the balancer's state that need no plan.
+//!
+//! That state consists of *directives*, which are dynamic broker configs. A *driver* reads them and
+//! acts on them in *rounds*. The *built-in driver* runs in one of Ottla's brokers.
+//!
+//! A *drain* moves all replicas off a broker or a log directory. The driver *cordons* their log
+//! directories (`cordoned.log.dirs`), so that they receive no new replicas.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,6 +32,7 @@ pub async fn set_paused(client: &Client, is_paused: bool) -> Result<(), ClientEr
 }
 
 /// Lets the built-in driver execute the requests that Apache Kafka's controller may have stored.
+/// They wait for this confirmation because that controller does not check for Alter on the cluster.
 pub async fn confirm(client: &Client) -> Result<(), ClientError> {
     alter_defaults(client, &[delete(Directive::Unconfirmed)]).await
 }
@@ -85,6 +92,8 @@ pub async fn cancel_drain(
         if !cancellation.is_empty() {
             execute(&observation, &[cancellation]).await?;
         } else if !has_cordon || observation.driver().is_none() {
+            // Nothing is left to cancel. Without a built-in driver, waiting would not remove the
+            // cordons.
             break;
         }
 
@@ -94,7 +103,8 @@ pub async fn cancel_drain(
 }
 
 /// Deletes all cluster-wide settings and directives of the balancer. The balancer must have been
-/// stopped, because its throttles would otherwise lose their owner.
+/// stopped: the directives record which throttles it has set, so no driver would remove those
+/// afterwards.
 pub async fn purge(client: &Client, observation: &Observation) -> Result<(), ClientError> {
     let deletions: Vec<_> = observation.own_configs().map(delete).collect();
     alter_defaults(client, &deletions).await

@@ -1,4 +1,8 @@
 //! The decommission of a broker or a log directory, and the steps that it leaves to the operator.
+//!
+//! The balancer *drains* the broker or the directory: it moves all replicas away, and *cordons* the
+//! log directories (`cordoned.log.dirs`) against new ones. It cannot stop a process, edit
+//! `log.dirs` or change the quorum, so this module words those steps as instructions.
 
 use std::fmt;
 
@@ -81,8 +85,9 @@ fn log_dir_steps(broker: i32, path: &str, is_ottla: bool, quorum: &Quorum) -> Ve
     steps
 }
 
-/// Returns the step that stops a drained broker. The cluster unregisters the broker only if another
-/// one can run the built-in driver.
+/// Returns the step that stops a drained broker. The cluster unregisters the broker by itself only
+/// if the balancer runs in a broker (`Observation::driver`), and another Ottla broker remains to
+/// run it.
 fn stop_step(broker: i32, observation: &Observation) -> String {
     let has_other_ottla_broker = observation
         .cluster
@@ -137,6 +142,7 @@ fn voter_step(node: i32, quorum: &Quorum) -> Option<String> {
          process.roles=controller."
             .to_owned()
     } else if voter.directory.is_nil() {
+        // The voters of a static quorum have no directory ids, and cannot be removed at run time.
         "The node is a voter of a static quorum (controller.quorum.voters). Keep it with \
          process.roles=controller."
             .to_owned()

@@ -1,7 +1,14 @@
 //! Runs the rounds of the balancer.
 //!
-//! Each [`Driver::step`] observes the cluster and plans. If the [`Role`] of the driver allows it
-//! and a round is due, the step also executes the planned actions.
+//! A *driver* runs the balancer, either in a command or, as the *built-in driver*, in the unfenced
+//! Ottla broker with the lowest id. Each `Driver::step` observes the cluster and plans. If the
+//! `Role` of the driver allows it and the time has come, the step also executes the planned
+//! actions, which is a *round*.
+//!
+//! Drivers share their state through *directives*, which are dynamic broker configs. A directive
+//! records either a *request* of an operator, such as the decommission of a broker, or a move whose
+//! throttles must be removed later. *Automation* is work that starts without a request, such as the
+//! *repair* that replaces the replicas of a broker after it has been offline for a delay.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -120,6 +127,7 @@ impl Driver {
         }
 
         if self.role == Role::Stop && observation.has_working_driver() {
+            // The built-in driver removes the throttles, so this one only cancels.
             round.actions.retain_mut(strip_cleanup);
         }
         self.execute_round(&observation, &round).await?;
@@ -152,6 +160,7 @@ impl Driver {
     /// A command may continue with the requests that its user has confirmed. In that case, this
     /// function removes the automation from `observation`.
     fn restrict_to_authorized(&self, observation: &mut Observation) -> Result<(), ClientError> {
+        // These roles execute no requests.
         if matches!(self.role, Role::Observer | Role::Stop) {
             return Ok(());
         }
@@ -264,6 +273,7 @@ impl Driver {
             let index = usize::try_from(directive.partition.partition).unwrap_or(0);
             let topic = topics.get(&directive.partition.topic_id);
             let partition = topic.and_then(|topic| topic.partitions.get(index));
+            // A partition that no longer exists has no move to wait for.
             partition.is_none_or(|partition| partition.target_replicas() == directive.target)
         };
 
@@ -289,7 +299,7 @@ impl Driver {
     ///
     /// 1. The other process writes the directive of the move.
     /// 2. This driver finds a directive without a reassignment, and deletes it as a leftover.
-    /// 3. The other process starts the reassignment, which now has neither an owner nor a throttle.
+    /// 3. The other process starts the reassignment, which no driver then supervises or throttles.
     fn is_move_starting(&self) -> bool {
         self.move_directives.values().any(Option::is_some)
     }
@@ -311,6 +321,8 @@ impl Driver {
                 _ => false,
             };
 
+            // The pause only spares the logs of Apache Kafka's brokers, so it must not delay a
+            // stop.
             if affects_java && self.role != Role::Stop {
                 self.next_round = Instant::now() + JAVA_CONFIG_INTERVAL;
             }
@@ -342,8 +354,9 @@ impl Driver {
 /// Reduces an action to cancellations and the deletion of requests, and returns whether anything is
 /// left.
 ///
-/// A working built-in driver does the cleanup itself. Otherwise it could restore throttled replicas
-/// whose directive is already deleted.
+/// A working built-in driver removes the throttles and the directives of the moves itself. If this
+/// driver did so too, a concurrent round of the built-in one could list replicas as throttled again
+/// after their directive is deleted, and those entries would remain.
 fn strip_cleanup(action: &mut Action) -> bool {
     match action {
         Action::Reassign(_) | Action::MoveToDirs(_) => true,

@@ -1,7 +1,24 @@
 //! Executes the actions of the balancer as requests of the Admin API.
 //!
-//! The actions are based on an observation that becomes stale, so a round has time limits and does
-//! not retry.
+//! A *driver* is a broker or a command that runs the balancer. In each *round*, it reads the state
+//! of the cluster (an *observation*), plans actions, and passes them to `execute`. The observation
+//! becomes stale, so a round has time limits and does not retry. The next round plans again.
+//!
+//! A *directive* is a dynamic broker config in which the balancer stores its state. A round starts
+//! a move of replicas in three steps: it writes a directive that records the move, sets the
+//! replication throttles, and requests the move. The directive lets any later driver recognize the
+//! move as the balancer's, and remove the throttles when it has ended.
+//!
+//! Another driver can take over between these steps. If it finds a directive without a
+//! reassignment, it waits for `START_WAIT_MAX`, and then deletes the directive as a leftover. The
+//! first driver must not continue after that, because no driver would remove its throttles. It
+//! therefore sends its last request early enough:
+//!
+//! ```text
+//! directive sent                  last action begins           its request times out
+//!       |---- DIRECTIVE_AGE_MAX_MS ----|------ ACTION_WAIT_MAX ------|
+//!       |---------------------- START_WAIT_MAX ----------------------|
+//! ```
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +46,8 @@ const DIRECTIVE_AGE_MAX_MS: u64 = 15_000;
 /// The time within which a move starts after its directive, if it starts at all.
 pub(super) const START_WAIT_MAX: Duration =
     ACTION_WAIT_MAX.saturating_add(Duration::from_millis(DIRECTIVE_AGE_MAX_MS));
-/// The controller writes at most 10,000 records for a request.
+/// The controller writes at most 10,000 metadata records for a request, so larger actions are
+/// split. The margin allows for a topic with several changed configs, each of which is a record.
 const CHANGES_PER_REQUEST_MAX: usize = 2000;
 
 /// Executes actions in order, without retries. Returns the partitions whose change was rejected,
@@ -51,6 +69,8 @@ pub(super) async fn execute(
         times.begin(action, now_ms())?;
 
         for (partition, error) in execute_one(client, action).await? {
+            // A missing permission on the cluster is no problem of one partition, so it fails the
+            // round.
             if error.code == ErrorCode::ClusterAuthorizationFailed {
                 return Err(error.into());
             }
@@ -59,7 +79,8 @@ pub(super) async fn execute(
         }
     }
 
-    // The next observation must include the config changes of this round.
+    // The next observation must include the config changes of this round. Otherwise, the next round
+    // would plan them again.
     for action in actions {
         match action {
             Action::AlterDefaults(changes) => wait_until_shown(client, None, changes).await,
@@ -74,7 +95,8 @@ pub(super) async fn execute(
 /// The times that limit the duration of a round.
 struct RoundTimes {
     observed_ms: i64,
-    /// When the round has sent the directives of its moves.
+    /// When the round began to send the first directive of a move. `None` until then, and in a
+    /// round that starts no move.
     directives_sent_ms: Option<i64>,
 }
 
@@ -82,13 +104,16 @@ impl RoundTimes {
     /// Fails if it is too late for the action, and otherwise records when the round writes the
     /// directives of its moves.
     ///
-    /// Another driver waits only `START_WAIT_MAX` for a move to start, and then deletes its
-    /// directive. A throttle or a reassignment after that time would have no owner.
+    /// A stale observation stops every action. Stale directives, which another driver may soon
+    /// delete, stop only the changes of replicas and of the topics' lists of throttled replicas.
     fn begin(&mut self, action: &Action, now_ms: i64) -> Result<(), ClientError> {
         let needs_directives = matches!(
             action,
             Action::AlterTopics(_) | Action::MoveToDirs(_) | Action::Reassign(_)
         );
+
+        // The wall clock can be set back. The true age is then unknown, so a large difference in
+        // either direction counts as stale.
         let is_observation_stale = now_ms.abs_diff(self.observed_ms) > OBSERVATION_AGE_MAX_MS;
         let are_directives_stale = self
             .directives_sent_ms
@@ -125,6 +150,8 @@ pub(super) fn is_about_move(change: &ConfigChange) -> bool {
 /// The partitions whose change has failed, with the errors.
 type Rejections = Vec<(TopicPartition, ApiError)>;
 
+/// Sends the requests of an action. A rejected move or election is part of the result, whereas a
+/// rejected config change is an error: the later actions rely on the directives and throttles.
 async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, ClientError> {
     match action {
         Action::AlterDefaults(changes) => alter_broker(client, None, changes).await?,
@@ -136,6 +163,7 @@ async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, Cli
             let results = client
                 .elect_leaders(Election::Preferred, Some(partitions))
                 .await?;
+            // ELECTION_NOT_NEEDED means that the preferred replica already leads.
             return Ok(rejections(results, ErrorCode::ElectionNotNeeded));
         }
         Action::Unregister(id) => unregister(client, *id).await?,
@@ -143,16 +171,19 @@ async fn execute_one(client: &Client, action: &Action) -> Result<Rejections, Cli
     Ok(Vec::new())
 }
 
-/// Unregisters a drained broker that is fenced.
+/// Unregisters a fenced broker whose replicas have all been moved away.
 async fn unregister(client: &Client, broker: i32) -> Result<(), ClientError> {
-    // An observation detects a topic that the principal may not describe by its logs on the running
-    // brokers. A topic whose replicas are all offline escapes that check, and may still have a
-    // replica on this broker. So the principal must be able to describe any topic.
+    // Metadata responses omit the topics that the principal may not describe, so the broker may
+    // only appear to be empty. An observation notices such a topic by its logs on the running
+    // brokers, but not if all its replicas are offline. The principal must therefore be able to
+    // describe any topic. The test requests a topic that does not exist: the response is a denial
+    // unless an ACL covers that name too, as one for all topics does.
     check_visible(client, &[UNUSED_TOPIC]).await?;
 
     match client.unregister_broker(broker).await {
         Ok(()) => info!(broker, "balancer unregistered a drained broker"),
-        // The broker is fenced because it is starting.
+        // Ottla's controller refuses while the broker still runs, for example if it is fenced only
+        // because it is starting. A later round tries again once it has stopped.
         Err(error) if error.code() == Some(ErrorCode::PolicyViolation) => {}
         Err(error) => return Err(error),
     }
@@ -231,9 +262,11 @@ async fn wait_until_shown(client: &Client, broker: Option<i32>, changes: &[Confi
     };
 
     let deadline = Instant::now() + RESPONSE_WAIT_MAX;
+    // A failed request also ends the wait. It is no error, because the change itself has succeeded.
     while let Ok(configs) = probe::dynamic_configs(client, broker).await {
         let shown = configs.get(name);
-        // Apache Kafka hides the values of directives, so the presence of the name has to suffice.
+        // Apache Kafka hides the values of configs that it does not know, such as directives.
+        // `dynamic_configs` returns them as empty, so the presence of the name has to suffice.
         let is_hidden = value.is_some() && shown.is_some_and(String::is_empty);
         if shown == value || is_hidden || Instant::now() >= deadline {
             return;
@@ -242,6 +275,7 @@ async fn wait_until_shown(client: &Client, broker: Option<i32>, changes: &[Confi
     }
 }
 
+/// Assigns replicas to log directories of their brokers.
 async fn move_to_dirs(client: &Client, changes: &[DirChange]) -> Result<Rejections, ClientError> {
     let mut targets = BTreeMap::new();
     for change in changes.iter().cloned() {
@@ -256,9 +290,14 @@ async fn move_to_dirs(client: &Client, changes: &[DirChange]) -> Result<Rejectio
     let by_partition = results
         .into_iter()
         .map(|(replica, result)| (replica.partition, result));
+
+    // If a reassignment has yet to create the replica, the broker returns REPLICA_NOT_AVAILABLE,
+    // but remembers the directory for it.
     Ok(rejections(by_partition, ErrorCode::ReplicaNotAvailable))
 }
 
+/// Starts reassignments, and cancels those without a target. Ottla's controller rejects a change
+/// if the partition no longer has the `expected` replicas of the observation.
 async fn reassign(
     client: &Client,
     reassignments: &[Reassignment],
@@ -271,6 +310,7 @@ async fn reassign(
             .map(|change| (change.partition, change.expected, change.target))
             .collect();
         let results = client.reassign_if(&changes).await?;
+        // A cancellation gets NO_REASSIGNMENT_IN_PROGRESS if the move has ended in the meantime.
         rejected.extend(rejections(results, ErrorCode::NoReassignmentInProgress));
     }
     Ok(rejected)

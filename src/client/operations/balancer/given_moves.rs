@@ -1,5 +1,8 @@
-//! Throttled moves to replicas that the operator has chosen. They get the directives of the
-//! balancer's own moves, so any driver maintains their throttles and removes them afterwards.
+//! Throttled moves to replicas that the operator has chosen.
+//!
+//! The balancer records each of its moves in a *directive*, a dynamic broker config. These moves
+//! get the same directives. Any *driver*, a broker or a command that runs the balancer in periodic
+//! *rounds*, therefore maintains their throttles and removes them afterwards.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -161,7 +164,8 @@ impl Changes {
                 partition: partition.index,
             };
 
-            // An interrupted command may have started the move.
+            // There is nothing to do if the partition already has the target replicas, or if an
+            // earlier, interrupted command has started this same move with its directive.
             let has_target = partition.target_replicas() == *target;
             if has_target && (!partition.is_reassigning() || owned.contains(&(id, target))) {
                 continue;
@@ -280,7 +284,9 @@ impl<'a> ThrottledReplicas<'a> {
         }
     }
 
-    /// Adds replicas, and returns the brokers of those that were not in the list yet.
+    /// Adds replicas, and returns the brokers of those that were not in the list yet. The directive
+    /// records only these, so that the cleanup leaves the entries of other tools. An entry has the
+    /// form `PARTITION:BROKER`, or is `*` for all replicas.
     fn add(&mut self, partition: i32, brokers: &[i32]) -> Vec<i32> {
         let mut added_brokers = Vec::new();
         for &broker in brokers {

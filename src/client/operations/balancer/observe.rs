@@ -3,6 +3,13 @@
 //! An [`Observation`] takes the metadata from one broker, the *source*, and the logs, configs and
 //! traffic from a [`Probe`] of each broker. Brokers apply the metadata log with a delay, so each of
 //! them must first reach the offset that the controller had committed at the beginning.
+//!
+//! The balancer stores its state as *directives*, which are dynamic broker configs. Those that ask
+//! for work, such as the decommission of a broker, are *requests*. A *driver* is a process that
+//! executes them, and the *built-in driver* is the one in a broker.
+//!
+//! Apache Kafka's controller stores a request without checking for Alter on the cluster, so such a
+//! request may lack authorization. `Enforcement` says whether the active controller checks it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -128,6 +135,7 @@ impl Observation {
         add_configs(&source, &mut topics, scope).await?;
 
         if scope == Scope::All {
+            // A topic with logs but without metadata may be hidden from the principal.
             check_visible(&source, &probes.unknown_topics(&topics)).await?;
             enforcement.verify(&source).await?;
         }
@@ -520,8 +528,8 @@ pub async fn read_directives(client: &Client) -> Result<BTreeSet<Directive>, Cli
     }
 }
 
-/// Returns the directives among the cluster-wide defaults, without maintenance that has expired. A
-/// hidden expiry time never passes.
+/// Returns the directives among the cluster-wide defaults, without maintenance that has expired.
+/// Apache Kafka's brokers hide the value with the expiry time; the maintenance then still counts.
 pub fn directives(defaults: &BTreeMap<String, String>, now_ms: i64) -> BTreeSet<Directive> {
     let directives = defaults.iter().filter_map(|(name, value)| {
         let directive = Directive::parse(name)?;
@@ -602,6 +610,7 @@ fn combine(
     Some(Topic {
         id: topic.id,
         name: topic.name.clone(),
+        // Kafka's default, until `add_configs` sets the value of the topic.
         min_isr: 1,
         partitions,
         ..Topic::default()

@@ -1,4 +1,8 @@
-//! The requests of an observation that go to each broker.
+//! The requests that the balancer sends to each broker when it observes the cluster.
+//!
+//! `report` finds out whether a broker responds, and whether it is an Ottla broker. Only those
+//! return a *report*, with the traffic of their partitions and the state of their balancer.
+//! `Probe::read` then adds the broker's configs and log directories.
 
 use std::collections::BTreeMap;
 use std::path::{Component, Path, PathBuf};
@@ -30,7 +34,7 @@ pub(super) struct Probe {
     /// The value of `log.dirs`, or else of `log.dir`.
     pub configured_dirs: String,
     pub dirs: Vec<DescribeLogDirsResult>,
-    /// Empty if the broker is not an Ottla broker.
+    /// Damaged replicas, and full or hanging disks. Empty if the broker is not an Ottla broker.
     pub status: Status,
 }
 
@@ -59,9 +63,10 @@ pub(super) fn keep_connecting(client: &Client, broker: i32) {
 }
 
 /// Returns the offset of the last committed metadata record, or -1 if the cluster has no KRaft
-/// quorum.
+/// quorum. `wait_for_metadata` does not wait for -1, because no broker reports a lower epoch.
 pub(super) async fn committed_offset(client: &Client) -> Result<i64, ClientError> {
     match client.describe_quorum().await {
+        // A new leader has no high watermark until it has committed a record of its epoch.
         Ok(quorum) if quorum.high_watermark < 0 => Err(ClientError::NoController),
         Ok(quorum) => Ok(quorum.high_watermark - 1),
         Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Ok(-1),
@@ -91,8 +96,8 @@ pub(super) async fn wait_for_metadata(
     }
 }
 
-/// Returns the dynamic configs of a broker, or the cluster-wide defaults for `None`. Hidden values
-/// are empty.
+/// Returns the dynamic configs of a broker, or the cluster-wide defaults for `None`. A value is
+/// empty if the broker hides it, as Apache Kafka does for sensitive and unknown configs.
 pub(super) async fn dynamic_configs(
     client: &Client,
     broker: Option<i32>,

@@ -1,4 +1,9 @@
 //! The state of the balancer, for people and for metrics.
+//!
+//! A *driver* runs the balancer in *steps*. A step observes the cluster and plans; one that also
+//! executes the plan is a *round*. The *built-in driver* runs in one of Ottla's brokers, and other
+//! drivers only observe while it exists. A *directive* is a dynamic broker config that stores a
+//! request of an operator or other state of the balancer. An *obstacle* is a reason why work waits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -124,8 +129,8 @@ impl Progress {
         obstacles
     }
 
-    /// Describes the waits of tiered storage that are not among the [`Self::obstacles`]. Moves copy
-    /// the records that these keep on the disks.
+    /// Describes the waits of tiered storage that are not among the `obstacles`. They delay no
+    /// move, but they keep records on the local disks, which a move then has to copy.
     pub fn remote_warnings(&self) -> impl Iterator<Item = &String> {
         self.remote_waits
             .iter()
@@ -177,6 +182,8 @@ impl Progress {
             effects.push(format!("supervise {}", count(moves, "running move")));
         }
 
+        // Besides the plain settings, two directives influence later work without being requests: a
+        // rate limit, and the mark that drains a decommissioned broker again if it returns.
         let is_setting = |name: &str| {
             matches!(
                 Directive::parse(name),
@@ -221,12 +228,13 @@ fn throttled_rate(broker: &Broker) -> Option<u64> {
     rate("leader").max(rate("follower"))
 }
 
+/// Returns whether a follower waits for the object store.
 fn is_of_follower(wait: &RemoteWait) -> bool {
     wait.kind == "follower"
 }
 
 /// Returns whether only a driver that remembers its earlier rounds can report the obstacle
-/// correctly.
+/// correctly. A new driver would, for example, know of no rejected move, and start each delay anew.
 fn needs_history(blocked: &Blocked) -> bool {
     matches!(
         blocked.reason,

@@ -1,5 +1,14 @@
 //! Requests to the balancer: their preview, their submission and their completion.
 //!
+//! The cluster stores a request as *directives*, which are dynamic broker configs. A *driver*
+//! executes them: the *built-in driver* in one of Ottla's brokers, or else the command itself.
+//! Further directives record the moves, throttles and cordons (`cordoned.log.dirs`) that the driver
+//! has to clean up.
+//!
+//! Each planned move has a `Cause`, such as the *drain* that empties a broker, and causes are
+//! ordered by priority. Work that cannot proceed is an *obstacle* (`Blocked`). A *refusal* is an
+//! obstacle that waiting does not remove.
+//!
 //! [`Request::preview`] plans as if the directives of the request were already stored.
 //! [`Preview::submit`] stores them, and [`Request::stage`] derives the progress from later
 //! observations.
@@ -163,10 +172,13 @@ impl Request {
     /// the result of [`refused_partitions`] without the request.
     fn refusals(&self, plan: &Plan, refused_before: &BTreeMap<Cause, usize>) -> Vec<Blocked> {
         let refused_after = refused_partitions(plan);
+        // An obstacle that other requests already had is no reason to refuse this one. A cause
+        // without refusals has the count `None`, which is less than any number.
         let is_new = |blocked: &Blocked| {
             refused_after.get(&blocked.cause) > refused_before.get(&blocked.cause)
         };
 
+        // This is the lowest priority among the moves that must all complete.
         let required_cause = self.goals.iter().filter_map(Goal::cause).max();
         let is_fatal = |blocked: &Blocked| match required_cause {
             // A smaller cause has a higher priority.
@@ -223,7 +235,8 @@ impl Request {
     }
 }
 
-/// Counts the partitions of each cause that cannot move.
+/// Counts the partitions of each cause that cannot move. A refusal that names no partitions counts
+/// as one, so that it still shows in a comparison of the counts.
 fn refused_partitions(plan: &Plan) -> BTreeMap<Cause, usize> {
     let mut counts = BTreeMap::new();
     for blocked in plan.refusals() {
@@ -260,6 +273,7 @@ fn has_move_directives(cluster: &Cluster) -> bool {
         return true;
     }
 
+    // A broker has an `OwnsRate` directive for each throttle rate that the balancer has set on it.
     cluster
         .brokers
         .values()
@@ -336,6 +350,7 @@ impl Goal {
                 let dir = broker.dirs.iter().find(|dir| dir.path == *path);
                 dir.map_or(path.as_str(), LogDir::cordon_path)
             }
+            // The drain of a whole broker cordons all its directories.
             _ => "*",
         };
         configs.contains_key(&Directive::OwnsCordon(cordoned_path.to_owned()).to_string())
@@ -358,6 +373,8 @@ impl Goal {
     /// Returns whether the goal can need work even if the plan has no moves.
     fn has_unplanned_work(&self, cluster: &Cluster) -> bool {
         match self {
+            // Even an empty broker or directory has to be cordoned, and a stopped broker
+            // unregistered.
             Self::Drain(_) | Self::DrainDir(..) => true,
             // The plan counts a running reassignment as complete.
             Self::ReplicationFactor { topic, factor } if !has_factor(cluster, topic, *factor) => {
@@ -421,7 +438,8 @@ impl Goal {
             Self::Balance | Self::BalanceLeaders | Self::Fill(_) => !self.is_requested(cluster),
             Self::Drain(id) => match cluster.brokers.get(id) {
                 None => !has_replicas(cluster, *id) && !self.is_requested(cluster),
-                // A broker that does not respond will soon be fenced, and then unregistered.
+                // A stopped broker is done only when it is unregistered. The same holds for one
+                // that does not respond (`configs` is `None`), because it will soon be fenced.
                 Some(broker) => {
                     !broker.is_fenced
                         && broker.configs.is_some()

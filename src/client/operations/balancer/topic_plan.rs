@@ -1,4 +1,9 @@
 //! Plans for selected topics and brokers, which the caller executes itself.
+//!
+//! The balancer plans for a whole cluster, from the requests that are stored in it as *directives*
+//! (dynamic broker configs). This module therefore edits a copy of the cluster state: it removes
+//! the other topics and the stored requests, and expresses the selection as new directives and
+//! goals. Nothing is written to the cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,6 +52,7 @@ pub async fn plan_topics(
             goals.push(Goal::ReplicationFactor { topic, factor });
         }
     } else {
+        // A drain moves all replicas off a broker.
         goals.extend(excluded.into_iter().map(Goal::Drain));
         goals.push(Goal::Balance);
     }
@@ -77,7 +83,8 @@ fn excluded_brokers(cluster: &Cluster, to: &[i32]) -> BTreeSet<i32> {
     brokers
 }
 
-/// Removes the other topics, and deducts their replicas from the limits of the brokers.
+/// Removes the other topics. Their replicas still count towards the maximum number of replicas of a
+/// broker, so they are deducted from it.
 fn select_topics(cluster: &mut Cluster, names: &[String]) {
     let is_other = |name: &String| !names.is_empty() && !names.contains(name);
     for topic in cluster.topics.extract_if(.., |topic| is_other(&topic.name)) {

@@ -1,8 +1,13 @@
 //! Decides whether the stored requests come from principals that may make them (decision 30).
 //!
-//! A request needs Alter on the cluster, but Apache Kafka's controller stores any broker config for
-//! AlterConfigs. The current ACLs prove nothing about the author of a request, because they may
-//! have changed since.
+//! A *request* asks the balancer for work, such as the decommission of a broker, and is stored as a
+//! dynamic broker config. The balancer executes it with its own principal, so the author must have
+//! Alter on the cluster, as for a reassignment.
+//!
+//! Ottla's controller checks that, but Apache Kafka's controller stores any broker config for a
+//! user with AlterConfigs. The current ACLs prove nothing about the author of a request, because
+//! they may have changed since. Ottla's controller therefore marks the requests that it inherits
+//! with `Directive::Unconfirmed`, until an operator confirms them.
 
 use ottla_balancer::Cluster;
 use ottla_base::ErrorCode;
@@ -41,6 +46,8 @@ impl Enforcement {
             return Ok(Self::Unknown);
         }
 
+        // `is_enforced` validates a config change that only Ottla's controller rejects. The epoch
+        // is read first, so that `verify` also detects a change of the controller during this test.
         let epoch = client.describe_quorum().await?.leader_epoch;
         if is_enforced(client).await? {
             Ok(Self::Enforced { epoch })

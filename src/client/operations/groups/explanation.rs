@@ -1,4 +1,6 @@
 //! Formats the evidence for a verdict as a sentence.
+//!
+//! The *verdict* of a consumer group says whether it keeps up with its topics, and if not, why.
 
 use ottla_client::count;
 
@@ -26,6 +28,8 @@ pub(super) fn explanation(group: &GroupView, diagnosis: &Diagnosis) -> String {
         } => {
             let name = transaction_text(transaction);
             let offset = transaction.first_offset;
+            // Coordinators list only the transactional ids that the user may describe, so the text
+            // does not claim that the transaction hangs.
             let is_hanging = matches!(diagnosis.verdict, Verdict::Blocked { .. })
                 && transaction.is_ongoing == Some(false);
             let suffix = if is_hanging {
@@ -200,7 +204,8 @@ fn rates_text(trend: Trend) -> String {
     format!("The group reads {read} records/s while {written} are written")
 }
 
-/// Formats a duration in one unit, rounded down: `90 s`, `12 min`, `5 h` or `3 d`.
+/// Formats a duration in one unit, rounded down: `90 s`, `12 min`, `5 h` or `3 d`. A unit is used
+/// from 2 on, because `1 h` could stand for almost twice that time.
 pub fn duration_text(duration_ms: i64) -> String {
     const MINUTE: i64 = 60;
     const HOUR: i64 = 60 * MINUTE;

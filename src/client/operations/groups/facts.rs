@@ -1,4 +1,11 @@
 //! Facts about a group that only the brokers know. The Kafka protocol does not report them.
+//!
+//! Ottla's coordinators *sample* the offsets of their groups periodically. A `Commit` is a sample
+//! in which the committed offsets have advanced. It has the sums of the committed offsets and of
+//! the end offsets over the partitions, and the time for which unread records had waited for it.
+//!
+//! These facts distinguish a group that is stuck from one that merely commits rarely. `CURRENT_MS`
+//! is the delay up to which a group counts as keeping up.
 
 use std::collections::{HashMap, HashSet};
 
@@ -42,6 +49,7 @@ pub struct BrokerFacts {
 impl BrokerFacts {
     /// Estimates the commit interval as the longest time for which records have recently waited for
     /// a commit. The longest wait is capped at `SINGLE_WAIT_MAX_MS`, but the second longest is not.
+    /// Waits of 1 and 20 minutes thus give 5 minutes, and waits of 18 and 20 minutes give 18.
     pub(super) fn commit_interval_ms(&self) -> i64 {
         let commits = self.commits.iter().flatten();
         let mut waits_ms: Vec<i64> = commits.map(|commit| commit.waited_ms).collect();
@@ -65,7 +73,9 @@ impl BrokerFacts {
         self.fetch_lags.contains_key(&partition.topic)
     }
 
-    /// Returns whether the group is observed, and has not committed frequently until now.
+    /// Returns whether the group is observed, and has not committed frequently until now: it has
+    /// too few commits, or a gap between its latest commits or since the last one exceeds
+    /// `FREQUENT_MS`.
     pub(super) fn commits_rarely(&self, now_ms: i64) -> bool {
         let Some(commits) = &self.commits else {
             return false;
@@ -85,7 +95,8 @@ impl BrokerFacts {
         false
     }
 
-    /// Returns the rates between the first and the last of the known commits.
+    /// Returns the rates between the first and the last of the known commits, or `None` if they
+    /// span too little time to be meaningful.
     pub(super) fn trend_of_commits(&self) -> Option<Trend> {
         let commits = self.commits.as_ref()?;
         let last = commits.last()?.sums;

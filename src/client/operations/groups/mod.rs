@@ -1,5 +1,8 @@
 //! Lists and descriptions of groups of all types, with their lag and a verdict.
 //!
+//! The *verdict* says whether a group keeps up with its topics, and if not, why. It compares the
+//! current offsets with *samples*, which are the offsets at earlier times.
+//!
 //! ```text
 //! describe (one group) | overview (all groups) -> add_time_lag -> diagnose, with earlier samples
 //!          offsets and members                    reads records    sends no requests
@@ -95,14 +98,17 @@ fn kind_name(kind: GroupKind) -> String {
 /// Finds a group of any type. Share groups and streams groups have their own describe requests,
 /// which are tried in turn.
 pub async fn find(client: &Client, id: &str) -> Result<Group, OperationError> {
+    // Depending on its version, a broker reports a group of such a type as `Dead`
+    // or with GROUP_ID_NOT_FOUND.
     match client.describe_groups(&[id]).await?.remove(id) {
         Some(Ok(group)) if group.state != GroupState::Dead => return Ok(group),
         Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => return Err(error.into()),
         _ => {}
     }
 
-    // Other errors are ignored, because brokers without support for share groups or streams groups
-    // reject these requests.
+    // A denial shows that the group exists, but reads a topic that the user may not describe. Other
+    // errors are ignored, because brokers without support for share groups or streams groups reject
+    // these requests.
     let denied = ErrorCode::TopicAuthorizationFailed;
     let mut share_groups = client
         .describe_share_groups(&[id])

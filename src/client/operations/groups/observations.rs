@@ -1,5 +1,12 @@
-//! The observations of Ottla's brokers about groups. With them, a verdict needs no samples of its
-//! own.
+//! The observations of Ottla's brokers about groups, as input for a *verdict*: whether a group
+//! keeps up with its topics, and if not, why.
+//!
+//! Coordinators periodically *sample* the offsets of their groups, so the caller need not watch a
+//! group over time itself. They also record *stalls*: partitions with lag whose committed offset
+//! does not advance. A *hold* is a period of a stall in which an open transaction hid records.
+//!
+//! Brokers count fetches by *application*, which is a principal with a client id, and record each
+//! delay by a quota as a *refusal*.
 
 use std::collections::HashMap;
 
@@ -213,6 +220,8 @@ fn fetches_for_group(application: &Application, group: &GroupView) -> bool {
         return false;
     }
 
+    // Without members, there are no client ids to compare. The fetches still count, because a
+    // consumer that keeps crashing on a record leaves its group empty.
     let has_client_id = |member: &MemberView| application_id(&member.client_id) == client_id;
     group.members.is_empty() || group.members.iter().any(has_client_id)
 }
@@ -306,6 +315,8 @@ fn stalled_ms(stall: &Stall, partition: &PartitionView, now_ms: i64) -> Option<i
 /// Returns the last time at which a transaction has held back the first unread record.
 fn held_until_ms(stall: &Stall, partition: &PartitionView) -> Option<i64> {
     let offset = partition.offset.filter(|offset| *offset == stall.offset)?;
+    // If the log has not been read, the entry at the committed offset may be a transaction marker.
+    // A transaction that starts just after it then also counts.
     let first_unread = partition.first_unread.unwrap_or(offset.saturating_add(1));
     stall
         .holds

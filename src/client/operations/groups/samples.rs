@@ -1,4 +1,8 @@
 //! Earlier offsets of a group, and the rates and stalls that follow from them.
+//!
+//! A *sample* has the offsets of a group at one time. A *trend* has the rates of writes and reads
+//! since a sample. A partition is *stalled* while it has unread records and its committed offset
+//! does not advance.
 
 use std::collections::BTreeMap;
 
@@ -166,6 +170,7 @@ impl<'a> History<'a> {
             .take_while(was_stalled)
             .map(|sample| self.age_ms(sample))
             .max();
+        // The coordinator may have observed the stall for longer. `None` is less than any duration.
         sampled_ms.max(partition.stalled_ms)
     }
 
@@ -174,6 +179,8 @@ impl<'a> History<'a> {
     fn do_sums_show_stall(&self, sample: &Sample, partition: &PartitionView) -> bool {
         let lag = sample.sums.end.saturating_sub(sample.sums.committed);
         let had_records = match partition.time_lag_ms {
+            // The lag in the sums may be that of other partitions, so the first unread record of
+            // this one must be at least as old as the sample.
             Some(age_ms) => lag > 0 && age_ms >= self.age_ms(sample),
             // One offset of lag in each partition may be a transaction marker.
             None => lag > sample.partition_count as i64,

@@ -256,6 +256,8 @@ async fn read_one(
         offset,
         end,
     } = *position;
+    // Retention may have deleted the first unread offsets. The last stable offset was read later
+    // than `end`, so it may have passed it.
     let from = offset_in(&bounds.starts, partition)?.max(offset);
     let stable = offset_in(&bounds.last_stable, partition)?.min(end);
     let read = |offsets, isolation| {

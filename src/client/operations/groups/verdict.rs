@@ -5,6 +5,10 @@
 //! Several verdicts can apply at once, so the order of the checks in `Evidence::verdict` and
 //! `Evidence::progress` is their precedence.
 //!
+//! A sample has the offsets of the group at an earlier time, and a *trend* has the rates of writes
+//! and reads since then. The facts are commits, fetches and rebalances that only Ottla's brokers
+//! report.
+//!
 //! The checks use these terms for a partition with lag:
 //!
 //! - *behind*: it has unread records that were written more than `CURRENT_MS` ago.
@@ -312,7 +316,8 @@ impl<'a> Evidence<'a> {
     }
 
     /// Returns whether the group fails to commit, although the verdict `progress` reports no
-    /// problem.
+    /// problem. Either a stall exceeds the usual commit interval but not yet the longer limit of a
+    /// learning group, or the group has no known lag at all although its topics have records.
     fn lacks_commits(&self, progress: &Verdict) -> bool {
         match progress {
             Verdict::Behind | Verdict::Reading { .. } => self
@@ -388,6 +393,8 @@ impl<'a> Evidence<'a> {
             }
         }
 
+        // With rare commits, the lag of a partition mostly shows when it was last committed, so an
+        // uneven lag is no evidence of skew.
         if is_late && !self.facts.commits_rarely(self.group.time_ms) {
             return self.skewed().unwrap_or(Verdict::Behind);
         }
@@ -434,6 +441,9 @@ impl<'a> Evidence<'a> {
             .max(STUCK_MS)
     }
 
+    /// Returns whether a stall exceeds both a fixed limit and the usual stall of the group. The
+    /// fixed limit is longer while the group is learning, because it may simply commit rarely, and
+    /// longest if its consumers are seen to fetch.
     fn is_overdue(&self, partition: &PartitionView) -> bool {
         let limit_ms = match (self.facts.is_learning(), self.facts.is_fetched(partition)) {
             (true, true) => UNCOMMITTED_MS,
@@ -506,6 +516,7 @@ impl<'a> Evidence<'a> {
     fn wait_at_transaction(&self, view: &PartitionView) -> Option<Verdict> {
         let transaction = view.open_transaction.clone()?;
         let stalled_ms = self.history.stalled_ms(view);
+        // `None` is less than any duration, so one known value suffices.
         let waited_ms = stalled_ms.max(view.time_lag_ms)?;
         if waited_ms <= CURRENT_MS || self.history.is_recent(view, CURRENT_MS) {
             return None;
@@ -630,6 +641,8 @@ impl<'a> Evidence<'a> {
         let awaits_commit = |partition: &PartitionView| {
             let fetch_lag = self.facts.fetch_lags.get(&partition.topic);
             let is_near_end = fetch_lag.is_some_and(|lag| *lag <= lag_max.unsigned_abs() / 2);
+            // A late partition without a stall is being committed and still has old records, so it
+            // has a real backlog.
             is_near_end && (self.stalled_ms(partition) > 0 || !self.is_late(partition))
         };
         if !self.behind().all(awaits_commit) {

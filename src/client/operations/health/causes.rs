@@ -1,5 +1,9 @@
 //! Attribution of missing replicas and voters to the node that causes them, so that one failure is
 //! one problem.
+//!
+//! If a broker is down, for example, its under-replicated partitions are listed as *effects* of
+//! that problem. A node is *in maintenance* if an operator has announced its restart. The problems
+//! that a restart normally causes are then only a warning.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +55,7 @@ pub(super) fn attach(problems: &mut Vec<Problem>, effect: Problem, cause: Option
 }
 
 /// Returns the cause to which the missing replicas of a partition are attributed. Of several nodes,
-/// one that is not in maintenance is preferred.
+/// one that is not in maintenance is preferred, because its absence is the unexpected one.
 pub(super) fn of_replicas(
     state: &State,
     missing: &[i32],

@@ -3,6 +3,10 @@
 //! [`State::read`] sends the requests, and [`Health::of`] derives the result without further I/O.
 //! This file checks the brokers, the partitions and the quorum. `repairs` and `replica_states`
 //! check damaged replicas and log directories, and `causes` groups the problems by node.
+//!
+//! Some inputs are specific to Ottla. A *directive* is a cluster-wide broker config that announces
+//! the decommission of a broker, or the *maintenance* of a node, during which it may stop at any
+//! time. A *scrub* is a broker's verification of its logs, which finds damaged records.
 
 mod causes;
 mod repairs;
@@ -317,6 +321,7 @@ impl State {
 
     /// Returns the effective `min.insync.replicas`, which brokers cap at the number of replicas.
     fn min_isr(&self, topic: &Topic, partition: &Partition) -> usize {
+        // An unknown value counts as Kafka's default of 1, and `unchecked` reports the topic.
         let configured = self.min_insync.get(&topic.name).copied().unwrap_or(1);
         configured.min(partition.replicas.len()).max(1)
     }
@@ -725,6 +730,7 @@ fn is_lagging(voter: &QuorumReplica, leader: &QuorumReplica) -> bool {
         (Some(leader_ms), Some(voter_ms)) => leader_ms - voter_ms > LAG_MAX_MS,
         // Kafka before 3.3 reports no caught-up times.
         (None, _) => false,
+        // The voter has never caught up with this leader.
         (Some(_), None) => true,
     }
 }

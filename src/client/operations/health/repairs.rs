@@ -1,5 +1,9 @@
 //! The part of the health check about damaged records, scrubs and tiered storage, which only
 //! Ottla's brokers report.
+//!
+//! A *scrub* reads the logs of a broker in the background to find damage, and a *pass* is one scrub
+//! of a whole log directory. A follower is *stalled* if it repeatedly fails to copy the same
+//! records.
 
 use std::collections::BTreeMap;
 
@@ -66,6 +70,7 @@ pub(super) fn damage(brokers: &BTreeMap<i32, Status>) -> Vec<Problem> {
             let partition =
                 TopicPartition::new(damage.offsets.topic.as_str(), damage.offsets.partition);
             let worst_so_far = worst.entry((*broker, partition)).or_insert(damage);
+            // The states are ordered by severity.
             if damage.state > worst_so_far.state {
                 *worst_so_far = damage;
             }

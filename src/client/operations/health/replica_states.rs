@@ -1,5 +1,10 @@
-//! The part of the health check about the states in `docs/operating/replica-states.md`, and the
-//! nodes that cannot be stopped because of them.
+//! The part of the health check about replicas that the cluster cannot rely on, even if they are in
+//! the ISR, and about the brokers that cannot be stopped because of them.
+//!
+//! A replica has a *fault* (`Impairment`) if it is damaged, its broker does not respond, or its
+//! disk hangs or is full. Operators also announce states with *directives*, which are cluster-wide
+//! broker configs: the decommission of a broker, or the *maintenance* of a node, during which it
+//! may stop at any time. `docs/operating/replica-states.md` lists all states.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -195,8 +200,9 @@ fn replica_limit_warning(id: i32, status: &Status) -> Option<Problem> {
     Some(Problem::new(ProblemKind::ReplicaLimit, Some(id), message))
 }
 
-/// Returns the brokers without which partitions would become unavailable. It counts the other
-/// replicas as the maintenance lock does.
+/// Returns the brokers without which partitions would become unavailable, each with the reason. It
+/// counts the remaining replicas with `StopCheck`, as the controller does before it lets a node
+/// enter maintenance.
 pub(super) fn required_brokers(state: &State) -> BTreeMap<i32, String> {
     let mut partitions_by_broker: BTreeMap<i32, Vec<String>> = BTreeMap::new();
     let faults = state.faults();
@@ -207,6 +213,7 @@ pub(super) fn required_brokers(state: &State) -> BTreeMap<i32, String> {
 
     for topic in &state.topics {
         for partition in &topic.partitions {
+            // The partition is unavailable already.
             if partition.leader.is_none() {
                 continue;
             }

@@ -1,5 +1,9 @@
 //! Lineage: which applications, groups and connectors write and read which topics.
 //!
+//! An *application* is the set of clients with the same principal and client id, as Ottla's brokers
+//! count them. A *node* is a vertex of the lineage graph, not a broker. A *flow* is an edge between
+//! a topic and a node that writes or reads it.
+//!
 //! The caller collects the sources and removes the names that its user may not see. This module
 //! only joins them.
 
@@ -317,6 +321,8 @@ pub fn successful_rows(
             ))
         });
 
+    // A consumer of an idle topic receives no bytes. Its fetches have succeeded if they have a lag,
+    // which share groups never have, or if none has failed.
     let reads = application
         .reads
         .iter()

@@ -218,6 +218,7 @@ async fn lock(
 
     let mut changes = Vec::new();
     for &id in nodes {
+        // `current_expiries_ms` lets the caller renew a maintenance without shortening it.
         // The controller checks only values that change, so the new expiry must differ from the
         // current one.
         let expiry_ms_min = current_expiries_ms
@@ -237,6 +238,9 @@ async fn lock(
     {
         Ok(()) => Ok(requested_expiry_ms),
         Err(ClientError::Api(error)) if error.code == ErrorCode::PolicyViolation => {
+            // The controller's check has failed. Its response does not say whether waiting helps,
+            // but callers have already run the same check, which reports the permanent obstacles
+            // that it can see.
             let obstacle = Obstacle {
                 is_permanent: false,
                 reason: error.message,

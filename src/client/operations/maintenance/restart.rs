@@ -3,6 +3,9 @@
 //! Ottla restarts faster than any polling can observe, so its brokers report the incarnation ids of
 //! all nodes. Apache Kafka's do not, but they take seconds to start, and the interruption is
 //! visible.
+//!
+//! An *incarnation id* is the random id with which each process of a node registers with the
+//! controller, so a new id proves a restart.
 
 use std::io::ErrorKind;
 use std::time::Duration;
@@ -152,6 +155,7 @@ impl Watch {
                 self.failures = Failures::default();
                 current != previous
             }
+            // A broker that is merely slow also times out, so this is no sign of a stop.
             Err(ClientError::Peer(PeerError::TimedOut { .. })) => false,
             // Apache Kafka has no incarnation id to compare. Once the broker is known to be down,
             // its next response proves the restart.
@@ -251,7 +255,7 @@ async fn has_left_quorum(client: &Client, id: i32, led_epoch: Option<i32>) -> bo
 }
 
 /// Returns whether the voter has caught up after `since_ms`, which the first call sets to the
-/// leader's time.
+/// leader's time. An earlier caught-up time could be that of the process before the restart.
 async fn has_caught_up(client: &Client, id: i32, since_ms: &mut Option<i64>) -> bool {
     let Some(state) = voter_state(client, id).await else {
         return false;

@@ -9,8 +9,13 @@
 //!     Roll::end_step
 //! ```
 //!
-//! The only state in the cluster is the maintenance directive of the current step. A new roll
-//! begins with the nodes that have one.
+//! A *step* restarts one node, or several of one rack. It first puts them into *maintenance* by
+//! writing a *directive* for each, a cluster-wide broker config that announces that the node may
+//! stop. The directive acts as a lock: other nodes can only enter maintenance if the cluster stays
+//! available without all of them.
+//!
+//! These directives are the only state in the cluster. After an interruption, a new roll begins
+//! with the nodes that have one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,8 @@
 //! State of a cluster from which a client decides whether nodes can be stopped.
+//!
+//! The decision is that of `StopCheck`, which Ottla's controller also uses: the partitions and the
+//! quorum must stay available without these nodes, and without the nodes *in maintenance*, whose
+//! restart has already been announced.
 
 use std::collections::BTreeMap;
 
@@ -122,7 +126,8 @@ impl View {
     }
 }
 
-/// Describes the topics that may have an ELR again, because Metadata responses do not contain it.
+/// Adds the eligible leader replicas (ELR, KIP-966), which Metadata responses do not contain. Only
+/// a partition below its minimum ISR can have any, so only those topics are described again.
 async fn add_elrs(client: &Client, state: &mut State) -> Result<(), ClientError> {
     let is_under_min_isr = |topic: &&Topic| {
         let min_isr = state.min_insync.get(&topic.name).copied().unwrap_or(1);

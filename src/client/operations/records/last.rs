@@ -29,6 +29,7 @@ pub async fn last<M: RecordMatcher>(
     let mut request = SearchRequest::new(partitions.to_vec(), limit);
     request.options = ScanOptions {
         isolation: settings.isolation,
+        // A slow leader fails the whole call, so it gets the longer of the client's timeouts.
         leader_timeout: client_settings
             .api_timeout
             .max(client_settings.request_timeout),

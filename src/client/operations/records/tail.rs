@@ -325,6 +325,8 @@ impl Tail {
                 }
                 (Some(Err(error)), _) => {
                     if error.code() == Some(ErrorCode::OffsetOutOfRange) {
+                        // Retention or a truncation has removed the position. A tail shows new
+                        // records, so it continues at the end.
                         partition.position = Position::Latest;
                     }
                     let missing = Missing::failed(Some(leader), &error);
@@ -353,6 +355,7 @@ impl Tail {
                 Ok(found) => found,
                 Err(ScanError::Memory(error)) => return Err(OperationError::from(error).into()),
                 Err(ScanError::Unreadable { offsets, .. }) => {
+                    // This is the length of the range. `Range<i64>` has no `len`.
                     let count = offsets.size_hint().0 as u64;
                     self.status.undecodable = self.status.undecodable.saturating_add(count);
                     // The batch may have been a compression bomb, and the response can have

@@ -79,7 +79,8 @@ impl Batch {
             AnyBatch::Current(header) => {
                 [self.offsets.end, header.crc.into(), header.length.into()]
             }
-            // Compaction changes the offsets of a compressed message set.
+            // Compaction changes even the offsets of a compressed message set, so no field is
+            // stable. The constant makes all copies equal.
             AnyBatch::Legacy(_) if is_compacted => [0; 3],
             AnyBatch::Legacy(message) => {
                 [self.offsets.end, message.crc.into(), message.size.into()]
@@ -255,6 +256,7 @@ impl Differences {
             return;
         };
         let is_tombstone = record.value.is_none();
+        // The cleaner removes a tombstone after `delete.retention.ms`, even without a later record.
         if is_tombstone || brokers.is_empty() {
             return;
         }

@@ -151,6 +151,8 @@ async fn compare_batches(
             let batch = replica
                 .batches
                 .pop_front_if(|batch| batch.offsets.start == offset);
+            // A replica without the batch counts only if its log covers the offset. One that lags,
+            // has failed or has deleted the offset by retention is not missing anything.
             if batch.is_some() || replica.should_contain(offset) {
                 copies.push((replica.broker, batch));
             }
@@ -159,7 +161,8 @@ async fn compare_batches(
     }
 }
 
-/// Reads the records that were appended during the comparison, while any keys are missing.
+/// Reads the records that were appended during the comparison, while a compacted topic has keys
+/// whose latest known record only some replicas contain.
 ///
 /// The comparison stops at the high watermark of the first response. A producer may since have
 /// written a key again, and the cleaner of one replica may have removed the older record before the
@@ -292,6 +295,8 @@ impl<'a> Replica<'a> {
 
         let log_start_offset = || list_offset(OffsetSpec::Earliest);
         let result = fetch_retained(self.next_offset, fetch, log_start_offset).await;
+        // `skipped_end` is the end of the offsets that are skipped as remote, or 0 if there are
+        // none.
         let (response, skipped_end) = match result {
             Ok(response) => (response, 0),
             // The records are in remote storage, which all replicas share.

@@ -116,6 +116,8 @@ async fn find_ranges(
     let mut ranges = Ranges::new();
     let both_ends = ends.into_values().zip(uncommitted_ends.into_values());
     for ((name, start), (end, uncommitted_end)) in starts.into_iter().zip(both_ends) {
+        // The bounds can be reversed in a partition, for example if the start is after the last
+        // stable offset. The range is then empty.
         let end = end.max(start);
         let position = match request.order {
             Order::NewestFirst => end,

@@ -84,6 +84,8 @@ impl Window {
     /// Returns the number of offsets with which a window of similar records reaches its target
     /// size.
     fn next_span(&self, target_bytes: usize) -> i64 {
+        // Matches are decompressed, so they can be larger than the fetched batches. If both sizes
+        // are 0, the quotient is infinite, and the maximum growth applies.
         let window_bytes = self.fetched_bytes.max(self.matches_bytes);
         let growth = (target_bytes as f64 / window_bytes as f64).min(SPAN_GROWTH_MAX);
         let span = (self.offsets.end - self.offsets.start) as f64 * growth;
@@ -132,6 +134,7 @@ impl Window {
                 }
             }
             Order::NewestFirst => {
+                // One match always stays, even if it is too large, so that the search advances.
                 while self.matches.len() > 1
                     && (self.matches.len() > matches_max || self.matches_bytes > bytes_max)
                     && let Some(oldest) = self.matches.pop_front()
@@ -266,6 +269,8 @@ impl PartitionSearch {
 
         self.discard_window();
         if let Some(offsets) = &mut self.offsets {
+            // The range only shrinks, and is empty if all of it was deleted. The position stays
+            // within it.
             offsets.start = log_start_offset.clamp(offsets.start, offsets.end);
             offsets.position = offsets.position.max(offsets.start);
         }
@@ -325,6 +330,7 @@ impl PartitionSearch {
             .take()
             .unwrap_or_else(|| self.new_window(&fetched));
 
+        // The response can extend past the window. Those batches must not count for the next span.
         for batch in &fetched.batches {
             if batch.header.last_offset() < window.offsets.end {
                 window.fetched_bytes += batch.header.size_bytes();
