@@ -22,7 +22,8 @@ use tracing::{info, warn};
 
 use super::WatchedFile;
 
-/// How long a login waits for the first keys.
+/// How long a login waits while there are no valid keys: before the first ones are loaded, or after
+/// they have expired.
 const FIRST_WAIT: Duration = Duration::from_secs(10);
 /// Minimum time between refreshes, however many tokens name unknown keys: any client can send such
 /// tokens.
@@ -167,7 +168,8 @@ async fn refresh_forever(
             info!(url = %provider.shown_url(), count, "loaded OAUTHBEARER signature keys");
         }
 
-        // A request for a refresh ends the wait only after the minimum interval.
+        // The wait has two parts, which add up to the refresh interval. A request for a refresh can
+        // end only the second one, which is empty if the configured interval is below the minimum.
         let pause = REFRESH_INTERVAL_MIN.min(refresh_interval);
         sleep(pause).await;
         let _ = timeout(refresh_interval - pause, refresh_requested.notified()).await;

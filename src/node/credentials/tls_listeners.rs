@@ -5,6 +5,9 @@
 //! Existing connections keep the certificates of their handshake. A store that does not meet
 //! Kafka's conditions is rejected, and the previous one stays in use. All functions may block on
 //! the disk, except [`TlsListeners::identity`].
+//!
+//! The *identity* of a listener is its loaded stores and the TLS configuration built from them.
+//! *Dynamic* settings come from the cluster metadata, and override the configuration file.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -240,11 +243,16 @@ impl TlsListener {
             .with_reloaded_stores(&loaded.settings, &read_bounded)
             .map_err(locate)?;
 
+        // Client certificates would no longer be checked against the operator's authorities.
         let removes_trust_store =
             running.settings.truststore.is_some() && loaded.settings.truststore.is_none();
         if removes_trust_store && loaded.settings.client_auth != ClientAuth::None {
             return Err(ReplacementError::RemovedTrustStore.into());
         }
+
+        // Kafka's conditions: the same aliases and subjects, with no alternative name removed.
+        // Other brokers still use the previous stores, so the old and the new ones must trust each
+        // other.
         next.check_replaces(&before, &loaded.settings)?;
         if self.is_inter_broker {
             next.check_mutual_trust(&before, now)?;
@@ -269,6 +277,9 @@ impl TlsListener {
             return Ok(None);
         };
 
+        // Unchanged settings mean that only the files were replaced. If the current stores do not
+        // even trust themselves, as with an expired certificate, the check would only block their
+        // renewal.
         let before = self.identity.load();
         if self.listener.is_controller
             && self.has_settings(&loaded.settings)
@@ -422,6 +433,8 @@ fn may_fall_back(dynamic: Option<TlsSettings>, of_file: &TlsSettings) -> bool {
         return false;
     };
 
+    // The same trust store admits the same clients. After a missing store, the fallback needs a
+    // trust store in the file, or the authorities of the system would be trusted.
     let has_same_trust_store = dynamic.truststore == of_file.truststore;
     let has_missing_store =
         is_missing(&dynamic.keystore) || dynamic.truststore.as_ref().is_some_and(is_missing);

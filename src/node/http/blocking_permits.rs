@@ -37,7 +37,7 @@ impl BlockingPermits {
         }
     }
 
-    /// Waits until a permit is available. Owners take turns.
+    /// Waits until a permit is available. Owners, which are users or client networks, take turns.
     pub async fn acquire(&self, owner: &Owner) -> BlockingPermit {
         BlockingPermit {
             _permit: self.permits.acquire(owner).await,
@@ -71,6 +71,9 @@ impl BlockingPermit {
         let thread = idle.or_else(start_thread)?;
 
         let runtime = Handle::current();
+
+        // The job returns this sender to the idle list. If the work panics, the sender is dropped
+        // with the thread, and a later job starts a new one.
         let own_sender = thread.clone();
         let job = move || {
             // The whole permit moves into the job, so it is held until the work is finished.

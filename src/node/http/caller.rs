@@ -40,7 +40,8 @@ impl Caller {
         let mut address = socket.peer.ip().to_canonical();
         let is_proxied = is_proxy(address);
 
-        // Each proxy appends its own peer. The entries before the last untrusted one can be forged.
+        // Each proxy appends its own peer, so the list is read from its end. The first address that
+        // is not a trusted proxy is the caller, which may have forged all earlier entries.
         let mut hops = entries(headers, "x-forwarded-for");
         while is_proxy(address)
             && let Some(hop) = hops.pop()
@@ -77,7 +78,7 @@ impl Caller {
         }
     }
 
-    /// Returns the address by which clients without a login share the server.
+    /// Returns the address under which the limits of the server count a client without a login.
     pub fn network(&self) -> IpAddr {
         network_of(self.address)
     }

@@ -8,6 +8,10 @@
 //! network that has the most, so a client can only displace itself and clients with more
 //! connections. Many clients can share an address, so connections without a running request are
 //! closed first, the least recently used one before the others.
+//!
+//! A *network* is the IPv4 address or the IPv6 /64 prefix of a client. A *stream* is a response of
+//! the web console that continues for any time. Large metrics pages have a second, smaller set of
+//! slots with the same rules, which bounds the memory of unsent pages.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -27,7 +31,7 @@ const LARGE_PAGES_MAX: usize = 4;
 /// Size from which a page is large.
 const LARGE_PAGE_BYTES: usize = 1 << 20;
 
-/// The connections of a site.
+/// The connections of all listeners that serve the same endpoints.
 pub struct Connections {
     open: Arc<Slots>,
     large_pages: Arc<Slots>,
@@ -148,7 +152,8 @@ impl Slots {
 }
 
 impl Holder {
-    /// Returns whether the connection counts towards the limit.
+    /// Returns whether the connection counts towards the limit. A displaced one counts until it is
+    /// closed, even if it has become exempt meanwhile.
     fn is_counted(&self) -> bool {
         self.last_use.is_some() || self.is_closing
     }
@@ -272,7 +277,7 @@ impl Connection {
         self.close.notified().await;
     }
 
-    /// Completes after `limit` if no request has arrived.
+    /// Completes after `limit` if no request has arrived by then. Otherwise, never completes.
     pub async fn idle_for(&self, limit: Duration) {
         sleep(limit).await;
         if self.has_sent_request.load(Ordering::Relaxed) {

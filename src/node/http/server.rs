@@ -1,8 +1,10 @@
-//! Listeners and connections. The number of connections, the size of requests and their duration
-//! are limited.
+//! HTTP listeners and connections. The number of connections, the size of requests and their
+//! duration are limited. A *site* is a set of endpoints, such as the metrics or the web console. A
+//! *stream* is a response of the console that sends lines for any time.
 //!
 //! Each listening socket has a task that accepts connections, and each connection has a task that
-//! serves it. That task ends early if the connection is displaced or sends no request.
+//! serves it. That task ends early if the connection sends no request, or is *displaced*: closed to
+//! make room for a new one at the connection limit.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -34,7 +36,8 @@ use super::connections::{Connection, Connections};
 use super::policies::with_policies;
 use super::write_timeout::WriteTimeout;
 
-/// Limit for the connections of a site that the console's budget does not cover.
+/// Limit for the connections of a site. Those that serve a request of a console user do not count,
+/// because the console limits these by their memory.
 const CONNECTIONS_MAX: usize = 64;
 /// Maximum size of the request line and headers. An authenticating proxy can add a token and
 /// cookies of 10 KB each.
@@ -190,6 +193,7 @@ async fn accept(listener: TcpListener, site: Site, connections: Arc<Connections>
     loop {
         match listener.accept().await {
             Ok((stream, peer)) => {
+                // Only this connection is unusable, so it is dropped.
                 let Ok(local) = stream.local_addr() else {
                     continue;
                 };
@@ -249,6 +253,7 @@ async fn serve_socket(
     stream.set_nodelay(true)?;
     let stream = WriteTimeout::new(stream, RESPONSE_TIME_MAX);
 
+    // `login_identity` is set if it must map the client certificate to a principal.
     let (config, login_identity) = match &site.tls {
         None => return serve_http(stream, &socket, site, connection).await,
         Some(Tls::Fixed(config)) => (config.clone(), None),

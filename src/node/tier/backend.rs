@@ -1,5 +1,7 @@
-//! Clients for the object stores. The settings of the plugin take precedence over the environment
-//! variables of the cloud's tools.
+//! Builds the `object_store` client for S3, GCS, Azure or a file system.
+//!
+//! The *plugin* is Aiven's `RemoteStorageManager` for Apache Kafka, whose `rsm.config.` settings
+//! Ottla accepts. They take precedence over the environment variables of the cloud's tools.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -110,7 +112,9 @@ fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, Se
         builder = builder.with_credentials(CredentialsFile::new(path.into(), None));
     }
 
-    // With another endpoint, the bucket is always a part of the path.
+    // With a custom endpoint, the bucket is always a part of the path. On AWS, it goes into the
+    // host name by default, unless it contains a dot, which the wildcard certificate of S3 does not
+    // match.
     if !is_any_set(&builder, [S3Key::Endpoint, S3Key::S3Endpoint]) {
         let uses_path = settings
             .flag("storage.s3.path.style.access.enabled")?
@@ -135,6 +139,7 @@ fn s3(bucket: &str, settings: &PluginSettings<'_>) -> Result<AmazonS3Builder, Se
 /// already.
 fn with_profile(mut builder: AmazonS3Builder) -> AmazonS3Builder {
     let profile = std::env::var("AWS_PROFILE").unwrap_or_else(|_| "default".to_owned());
+    // The config file prefixes the section of a named profile. The credentials file does not.
     let section = if profile == "default" {
         profile.clone()
     } else {
@@ -245,8 +250,8 @@ fn aws_file(variable: &str, name: &str) -> Option<PathBuf> {
     }
 }
 
-/// Returns the entries of a section of an INI file, or those of a properties file. An unreadable
-/// file has none. Blocks.
+/// Returns the entries of a section of an INI file. Without `section`, returns those before the
+/// first header, which is all of a Java properties file. An unreadable file has none. Blocks.
 fn read_section(path: &Path, section: Option<&str>) -> HashMap<String, String> {
     let text = std::fs::read_to_string(path).unwrap_or_default();
 
@@ -267,6 +272,8 @@ fn read_section(path: &Path, section: Option<&str>) -> HashMap<String, String> {
                 .trim()
                 .trim_start_matches("rsm.config.storage.")
                 .replace('.', "_");
+
+            // Java escapes `=` when it writes a properties file, as in the padding of a token.
             entries.insert(key, value.trim().replace("\\=", "="));
         }
     }
@@ -288,6 +295,7 @@ fn read_credential(path: &Path, profile: Option<&str>) -> Option<AwsCredential> 
 #[derive(Debug)]
 struct CredentialsFile {
     path: PathBuf,
+    /// The section in a credentials file of the AWS command line. `None` for a properties file.
     profile: Option<String>,
     /// The time at which the file was last read, and its credentials.
     cached: Mutex<Option<(Instant, Arc<AwsCredential>)>>,

@@ -1,5 +1,5 @@
-//! A cache of manifests and indexes with a limit in bytes, which evicts the least recently used
-//! ones.
+//! A cache for data about remote segments, such as manifests and indexes. It has a limit in bytes,
+//! and evicts the least recently used values.
 //!
 //! All readers of a value share one download. It runs to its end even if their requests have ended,
 //! so a reader makes progress however slow the store is.
@@ -26,7 +26,8 @@ use crate::waits::Waits;
 
 /// Maximum number of downloads that run or wait for memory.
 const LOADS_MAX: usize = 1024;
-/// Number of values that stay even if they exceed the capacity.
+/// Number of values that stay even if they exceed the capacity. Otherwise, an oversized value would
+/// be evicted before its readers return for it, and be downloaded again and again.
 const VALUES_MIN: usize = 3;
 /// Number of failed downloads whose errors are remembered.
 const FAILURES_MAX: NonZero<usize> = NonZero::new(1024).unwrap();
@@ -40,6 +41,7 @@ pub trait Weighted: Send + Sync + 'static {
 /// A download in progress, which any number of readers can await.
 type Load<V> = Shared<BoxFuture<'static, Result<Arc<V>>>>;
 
+/// The values by key, with the running downloads and the recent failures.
 pub struct Cache<K, V> {
     capacity_bytes: u64,
     state: Arc<Mutex<State<K, V>>>,
@@ -49,6 +51,7 @@ pub struct Cache<K, V> {
 
 /// Reports the results of downloads in the log and in the status.
 pub struct Reporter {
+    /// Tracks the running downloads, so that the status commands can show slow ones.
     waits: Waits,
     log_limit: LogLimit,
 }
@@ -102,11 +105,13 @@ pub enum Entry<V> {
     Ready(Arc<V>),
     /// A download is in progress. The error is that of the previous attempt.
     Loading(Load<V>, Option<TierError>),
+    /// No download was started: the last one has just failed, or too many are running.
     Failed(TierError),
 }
 
 impl<V: Weighted> Entry<V> {
-    /// Returns the value without waiting, or `None` during its first download.
+    /// Returns the value without waiting, or `None` during its first download. During a retry,
+    /// returns the previous error.
     pub fn now(self) -> Result<Option<Arc<V>>> {
         match self {
             Self::Ready(value) => Ok(Some(value)),

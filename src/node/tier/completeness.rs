@@ -3,6 +3,11 @@
 //!
 //! Startup cannot find them: only the metadata topic shows whether missing segments were copied
 //! before they were removed.
+//!
+//! The *local start offset* is the first offset on the disk of a replica. Remote storage should
+//! have all records from the log start offset up to it. The `Lineage` of a log, its leader epochs,
+//! selects the remote segments that belong to it, as opposed to those that an unclean election has
+//! discarded.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,9 +23,12 @@ use crate::metadata::REQUEST_TIMEOUT;
 use crate::segments::Lineage;
 
 impl Tier {
-    /// Resolves the offset gaps of the local log. Then looks at the offsets between the log start
-    /// offset and the local start offset, and returns the last range that no remote segment has.
-    /// The caller must have caught up with the metadata topic.
+    /// Returns the last range between the log start offset and the local start offset that no
+    /// remote segment has. The caller must have caught up with the metadata topic.
+    ///
+    /// First resolves the offset gaps between local segments, because that can raise the local
+    /// start offset: if remote storage continues into a gap, the local segments before it are
+    /// removed.
     pub(crate) async fn compare_with_remote(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -30,12 +38,16 @@ impl Tier {
 
         spawn_blocking(move || {
             let log = partition.log();
+
+            // The gaps are compared with the tiered end, the first offset without a remote copy.
             tier.update_tiered_end(&partition)?;
             log.compare_gaps_with_remote(tier.clock.now_ms())?;
 
             let local_start = log.local_start_offset();
             let lineage = Lineage::of(&log);
             let missing = tier.metadata.with_segments(partition.id(), |segments| {
+                // The log start offset can lag behind a deletion by the leader. Offsets that were
+                // deleted on purpose are not missing.
                 let start = segments.deleted_before(log.log_start_offset()..local_start, &lineage);
                 segments.last_missing(start..local_start, &lineage)
             });
@@ -59,6 +71,8 @@ impl Tier {
             partition.set_lacks_uncopied_records(false);
             return Ok(());
         };
+
+        // Without a partition state, no ISR is known, so there is no replica to compare with.
         let Some(state) = partition.state() else {
             partition.set_lacks_uncopied_records(false);
             return Ok(());
@@ -110,6 +124,8 @@ impl Tier {
     /// Returns the local start offset of another replica, or `None` if the request fails.
     async fn local_start_on(&self, broker_id: i32, partition: &Partition) -> Option<i64> {
         let peer = self.metadata.peer(broker_id).ok()?;
+
+        // With this replica id, followers also respond to ListOffsets.
         let response = peer.list_offset(
             DEBUGGING_REPLICA_ID,
             partition.name(),
@@ -119,6 +135,7 @@ impl Tier {
         );
         let (offset, _) = response.await.ok()?.ok()?;
 
+        // ListOffsets returns -1 for an unknown offset.
         (offset >= 0).then_some(offset)
     }
 
@@ -155,6 +172,7 @@ fn holders_required(partition: &Partition, replica_count: usize) -> usize {
         return 1;
     }
 
+    // As for writes, the setting is capped at the replication factor.
     let min_isr = partition.log().config().min_insync_replicas;
     usize::try_from(min_isr).unwrap_or(1).min(replica_count)
 }

@@ -1,10 +1,18 @@
 //! Copies the sealed segments of a leader to remote storage, one at a time and in order.
 //!
-//! A copy has three steps: a CopyStarted record in the metadata topic, the upload of the three
-//! objects, and a CopyFinished record, which makes the segment readable.
+//! A segment is *sealed* once it is no longer the active one. Its copy has three steps: a
+//! CopyStarted record in the metadata topic `__remote_log_metadata`, the upload of three objects
+//! (the segment file, its indexes, and a manifest that describes both), and a CopyFinished record,
+//! which makes the segment readable.
 //!
 //! A copy may become the only one, so its batches are verified first. The offset and time indexes
 //! are built from them, because the local ones have no checksum.
+//!
+//! The segment file is divided in three ways:
+//!
+//! - A *chunk* is the unit of compression and encryption.
+//! - A *piece* is the range that is read and encoded at a time.
+//! - A *part* is the body of one request of a multipart upload.
 
 use std::fs::File;
 use std::io;
@@ -56,6 +64,7 @@ pub fn memory_bytes(settings: &TieredSettings) -> u64 {
         PART_BYTES
     };
 
+    // Besides the parts in flight, the next piece is in memory before and after its encoding.
     ((PARTS_IN_FLIGHT + 2) * piece_bytes) as u64
 }
 
@@ -79,7 +88,9 @@ struct Source {
 /// object of the retry, so both must write the same contents with the same data key.
 pub struct Attempt {
     record: SegmentRecord,
+    /// The key that encrypts the objects, if encryption is configured.
     key: Option<WrappedKey>,
+    /// The leader epochs and the producer state at the end of the segment.
     end: LogPrefix,
     aborted: Vec<AbortedTxn>,
 }
@@ -108,6 +119,9 @@ pub struct DueSegment {
 /// Returns the segments that should be copied now. Blocks.
 pub fn due_segments(log: &Log, config: &RemoteConfig, now_ms: i64) -> Result<Vec<DueSegment>> {
     let segments = log.segments();
+
+    // The tiered end is the offset below which remote storage has all records. It can be below the
+    // local log, as when nothing was copied yet.
     let first_uncopied = log.tiered_end().max(log.local_start_offset());
 
     let mut due = Vec::new();
@@ -120,6 +134,8 @@ pub fn due_segments(log: &Log, config: &RemoteConfig, now_ms: i64) -> Result<Vec
         }
 
         let age_ms = now_ms.saturating_sub(segment.newest_past_ms(now_ms)?);
+
+        // Segments are copied in order, so one that is not due also holds back the later ones.
         if config.is_copy_disabled || !has_copy_lag_passed(config, age_ms, later_bytes) {
             break;
         }
@@ -187,6 +203,8 @@ impl Tier {
             .write(id, &[MetadataRecord::Update(finished)])
             .await?;
 
+        // The write also replays the topic. The replay ignores CopyFinished if the deletion of the
+        // segment has started meanwhile.
         match self.metadata.segment_state(id, segment.id) {
             Some(State::CopyFinished) => Ok(stored_bytes),
             _ => Err(TierError::metadata(
@@ -392,7 +410,8 @@ impl Tier {
         Ok((encoder, stored_bytes))
     }
 
-    /// Returns the lower of the broker's quota and the plugin's rate limit.
+    /// Returns the lower of the broker's copy quota and the rate limit in the settings of the
+    /// store.
     fn upload_bytes_per_second(&self) -> i64 {
         let quota = self
             .replicas
@@ -418,6 +437,7 @@ fn segment_epochs(segment: &SealedSegment) -> Vec<SegmentEpoch> {
     let start_offset = segment.offsets.start;
     let log_epochs = &segment.end.epochs;
 
+    // The last epoch that starts at or before the segment is that of its first record.
     let first = log_epochs
         .partition_point(|entry| entry.start_offset <= start_offset)
         .saturating_sub(1);
@@ -457,7 +477,8 @@ pub fn segment_id(id: TopicIdPartition, name: &TopicPartition, segment: Uuid) ->
 }
 
 impl Source {
-    /// Reads the whole segment. Damage is reported to the repair. Blocks.
+    /// Reads and verifies the whole segment. Damage is reported to the repair, which replaces
+    /// damaged records with those of other replicas. Blocks.
     fn verified(partition: &Partition, base_offset: i64) -> Result<Self> {
         let log = partition.log();
         let segments = log.segments();
@@ -465,8 +486,12 @@ impl Source {
             .iter()
             .find(|segment| segment.base_offset() > base_offset);
         let offsets = base_offset..next.map_or(base_offset, |next| next.base_offset());
+
+        // The leader epochs and the aborted transactions are copied too, so their files are
+        // checked.
         partition.verify_for_copy(offsets.clone())?;
 
+        // Retention or a truncation may have changed the segments since they were listed.
         let segment = match log.sealed_segment(base_offset)? {
             Some(segment) if segment.offsets == offsets => segment,
             _ => return Err(TierError::local("the segment was removed")),
@@ -479,6 +504,8 @@ impl Source {
             Err(_) => true,
         };
         if may_be_damaged {
+            // The log learns of the damage only through its own scan. The check is then repeated
+            // with the new findings.
             log.rescan(base_offset)?;
             partition.verify_for_copy(offsets)?;
         }
@@ -530,6 +557,8 @@ impl Source {
                 source.starts_compressed = header.codec() != Ok(Codec::None);
             }
 
+            // Kafka's index formats, in big-endian order: a time entry is a timestamp and a
+            // relative offset, and an offset entry is a relative offset and a position.
             let relative_offset = ((batch.last_offset() - offsets.start) as i32).to_be_bytes();
             if batch.max_timestamp() > source.max_timestamp_ms {
                 source.max_timestamp_ms = batch.max_timestamp();

@@ -1,8 +1,13 @@
 //! Downloads the extents and the indexes of remote segments into memory (decision 43).
 //!
-//! Extents go through the [`Schedule`]: a reader queues a download, and [`Tier::run_downloads`]
-//! starts it when the link and the memory have room. Layouts and transaction indexes have a
-//! [`Cache`] each, which starts their downloads at once.
+//! An *extent* is a run of whole batches of a segment, typically 1 MiB, and the unit of download.
+//! The *layout* of a segment lists its extents, and describes how to decode them. The *link* is the
+//! network path to the store.
+//!
+//! Extents go through the `Schedule`: a reader queues a download, and `Tier::run_downloads` starts
+//! it when the link and the memory have room. Each request for an extent renews its *lease*, the
+//! short time for which the extent stays queued or is safe from eviction. Layouts and transaction
+//! indexes have a `Cache` each, which starts their downloads at once.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -52,19 +57,21 @@ pub type ExtentKey = (Uuid, usize);
 pub struct Downloads {
     layouts: Cache<Uuid, Layout>,
     pub schedule: Mutex<Schedule<ExtentKey, Download, Arc<Extent>>>,
+    /// Recognizes sequential readers, to limit their read-ahead.
     pub sequences: Mutex<Sequences<TopicIdPartition>>,
     /// Notified when a queued download may be able to start.
     schedule_changed: Notify,
     download_ended: Notify,
 
     transaction_indexes: Cache<Uuid, Vec<AbortedTxn>>,
-    /// The aborted transactions that overlap an extent, with the offsets of their markers. A
-    /// truncation can change them, so the key has the number of truncations.
+    /// The aborted transactions that overlap an extent, with the offsets of their markers. The key
+    /// is the segment, the extent, and the number of truncations of the log, which can change them.
     pub aborted: Cache<(Uuid, usize, u64), Vec<(AbortedRange, i64)>>,
     /// The remote offsets of a partition that have no abort marker, by local start offset and
     /// number of truncations.
     pub without_aborts: Cache<(TopicIdPartition, i64, u64), Vec<Range<i64>>>,
-    /// Has no values. It shares the catch-ups of the readers that find no segment for an offset.
+    /// Has no values. Readers that find no segment for an offset use it to share one read of the
+    /// new records in the metadata topic.
     pub lookups: Cache<(TopicIdPartition, i64), ()>,
 
     /// The indexes that are being downloaded, and the pieces that are scanned for batch boundaries.
@@ -116,7 +123,8 @@ impl Downloads {
         }
     }
 
-    /// See [`Schedule::release`].
+    /// Ends the lease of an extent that its reader has finished, so that a queued download can take
+    /// its memory.
     pub fn release(&self, key: ExtentKey) {
         let mut schedule = self.schedule.lock();
         if schedule.release(key) && schedule.has_queue() {
@@ -131,6 +139,7 @@ impl<T: Send + Sync + 'static> Weighted for Vec<T> {
     }
 }
 
+/// The results in `Downloads::lookups` are never kept.
 impl Weighted for () {
     fn weight_bytes(&self) -> Option<u64> {
         None
@@ -148,6 +157,9 @@ impl Tier {
 
             let (admitted, has_queue) = {
                 let mut schedule = self.downloads.schedule.lock();
+
+                // Each new download wakes this loop. The scans of all entries need not run that
+                // often.
                 if now >= checked_at + BUSY_INTERVAL {
                     let downloads = schedule.expiring(now);
                     expiring.extend(downloads.map(|download| download.partition.clone()));
@@ -207,6 +219,9 @@ impl Tier {
         let key = layout.extent_key(number);
         let positions = layout.positions(number);
         let cost = layout.cost(&positions);
+
+        // Large compression or encryption chunks make for large extents, so the limit grows with
+        // the target size.
         if cost.kept_bytes > EXTENT_BYTES_MAX.max(2 * layout.extent_bytes()) {
             let why = format!(
                 "the batch at byte {} of the segment is invalid or too large",
@@ -226,6 +241,7 @@ impl Tier {
                 .request(key, cost, Instant::now(), new_download);
 
         if let Lookup::Ready(extent) = &lookup {
+            // The layout may have been evicted and loaded again since the download recorded this.
             layout.set_end(number, extent.offsets.end);
         }
         lookup
@@ -253,8 +269,10 @@ impl Tier {
         }
     }
 
-    /// Starts the downloads of these extents. Stops and returns false at the first one that cannot
-    /// start, as when the link or the memory has no room.
+    /// Starts the downloads of these extents before a reader needs them. Stops and returns false at
+    /// the first one that cannot start, as when the link or the memory has no room.
+    ///
+    /// `window` is the size of the whole read-ahead in extents, from which the next one is derived.
     pub(crate) fn read_extents_ahead(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -377,6 +395,8 @@ impl Tier {
         number: usize,
     ) -> Result<(Arc<Extent>, Duration)> {
         let positions = layout.positions(number);
+
+        // A download that hangs stops counting towards the link, so that it does not block others.
         let on_silence = || {
             let key = layout.extent_key(number);
             self.downloads.schedule.lock().record_silence(key);
@@ -443,7 +463,7 @@ impl Tier {
         .await
     }
 
-    /// Runs the CPU work of a read.
+    /// Runs the CPU work of a read on a blocking thread, which regularly yields its core.
     pub(crate) async fn decode<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Result<T> + Send + 'static,

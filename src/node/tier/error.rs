@@ -31,6 +31,7 @@ pub enum TierError {
     #[error("__remote_log_metadata has no segment with offset {0}")]
     NoSegment(i64),
 
+    /// No remote segment shares a record with the current log. Has the offsets of the segments.
     #[error(
         "remote storage has offsets {} to {} of an earlier log of this partition, which was lost \
          with a log directory or in an unclean election. 'ottla tier restore --as' recovers them \
@@ -43,6 +44,7 @@ pub enum TierError {
     #[error("too many downloads are in progress")]
     Busy,
 
+    /// Any other failure, with its complete message.
     #[error("{0}")]
     Local(String),
 }

@@ -30,8 +30,8 @@ struct Mark {
 }
 
 impl Extent {
-    /// Verifies the batches, which must be within `limits`. The checksum does not cover their
-    /// offsets. Blocks.
+    /// Verifies the checksums and the offsets of the batches. The checksum does not cover the base
+    /// offset, so the offsets must ascend and lie within `limits`, those of the segment. Blocks.
     pub fn verified(batches: Bytes, limits: Range<i64>) -> Result<Self, String> {
         let mut offsets = limits.start..limits.start;
         let mut has_transactions = false;
@@ -100,8 +100,8 @@ impl Extent {
         mark.map_or(0, |mark| mark.position)
     }
 
-    /// Returns `len` bytes from `position` on. A small part is copied, so that a response holds at
-    /// most twice its size.
+    /// Returns `len` bytes from `position` on. A slice keeps the whole extent in memory, so a part
+    /// of less than half is copied. A response then holds at most twice its size.
     pub fn part(&self, position: usize, len: usize) -> Bytes {
         let part = self.batches.slice(position..position + len);
         if 2 * len < self.batches.len() {

@@ -1,5 +1,7 @@
 //! Start of a follower whose next record the leader has only in remote storage. The follower takes
 //! the leader epochs and the producer state from the end of a remote segment, and fetches the rest.
+//!
+//! That state is the *prefix* of the log: it stands in for the records that the follower skips.
 
 use std::sync::Arc;
 
@@ -35,12 +37,14 @@ impl Tier {
             .await?;
         self.metadata.catch_up_for(id).await?;
 
-        // The follower is about to discard its log. The tiered end determines which of its records
-        // go to the quarantine.
+        // The follower is about to discard its log. Records without a remote copy are saved in the
+        // quarantine directory, so the tiered end, the first such offset, must be current.
         let tier = self.clone();
         let replica = partition.clone();
         spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
 
+        // Each leader copies its own files, so several segments can contain the offset. One that
+        // ends at or before the follower's position would not move it forward.
         let last_skipped = first_fetched - 1;
         let candidates: Vec<_> = self.metadata.with_segments(id, |segments| {
             segments.containing(last_skipped).cloned().collect()
@@ -81,6 +85,8 @@ impl Tier {
         );
         let (epoch, end_offset) = leader_result(request.await)?;
 
+        // If the leader has the last epoch up to the end of the segment, both logs agree on all
+        // earlier records too.
         Ok(epoch == last.epoch && end_offset >= segment.offsets.end)
     }
 
@@ -111,6 +117,9 @@ impl Tier {
             .get(keys::FOLLOWER_FETCH_LAST_TIERED_OFFSET_ENABLE);
         let is_empty = position.offset == position.log_start_offset;
         if skips_copied && is_empty {
+            // Skipping is only an optimization, so a failure falls back to the local start offset.
+            // The result is never below that offset, because the leader could not serve such a
+            // fetch.
             let response = request(OffsetSpec::EarliestPendingUpload).await;
             if let Ok((first_uncopied, _)) = leader_result(response) {
                 return Ok(first_uncopied.max(local_start));
@@ -134,13 +143,15 @@ impl Tier {
         let key = layout.name.key(INDEXES);
 
         if segment.is_restored {
-            // This cluster assigns the same producer ids again. Their first batches could be
-            // dropped as duplicates.
+            // `ottla tier restore` has imported the segment, possibly from another cluster. This
+            // cluster may assign its producer ids again, and the first batches of the new producers
+            // could then be dropped as duplicates.
             producer_snapshot =
                 only_open_transactions(&producer_snapshot).map_err(TierError::damaged(&key))?;
         }
 
         let mut epochs = decode_epochs(&epochs).map_err(TierError::damaged(&key))?;
+        // An epoch that starts at or after the end of the segment has no record in the prefix.
         epochs.retain(|entry| entry.start_offset < segment.offsets.end);
 
         Ok(LogPrefix {

@@ -1,7 +1,12 @@
 //! The HTTP client for the object stores. Its timeouts apply to requests without progress, so a
 //! slow link fails no transfer.
 //!
-//! The client of the library can only limit the duration of a whole upload.
+//! The client of the library, `object_store`, can only limit the duration of a whole upload.
+//!
+//! Here, a request has a deadline for the headers of its response, at first `STALL_TIMEOUT` after
+//! its start. Each piece of the body that the connection takes moves the deadline, with extra time
+//! for the bytes that may still be in the socket buffer. The body of the response then has its own
+//! timeout between frames.
 
 use std::convert::Infallible;
 use std::pin::{Pin, pin};
@@ -31,7 +36,7 @@ const PIECE_BYTES: usize = 64 << 10;
 /// The largest send buffer that Linux gives a socket by default. The progress of the bytes in it
 /// cannot be observed.
 const SEND_BUFFER_BYTES: u64 = 4 << 20;
-/// Maximum factor by which uploads that have timed out extend the time for these bytes.
+/// Upper limit for the factor in `Slowness`.
 const SLOWNESS_MAX: u64 = 16;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// A store may be silent while it copies an object.
@@ -121,6 +126,8 @@ impl Slowness {
             return;
         };
 
+        // `stall_timeout` is `STALL_TIMEOUT` plus the time for the bytes at an assumed minimum
+        // rate. The upload was fast if it has beaten that rate.
         let was_fast = STALL_TIMEOUT + duration < stall_timeout(size_bytes);
         if was_fast {
             self.factor.store(1, Ordering::Relaxed);
@@ -140,6 +147,7 @@ impl HttpService for Service {
         let size_bytes = body.content_length() as u64;
         let factor = self.slowness.factor();
 
+        // S3, GCS and Azure each mark a copy inside the store with such a header.
         let is_copy = head
             .headers
             .keys()
@@ -148,6 +156,7 @@ impl HttpService for Service {
         let start = Instant::now();
         let deadline = Arc::new(Mutex::new(start + first_timeout));
 
+        // A body of one piece has no progress to observe.
         let body = match body.as_bytes().cloned() {
             Some(bytes) if bytes.len() <= PIECE_BYTES => bytes.into(),
             _ => reqwest::Body::wrap(ObservedBody::new(body, factor, deadline.clone())),
@@ -220,7 +229,7 @@ struct ObservedBody {
     current: Bytes,
     size_bytes: u64,
     taken_bytes: u64,
-    /// See [`Slowness`].
+    /// The factor of `Slowness` at the start of the request.
     factor: u64,
     deadline: Arc<Mutex<Instant>>,
 }
@@ -262,6 +271,8 @@ impl Body for ObservedBody {
         // The bytes that the connection has taken may still be in the socket buffer.
         let buffered_bytes = self.taken_bytes.min(SEND_BUFFER_BYTES);
         let extended = Instant::now() + stall_timeout(self.factor * buffered_bytes);
+
+        // The deadline never moves back, so that a copy keeps its longer timeout.
         let mut deadline = self.deadline.lock();
         *deadline = extended.max(*deadline);
 
@@ -289,6 +300,7 @@ fn failed(error: reqwest::Error) -> HttpError {
         HttpErrorKind::Interrupted
     };
 
+    // The query of the URL can contain a signature.
     HttpError::new(kind, error.without_url())
 }
 

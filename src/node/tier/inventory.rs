@@ -1,5 +1,12 @@
 //! The contents of the store, and their comparison with `__remote_log_metadata`. These functions
 //! run in `ottla tier`, outside of a broker.
+//!
+//! Each segment has three objects: its manifest, its indexes and its records. It is *readable* once
+//! the metadata says that its copy is finished. The key of an object is:
+//!
+//! ```text
+//! <key prefix><topic>-<topic id>/<partition>/<start offset>-<segment id>.<suffix>
+//! ```
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
@@ -19,7 +26,8 @@ use crate::store::{RemoteStore, SUFFIXES};
 const ID_CHARS: usize = 22;
 /// Number of concurrent requests of a check or a restore.
 pub(crate) const REQUESTS_IN_FLIGHT: usize = 16;
-/// An object in the directory of a topic, while a restore copies its segments.
+/// A marker object that exists in the directory of a topic while `ottla tier restore` copies
+/// segments into it.
 pub(crate) const INCOMPLETE: &str = "/ottla-restore-incomplete";
 
 /// A topic that has a directory in the store. Topics that had the same name at different times have
@@ -82,7 +90,7 @@ impl Listing {
     }
 }
 
-/// The replay of `__remote_log_metadata`.
+/// The segments of all partitions according to `__remote_log_metadata`.
 #[derive(Default)]
 pub struct Catalog {
     pub(crate) partitions: HashMap<TopicIdPartition, PartitionSegments>,
@@ -92,6 +100,7 @@ impl Catalog {
     /// Applies the value of a record, and returns the id of its segment. Like a broker, ignores a
     /// record that cannot be decoded.
     pub fn apply(&mut self, value: &[u8]) -> Option<Uuid> {
+        // The inner `None` is a valid record that concerns no segment.
         let record = MetadataRecord::decode(value).ok()??;
         let partition = record.partition();
         let segment_id = record.segment_id();
@@ -260,6 +269,7 @@ impl RemoteStore {
             let findings = match catalog.state(topic.id, segment.partition, segment.id) {
                 None => &mut orphaned,
                 Some(state) if is_disabled || state == State::DeleteStarted => &mut undeleted,
+                // The segment is readable, or is being uploaded.
                 Some(_) => continue,
             };
 

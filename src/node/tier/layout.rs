@@ -1,7 +1,11 @@
 //! The layout of a remote segment: its manifest, and its division into extents.
 //!
-//! An extent must consist of whole batches, so its bounds come from the offset index. Where the
-//! index has too few entries, the batch headers are scanned instead.
+//! The *manifest* is the object that describes how the segment is stored: unchanged, or in *chunks*
+//! of a fixed size that are compressed or encrypted one by one.
+//!
+//! An *extent* is the range of the segment file that one download fetches. It must consist of whole
+//! batches, so its bounds come from the offset index. Where the index has too few entries, the
+//! batch headers are scanned instead.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,7 +55,7 @@ pub struct Layout {
 #[derive(Default)]
 struct ExtentBounds {
     position: u32,
-    /// The last offset of the first batch.
+    /// The last offset of the first batch, as in the offset index. 0 for the first extent.
     indexed_offset: u32,
     /// The offset after the last batch, or 0 until the extent is first downloaded. A reader that
     /// continues at this offset can then skip the extent without downloading it again.
@@ -155,6 +159,7 @@ impl Layout {
             return EXTENT_BYTES;
         }
 
+        // The upper bound grows to one chunk, because a chunk can only be decoded as a whole.
         let chunk_bytes = self.decoder.chunk_bytes;
         let bytes_max = chunk_bytes.max(CHUNKED_EXTENT_BYTES_MAX);
         (CHUNKS_PER_EXTENT * chunk_bytes).clamp(EXTENT_BYTES, bytes_max)
@@ -187,7 +192,8 @@ fn select_starts(
             continue;
         }
 
-        // If the extent cannot reach this entry, the next one starts at the previous entry.
+        // If the extent cannot reach this entry, the next one starts at the previous entry. If that
+        // is the start of this extent, there is no boundary to cut at, and the extent gets larger.
         if entry.position - start.position > extent_bytes && previous != start {
             starts.push(previous);
             start = previous;
@@ -217,6 +223,8 @@ impl Tier {
         let extent_bytes = layout.extent_bytes();
         let first = IndexEntry::new(layout.segment.offsets.start, 0);
         let end = IndexEntry::new(layout.segment.offsets.end, layout.decoder.file_bytes);
+
+        // A small segment stays a single extent, which saves the download of its index.
         if end.position <= extent_bytes {
             return Ok(layout);
         }
@@ -229,7 +237,8 @@ impl Tier {
         };
         let indexed = self.decode(select).await?;
 
-        // Large gaps in the index are filled from the batches themselves.
+        // Large gaps in the index are filled from the batches themselves. A gap of up to two
+        // extents is never worth the additional download.
         let layout = Arc::new(layout);
         let distance_bytes_max = INDEX_DISTANCE_BYTES_MAX.max(2 * extent_bytes);
         let mut entries = Vec::new();
@@ -242,9 +251,12 @@ impl Tier {
                 entries.extend(scanned);
             }
         }
+
+        // The scans have shared the layout with their decoding threads, which have ended.
         let layout = Arc::into_inner(layout)
             .ok_or_else(|| TierError::local("the layout is still in use"))?;
 
+        // The starts are selected again, now with the scanned entries.
         let extents = select_starts(entries.into_iter(), first, end, extent_bytes)
             .into_iter()
             .map_while(|start| ExtentBounds::new(start, first.offset))
@@ -289,8 +301,9 @@ impl Tier {
         })
     }
 
-    /// Returns the last offset and the position of a batch in each piece of a range that the offset
-    /// index does not divide. Ends at an invalid header, which the download of its extent reports.
+    /// Finds batch boundaries in a range that the offset index does not divide. Downloads the range
+    /// in pieces of one extent, and returns an entry for the first batch of each. Ends at an
+    /// invalid header, which the download of its extent reports.
     async fn scan_starts(
         self: &Arc<Self>,
         layout: &Arc<Layout>,

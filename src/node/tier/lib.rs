@@ -100,10 +100,12 @@ impl Tier {
         clock: Arc<dyn Clock>,
     ) -> Arc<Self> {
         let config = replicas.config();
+        // The cap, about 25 days, keeps deadlines that are computed from the interval in range.
         let interval_ms = config.get(keys::REMOTE_LOG_MANAGER_TASK_INTERVAL_MS);
         let interval = Duration::from_millis(interval_ms.min(i32::MAX.into()).unsigned_abs());
 
-        // Uploads and reads each get half of the memory.
+        // Uploads and reads each get half of the memory. One upload is allowed even if it needs
+        // more, or nothing would ever be copied.
         let memory_bytes = config.get(keys::OTTLA_TIERED_MEMORY_BYTES).unsigned_abs() / 2;
         let uploads_max = (memory_bytes / copy::memory_bytes(&store.settings)).max(1);
 

@@ -1,4 +1,5 @@
-//! Limits for the memory, the rate and the concurrency of transfers.
+//! Limits for the memory, the rate and the concurrency of transfers to and from the object store.
+//! The *link* is the network path to the store, which all transfers share.
 //!
 //! [`Budget`] limits memory, [`Pacer`] limits the rate, and [`InFlight`] adapts the concurrency to
 //! the speed of the link. [`Link`] makes uploads wait for an [`InFlight`] limit.
@@ -15,7 +16,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time after which a download without progress is assumed not to use the link.
 const SILENCE: Duration = Duration::from_secs(3);
-/// Rate that is assumed for bytes whose progress cannot be observed.
+/// Rate that is assumed for bytes whose progress cannot be observed, such as those in a socket
+/// buffer or in a read from a file system.
 const UNOBSERVED_BYTES_PER_SECOND: u64 = 128 << 10;
 /// A transfer that takes longer shows that too many share the link.
 const SLOW_TRANSFER: Duration = Duration::from_secs(10);
@@ -30,8 +32,8 @@ fn transfer_time(unobserved_bytes: u64) -> Duration {
     Duration::from_secs(unobserved_bytes / UNOBSERVED_BYTES_PER_SECOND)
 }
 
-/// Calls `on_silence` once if `progress` is not notified for a few seconds, plus the time for the
-/// bytes that show no progress.
+/// Waits for `request`. Calls `on_silence` once if `progress` is not notified for `SILENCE` plus
+/// the assumed time for `unobserved_bytes`. The request continues in either case.
 pub async fn watch<T>(
     request: impl Future<Output = T>,
     progress: &Notify,
@@ -67,7 +69,8 @@ impl InFlight {
         }
     }
 
-    /// Returns whether another transfer of any size may start.
+    /// Returns whether another transfer may start. Its size does not matter, so that one that
+    /// exceeds the limit can still run.
     pub fn has_room(&self) -> bool {
         self.bytes < self.limit_bytes
     }
@@ -215,7 +218,8 @@ impl Budget {
         }
     }
 
-    /// Waits until `bytes` are free. They are reserved until the result is dropped.
+    /// Waits until `bytes` are free. They are reserved until the result is dropped. It is never
+    /// `None`, because the semaphore is never closed.
     pub async fn acquire(&self, bytes: u64) -> Option<OwnedSemaphorePermit> {
         self.kib
             .clone()

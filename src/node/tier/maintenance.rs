@@ -3,6 +3,15 @@
 //!
 //! A segment is deleted in three steps: the log start offset passes it, its state becomes
 //! DeleteStarted, and its objects are removed. Any leader can continue after any of them.
+//!
+//! Terms:
+//!
+//! - The *metadata topic*, `__remote_log_metadata`, has the state of each remote segment.
+//! - *Total retention* is `retention.ms` and `retention.bytes`, which cover both tiers.
+//! - The *tiered end* is the offset below which remote storage has all records of the log.
+//! - The *lineage* of a log is its leader epochs. It shows which remote segments belong to the log,
+//!   and which an unclean election has discarded.
+//! - A `Wait` tracks pending work, so that the status commands can report it if it is slow.
 
 use std::sync::Arc;
 
@@ -23,7 +32,8 @@ use crate::waits::Wait;
 
 /// Number of segments whose deletion shares the writes to the metadata topic.
 const DELETE_BATCH: usize = 100;
-/// Number of segments of which one must exist before a leader changes anything in the store.
+/// Number of newest segments that `verify_store` looks for. One of them must exist before a leader
+/// changes anything in the store.
 const PROBED_SEGMENTS: usize = 3;
 
 /// State of a partition for one leader epoch and one configuration.
@@ -80,6 +90,8 @@ impl Tier {
             return failure;
         }
 
+        // If `ottla tier restore` has filled the topic, its empty log moves to the end of these
+        // segments.
         if partition.is_leader() {
             self.continue_after_restore(partition).await?;
         }
@@ -221,6 +233,8 @@ impl Tier {
     /// again and again.
     fn check_progress(&self, partition: &Partition, base_offset: i64) -> Result<()> {
         let log = partition.log();
+
+        // The tiered end is below the copied segment if the offsets before it have no copy.
         let previous_end = log.tiered_end().max(base_offset);
         let lineage = Lineage::of(&log);
 
@@ -247,6 +261,8 @@ impl Tier {
         let end = self.metadata.with_segments(partition.id(), |segments| {
             segments.tiered_end(log.local_start_offset(), &lineage)
         });
+
+        // Without any copy, `end` is just the start of the log, which is not reported as copied.
         if end > log.log_start_offset() {
             partition.update_remote_stats(|stats| stats.copied_end = end);
         }
@@ -296,10 +312,13 @@ impl Tier {
                 .collect()
         });
 
+        // This partition has no segment to look for. An empty directory is then either a new store
+        // or a mount point without its file system, which only the other partitions can tell.
         if newest.is_empty() && self.store.is_empty_directory().await? {
             self.verify_empty_directory().await?;
             if will_copy {
-                // If the first copy fails, its deletion must not wait for a mount.
+                // Deletions refuse an empty directory. The marker lets them clean up even if the
+                // first copy fails before it has written anything.
                 self.store.mark_mounted().await;
             }
             return Ok(());
@@ -371,6 +390,8 @@ impl Tier {
         self.set_state(id, &obsolete, State::DeleteStarted).await?;
 
         let deleted = self.finish_deletions(id).await;
+
+        // `Ok(false)` means that there was nothing to delete, which the metrics do not count.
         let was_attempted = deleted != Ok(false);
         if was_attempted {
             partition.update_remote_stats(|stats| stats.deletes.record(deleted.is_ok(), 0));
@@ -390,6 +411,8 @@ impl Tier {
         // A segment normally becomes obsolete when the log start offset passes it. That may never
         // happen to a segment that an unclean election has discarded, because the new log can end
         // below it. Such a segment is deleted by its age instead.
+        //
+        // It counts as discarded if it shares no record with the log from `log_start` on.
         let is_discarded_and_old = |segment: &RemoteSegment| {
             segment.max_timestamp_ms < oldest_timestamp_ms
                 && lineage.common_end(segment) <= log_start.max(segment.offsets.start)
@@ -412,7 +435,8 @@ impl Tier {
         })
     }
 
-    /// Returns the time before which records have expired, or −1.
+    /// Returns the time before which records have expired. Without retention by time, returns −1,
+    /// which no timestamp is below.
     fn oldest_timestamp_ms(&self, config: &LogConfig) -> i64 {
         if config.cleanup_delete && config.retention_ms >= 0 {
             self.clock.now_ms().saturating_sub(config.retention_ms)
@@ -452,6 +476,7 @@ impl Tier {
             retention.expired_end(&retained).unwrap_or(deleted_end)
         });
 
+        // The log start offset must not pass the high watermark, which can lag on a new leader.
         let start = start.min(log.high_watermark());
         if start > log.log_start_offset() {
             partition.delete_records_before(start)?;
@@ -524,6 +549,8 @@ impl Tier {
             .buffer_unordered(DELETES_IN_FLIGHT)
             .try_concat()
             .await?;
+
+        // A missing bucket also yields "not found", so these deletions need a proof.
         self.store.confirm_deletions(missing).await?;
 
         self.set_state(id, started, State::DeleteFinished).await
@@ -540,6 +567,7 @@ impl Tier {
             }
         }
 
+        // A missing object is no progress until its deletion is confirmed.
         if missing.is_empty() {
             self.waits.record_progress(id, WaitKind::Deletion);
         }

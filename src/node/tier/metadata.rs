@@ -58,7 +58,8 @@ pub struct RemoteMetadata {
     settings: MetadataTopicSettings,
     replicas: Arc<ReplicaManager>,
     controller: ControllerLink,
-    /// Fetches have their own connections, because a write waits for the followers.
+    /// Clients for the other brokers; `None` if this is the only one. Fetches have their own
+    /// connections, so that they do not queue behind a write that waits for the followers.
     readers: Option<BrokerPeers>,
     writers: Option<BrokerPeers>,
     clock: Arc<dyn Clock>,
@@ -115,6 +116,8 @@ pub fn check_metadata_topic(config: &BrokerConfig, image: &Image) -> Result<(), 
     };
     let plugin = PluginSettings::of_metadata(config);
 
+    // In Apache Kafka, these settings can put the topic into another cluster. Creating an empty one
+    // here would then hide all remote segments.
     let keys = ["common.client", "producer", "consumer"]
         .map(|client| format!("{client}.bootstrap.servers"));
     if let Some(key) = keys.iter().find(|key| plugin.get(key).is_some())
@@ -196,6 +199,7 @@ impl RemoteMetadata {
         match guard.as_ref().and_then(|by_id| by_id.get(&id)) {
             Some(segments) => read(segments),
             None => {
+                // No record has named the partition yet, so its topic name is unknown.
                 let empty = PartitionSegments::new(TopicPartition::new("", id.partition));
                 read(&empty)
             }
@@ -256,8 +260,9 @@ impl RemoteMetadata {
         result
     }
 
-    /// Replays a metadata partition, and checks that the view has reached the committed end. The
-    /// outer error means that the blocking task has failed, and has dropped the lock.
+    /// Replays a metadata partition, and checks that the view has reached the committed end. A
+    /// failed replay is reported in `Replayed::result`. An `Err` means that the blocking task has
+    /// failed, and has dropped the lock.
     async fn replay_committed(
         &self,
         index: i32,
@@ -276,6 +281,9 @@ impl RemoteMetadata {
         };
 
         let mut replayed = self.replay_available(index, view, position).await?;
+
+        // The leader may have changed since `committed_end` was read, and have a lower high
+        // watermark.
         if replayed.result.is_ok() && replayed.position.offset < committed_end {
             replayed.result = Err(TierError::metadata(ErrorCode::OffsetNotAvailable));
         }
@@ -533,6 +541,7 @@ impl RemoteMetadata {
 
         self.create_topic().await?;
 
+        // The topic is usable only once it has reached this broker's metadata image.
         let mut images = self.controller.published();
         let published = images.wait_for(|image| image.topics.by_name(TOPIC).is_some());
         if let Ok(Ok(image)) = timeout(REQUEST_TIMEOUT, published).await
@@ -676,12 +685,14 @@ fn replay(segments: &Segments, mut batches: &[u8], offset: &mut i64) {
         && let Ok(records) = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)
     {
         for record in records.map_while(Result::ok) {
+            // A fetch returns whole batches, so the first records may be applied already.
             if record.offset < *offset {
                 continue;
             }
 
             match MetadataRecord::decode(record.value.as_deref().unwrap_or_default()) {
                 Ok(Some(decoded)) => apply_record(segments, decoded),
+                // A valid record that concerns no segment.
                 Ok(None) => {}
                 Err(error) => tracing::warn!(
                     offset = record.offset,

@@ -1,8 +1,13 @@
-//! Reads of consumers, and lookups by timestamp.
+//! Reads of remote records by consumers, and lookups by timestamp.
 //!
-//! A read never waits for the store. It queues the downloads that it needs, and the request waits
-//! like one at the log end. A reader that continues through several extents starts the download of
-//! the following ones.
+//! An *extent* is a run of whole batches of a remote segment, and the unit of download. The
+//! *layout* of a segment lists its extents. A *catch-up* applies the new records of the metadata
+//! topic to this broker's list of segments. The *lineage* of a log, its leader epochs, selects the
+//! segments that belong to it.
+//!
+//! A read never waits for the store. It queues the downloads that it needs and returns
+//! `RemotePending`, and the request waits like one at the log end. A reader that continues through
+//! several extents starts the download of the following ones, whose number is the *window*.
 //!
 //! A read takes three steps: it finds the segment in the metadata, the extent in the layout of the
 //! segment, and the first batch in the extent. Its result never spans more than one extent.
@@ -84,9 +89,10 @@ impl RemoteTier for Tier {
             ReadBound::HighWatermark | ReadBound::LogEnd => empty.high_watermark,
         };
         let wants_no_records = options.max_bytes == 0 && !options.min_one_batch;
-        // The flag is read before the segments. In the other order, the first catch-up could finish
-        // between a failed lookup and the flag, and a segment that exists would be reported as
-        // lost.
+
+        // Only after the first catch-up does a missing segment mean a loss. The flag is read before
+        // the segments. In the other order, that catch-up could finish between a failed lookup and
+        // the flag, and a segment that exists would be reported as lost.
         let is_loaded = self.metadata.is_loaded(partition.id());
 
         let mut offset = options.offset;
@@ -107,6 +113,7 @@ impl RemoteTier for Tier {
                 return Err(ReplicaError::RemotePending);
             };
 
+            // From `end` on, the segment has only records that an unclean election has discarded.
             if let Some(start) = self.first_batch(partition, &segment, offset)?
                 && start.first.batch.last_offset() < end
             {
@@ -118,6 +125,8 @@ impl RemoteTier for Tier {
             offset = end;
         }
 
+        // The offset has reached the local log. The request reads again later if local retention
+        // has just deleted it, or if it is in an offset gap that remote storage may fill.
         match log.read(&ReadOptions { offset, ..*options }) {
             Err(ReadError::Tiered | ReadError::RemoteUnknown) => Err(ReplicaError::RemotePending),
             read => Ok(read?),
@@ -152,7 +161,9 @@ impl RemoteTier for Tier {
     }
 }
 
-/// Returns the size limit of a read, or `None` if its first batch does not fit.
+/// Returns the size limit of a read: that of the request, or the room that other partitions have
+/// left in the response. With `min_one_batch`, it is raised to the size of the first batch. Without
+/// it, the result is `None` if that batch does not fit.
 fn read_bytes_max(
     options: &ReadOptions<'_>,
     reader: RemoteReader,
@@ -169,6 +180,7 @@ fn read_bytes_max(
 }
 
 /// Returns whether the request uses all records at `offsets`, so that it does not read them again.
+/// A share fetch may acquire only some of them.
 fn uses_all(reader: RemoteReader, offsets: Range<i64>) -> bool {
     reader
         .records_max
@@ -209,7 +221,8 @@ impl Tier {
         Err(TierError::NoSegment(offset))
     }
 
-    /// Returns the error for offsets that are in neither tier.
+    /// Returns the error for the offsets from `first_offset` on that are in neither tier. It names
+    /// the next offset that this replica has.
     fn missing_from(
         &self,
         partition: &Partition,
@@ -315,6 +328,8 @@ impl Tier {
         else {
             return Ok(result);
         };
+
+        // The first batch is not completely below `end`, such as the last stable offset.
         if position >= end_position {
             return Ok(result);
         }
@@ -334,12 +349,15 @@ impl Tier {
             result.aborted = Some(overlapping.map(|(range, _)| *range).collect());
         }
 
+        // The log continues after this extent, so the request need not wait for new records.
         result.has_more = true;
         let len = bytes_max.min(end_position - position);
         let Some(records) = self.take_records(start, len, options.min_one_batch) else {
             return Ok(result);
         };
 
+        // The schedule of the downloads takes a read past the middle as the sign of a sequential
+        // reader, and may soon evict an extent that is read to its end.
         let key = start.layout.extent_key(start.number);
         let read_end = position + records.len();
         let is_past_middle = 2 * read_end >= extent_bytes;
@@ -400,6 +418,9 @@ impl Tier {
             .sequences
             .lock()
             .extend(partition.id(), &offsets);
+
+        // `window_max` grows with the extents that this reader has read in a row. It overrides the
+        // minimum, so that a short read wastes no downloads.
         let window = window.clamp(WINDOW_MIN, WINDOW_MAX).min(window_max);
 
         let next = start.number + 1;
@@ -504,6 +525,7 @@ impl Tier {
         let mut aborted = Vec::new();
         let mut offset = offsets.start;
         loop {
+            // With cached indexes, nothing below suspends, however many segments the search covers.
             tokio::task::yield_now().await;
             offset = skip_ranges(&without_aborts, offset.max(log.log_start_offset()));
 
@@ -664,6 +686,8 @@ fn skip_ranges(ranges: &[Range<i64>], offset: i64) -> i64 {
 
 /// Returns the aborted transactions that start before `upper`, and whose markers are in the local
 /// log from `offset` on. Returns `None` if local retention has deleted that offset in the meantime.
+///
+/// Fails if a damaged range may hide the abort marker of such a transaction.
 async fn local_abort_index(log: &Arc<Log>, offset: i64, upper: i64) -> Result<Option<AbortIndex>> {
     let is_undecided = log
         .damaged_ranges()

@@ -1,8 +1,13 @@
-//! Restores the segments in the store as a new topic (decision 35).
+//! Restores the segments that a topic has in the object store as a new topic, without the metadata
+//! of the original cluster (decision 35).
 //!
 //! `ottla tier restore` copies the objects to the directory of the new topic, and writes their
 //! metadata. These segments have no broker id. A leader whose log is empty continues after them,
 //! like a new follower.
+//!
+//! The *manifest* of a segment is the last object of its upload, and has a copy of its metadata. A
+//! `Catalog` has the segments that the metadata topic lists, and a `Listing` those that the store
+//! has. The *lineage* of a log, its leader epochs, shows which segments belong to it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -70,7 +75,8 @@ impl RestorePlan {
         merged(segments.map(|segment| segment.key.start_offset..segment.end_offset))
     }
 
-    /// Returns whether the segments of `target`, if it has any, come from this plan.
+    /// Returns whether a restore may continue into `target`: it has no segments yet, or one of them
+    /// is the copy of a segment of this plan.
     pub fn is_source_of(&self, target: Uuid, catalog: &Catalog) -> bool {
         let has_segments = catalog.partitions.keys().any(|id| id.topic_id == target);
         if !has_segments {
@@ -96,8 +102,8 @@ impl SourceSegment {
         sizes.is_some_and(|sizes| sizes.iter().all(Option::is_some))
     }
 
-    /// Returns the partition of the metadata topic, which has `partitions`, and the value of the
-    /// record that starts or finishes the copy.
+    /// Returns the record that starts or finishes the copy, as its partition in the metadata topic
+    /// and its encoded value. `partitions` is the partition count of that topic.
     pub fn metadata_record(
         &self,
         target: &StoredTopic,
@@ -213,6 +219,7 @@ impl RemoteStore {
             replayed.apply(copy_finished(segment.record.clone()));
         }
 
+        // The segment with the latest leader epoch defines the log that is restored.
         let last = replayed
             .last_restored()
             .and_then(|last| segments.iter().find(|segment| segment.key.id == last.id));
@@ -226,6 +233,8 @@ impl RemoteStore {
             .into_iter()
             .map(|(segment, end)| (segment.id, end))
             .collect();
+
+        // The new leader continues after `last`, so it is kept even if other segments cover it.
         end_offsets.insert(last.key.id, last.end_offset);
 
         segments.retain_mut(|segment| {
@@ -356,8 +365,8 @@ fn check_size(key: String, size_bytes: Option<u64>, expected: u64) -> Result<()>
 }
 
 impl Tier {
-    /// Moves an empty log to the end of the restored segments. Their list is complete once the
-    /// copies of the topic are enabled.
+    /// Moves an empty log to the end of the restored segments. Does nothing while
+    /// `remote.log.copy.disable` is set, because the restore may then still add segments.
     pub(crate) async fn continue_after_restore(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -376,10 +385,13 @@ impl Tier {
         let last = self
             .metadata
             .with_segments(id, |segments| segments.last_restored().cloned());
+
+        // Nothing is left to do if the topic was not restored, or if the log has moved already.
         let Some(last) = last.filter(|last| last.offsets.end > log.log_end_offset()) else {
             return Ok(());
         };
 
+        // The leader epochs and the producer state at the end of the segment.
         let prefix = self.prefix_after(partition, &last).await?;
         let lineage = Lineage {
             epochs: prefix.epochs.clone(),

@@ -1,5 +1,6 @@
-//! Decides which extents are downloaded, and which stay in memory. Pure bookkeeping: the caller
-//! passes the time, and runs the downloads.
+//! Decides which extents are downloaded, and which stay in memory. An *extent* is a run of whole
+//! batches of a remote segment, typically 1 MiB. The *link* is the network path to the object
+//! store. Pure bookkeeping: the caller passes the time, and runs the downloads.
 //!
 //! A cache that evicts for each new download would, with more readers than memory, evict extents
 //! before they are read. So a download waits in a queue instead, until the link has room and its
@@ -90,11 +91,13 @@ struct Slot<J, V> {
     usage: Usage,
     /// Time of the last request, or of the end of the download. The lease counts from it.
     used_at: Instant,
-    /// Size of the read-ahead that has started the download, in extents.
+    /// Size of the read-ahead that has started the download, in extents. 0 if a reader has queued
+    /// it.
     window: usize,
     /// Whether a reader has waited for the download.
     is_awaited: bool,
     has_started_read_ahead: bool,
+    /// Held until the first read by an extent that has a `LONG_LEASE`.
     long_lease: Option<OwnedSemaphorePermit>,
 }
 
@@ -133,7 +136,8 @@ impl<J, V> Slot<J, V> {
         }
     }
 
-    /// Returns `None` unless the extent is in memory.
+    /// Returns the end of the lease, or `None` unless the extent is in memory. Renewals are capped,
+    /// so that a reader that never advances cannot keep the memory forever.
     fn lease_end(&self) -> Option<Instant> {
         let Stage::Ready { loaded_at, .. } = self.stage else {
             return None;
@@ -194,6 +198,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             slot.used_at = now;
             match &slot.stage {
                 Stage::Ready { extent, .. } => {
+                    // A finished extent is needed again. An unread one stays so until
+                    // `record_read`, because the request may not get to read it.
                     if slot.usage != Usage::Unread {
                         slot.usage = Usage::Reading;
                     }
@@ -212,6 +218,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             return Lookup::Failed(error);
         }
 
+        // With a full queue, the request waits without a download, and tries again at its next
+        // read.
         if self.queue.len() < SLOTS_MAX.get() {
             self.enqueue(key, cost, now, job());
         }
@@ -242,6 +250,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     /// leaves half of the limit for the bytes in flight, and a quarter of the memory, to other
     /// downloads.
     pub fn read_ahead(&mut self, key: K, cost: Cost, window: usize, now: Instant) -> bool {
+        // A failed download is repeated only for a reader that needs it.
         let is_known = self.contains(key) || self.failures.contains(&key);
         let is_busy = self.has_queue() || !self.in_flight.has_spare_room();
         if is_known || is_busy {
@@ -271,6 +280,9 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         self.drop_expired(now);
 
         let demanded_at = self.demanded_at;
+
+        // A lease must have ended by the last demand; see `demanded_at`. An extent that was read to
+        // its end needs no such protection.
         let is_evictable = |slot: &Slot<J, V>| match (slot.lease_end(), demanded_at) {
             (Some(lease_end), Some(demanded_at)) if lease_end <= demanded_at => true,
             _ => slot.is_done(now),
@@ -303,7 +315,8 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         !self.queue.is_empty()
     }
 
-    /// Returns the queued downloads that are dropped unless their readers repeat the request soon.
+    /// Returns the queued downloads that are dropped within half a lease unless their readers
+    /// repeat the request.
     pub fn expiring(&self, now: Instant) -> impl Iterator<Item = &J> {
         self.slots
             .values()
@@ -355,6 +368,10 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
 
     /// Records a read of a requested extent. Returns the number of extents to read ahead, at most
     /// once for each extent. The window doubles only if the reader was faster than the download.
+    ///
+    /// A reader counts as sequential if it has passed the middle of the extent, or has reached one
+    /// that was read ahead. In an extent that was not read ahead, the result is `Some(0)`, which
+    /// the caller raises to its minimum.
     pub fn record_read(&mut self, key: K, is_past_middle: bool, is_at_end: bool) -> Option<usize> {
         let slot = self.slots.get_mut(&key)?;
         slot.usage = if is_at_end {

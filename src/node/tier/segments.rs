@@ -4,6 +4,11 @@
 //! Segments can overlap, because each leader copies its own files. After an unclean election, they
 //! can also contain records that the log no longer has. A record with the same offset and leader
 //! epoch is the same record, so the [`Lineage`] of a log shows which segments belong to it.
+//!
+//! A *lineage* is the leader epochs of a log with its end offset. A segment is *finished*, or
+//! readable, from its CopyFinished record until its deletion starts. The *local start offset* is
+//! the first offset on the disk. *Total retention* is `retention.ms` and `retention.bytes`, which
+//! cover both tiers.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
@@ -29,7 +34,7 @@ pub struct RemoteSegment {
     pub size_bytes: u32,
     /// The leader epochs of its records.
     pub epochs: Box<[EpochStart]>,
-    /// Data of the plugin, which can name another key prefix for the objects.
+    /// Opaque data of the uploader (KIP-917), which can name another key prefix for the objects.
     pub custom_metadata: Option<Box<[u8]>>,
     /// False if the transaction index is known to be empty (KIP-1058).
     pub may_have_aborts: bool,
@@ -98,6 +103,8 @@ impl Lineage {
         let next_starts = segment.epochs.iter().skip(1).map(|next| next.start_offset);
         let ends = next_starts.chain([segment.offsets.end]);
 
+        // Logs that share a record also share all earlier ones, so the last shared epoch decides.
+        // Without one, the common range is empty.
         let end = segment
             .epochs
             .iter()
@@ -106,12 +113,14 @@ impl Lineage {
             .max()
             .unwrap_or(segment.offsets.start);
 
+        // An epoch can be listed with a start beyond the last record of the segment or of the log.
         end.min(segment.offsets.end).min(self.end_offset)
     }
 
     /// Returns the offset up to which this log shares an epoch of a segment, or `None` if it has
     /// none of its records. In the segment, the epoch lasts from `entry` to `end`.
     fn common_end_of_epoch(&self, entry: &EpochStart, end: i64) -> Option<i64> {
+        // `in_log` is the last epoch of the log that is not above that of the segment.
         let next = self
             .epochs
             .partition_point(|in_log| in_log.epoch <= entry.epoch);
@@ -152,7 +161,7 @@ pub struct PartitionSegments {
     starts: HashMap<Uuid, i64>,
     /// The segments that are being copied or deleted.
     unfinished: HashMap<Uuid, (State, Arc<RemoteSegment>)>,
-    /// The largest end offset of the readable segments that were deleted.
+    /// The largest end offset of the readable segments that were deleted, or 0 if none were.
     deleted_end: i64,
 }
 
@@ -301,6 +310,8 @@ impl PartitionSegments {
         for segment in candidates {
             let end = lineage.common_end(segment);
             let covered_end = located.last().map_or(offsets.start, |(_, end)| *end);
+
+            // Skips a segment that the previous ones cover, or that shares no record with the log.
             if end <= covered_end.max(segment.offsets.start) {
                 continue;
             }
@@ -413,13 +424,17 @@ impl PartitionSegments {
         // There are two proofs: the leader epochs were truncated up to an offset, or the metadata
         // records the deletion of a segment that ends there.
         let proven_end = first_epoch_start.max(self.deleted_end);
+        //
+        // The result never passes a readable segment, and never lowers the log start offset.
         first_readable.min(proven_end).max(remote.start)
     }
 }
 
 impl Retention {
-    /// Returns the end of the first `segments` that exceed the limits.
+    /// Returns the end of the leading `segments` that exceed the limit of size or of age, or `None`
+    /// if the first one is retained.
     pub fn expired_end(&self, segments: &[Located]) -> Option<i64> {
+        // Without a surplus, the bound is below every offset, so only the age counts.
         let surplus_end = self.surplus_end(segments).unwrap_or(i64::MIN);
         let expired = segments.iter().take_while(|(segment, end)| {
             *end <= surplus_end || segment.max_timestamp_ms < self.oldest_timestamp_ms
@@ -434,6 +449,8 @@ impl Retention {
     fn surplus_end(&self, segments: &[Located]) -> Option<i64> {
         let limit_bytes = u64::try_from(self.bytes).ok()?;
         let mut kept_bytes = self.local_bytes;
+
+        // The start of the oldest segment that is counted so far. The loop runs from new to old.
         let mut kept_start = i64::MAX;
 
         for (segment, end) in segments.iter().rev() {

@@ -1,5 +1,6 @@
-//! Hashes for the signatures of S3 requests. The library's own provider hashes a part of 8 MiB
-//! without yielding the core.
+//! Hashes for the signatures of S3 requests. The provider of `object_store` hashes an upload part
+//! of 8 MiB in one go, which delays the requests of clients on the same core. This one yields the
+//! core in between.
 
 use object_store::Result;
 use object_store::client::{
@@ -76,6 +77,7 @@ struct Hmac {
 
 impl HmacContext for Hmac {
     fn update(&mut self, data: &[u8]) {
+        // Only short strings are signed, so there is no need to yield.
         self.context.update(data);
     }
 

@@ -3,6 +3,11 @@
 //! A request to a cloud store runs on the threads of [`Transfers`], and its HTTP client applies the
 //! timeouts. A file system has no such client, so this module limits its requests, and checks that
 //! it is mounted.
+//!
+//! A segment has three objects: the segment file, its indexes, and a *manifest* that describes
+//! both. Their format and the settings of the store are those of the *plugin*, Aiven's
+//! `RemoteStorageManager` for Apache Kafka. A *probe* is a temporary object that proves that
+//! requests reach the bucket.
 
 use std::fmt;
 use std::ops::Range;
@@ -40,14 +45,17 @@ use crate::upload::{PART_BYTES, PARTS_IN_FLIGHT, Upload};
 pub const LOG: &str = "log";
 pub const INDEXES: &str = "indexes";
 pub const MANIFEST: &str = "rsm-manifest";
-/// The objects of a segment, in the order of their deletion.
+/// The objects of a segment, in the order of their deletion. The manifest goes first, because a
+/// restore takes it as the proof that the others exist.
 pub const SUFFIXES: [&str; 3] = [MANIFEST, INDEXES, LOG];
 
 pub const DELETES_IN_FLIGHT: usize = 8;
-/// The chunk sizes take up to 10 MiB before they are compressed.
+/// The bulk of a manifest is the list of the sizes of the compressed chunks of the segment file,
+/// which takes up to 10 MiB before its own compression.
 const MANIFEST_BYTES_MAX: u64 = 16 << 20;
 const INDEX_BYTES_MAX: u32 = 256 << 20;
-/// Smaller uploads do not wait for the parts of other segments.
+/// Size from which an upload waits for the limit of the bytes in flight. Smaller ones do not queue
+/// behind the parts of other segments.
 const LINK_BYTES_MIN: u64 = 1 << 20;
 /// An empty directory in the root of a file system, which shows that it is mounted while it has no
 /// objects.
@@ -332,6 +340,7 @@ impl RemoteStore {
         }
 
         let len = range.end - range.start;
+        // A file is read in one call, which shows no progress until it ends.
         let unobserved_bytes = if self.is_file_system() { len } else { 0 };
         let progress = Arc::new(Notify::new());
         let request = self.get_at_most(key, range.clone(), progress.clone());
@@ -345,7 +354,8 @@ impl RemoteStore {
         Ok(bytes)
     }
 
-    /// Returns up to `len` bytes from `position` on, which may be the end of the object.
+    /// Returns up to `len` bytes from `position` on, which may be the end of the object. `position`
+    /// must not be 0.
     async fn get_after(&self, key: &str, position: u64, len: u64) -> Result<Bytes> {
         // A range must start inside the object, so the request includes the previous byte.
         let range = position.saturating_sub(1)..position + len;
@@ -394,9 +404,12 @@ impl RemoteStore {
             ));
         }
 
+        // The checksums follow the last index. The plugin writes none, and an empty list skips the
+        // check.
         let checksums = async {
             match kind {
-                // Reads verify it against the batches, so its damage need not fail them.
+                // Reads verify the offset index against the batches, so its damage need not fail
+                // them.
                 IndexKind::Offset => Ok(Bytes::new()),
                 _ => {
                     self.get_after(key, ranges.end(), CHECKSUMS_BYTES as u64)
@@ -535,6 +548,8 @@ impl RemoteStore {
     pub(crate) async fn confirm_deletions(&self, keys: Vec<String>) -> Result<()> {
         let failed_probe = self.failed_probes.lock().pop();
         let needs_probe = !keys.is_empty() || failed_probe.is_some();
+
+        // A file system needs no probe, because `prepare_deletions` checks that it is mounted.
         if self.is_file_system() || !needs_probe {
             return Ok(());
         }

@@ -4,6 +4,11 @@
 //!
 //! The task of a partition is replaced when its leader epoch or its configuration changes, which
 //! also cancels an upload.
+//!
+//! A deletion has two steps. It is first *recorded*: the metadata topic `__remote_log_metadata`
+//! marks the segments as DeleteStarted, so that any broker can resume it. Then the objects are
+//! removed. The *metadata partition* of a partition is the partition of that topic with its
+//! records. The *interval* is `remote.log.manager.task.interval.ms`.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -47,7 +52,8 @@ pub struct TierTasks {
     runtime: Handle,
     /// `None` after the shutdown.
     running: Mutex<Option<Running>>,
-    /// Has a receiver for each deletion that is not yet recorded in the metadata topic.
+    /// Has a receiver for each deletion that is not yet recorded in the metadata topic. Nothing is
+    /// sent: the shutdown only waits until all receivers are dropped.
     unrecorded: watch::Sender<()>,
 }
 
@@ -103,6 +109,7 @@ impl TierTasks {
         // The set keeps finished tasks until they are joined.
         while running.tasks.try_join_next().is_some() {}
 
+        // The first call must also start the tasks of the partitions that `delta` does not mention.
         let changed = if running.previous_image.is_some() {
             changed_partitions(image, delta, running.partitions.keys())
         } else {
@@ -172,6 +179,8 @@ impl TierTasks {
             // deletion.
             let topic = &partition.name().topic;
             let needs_deletion = has_task || is_set(image, topic, DELETE_ON_DISABLE);
+
+            // Nothing is deleted while the topic itself still asks for tiered storage.
             if !needs_deletion || is_set(image, topic, ENABLE) {
                 return None;
             }
@@ -190,6 +199,7 @@ impl TierTasks {
         let node_id = self.tier.replicas.node_id();
 
         for topic in delta.deleted_topics.values() {
+            // A topic whose tiered storage was disabled may still have segments to delete.
             let is_tiered = is_set(previous, &topic.name, ENABLE)
                 || is_set(previous, &topic.name, DELETE_ON_DISABLE);
 
@@ -336,6 +346,7 @@ impl Backoff {
             tracing::error!(%partition, %error, failures, "tiered storage task failed; retrying");
         }
 
+        // The cap only keeps the shift from overflowing.
         let doublings = (failures - 1).min(16);
         let delay = FIRST_BACKOFF.saturating_mul(1 << doublings);
         sleep(delay.min(interval)).await;
@@ -359,6 +370,7 @@ impl Tier {
                     let _ = timeout(self.interval, ended).await;
                 }
                 Err(error) => {
+                    // `Backoff::after` has not counted this failure yet.
                     if backoff.failures + 1 >= FIRST_REPORTED_FAILURE {
                         partition
                             .update_remote_stats(|stats| stats.error = Some(error.to_string()));
@@ -375,6 +387,7 @@ impl Tier {
     /// Tiered storage may be enabled again while this broker is cut off from the controller, and
     /// another leader may then copy new segments. Segments that are newer than this task are kept.
     async fn run_disabled(self: Arc<Self>, partition: Arc<Partition>) {
+        // Every replica resets its state of tiered storage, but only the leader deletes.
         partition.clear_remote_stats();
         partition.set_lacks_uncopied_records(false);
 

@@ -13,8 +13,8 @@ use tokio::task::JoinSet;
 /// Enough for the network of the largest machines.
 const THREADS_MAX: usize = 8;
 
-/// A runtime for [`background`] work. The default has none, and runs each request in the task of
-/// its caller.
+/// A runtime whose threads regularly yield their cores to other work. The default, which a store on
+/// a file system uses, has no runtime, and runs each request in the task of its caller.
 #[derive(Default)]
 pub struct Transfers {
     runtime: Option<Runtime>,
@@ -23,6 +23,7 @@ pub struct Transfers {
 impl Transfers {
     pub fn start() -> io::Result<Self> {
         let runtime = Builder::new_multi_thread()
+            // Half of the cores are left to the requests of clients.
             .worker_threads(cores().div_ceil(2).min(THREADS_MAX))
             .thread_name("object-store")
             .on_thread_start(background::enter)

@@ -1,4 +1,7 @@
-//! Multipart uploads, whose parts share the link with those of other segments.
+//! Multipart uploads to the object store.
+//!
+//! Each part waits for the `Link`, which limits the bytes that all uploads have in flight, and then
+//! runs on the threads of `Transfers`, away from the requests of clients.
 
 use std::fmt;
 use std::sync::Arc;
@@ -27,7 +30,8 @@ pub struct Upload {
 }
 
 impl Upload {
-    /// `needs_timeouts` is true for a store whose client has none.
+    /// `needs_timeouts` is true for a file system. The HTTP client of the other stores has its own
+    /// timeouts.
     pub fn new(
         key: &str,
         upload: Box<dyn MultipartUpload>,
@@ -119,7 +123,7 @@ impl MultipartUpload for LimitedUpload {
     }
 
     async fn complete(&mut self) -> object_store::Result<PutResult> {
-        // A file system syncs the whole file.
+        // A file system syncs the whole file now, so the timeout grows with its size.
         let limit = self.timeout_for(self.size_bytes);
         with_timeout(limit, self.upload.complete()).await
     }

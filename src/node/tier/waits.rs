@@ -1,5 +1,9 @@
-//! The work that waits for the store or for a transaction, for the status commands, the health
-//! check and the metrics.
+//! Tracks how long the work of tiered storage has waited for the object store or for an open
+//! transaction. The status commands, the health check and the metrics report long waits.
+//!
+//! A wait spans all *attempts* of one kind of work on a partition, such as a copy and its retries.
+//! Its duration counts from the first attempt or the last progress, so retries that fail quickly
+//! still add up to a long wait.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,8 +1,12 @@
 //! `.log`: the segment file in chunks of a fixed size. Each chunk is optionally compressed with
 //! zstd, and then optionally encrypted.
 //!
-//! The manifest has the sizes of compressed chunks as base64 of a zstd frame. It contains, in
-//! big-endian order:
+//! The format is that of the *plugin*, Aiven's `RemoteStorageManager` for Apache Kafka. "Plain" and
+//! "original" refer to the segment file, "stored" and "transformed" to the object.
+//!
+//! The *manifest*, the JSON object that describes a segment, has the sizes of compressed chunks as
+//! base64 of a zstd frame. `base` is the smallest size, not counting the last chunk. The frame
+//! contains, in big-endian order:
 //!
 //! ```text
 //! one chunk:   i32 1 | i32 size
@@ -105,6 +109,7 @@ impl ChunkEncoder {
             });
         }
 
+        // The last chunk has the remainder, or is a full chunk if there is none.
         let last_bytes = match file_bytes {
             0 => 0,
             _ => (file_bytes - 1) % self.chunk_bytes + 1,
@@ -175,7 +180,8 @@ impl ChunkDecoder {
         plain.start / self.chunk_bytes..plain.end.div_ceil(self.chunk_bytes)
     }
 
-    /// Passes the bytes of the file at `plain` to `sink`, in order.
+    /// Passes the bytes of the file at `plain` to `sink`, in order. `stored` must be the bytes of
+    /// the object at `stored_range(plain)`.
     pub fn decode(
         &self,
         plain: &Range<u64>,
@@ -215,13 +221,16 @@ impl ChunkDecoder {
         Ok(())
     }
 
-    /// Returns the position of a chunk in the object. The number of chunks yields its end.
+    /// Returns the position of a chunk in the object. For the number after the last chunk, returns
+    /// the end of the object.
     fn stored_start(&self, number: u64) -> u64 {
         if self.transform.is_compressed {
+            // A chunk starts where the previous one ends, and the first one at 0.
             let before = self.ends.iter().take(number as usize).next_back();
             return before.copied().unwrap_or(0);
         }
 
+        // Each earlier chunk has grown by the same overhead. Only the last one can be short.
         let plain_bytes = (number * self.chunk_bytes).min(self.file_bytes);
         plain_bytes + number * u64::from(self.transform.overhead_bytes())
     }
@@ -234,6 +243,8 @@ impl ChunkDecoder {
 /// Returns the size of the object that `index` describes.
 pub fn stored_bytes(index: &ChunkIndex) -> Result<u64> {
     let (chunk_bytes, file_bytes) = index.sizes();
+
+    // A damaged manifest can have a chunk size of 0, which must not cause a panic.
     let count = u64::from(file_bytes.div_ceil(chunk_bytes.max(1)));
 
     if count == 0 {
@@ -276,6 +287,7 @@ fn encode_sizes(sizes: &[u32]) -> Result<String> {
     if let Some(base) = others.iter().min()
         && let Some(largest) = others.iter().max()
     {
+        // `width` is the number of bytes that the largest difference needs, and at least one.
         let bits = u32::BITS - (largest - base).leading_zeros();
         let width = bits.div_ceil(8).max(1) as usize;
 
@@ -293,6 +305,8 @@ fn encode_sizes(sizes: &[u32]) -> Result<String> {
 /// Reverses [`encode_sizes`]. Fails unless the list has `count` sizes.
 fn decode_sizes(text: &str, count: u64) -> Result<Vec<u64>> {
     let frame = STANDARD.decode(text).map_err(|error| error.to_string())?;
+
+    // A size takes at most 4 bytes. The limit keeps a damaged frame from exhausting the memory.
     let bytes_max = (4 * count as usize + SIZES_OVERHEAD_BYTES).min(SIZES_BYTES_MAX);
     let bytes = decompress(&frame, bytes_max)?;
 

@@ -1,5 +1,8 @@
-//! Encryption of segments: AES-256-GCM with a random data key for each segment, which RSA-OAEP with
-//! SHA3-512 encrypts.
+//! Encryption of remote segments. Each segment has a random *data key* for AES-256-GCM, which
+//! encrypts each index and each chunk (a fixed-size range of the segment file) separately.
+//!
+//! The data key is stored with the segment in *wrapped* form: encrypted with one of the configured
+//! RSA key pairs, by RSA-OAEP with SHA3-512.
 //!
 //! ```text
 //! chunk or index: 12 bytes IV | ciphertext | 16 bytes tag

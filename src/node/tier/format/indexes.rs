@@ -2,8 +2,10 @@
 //! optional transaction index, joined. Each one has the format of the local file. It is encrypted
 //! as a whole unless it is empty, and never compressed.
 //!
-//! Ottla appends the CRC-32C of each of the five. The plugin reads only the ranges in the manifest,
-//! and writes no checksums.
+//! The format is that of the *plugin*, Aiven's `RemoteStorageManager` for Apache Kafka. The
+//! *manifest*, another object of the segment, has the range of each index. Ottla appends the
+//! CRC-32C of each of the five. The plugin reads only the ranges in the manifest, and writes no
+//! checksums.
 
 use bytes::Buf as _;
 use ottla_storage::EpochStart;
@@ -141,6 +143,8 @@ pub fn decode_epochs(index: &[u8]) -> Result<Vec<EpochStart>> {
 fn parse_epochs(index: &[u8]) -> Option<Vec<EpochStart>> {
     let words = str::from_utf8(index).ok()?.split_whitespace();
     let numbers: Vec<i64> = words.map(|word| word.parse().ok()).collect::<Option<_>>()?;
+
+    // The header is the version, which must be 0, and the number of entries.
     let ([0, count], rest) = numbers.split_first_chunk()? else {
         return None;
     };
@@ -159,7 +163,8 @@ fn parse_epochs(index: &[u8]) -> Option<Vec<EpochStart>> {
     (entries.len() as i64 == *count && is_sorted).then_some(entries)
 }
 
-/// Decodes the transaction index of the segment with these offsets.
+/// Decodes the transaction index of the segment with these offsets. The index may have no checksum,
+/// so each entry must be plausible, with its abort marker inside the segment.
 pub fn decode_aborted(index: &[u8], offsets: std::ops::Range<i64>) -> Result<Vec<AbortedTxn>> {
     let (entries, rest) = index.as_chunks::<{ txn_index::ENTRY_BYTES }>();
     let is_possible = |txn: &AbortedTxn| {

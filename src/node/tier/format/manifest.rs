@@ -1,5 +1,10 @@
-//! `.rsm-manifest`: JSON with the layout of the other two objects. The plugin cannot read a
-//! manifest with additional fields.
+//! `.rsm-manifest`: JSON with the layout of the other two objects of a remote segment. These are
+//! `.log`, the segment file in *chunks* that are compressed and encrypted one by one, and
+//! `.indexes`.
+//!
+//! The format is that of the *plugin*, Aiven's `RemoteStorageManager` for Apache Kafka, which
+//! cannot read a manifest with additional fields. A *restore* (`ottla tier restore`) rebuilds the
+//! metadata of a topic from its manifests.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -85,10 +90,13 @@ impl Manifest {
             })
             .collect();
 
-        // The indexes store offsets relative to the start of the segment in 32 bits.
+        // The indexes store offsets relative to the start of the segment in 32 bits. The end offset
+        // is inclusive, so the offset after it must be representable too.
         let last_relative_offset = end_offset.checked_sub(start_offset)?;
         let has_valid_offsets =
             end_offset < i64::MAX && (0..=i32::MAX.into()).contains(&last_relative_offset);
+
+        // The map has sorted the entries by epoch, and a later epoch cannot start earlier.
         let has_valid_epochs = epochs.is_sorted_by_key(|entry| entry.start_offset)
             && epochs.first().is_some_and(|first| first.epoch >= 0);
         if !has_valid_offsets || !has_valid_epochs {

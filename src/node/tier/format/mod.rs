@@ -1,4 +1,5 @@
-//! Formats of tiered storage, without I/O. A remote segment consists of three objects:
+//! Formats of tiered storage, without I/O. They are those of Aiven's `RemoteStorageManager` for
+//! Apache Kafka, "the plugin". A remote segment consists of three objects:
 //!
 //! ```text
 //! <prefix><topic>-<topic id>/<partition>/<start offset>-<segment id>

@@ -3,6 +3,10 @@
 //! ```text
 //! varint 1 | varint type | varint version | flexible message
 //! ```
+//!
+//! The *custom metadata* of a segment (KIP-917) is opaque to Apache Kafka. Ottla uses the format of
+//! the *plugin*, Aiven's `RemoteStorageManager`, which can record the key and the size of the
+//! segment's objects in it.
 
 use bytes::Bytes;
 use ottla_base::key_hash::partition_of_key;
@@ -96,6 +100,8 @@ impl MetadataRecord {
         let mut reader = Reader::new(value);
         let frame_version = reader.uvarint()?;
         let kind = reader.uvarint()?;
+
+        // A version that does not fit becomes one that the decoders reject as unsupported.
         let version = i16::try_from(reader.uvarint()?).unwrap_or(i16::MAX);
 
         match (frame_version, kind) {
@@ -163,6 +169,7 @@ pub fn metadata_partition(id: TopicIdPartition, count: usize) -> i32 {
     let (high, low) = id.topic_id.as_u64_pair();
     let long_hash_code = |value: u64| (value ^ (value >> 32)) as i32;
 
+    // The seed, the multiplier and the order of the parts must match Apache Kafka.
     let mut hash = 1_i32;
     for part in [long_hash_code(low), long_hash_code(high), id.partition] {
         hash = hash.wrapping_mul(31).wrapping_add(part);
@@ -232,12 +239,13 @@ fn write_compact_string(writer: &mut Writer, text: &str) {
     writer.put(text.as_bytes());
 }
 
-/// Writes a size as a zigzag varlong. Its first group of bits leaves the rest small enough for a
-/// varint.
+/// Writes a size as a zigzag varlong. `Writer::uvarint` takes only 32 bits, so the first byte is
+/// written by hand. The rest then fits for sizes below 256 GiB.
 fn write_varlong(writer: &mut Writer, size_bytes: u64) {
     const CONTINUATION_BIT: u8 = 0x80;
 
-    // The zigzag encoding doubles a positive number.
+    // The zigzag encoding doubles a positive number, so the 7 bits of the first byte hold the
+    // lowest 6 bits of the size.
     let first_group = (size_bytes << 1) as u8 & !CONTINUATION_BIT;
     let rest = (size_bytes >> 6) as u32;
 
