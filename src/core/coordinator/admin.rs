@@ -1,4 +1,8 @@
 //! Group administration: describe, list and delete groups.
+//!
+//! A shard, the coordinator of one `__consumer_offsets` partition, keeps classic groups in
+//! `groups`. The *modern* groups (consumer, streams and share groups) have one collection per type.
+//! All types share one namespace of group ids.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +68,11 @@ impl GroupShard {
         }
     }
 
-    /// Returns GROUP_ID_NOT_FOUND for a heartbeat. `group_type` is capitalized.
+    /// Returns GROUP_ID_NOT_FOUND for a heartbeat. `group_type` is capitalized, such as "Consumer".
+    ///
+    /// Only the message varies. It is "Group X is not a consumer group" if another type has the id.
+    /// For an unused id, it is "Group X not found" if the member leaves, and "Consumer group X not
+    /// found" otherwise.
     pub(crate) fn no_group_for_heartbeat(
         &self,
         group_type: &str,
@@ -111,6 +119,7 @@ impl GroupShard {
 
     /// Adds the tombstones of an empty group to `records`: first the offsets, then the group.
     fn delete_group(&self, id: &str, records: &mut Vec<Record>) -> Result<(), ErrorCode> {
+        // Each type returns `None` if it has no such group, and an error if the group has members.
         let modern_deletion = self
             .consumer
             .deletion_records(id)

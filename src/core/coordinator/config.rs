@@ -30,10 +30,13 @@ pub struct GroupConfig {
 
     /// `group.consumer.migration.policy`
     pub consumer_migration: MigrationPolicy,
-    /// Settings for groups without their own settings. Every heartbeat clones this `Arc`. Each
-    /// shard has its own allocation, so that shards do not contend for one reference count.
+    /// Broker-wide settings of consumer, streams and share groups, used unless a group overrides
+    /// them.
+    ///
+    /// Every heartbeat clones this `Arc`. Each shard (the coordinator of one `__consumer_offsets`
+    /// partition) has its own allocation, so that shards do not contend for one reference count.
     pub managed: Arc<ManagedConfig>,
-    /// Runs the assignors of large groups.
+    /// Runs the assignors of large groups without blocking other async tasks.
     pub executor: AssignorExecutor,
 }
 

@@ -1,8 +1,12 @@
 //! Consumer protocol metadata of classic groups: subscriptions and assignments, which clients
 //! exchange through the broker.
 //!
-//! The coordinator of a classic group ignores most of this data. It is parsed for groups with
-//! members of both protocols, and by tools.
+//! The coordinator of a classic group ignores most of this data. It is parsed by tools, and during
+//! the migration to consumer groups (KIP-848), when classic members take part in a group whose
+//! assignment the coordinator computes.
+//!
+//! Each message starts with its version as an `i16`. It identifies topics by name, while the
+//! coordinator's `Partitions` identifies them by id; `Topics` translates between the two.
 
 use std::collections::BTreeSet;
 
@@ -84,7 +88,9 @@ impl Assignment {
         by_id(&self.assigned_partitions, topics)
     }
 
-    /// Encodes the version and the assignment. A newer version is replaced by the newest known one.
+    /// Encodes the version and the assignment. Callers pass the version of the member's
+    /// subscription, which may be newer than this broker knows; the newest known version is then
+    /// used.
     pub fn to_bytes(&self, version: i16) -> Result<Bytes, SchemaError> {
         let version = version.min(Self::VERSION_MAX);
 

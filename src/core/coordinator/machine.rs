@@ -93,7 +93,8 @@ pub trait Machine: Sized + Send + 'static {
     }
 
     /// Returns whether the command takes a long time, for example because its response contains
-    /// many offsets.
+    /// many offsets. The loop then lets the async runtime move its other tasks to another thread
+    /// first.
     fn is_long_running(&self, _command: &Self::Command) -> bool {
         false
     }

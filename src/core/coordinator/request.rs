@@ -3,6 +3,12 @@
 //! A state machine has one enum of commands and one of responses, because it queues and defers all
 //! of them alike. The tables below pair their variants, so that callers never match the response
 //! enum.
+//!
+//! There is one table each for the group, the transaction and the share coordinator. A command
+//! without a struct of its own gets a small wrapper type here, so that it can implement `Request`.
+//!
+//! A *share state* is the delivery progress of a share group in one partition. The share
+//! coordinator stores it; the group coordinator only tracks which partitions have one.
 
 use std::sync::Arc;
 
@@ -75,23 +81,25 @@ pub struct DescribeShareGroups(pub Vec<String>);
 /// Deletes the groups with these ids, whatever their type.
 pub struct DeleteGroups(pub Vec<String>);
 
-/// See [`Command::CountOffsets`].
+/// Counts the committed offsets of all groups, for metrics.
 pub struct CountOffsets;
 
-/// See [`Command::TakeRebalances`].
+/// Returns the rebalances since the previous such request, for monitoring.
 pub struct TakeRebalances;
 
-/// [`ShareStatesStep::List`] for a group.
+/// Lists the partitions for which the group with this id has a share state.
 pub struct ListShareStates(pub String);
 
-/// [`ShareStatesStep::Alter`] for a group.
+/// Changes the start offsets of the share group with this id. Returns an error code per partition,
+/// and the states that the caller must initialize in the share coordinator.
 pub struct AlterShareStates(pub String, pub Vec<AlterTopic>);
 
-/// [`ShareStatesStep::BeginDeletion`] for a group.
+/// Starts to delete the share states of a group (first field) for the named topics. Returns the
+/// topics without a state, and the states that the caller must delete in the share coordinator.
 pub struct BeginShareStateDeletion(pub String, pub Vec<String>);
 
-/// [`ShareStatesStep::BeginGroupDeletion`]. Returns the states to delete; groups of other types
-/// have none.
+/// Starts to delete the share group with this id. Returns the states to delete; groups of other
+/// types have none.
 pub struct BeginShareGroupDeletion(pub String);
 
 fn share_step(group_id: String, step: ShareStatesStep) -> Command {
@@ -254,21 +262,22 @@ requests! {
     }
 }
 
-/// See [`StateOperation::Initialize`].
+/// Creates a share state or replaces an existing one. With a start offset of -1, the partition
+/// leader determines the start offset.
 pub struct InitializeState {
     pub state_epoch: i32,
     pub start_offset: i64,
 }
 
-/// See [`StateOperation::Read`].
+/// Reads a share state. A new leader epoch fences the writes of the previous partition leader.
 pub struct ReadState {
     pub leader_epoch: i32,
 }
 
-/// See [`StateOperation::Delete`].
+/// Deletes a share state, if there is one.
 pub struct DeleteState;
 
-/// See [`StateOperation::Summarize`].
+/// Returns the epochs and the start offset of a share state, without fencing a leader.
 pub struct SummarizeState;
 
 type StateResponse = state::Response;

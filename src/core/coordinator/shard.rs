@@ -5,6 +5,11 @@
 //! that it belongs to. The other methods of [`GroupShard`] are next to the state that they change:
 //! in `admin`, `offsets`, `modern_group`, `consumer`, `streams` and `share`.
 //!
+//! The shard performs no I/O. The *loop*, a task in `coordinator_runtime`, calls it for one *step*
+//! at a time: a command, an expired timer or a completed write. The loop appends the records of the
+//! returned `Outcome` and sends its responses. A `Token` identifies the request that a response
+//! belongs to.
+//!
 //! A *modern* group is a consumer, streams or share group. It executes one step at a time: while
 //! its records are being written, the requests of its members wait in `writing`. When the write
 //! completes, the requests move to `ready`. The shard then reports a deadline in the past, so that
@@ -149,6 +154,8 @@ impl GroupShard {
         if !valid_timeouts_ms.contains(&request.session_timeout_ms) {
             return reject(&request.member_id, ErrorCode::InvalidSessionTimeout);
         }
+        // A share group keeps its id. An empty consumer or streams group can become a classic
+        // group, which the handlers below decide.
         if self.share.contains(&request.group_id) {
             return reject("", ErrorCode::InconsistentGroupProtocol);
         }
@@ -163,6 +170,8 @@ impl GroupShard {
         }
 
         let is_new_group = !self.groups.contains_key(request.group_id.as_str());
+        // The member id stems from a group that no longer exists. The error makes the client join
+        // again without an id.
         if is_new_group && !request.member_id.is_empty() {
             return reject(&request.member_id, ErrorCode::UnknownMemberId);
         }
@@ -255,6 +264,8 @@ impl GroupShard {
             Command::StreamsHeartbeat(request) => self.streams_heartbeat(&request, token, now),
             Command::ShareHeartbeat(request) => self.share_heartbeat(&request, token, now),
             Command::ShareStates(request) => self.share_states(request, token),
+            // The runtime polls for regular expressions to match. `handle` responds once there are
+            // any.
             Command::NextResolutions => {
                 self.resolutions.wait(token);
                 Outcome::default()
@@ -387,6 +398,8 @@ impl Machine for GroupShard {
             | Command::DeleteOffsets(_)
             | Command::TopicsDeleted(_)
             | Command::ExpireOffsets => true,
+            // Offsets only become visible here when their records are committed. A stable fetch
+            // must not miss a commit that is still being written.
             Command::FetchOffsets(fetch) => fetch.require_stable,
             _ => false,
         }
@@ -406,10 +419,13 @@ impl Machine for GroupShard {
     }
 
     fn handle(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
+        // `defer` keeps the command if a write of its group is in flight.
         let Some((command, token)) = self.defer(command, token, now) else {
             return Outcome::default();
         };
 
+        // A heartbeat may queue regular expressions for matching. They are passed to the runtime's
+        // pending poll in the same outcome.
         let mut outcome = self.execute(command, token, now);
         self.resolutions.deliver(&mut outcome);
         outcome
@@ -528,6 +544,8 @@ impl Machine for GroupShard {
     fn loaded(&mut self, now: Now) -> Outcome<Self> {
         self.restart_member_timers(now);
 
+        // The records belong to independent groups, so they need not form one batch. The groups
+        // have already changed in memory, so nothing is replayed.
         let mut combined = Outcome {
             splittable: true,
             then: AfterCommit::Nothing,
@@ -571,6 +589,8 @@ impl Machine for GroupShard {
 fn restart_loaded_group(transition: &mut GroupTransition<'_>) {
     transition.reset_all_sessions();
 
+    // A group is unassigned if it was converted from a consumer group, and the previous coordinator
+    // stopped before the rebalance that had to follow.
     let is_unassigned = std::mem::take(&mut transition.group.is_unassigned);
     let is_too_large = transition.group.members().len() > transition.config.max_size;
     if is_unassigned {

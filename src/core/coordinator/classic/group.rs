@@ -3,6 +3,11 @@
 //! The group maintains several counters and indexes over its members, so that a request does not
 //! have to visit all of them. Members are therefore added, updated and removed only by the methods
 //! in this file. The tests verify the invariants with `ClassicGroup::check`.
+//!
+//! A rebalance starts with the *join phase*, in which the group collects the JoinGroup requests of
+//! its members. A request is *pending* until it is answered, and is represented by its `Token`. A
+//! *pending member* is not a member yet: it is an id that was returned with MEMBER_ID_REQUIRED
+//! (KIP-394). A *protocol* is the name of an assignor, such as `range`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -58,7 +63,8 @@ pub(crate) struct ClassicGroup {
     pub is_unassigned: bool,
     /// Members that have not sent SyncGroup in this generation.
     pub pending_sync: BTreeSet<Arc<str>>,
-    /// Topics that the members subscribe to, as far as their metadata can be parsed.
+    /// Topics that the members subscribe to. `None` if they are unknown: the protocol type is not
+    /// `consumer`, no generation has started yet, or a subscription cannot be parsed.
     pub subscribed_topics: Option<BTreeSet<String>>,
 
     pub(super) state: State,
@@ -67,6 +73,7 @@ pub(crate) struct ClassicGroup {
     pub(super) state_since_ms: Option<i64>,
 
     members: BTreeMap<Arc<str>, Member>,
+    /// Member ids by instance id.
     static_members: HashMap<String, Arc<str>>,
     /// Ids that were returned to clients and have not been used to join yet.
     pending_members: BTreeSet<Arc<str>>,
@@ -211,7 +218,8 @@ impl ClassicGroup {
         self.awaiting_join == self.members.len() && self.pending_members.is_empty()
     }
 
-    /// Returns the longest rebalance timeout of the members. The result is never negative.
+    /// Returns the longest rebalance timeout of the members. The result is 0 if there are no
+    /// members, or if all of them sent a negative timeout.
     pub fn rebalance_timeout_ms(&self) -> i32 {
         let longest_ms = self
             .members()
@@ -224,7 +232,9 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(consumer_protocol::PROTOCOL_TYPE)
     }
 
-    /// A consumer group with unknown subscriptions is treated as subscribed to all topics.
+    /// Returns whether a member may be consuming the topic, which protects its offsets from
+    /// deletion. To be safe, a group of consumers with unknown subscriptions counts as subscribed
+    /// to all topics.
     pub fn is_subscribed_to(&self, topic: &str) -> bool {
         match &self.subscribed_topics {
             Some(topics) => topics.contains(topic),
@@ -254,6 +264,7 @@ impl ClassicGroup {
     }
 
     /// Removes a member and returns it with its pending requests, which the caller must answer.
+    /// Also removes a pending member with this id, for which it returns `None`.
     pub fn remove(&mut self, id: &str) -> Option<Member> {
         let removed = self.members.remove(id);
         if let Some(member) = &removed {
@@ -347,6 +358,7 @@ impl ClassicGroup {
     /// Ensures that the leader is one of the members that joined. Returns false if no member
     /// joined.
     pub fn elect_joined_leader(&mut self) -> bool {
+        // Only a group without members has no leader.
         let Some(leader) = &self.leader else {
             return false;
         };
@@ -363,6 +375,7 @@ impl ClassicGroup {
 
     /// Returns whether the group can accept a member with this protocol type and these protocols.
     pub fn supports(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
+        // The first member determines the protocol type, so any is acceptable.
         if self.is_in(State::Empty) {
             return !protocol_type.is_empty() && !protocols.is_empty();
         }

@@ -1,4 +1,7 @@
-//! Heartbeat, and the member checks that OffsetCommit shares with it.
+//! Heartbeat of a classic group, and the member checks that OffsetCommit shares with it.
+//!
+//! `GroupTransition` gives one request access to the group and its timers. The *join phase* is the
+//! state `PreparingRebalance`, in which the group waits for its members to rejoin.
 
 use ottla_base::ErrorCode;
 
@@ -38,6 +41,7 @@ impl GroupTransition<'_> {
             return Ok(());
         }
 
+        // An empty group has no session to extend, and `CompletingRebalance` was rejected above.
         if let State::Stable | State::PreparingRebalance = self.group.state() {
             self.reset_session(&request.member_id);
         }
@@ -49,7 +53,8 @@ impl ClassicGroup {
     /// Checks that a commit comes from a member of the current generation, or needs no member.
     fn validate_commit(&self, request: &CommitOffsets) -> Result<(), ErrorCode> {
         // Administrators, and consumers that assign their partitions themselves, have no
-        // generation.
+        // generation. They may only commit while there are no members whose offsets they would
+        // overwrite.
         if request.generation_id < 0 && self.is_in(State::Empty) {
             return Ok(());
         }

@@ -1,4 +1,9 @@
 //! JoinGroup: admission of members, their ids, and the rebalances that a join triggers.
+//!
+//! A rebalance of a classic group starts with the *join phase*, the state `PreparingRebalance`. The
+//! group holds the JoinGroup requests, each represented by its `Token`, and answers them together
+//! when the phase ends. A *pending member* is an id that was returned with MEMBER_ID_REQUIRED and
+//! not used to join yet.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -61,6 +66,7 @@ impl GroupTransition<'_> {
     /// Checks that the group stays within its memory limit. Members and pending ids stay in memory
     /// for minutes after their connection is closed.
     fn has_memory_for(&self, request: &JoinGroup) -> bool {
+        // A member that rejoins replaces its old metadata, so the old size does not count.
         let existing = self.group.member(&request.member_id);
         let others_bytes = self.group.size_bytes() - existing.map_or(0, Member::size_bytes);
         let new_bytes = request.client_id.len() + protocols_bytes(&request.protocols);
@@ -95,6 +101,7 @@ impl GroupTransition<'_> {
             return self.add_member(request, new_id, token);
         }
 
+        // The session timer discards the id if the client never returns.
         self.group.add_pending_member(new_id.clone());
         self.schedule_session(&new_id, request.session_timeout_ms);
         self.respond_joined(token, Joined::error(&new_id, ErrorCode::MemberIdRequired));
@@ -174,6 +181,8 @@ impl GroupTransition<'_> {
 
     /// Adds a new member to the join phase, and starts a rebalance if necessary.
     fn add_member(&mut self, request: JoinGroup, id: Arc<str>, token: Token) {
+        // The first rebalance of a group waits for further members, and extends that wait while
+        // they keep arriving (`group.initial.rebalance.delay.ms`).
         if self.group.is_in(State::PreparingRebalance) && self.group.is_initial_rebalance() {
             self.group.new_member_added = true;
         }

@@ -1,4 +1,7 @@
 //! LeaveGroup: members that leave, or that an administrator removes.
+//!
+//! A *pending member* is an id that was returned with MEMBER_ID_REQUIRED and not used to join yet.
+//! It can leave like a member.
 
 use ottla_base::ErrorCode;
 use tracing::info;
@@ -21,6 +24,7 @@ impl GroupTransition<'_> {
                 State::Stable | State::CompletingRebalance => {
                     self.rebalance_or_complete_join("members left")
                 }
+                // The rebalance may have been waiting only for the members that left.
                 State::PreparingRebalance => self.maybe_complete_join(),
                 State::Empty => {}
             }
@@ -63,6 +67,7 @@ impl GroupTransition<'_> {
                 .ok_or(ErrorCode::UnknownMemberId);
         }
 
+        // A pending member is not in the member list, so the validation would reject it.
         if !self.group.is_pending_member(&member.member_id) {
             self.group.validate_member(&member.member_id, instance_id)?;
         }

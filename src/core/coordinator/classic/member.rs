@@ -1,4 +1,7 @@
 //! Member of a classic group.
+//!
+//! During the *join phase* of a rebalance, the group holds the JoinGroup requests until all members
+//! have sent one. A `Token` represents such an unanswered request.
 
 use std::sync::Arc;
 

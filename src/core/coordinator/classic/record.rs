@@ -1,4 +1,7 @@
 //! Conversion between classic groups and their records.
+//!
+//! One `GroupMetadata` record in `__consumer_offsets` contains the whole group and replaces the
+//! previous record. It does not store the state: a loaded group is either empty or stable.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -154,6 +157,7 @@ impl ClassicGroup {
 /// Restores a member. The record has only its metadata for the selected protocol, so the member
 /// supports no other protocol until it rejoins.
 fn loaded_member(member: MemberMetadata, protocol: &str) -> Member {
+    // Before the rebalance timeout existed, the session timeout also limited a rebalance.
     let rebalance_timeout_ms = match member.rebalance_timeout {
         NO_TIMEOUT => member.session_timeout,
         timeout_ms => timeout_ms,

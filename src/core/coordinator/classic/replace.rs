@@ -21,7 +21,9 @@ pub struct Replacement {
     pub(super) old_id: Arc<str>,
     pub(super) new_id: Arc<str>,
     pub(super) old_properties: MemberProperties,
+    /// The leader before the replacement, which may be `old_id`.
     pub(super) old_leader: Option<Arc<str>>,
+    /// The client understands `skip_assignment` in the response (JoinGroup version 9).
     pub(super) supports_skipping_assignment: bool,
 }
 
@@ -37,12 +39,14 @@ impl GroupTransition<'_> {
         let old_leader = self.group.leader.clone();
         let supports_skipping_assignment = request.supports_skipping_assignment;
 
+        // The caller found `old_id` among the static members, so it exists.
         let Some(old) = self.group.replace_static_member(old_id, new_id.clone()) else {
             return;
         };
         self.fail_requests(&old, old_id, ErrorCode::FencedInstanceId);
         self.reset_session(&new_id);
 
+        // Kept to undo the replacement if the write fails.
         let old_properties = MemberProperties {
             protocols: old.protocols,
             rebalance_timeout_ms: old.rebalance_timeout_ms,
@@ -71,7 +75,9 @@ impl GroupTransition<'_> {
             }
             // The leader may already have computed an assignment for the old id.
             State::CompletingRebalance => self.prepare_rebalance("static member rejoined"),
+            // The running rebalance may have been waiting only for this member.
             State::PreparingRebalance => self.maybe_complete_join(),
+            // Not reachable: the group has at least this member.
             State::Empty => {}
         }
     }
@@ -82,7 +88,8 @@ impl GroupTransition<'_> {
         replacement: Replacement,
         appended: Result<(), ErrorCode>,
     ) {
-        // The request may have been answered while the record was being written.
+        // A rebalance, or the removal of the member, may have answered the request while the record
+        // was being written.
         let Some(token) = self.group.take_awaiting_join(&replacement.new_id) else {
             return;
         };
@@ -130,6 +137,8 @@ impl GroupTransition<'_> {
         self.group.replace_static_member(&new_id, old_id.clone());
         self.reset_session(&old_id);
 
+        // The member id is empty, because the new id is void and the old one belongs to the
+        // previous instance.
         Joined {
             error,
             leader: old_leader.as_deref().unwrap_or_default().to_owned(),

@@ -1,4 +1,8 @@
 //! SyncGroup: the leader sends the assignment, and each member receives its part.
+//!
+//! The requests of a classic group wait, each represented by its `Token`, until the assignment is
+//! durable. The leader's request starts the write of the group's record. When the write ends,
+//! `complete_assignment` answers all waiting requests.
 
 use std::collections::BTreeMap;
 
@@ -85,6 +89,7 @@ impl GroupTransition<'_> {
     fn await_assignment(&mut self, request: SyncGroup, token: Token) {
         let member = self.group.member_mut(&request.member_id);
         let replaced = member.and_then(|member| member.awaiting_sync.replace(token));
+        // The member has repeated its request. Only one can wait, so the earlier one fails.
         if let Some(replaced) = replaced {
             self.fail_sync(replaced, ErrorCode::RebalanceInProgress);
         }
@@ -124,7 +129,8 @@ impl GroupTransition<'_> {
         self.group.transition_to(State::Stable, self.now.wall_ms);
     }
 
-    /// Notes that the member has sent SyncGroup. The last member cancels the timeout.
+    /// Notes that the member has sent SyncGroup. The last member cancels the timer that removes
+    /// members that never send it.
     fn sync_arrived(&mut self, member_id: &str) {
         self.group.pending_sync.remove(member_id);
         if self.group.pending_sync.is_empty() {

@@ -8,6 +8,9 @@
 //! - The sync timer removes the members that do not send SyncGroup after the join phase.
 //! - A session timer removes one member that has stopped sending heartbeats. It also expires a
 //!   *pending member*: an id that was returned with MEMBER_ID_REQUIRED and not used to join yet.
+//!
+//! A *step* handles one request, timer or completed write. It performs no I/O, but collects records
+//! and responses for the caller. A `Token` represents a request that is not answered yet.
 
 use std::sync::Arc;
 
@@ -177,6 +180,8 @@ impl GroupTransition<'_> {
             // The members of an application start at about the same time. The delay lets them join
             // in one rebalance instead of one each (KIP-134).
             let delay_ms = self.config.initial_rebalance_delay_ms;
+            // Extensions may use the rest of the rebalance timeout. There is no rest if the delay
+            // alone exceeds the timeout.
             let remaining_ms = (self.group.rebalance_timeout_ms() - delay_ms).max(0);
             self.schedule_initial_join(delay_ms, remaining_ms);
         } else if self.group.all_members_joined() {
@@ -333,6 +338,7 @@ impl GroupTransition<'_> {
     fn end_session(&mut self, member_id: &Arc<str>) {
         if self.group.is_pending_member(member_id) {
             self.group.remove(member_id);
+            // The join phase also waits for pending members, and this may have been the last one.
             if self.group.is_in(State::PreparingRebalance) && self.group.all_members_joined() {
                 self.complete_join();
             }
@@ -352,6 +358,7 @@ impl GroupTransition<'_> {
     pub fn complete_join(&mut self) {
         self.timers.cancel(&TimerKey::Join(self.group.id.clone()));
 
+        // A static member may only be restarting, so it stays until its session expires.
         let missing: Vec<Arc<str>> = self
             .group
             .members()
@@ -381,6 +388,8 @@ impl GroupTransition<'_> {
                 generation = self.group.generation,
                 "group is empty"
             );
+            // No SyncGroup will follow, so the generation is persisted here. Otherwise, the next
+            // coordinator would load the old members.
             let record = self.group.metadata_record(|_| Bytes::new());
             self.write(record, AfterCommit::Nothing);
         }
@@ -439,6 +448,9 @@ impl GroupTransition<'_> {
         }
 
         self.group.new_member_added = false;
+        // Each extension lasts one full delay, except for the last, which takes the time that is
+        // left. With a delay of 3 s and a rebalance timeout of 10 s, the timers last 3, 3, 3 and 1
+        // s.
         let next_delay_ms = self.config.initial_rebalance_delay_ms.min(remaining_ms);
         let next_remaining_ms = (remaining_ms - delay_ms).max(0);
         self.schedule_initial_join(next_delay_ms, next_remaining_ms);
@@ -446,6 +458,8 @@ impl GroupTransition<'_> {
 
     /// Removes the members that joined but did not send SyncGroup in time.
     fn expire_pending_sync(&mut self, generation: i32) {
+        // The timer is obsolete if another rebalance has started or all requests have arrived. A
+        // stable group still counts, because the leader's request alone makes the group stable.
         let is_current = generation == self.group.generation;
         let expects_sync = matches!(
             self.group.state(),

@@ -1,5 +1,10 @@
 //! Commands and responses of the group coordinator, as plain types. The API layer converts requests
 //! and responses.
+//!
+//! The coordinator of each `__consumer_offsets` partition is a state machine without I/O. The
+//! *runtime* (`coordinator_runtime`) passes it commands: client requests, but also changes of
+//! metadata and settings. This file has the types for classic groups and offsets; the submodules
+//! have those for the other group types.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -60,24 +65,29 @@ pub enum Command {
     DescribeStreamsGroups(Vec<String>),
     ShareHeartbeat(ShareHeartbeat),
     DescribeShareGroups(Vec<String>),
+    /// Lists or changes the partitions for which the share coordinator stores a group's progress.
     ShareStates(ShareStates),
 
     /// Updates the topic metadata of the groups.
     SetTopics(Arc<Topics>),
-    /// Updates the broker's group settings. They apply to groups without their own settings.
+    /// Updates the broker's settings for consumer, streams and share groups. They apply to groups
+    /// without their own settings.
     SetManagedConfig(ManagedConfig),
     /// Updates the settings of a group. With `None`, the broker's settings apply.
     SetGroupConfig(String, Option<ManagedConfig>),
 
-    /// Responds with [`Response::ResolveRegexes`] as soon as a regular expression must be resolved.
+    /// Long poll of the runtime for *resolutions*: jobs that match a group's regular expressions
+    /// against all topic names, which is too slow for the state machine. The response is
+    /// `Response::ResolveRegexes`, as soon as there is such a job.
     NextResolutions,
     /// The result of a [`RegexResolution`].
     RegexesResolved(ResolvedRegexes),
 }
 
 impl Command {
-    /// Returns the group of a command whose response depends on all earlier commands of the group's
-    /// members.
+    /// Returns the group id if the command reads or changes the membership of one group. While
+    /// records of a consumer, streams or share group are being written, such a command waits, so
+    /// that it sees their effect.
     pub(crate) fn member_group(&self) -> Option<&str> {
         match self {
             Self::Join(request) => Some(&request.group_id),

@@ -1,4 +1,9 @@
-//! Commands and responses for share groups.
+//! Commands and responses for share groups (KIP-932).
+//!
+//! A *state* is the delivery progress of a group in one partition. The share coordinator stores the
+//! states; the group coordinator only tracks which partitions have one. Creating or deleting states
+//! therefore takes three steps: the group coordinator returns the affected partitions, the caller
+//! sends them to the share coordinator, and the caller reports the result with a `ShareStatesStep`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -51,14 +56,15 @@ pub struct ShareHeartbeatResponse {
     pub heartbeat_interval_ms: i32,
     /// The member's new assignment; `None` if the response does not include one.
     pub assignment: Option<Partitions>,
-    /// Partitions whose state must be initialized for the group: see
-    /// [`ShareStatesStep::Initialized`].
+    /// States that the caller must initialize in the share coordinator. It reports the result with
+    /// `ShareStatesStep::Initialized` or `ShareStatesStep::NotInitialized`.
     pub new_states: Option<NewStates>,
 }
 
 /// Share partition states to initialize.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NewStates {
+    /// Derived from the group epoch. Fences partition leaders that still write an older state.
     pub state_epoch: i32,
     /// Start offsets by topic and partition; with -1, the partition leader determines the start
     /// offset.

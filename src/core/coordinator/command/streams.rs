@@ -1,4 +1,8 @@
-//! Commands and responses for Kafka Streams groups.
+//! Commands and responses for Kafka Streams groups (KIP-1071).
+//!
+//! The coordinator assigns *tasks* to the members, in the role active, standby or warm-up. An
+//! *endpoint* is the address at which a member serves interactive queries. Its information is
+//! versioned by the *endpoint epoch*, so that a response only includes it after a change.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,9 @@
 //! Checks of offset commits and fetches in consumer groups.
+//!
+//! In these groups (KIP-848), the generation field of a request carries the *member epoch*, which
+//! advances as the member receives new assignments. The check keeps a former owner of a partition
+//! from overwriting the offset of the current one. A group may also contain members of the classic
+//! protocol, for which `details.classic` is set.
 
 use std::cmp::Ordering;
 
@@ -32,6 +37,8 @@ impl CommitCheck<'_> {
             return Ok(());
         };
 
+        // A member commits its final offsets while it revokes a partition, so those partitions
+        // count too.
         let assigned_epoch = assignment::epoch_of(&member.assigned, topic, partition)
             .or_else(|| assignment::epoch_of(&member.pending_revocation, topic, partition));
         match assigned_epoch {
@@ -48,9 +55,11 @@ impl ConsumerGroup {
         let epoch = request.generation_id;
 
         // Administrators, and consumers that assign their partitions themselves, have no epoch.
+        // They may only commit while the group has no members.
         if epoch < 0 && self.is_empty() {
             return Ok(CommitCheck::Passed);
         }
+        // Old producers send no member with TxnOffsetCommit, so there is nothing to check.
         if request.is_transactional && has_no_member(request) {
             return Ok(CommitCheck::Passed);
         }

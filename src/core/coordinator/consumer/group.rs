@@ -1,6 +1,10 @@
-//! State that a consumer group has in addition to that of other modern groups: the owner of each
-//! partition, the resolved regular expressions, and counts of the members that use the classic
-//! protocol.
+//! State that a consumer group (KIP-848) has in addition to that of the other *modern* groups, the
+//! share and streams groups: the owner of each partition, the resolved regular expressions, and
+//! counts of the members that use the classic protocol.
+//!
+//! To *resolve* a regular expression is to match it against all topic names, which happens in the
+//! background. The *metadata hash* covers the subscribed topics; a change of it starts a new group
+//! epoch.
 //!
 //! Unless a field says otherwise, the state is derived from records.
 
@@ -45,8 +49,8 @@ pub struct ConsumerGroupDetails {
     /// written; kept in memory only.
     pub regexes_tried_at_ms: Option<i64>,
 
-    /// Epoch of the owner of each partition. While a partition has an entry, it cannot be assigned
-    /// to another member.
+    /// Member epoch of the owner, by topic id and partition. While a partition has an entry, it
+    /// cannot be assigned to another member.
     partition_epochs: HashMap<(Uuid, i32), i32>,
 
     /// Number of members that use the classic protocol.
@@ -126,7 +130,8 @@ impl ConsumerGroup {
         self.details.classic_members
     }
 
-    /// Returns whether all members of the classic protocol support one of these protocols.
+    /// Returns whether one of these protocols (assignor names) is supported by all members of the
+    /// classic protocol. Without such members, any protocol qualifies.
     pub fn supports_classic(&self, protocols: &[Protocol]) -> bool {
         let details = &self.details;
         protocols.iter().any(|protocol| {

@@ -1,5 +1,10 @@
 //! ConsumerGroupHeartbeat: updates the member's subscription and owned partitions, and returns its
 //! epoch and assignment.
+//!
+//! The code here does not change the group. `MemberUpdate` works on a copy of the member and
+//! collects records, which take effect when they are committed. Its `subscribe` applies the
+//! subscription and may increment the group epoch. Its `assign` recomputes the target assignment if
+//! necessary, and moves the member towards it (KIP-848).
 
 use ottla_base::ErrorCode;
 
@@ -62,7 +67,8 @@ impl MemberUpdate<'_> {
     }
 
     /// Returns the response to a heartbeat that changes nothing, which is the most frequent case.
-    /// The cost does not depend on the size of the group.
+    /// The cost does not depend on the size of the group. `None` means that the request needs
+    /// `heartbeat`.
     pub fn unchanged_response(
         &self,
         request: &ConsumerHeartbeat,
@@ -70,8 +76,12 @@ impl MemberUpdate<'_> {
         let group = self.group;
         let member = group.member(&request.member_id)?;
 
+        // No new target is due if it was computed for the current group epoch, and the subscribed
+        // topics were already compared with this version of the topic metadata.
         let is_target_current = group.assignment_epoch >= group.epoch
             && group.details.hash_checked_at == Some(self.topics.version());
+        // The full path handles a classic member that switches protocols, a join, an epoch that may
+        // be fenced, and a member that has not reached its target.
         let is_member_current = member.details.classic.is_none()
             && member.epoch > JOIN_EPOCH
             && member.epoch == request.member_epoch
@@ -111,6 +121,7 @@ impl MemberUpdate<'_> {
         let group = self.group;
         let member_id = request.member_id.as_str();
         let instance_id = request.instance_id.as_deref();
+        // Without an instance to replace, the member is either new or rejoins after it was fenced.
         let Some(previous) = instance_id.and_then(|id| group.static_member(id)) else {
             let stored = group.member(member_id).cloned();
             return Ok(stored.unwrap_or_else(|| Member::new(member_id.into())));
@@ -124,6 +135,7 @@ impl MemberUpdate<'_> {
         if !is_replaceable {
             return Err(ErrorCode::UnreleasedInstanceId);
         }
+        // The records of the replacement would overwrite the member that has this id.
         if group.is_id_of_other_member(member_id, previous) {
             return Err(ErrorCode::FencedInstanceId);
         }
@@ -174,6 +186,8 @@ fn apply_request(member: &mut Member, request: &ConsumerHeartbeat) {
 
 /// Fences a member whose epoch is neither the current one nor explained by a lost response.
 fn validate_epoch(member: &Member, request: &ConsumerHeartbeat) -> Result<(), ErrorCode> {
+    // After a lost response, the member repeats its previous epoch. That is only safe if it reports
+    // no partition that may have moved to another member.
     let owned = request.owned.as_ref();
     let owns_only_assigned = || owned.is_some_and(|owned| is_subset(owned, &member.assigned));
 

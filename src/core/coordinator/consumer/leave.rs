@@ -1,4 +1,8 @@
-//! Members that leave or whose session expires.
+//! Members that leave a consumer group (KIP-848), or whose session expires.
+//!
+//! A member leaves with a heartbeat of epoch -1. A static member that will restart sends -2
+//! (`LEAVE_STATIC_EPOCH`) instead. The functions only compute records; the group changes when these
+//! are committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -66,6 +70,8 @@ pub(super) fn remove(group: &ConsumerGroup, leaving: &[&Member], topics: &Topics
         .collect();
     records.extend(unused_regex_tombstones(group, leaving));
 
+    // Each group epoch is stored with a hash of the subscribed topics, from which heartbeats detect
+    // changes. It must cover only the members that stay.
     let leaving_ids: BTreeSet<&str> = leaving.iter().map(|member| &*member.id).collect();
     let staying = group
         .members()
@@ -75,6 +81,8 @@ pub(super) fn remove(group: &ConsumerGroup, leaving: &[&Member], topics: &Topics
 
     let epoch = group.epoch.saturating_add(1);
     records.push(group.epoch_record(epoch, hash));
+    // If no member stays, no heartbeat will compute an assignment for the new epoch, so an empty
+    // one is recorded now.
     records.extend(group.empty_assignment_record(leaving_ids.len(), epoch));
     records
 }

@@ -1,5 +1,5 @@
-//! Member of a consumer group: its properties in addition to those of other modern groups, and its
-//! records.
+//! Member of a consumer group (KIP-848): its properties in addition to those that it shares with
+//! members of share and streams groups (`modern_group`), and its records.
 
 use super::group::Consumer;
 use crate::modern_group::{self, MemberState, assignment, member_key};
@@ -8,7 +8,8 @@ use crate::records::{
     ConsumerGroupMemberMetadataValue, Record,
 };
 
-/// Code of [`MemberState::Stable`] in records.
+/// Code of `MemberState::Stable` in the records of consumer groups. The codes of the other states
+/// follow it. Streams groups start at 1, so the conversions take this as a parameter.
 const STABLE: i8 = 0;
 
 pub type Member = modern_group::Member<Consumer>;
@@ -27,6 +28,7 @@ pub struct ConsumerMemberDetails {
 impl Default for ConsumerMemberDetails {
     fn default() -> Self {
         Self {
+            // The empty string is the protocol's value for "no regular expression".
             regex: Some(String::new()),
             assignor: None,
             classic: None,

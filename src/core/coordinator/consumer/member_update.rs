@@ -10,6 +10,11 @@
 //! The stages only collect records; the group changes when these are committed and replayed. The
 //! group therefore still contains the old version of the member. Functions that must see the new
 //! version take it as the parameter `updated`.
+//!
+//! The *target assignment* is the assignor's result for the whole group (KIP-848), and
+//! `assignment_epoch` is the group epoch for which it was computed. The *metadata hash* covers the
+//! subscribed topics, so it reveals changes such as new partitions. A regular expression is
+//! *resolved* once a background job has matched it against the topic names.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -161,6 +166,7 @@ impl MemberUpdate<'_> {
     ///
     /// Returns whether the member's new topics are known at once, without a resolution.
     fn change_regex(&mut self, old: &Member, new: &Member) -> Result<bool, ErrorCode> {
+        // The group still contains the old member, so a count of 1 is this member itself.
         if let Some(old_regex) = old.regex()
             && self.group.regex_subscriber_count(old_regex) == 1
         {
@@ -174,6 +180,8 @@ impl MemberUpdate<'_> {
         };
 
         let is_resolved = self.group.details.regexes.contains_key(regex);
+        // The expression is compiled only to reject an invalid one. If the group already has it, it
+        // has passed this check before.
         if !is_resolved && self.group.regex_subscriber_count(regex) == 0 {
             Re2Pattern::for_topics(regex).map_err(|_| ErrorCode::InvalidRegularExpression)?;
         }
@@ -276,6 +284,8 @@ impl MemberUpdate<'_> {
             .map(BTreeMap::len)
             .sum();
 
+        // Both counts can be too low: the first omits the topics of other members, and the second
+        // is 0 in a new group.
         group.members().len() + subscribed_partitions.max(assigned_partitions)
     }
 }

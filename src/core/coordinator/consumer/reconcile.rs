@@ -10,6 +10,9 @@
 //! 4. A reports owned partitions that no longer include the partition. This confirms the
 //!    revocation, and A advances to the target epoch.
 //! 5. B receives the partition with its next heartbeat and becomes `Stable`.
+//!
+//! The *target assignment* is the assignor's result for the group (KIP-848), and the *target epoch*
+//! is the group epoch for which it was computed.
 
 use std::collections::BTreeSet;
 
@@ -83,6 +86,7 @@ impl Reconciliation<'_> {
     /// Immediately revokes topics that the member no longer subscribes to, before a new target
     /// assignment exists.
     fn drop_unsubscribed(&self, member: &mut Member) {
+        // With the same subscription as before, the member has no unsubscribed topic to drop.
         if !self.subscription_changed {
             return;
         }
@@ -103,6 +107,8 @@ impl Reconciliation<'_> {
         // There is no new target, so the epoch stays the same. The call only updates the previous
         // epoch.
         member.advance_to(member.epoch);
+        // If the request shows that the member has already released them, there is nothing to wait
+        // for.
         if self.may_own(&revoked) {
             member.state = MemberState::UnrevokedPartitions;
             member.pending_revocation = revoked;

@@ -5,6 +5,10 @@
 //! machine returns a [`RegexResolution`], the runtime runs it on a blocking thread, and the result
 //! is returned with [`Command::RegexesResolved`](crate::Command::RegexesResolved). Until then, the
 //! expression matches no topics.
+//!
+//! The *state machine* is the group coordinator, which must not block; the *runtime* is the async
+//! code that drives it. A *version* of the topic metadata is an offset in the metadata log. Each
+//! topic name carries the version that added it, so a repeated resolution only matches newer names.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -176,6 +180,7 @@ impl RegexResolution {
         has_time: impl FnMut() -> bool,
     ) -> Resolved {
         let matches = match previous {
+            // Without a previous result, all names are new: every version is after `i64::MIN`.
             None => self.match_new_names(regex, &BTreeSet::new(), i64::MIN, has_time),
             Some(Matches::Names { names, version }) => {
                 self.match_new_names(regex, names, *version, has_time)
@@ -239,8 +244,8 @@ impl RegexResolution {
 }
 
 impl ResolvedRegexes {
-    /// Returns an empty result for a resolution that was aborted. The next heartbeat starts another
-    /// one.
+    /// Returns an empty result for a resolution that was aborted. Its version and timestamp are
+    /// placeholders that are never stored. A later heartbeat starts another resolution.
     pub fn none(group_id: Arc<str>) -> Self {
         Self {
             group_id,

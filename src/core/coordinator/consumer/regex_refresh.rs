@@ -10,6 +10,10 @@
 //! The group keeps two results per expression. `details.regexes` has the topics that members are
 //! assigned from; it is filtered by permissions and stored in records. `details.matches` has all
 //! matching names and is kept in memory, so that the next resolution only matches new topics.
+//!
+//! The *runtime* is the async code that drives the coordinator's state machine, which must not
+//! block. A *version* of the topic metadata is an offset in the metadata log. The *metadata hash*
+//! covers the topics that the group subscribes to; a change of it requires a new group epoch.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -65,6 +69,8 @@ impl Resolutions {
 impl GroupShard {
     /// Starts a resolution of the group's expressions if the heartbeat shows that one is due.
     pub(super) fn refresh_regexes(&mut self, id: &Arc<str>, request: &ConsumerHeartbeat, now: Now) {
+        // One resolution per group at a time. A later heartbeat catches up on what the running one
+        // misses.
         if self.resolutions.running.contains(id) {
             return;
         }
@@ -110,9 +116,13 @@ impl GroupShard {
         let id = resolved.group_id.clone();
         self.resolutions.running.remove(&id);
 
+        // The group may have been deleted or converted while the resolution was running.
         let Some(group) = self.consumer.groups.get_mut(&id) else {
             return Outcome::respond(token, Response::Done);
         };
+
+        // An aborted resolution has no results. It still counts as an attempt for the minimum
+        // interval.
         group.details.regexes_tried_at_ms = Some(now.wall_ms);
         if resolved.regexes.is_empty() {
             return Outcome::respond(token, Response::Done);
@@ -260,6 +270,8 @@ fn store_matches(
             .topics
             .or_else(|| old_topics.cloned())
             .unwrap_or_default();
+        // An unresolved expression matches no topics, so a first result without topics is no
+        // change.
         has_changed |= match old_topics {
             Some(old_topics) => *old_topics != new_topics,
             None => !new_topics.is_empty(),

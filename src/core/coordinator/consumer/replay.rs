@@ -1,4 +1,8 @@
 //! Replay of committed consumer group records.
+//!
+//! A record without a value is a tombstone. The second argument of `change` says whether a missing
+//! group is created: after compaction, any record can be the first of its group, but a tombstone
+//! must not create one.
 
 use super::group::Consumer;
 use super::member::Member;
@@ -7,12 +11,15 @@ use crate::modern_group::{ModernGroups, assignment};
 use crate::records::{ConsumerGroupRegularExpressionValue, Record, RegularExpressionKey};
 
 impl ModernGroups<Consumer> {
-    /// Applies a record. Returns it as an error if it does not belong to a consumer group.
+    /// Applies a record. Returns it as an error if it does not belong to a consumer group, so that
+    /// the caller can offer it to the next group type.
     pub fn replay(&mut self, record: Record) -> Result<(), Box<Record>> {
         match record {
             Record::ConsumerGroupMetadata(key, value) => {
                 self.replay_epoch(&key, value.map(|value| (value.epoch, value.metadata_hash)));
             }
+            // An obsolete record type. Only its existence is noted, so that it can be deleted
+            // later.
             Record::ConsumerGroupPartitionMetadata(key, value) => {
                 self.change(&key.group, value.is_some(), |group| {
                     group.details.has_partition_metadata = value.is_some();
@@ -54,7 +61,9 @@ impl ModernGroups<Consumer> {
             }
             None => {
                 group.details.regexes.remove(&regex);
-                // The next subscription to this expression must be resolved at once.
+                // `matches` caches the last result in memory. With an entry left there, a new
+                // subscription to this expression would wait for the next refresh instead of being
+                // resolved at once.
                 group.details.matches.remove(&regex);
             }
         });

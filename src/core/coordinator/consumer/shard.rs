@@ -2,6 +2,11 @@
 //!
 //! `heartbeat` and `leave` compute the records of a request from the state of a group. This file
 //! finds or creates that group, maintains the timers of its members, and starts the write.
+//!
+//! A *step* (`GroupOutcome`) is the effect of one request: its records and its response. The group
+//! only changes when the records are committed and replayed. An *upgrade* converts a classic group
+//! into a consumer group, and a *downgrade* does the reverse. The *metadata hash* covers the
+//! subscribed topics; a change of it starts a new group epoch.
 
 use std::sync::Arc;
 
@@ -89,6 +94,8 @@ impl GroupShard {
         leaving: &[&Member],
         now: Now,
     ) -> GroupOutcome {
+        // `downgrade` returns `None` if the metadata of a classic member cannot be parsed. The
+        // group then stays a consumer group.
         let may_downgrade = self.config.consumer_migration.allows_downgrade()
             && migration::only_classic_without(group, leaving, self.config.max_size);
         if may_downgrade && let Some(step) = migration::downgrade(group, leaving, &self.topics, now)
@@ -144,7 +151,8 @@ impl GroupShard {
             self.member_timers.revocation(id, member, now);
         }
 
-        // A new group that already has members was converted from a classic group.
+        // A new group that already has members was converted from a classic group, whose waiting
+        // JoinGroup and SyncGroup requests must be failed.
         let mut step = GroupOutcome::records(result.records);
         if let Some(group) = new_group
             && !group.is_empty()
@@ -192,6 +200,7 @@ impl GroupShard {
             return Ok((None, Vec::new()));
         }
 
+        // Only a join creates a group, and it never takes over the id of a streams or share group.
         let has_other_type = self.streams.contains(id) || self.share.contains(id);
         if request.member_epoch != JOIN_EPOCH || has_other_type {
             return Err(self.consumer_error(ErrorCode::GroupIdNotFound, request));

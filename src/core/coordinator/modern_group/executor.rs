@@ -1,11 +1,15 @@
-//! Execution of assignors. The target assignment of a large group can take 0.1 s, which is too long
-//! for a reactor thread.
+//! Execution of assignors. The target assignment of a large group can take 0.1 s, which would stall
+//! the other async tasks on the same thread.
+//!
+//! This crate has no async runtime, so the broker supplies a function that first moves those tasks
+//! to another thread. That handoff has a cost, so small assignments skip it.
 
-/// Maximum size of an assignment that is computed inline.
+/// Maximum number of members plus partitions or tasks for which the assignor is called directly.
 const QUICK_SIZE_MAX: usize = 200;
 
-/// A function that calls its argument once, in a context that may block. The other commands of the
-/// shard wait for it.
+/// A function that calls its argument once, in a context that may block. The call is synchronous,
+/// so the other commands of this coordinator partition wait for it. The default calls the argument
+/// directly.
 #[derive(Clone, Copy, Debug)]
 pub struct AssignorExecutor(pub fn(&mut dyn FnMut()));
 

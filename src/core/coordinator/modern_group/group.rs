@@ -1,5 +1,12 @@
-//! Group of any modern type: members, epochs and target assignment. The state is derived from
-//! records.
+//! State of a *modern* group, that is, a consumer, share or streams group: members, epochs and
+//! target assignment. The state is derived from records.
+//!
+//! The *target assignment* is the assignor's result, towards which the members move with their
+//! heartbeats. There are three epochs:
+//!
+//! - The *group epoch* is incremented when the subscriptions or the subscribed topics change.
+//! - The *assignment epoch* is the group epoch for which the target assignment was computed.
+//! - A *member epoch* is the assignment epoch that the member has reached.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt::Debug;
@@ -13,7 +20,8 @@ use crate::records::{GroupKey, MemberKey, Record, TargetAssignmentMetadataValue}
 pub trait GroupType: Clone + Debug + PartialEq {
     /// Name of the group type and of its protocol type.
     const NAME: &'static str;
-    /// Assignment epoch of a new group.
+    /// Assignment epoch of a new group. The default equals the initial group epoch, so no
+    /// assignment is computed until that epoch is incremented.
     const FIRST_ASSIGNMENT_EPOCH: i32 = 1;
 
     /// Group state that only this type has.
@@ -82,7 +90,7 @@ impl GroupState {
     }
 }
 
-/// A consumer, share or streams group. The [module documentation](super) explains the epochs.
+/// A consumer, share or streams group.
 #[derive(Debug)]
 pub struct ModernGroup<T: GroupType> {
     pub id: Arc<str>,
@@ -98,8 +106,8 @@ pub struct ModernGroup<T: GroupType> {
     /// Target assignment by member id.
     pub targets: HashMap<Arc<str>, T::Target>,
 
-    /// Time when the last member left; 0 if this happened on another coordinator. Kept in memory
-    /// only.
+    /// Time when the last member left, from which the retention of offsets counts. Kept in memory
+    /// only, so it is 0 if this happened on another coordinator.
     pub empty_since_ms: i64,
     pub details: T::GroupDetails,
 
@@ -177,7 +185,9 @@ impl<T: GroupType> ModernGroup<T> {
         self.targets.get(member).cloned().unwrap_or_default()
     }
 
-    /// Returns whether the next target assignment must wait for the assignment interval.
+    /// Returns whether the next target assignment must wait for the assignment interval, the
+    /// minimum time between two runs of the assignor. A group without a known assignment time never
+    /// waits.
     pub fn is_assignment_recent(&self, now_ms: i64, interval_ms: i32) -> bool {
         if self.assigned_at_ms == 0 {
             return false;

@@ -1,6 +1,11 @@
-//! Groups of one type, and the replay of the records that all types have, both while running and
-//! when a partition is loaded. The state of a group is derived only from records. A tombstone never
-//! creates a group or a member.
+//! All consumer, all share or all streams groups of a `__consumer_offsets` partition, and the
+//! replay of the records that these *modern* group types have in common.
+//!
+//! Records are replayed both after they are committed and when a partition is loaded. The state of
+//! a group is derived only from records. A tombstone never creates a group or a member.
+//!
+//! A member has three records: its metadata, its *target assignment* (the assignor's result), and
+//! its *current assignment* (what it owns so far).
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -63,7 +68,8 @@ impl<T: GroupType> ModernGroups<T> {
         }
     }
 
-    /// Replays the group epoch and the metadata hash. A tombstone removes the group.
+    /// Replays the group epoch and the hash of the subscribed topics. A tombstone removes the
+    /// group.
     pub fn replay_epoch(&mut self, key: &GroupKey, value: Option<(i32, i64)>) {
         let Some((epoch, metadata_hash)) = value else {
             self.groups.remove(key.group.as_str());
@@ -97,6 +103,8 @@ impl<T: GroupType> ModernGroups<T> {
     ) {
         self.change(&key.group, update.is_some(), |group| match update {
             Some(update) => group.update(&key.member, update),
+            // `update` would create a missing member, which a tombstone must not do. The member
+            // itself is removed by the tombstone of its metadata.
             None if group.member(&key.member).is_some() => {
                 group.update(&key.member, Member::clear_assignment);
             }

@@ -1,5 +1,9 @@
 //! Member of a consumer, share or streams group: its properties, and its progress towards its
 //! target assignment.
+//!
+//! The *target assignment* is the assignor's result for the group. A member approaches it over
+//! several heartbeats: it first revokes what it loses, and then receives what other members have
+//! released. Its *epoch* is that of the target assignment that it has advanced to.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -32,8 +36,8 @@ pub enum MemberState {
 }
 
 impl MemberState {
-    /// Parses the state in a record. `stable` is the code of [`MemberState::Stable`], which depends
-    /// on the group type.
+    /// Parses the state in a record. The known states have consecutive codes that start at
+    /// `stable`, which is 0 for consumer and share groups and 1 for streams groups.
     pub fn from_code(code: i8, stable: i8) -> Self {
         match code.wrapping_sub(stable) {
             0 => Self::Stable,
@@ -66,11 +70,13 @@ pub struct Member<T: GroupType> {
     /// Subscribed topics. Empty in streams groups, where the topology of the group determines the
     /// topics.
     pub topics: BTreeSet<String>,
-    /// Unused in share groups.
+    /// Time that the member may take for a revocation; -1 until it has sent one. Unused in share
+    /// groups.
     pub rebalance_timeout_ms: i32,
 
     pub epoch: i32,
-    /// The epoch before the last step, which the member still sends if it missed the response.
+    /// The epoch before the last change of the assignment, which the member still sends if it
+    /// missed the response. -1 for a new member.
     pub previous_epoch: i32,
     pub state: MemberState,
     /// Partitions or tasks that the member may use.
@@ -113,6 +119,7 @@ impl<T: GroupType> Member<T> {
     /// `owns_only_assigned` checks that: all partitions or tasks in the request must still be
     /// assigned to the member.
     pub fn accepts_epoch(&self, received: i32, owns_only_assigned: impl FnOnce() -> bool) -> bool {
+        // A member may always rejoin, which is how it recovers from being fenced.
         if received == JOIN_EPOCH || received == self.epoch {
             return true;
         }

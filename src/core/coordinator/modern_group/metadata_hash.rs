@@ -46,6 +46,7 @@ fn of_topic(topic: &Topic) -> u64 {
         let mut racks: Vec<&String> = racks.iter().collect();
         racks.sort();
         for rack in racks {
+            // In Kafka's layout, a rack has its length both before and after the text.
             put_count(&mut bytes, rack.encode_utf16().count());
             put_text(&mut bytes, rack);
         }
@@ -54,7 +55,7 @@ fn of_topic(topic: &Topic) -> u64 {
     XxHash3_64::oneshot(&bytes)
 }
 
-/// Appends the text as UTF-16, followed by its length.
+/// Appends the text as UTF-16, followed by its length, because Kafka hashes Java strings that way.
 fn put_text(bytes: &mut Vec<u8>, text: &str) {
     for unit in text.encode_utf16() {
         bytes.extend_from_slice(&unit.to_le_bytes());

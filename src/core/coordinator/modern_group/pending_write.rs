@@ -1,5 +1,9 @@
 //! Writes the records of a group step, and queues further requests for the group in the meantime.
 //!
+//! A *step* is the handling of one request or timer of a *modern* group: a consumer, share or
+//! streams group. The *coordinator loop* is the task that appends the records and reports the
+//! result.
+//!
 //! Each step is based on the committed state, so a group executes one step at a time. While its
 //! records are being written, further requests for the group are queued. Other groups are not
 //! affected. If the write fails, the state remains unchanged.
@@ -33,9 +37,10 @@ pub(crate) struct GroupOutcome {
     pub response: Option<(Token, Response)>,
     /// Responses to pending requests that can no longer complete.
     pub rejections: Vec<(Token, Response)>,
-    /// The classic group that replaces this group.
+    /// The classic group that replaces this consumer group, if the step converts it.
     pub downgraded: Option<Downgraded>,
-    /// Command to execute after the records are written.
+    /// Command to execute after the records are written, such as the JoinGroup request for which an
+    /// empty group is converted into a classic one.
     pub next: Option<(Command, Token)>,
 }
 
@@ -121,6 +126,7 @@ impl GroupShard {
             Err(error) => self.write_failed(id, write, error, now),
         };
 
+        // Each queued request may start a write of its own, so they run as separate steps.
         for deferred in queue {
             self.ready.push_back((deferred.command, deferred.token));
         }

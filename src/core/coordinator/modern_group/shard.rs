@@ -1,4 +1,8 @@
 //! Settings, topic metadata and records of the modern groups of a `__consumer_offsets` partition.
+//!
+//! The *modern* groups are the consumer, share and streams groups. `GroupShard` is the coordinator
+//! of one partition. It receives settings and topic metadata as commands, so it has no topics at
+//! first.
 
 use std::sync::Arc;
 

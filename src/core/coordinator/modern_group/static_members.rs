@@ -14,7 +14,8 @@ use crate::records::Record;
 pub const LEAVE_STATIC_EPOCH: i32 = -2;
 
 impl<T: GroupType> Member<T> {
-    /// Returns the member that replaces this static member.
+    /// Returns the member that replaces this static member. It inherits the properties and the
+    /// assignment, but starts with the epoch of a joining member.
     pub fn successor(&self, id: Arc<str>) -> Self {
         Self {
             id,
@@ -75,7 +76,9 @@ impl<T: GroupType> ModernGroup<T> {
         })
     }
 
-    /// Returns the stored target of the member, or of the static member that it replaces.
+    /// Returns the member's part of the group's target assignment. Targets are stored by member id,
+    /// so until a replacement is committed, the target is found under the id of the previous
+    /// instance.
     pub fn inherited_target(&self, member: &Member<T>) -> T::Target {
         let instance_id = member.instance_id.as_deref();
         let replaced = instance_id.and_then(|id| self.static_member(id));

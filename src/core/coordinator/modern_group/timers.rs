@@ -1,7 +1,11 @@
-//! Timeouts of the members of all modern groups.
+//! Timeouts of the members of all *modern* groups: consumer, share and streams groups.
 //!
 //! A member is removed when one of its timers expires. Timers are kept in memory only, and start
 //! again when a partition is loaded.
+//!
+//! A removal is a *step* of the group: a batch of records that takes effect when it is committed. A
+//! group has at most one such write in flight. `GroupShard` is the coordinator of one
+//! `__consumer_offsets` partition.
 
 use std::sync::Arc;
 
@@ -127,6 +131,8 @@ impl GroupShard {
             return Some(Outcome::default());
         }
 
+        // This timer removes no member. It ends the delay before a streams group's first
+        // assignment.
         if key.wait == Wait::FirstAssignment {
             return Some(self.first_assignment(key.group, now));
         }
@@ -175,7 +181,8 @@ impl GroupShard {
     }
 
     /// Restarts the sessions and revocation timeouts after loading. Without topic metadata,
-    /// heartbeats cannot be processed, so no member may expire.
+    /// heartbeats cannot be processed, so no member may expire; `set_topics` calls this again when
+    /// the metadata arrives.
     pub(crate) fn restart_member_timers(&mut self, now: Now) {
         if self.has_no_topics() {
             return;

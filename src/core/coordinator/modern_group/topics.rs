@@ -1,5 +1,9 @@
 //! Topic metadata for groups: names, ids, partitions and their racks. Derived from the metadata
 //! image.
+//!
+//! A *version* is the offset of the image in the metadata log, or 0 before the first image. Each
+//! topic name remembers the version that added it, so that a subscription by regular expression
+//! only has to be matched against the names that are new since its last match.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -22,6 +22,7 @@ struct Ranges {
     extra: i32,
 }
 
+/// Returns the partitions of each member. The previous assignment plays no role.
 pub fn assign(members: &Members, topics: &Topics) -> Assignment {
     let mut subscriber_counts: BTreeMap<Uuid, i32> = BTreeMap::new();
     for topic in members.values().flat_map(|member| member.subscribed.iter()) {

@@ -4,6 +4,9 @@
 //! If all members subscribe to the same topics, a single pass fills each member up to the quota.
 //! Otherwise, each partition goes to the subscriber with the fewest partitions, and partitions then
 //! move as long as this improves the balance.
+//!
+//! The *quota* is the number of partitions divided by the number of members, rounded down. The
+//! *load* of a member is the number of partitions assigned to it so far.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,6 +21,7 @@ use crate::modern_group::topics::Topics;
 /// can, so a few are enough.
 const BALANCE_ROUNDS_MAX: usize = 16;
 
+/// Returns the partitions of each member. The `target` of a member is its previous assignment.
 pub fn assign(members: &Members, topics: &Topics) -> Assignment {
     let mut subscriptions = members.values().map(|member| &member.subscribed);
     let Some(first) = subscriptions.next() else {
@@ -45,6 +49,7 @@ fn assign_same_subscription(
 
     // First, the members keep as many of their previous partitions as their quota allows.
     let mut assignment = Assignment::new();
+    // Members below their quota, with the number of partitions that each still needs.
     let mut unfilled: Vec<(&Arc<str>, usize)> = Vec::new();
     for (index, (id, member)) in members.iter().enumerate() {
         let mut takes_extra = extra > 0;

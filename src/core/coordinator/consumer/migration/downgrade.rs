@@ -1,5 +1,10 @@
 //! Conversion of a consumer group into a classic group when no member of the consumer protocol is
 //! left.
+//!
+//! The conversion is a *step* (`GroupOutcome`): one batch with the tombstones of the consumer group
+//! and the record of the classic group. `complete_downgrade` installs the classic group once the
+//! batch is committed. The *target* is the assignment towards which the members of the consumer
+//! group were moving (KIP-848).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -65,6 +70,8 @@ pub(in crate::consumer) fn downgrade(
 /// Returns the step that converts the group into a classic one after the classic member `new` has
 /// replaced `old`, the last member of the consumer protocol.
 ///
+/// `has_stale_target` means that the group epoch has advanced since the target was computed.
+///
 /// The caller must put the records of the replacement before the returned records. The tombstones
 /// among the returned records delete `new`, because `old` no longer exists at that point.
 pub(super) fn downgrade_after_replacement(
@@ -78,6 +85,8 @@ pub(super) fn downgrade_after_replacement(
     let others = group.members().filter(|member| member.id != old.id);
     let members: Vec<&Member> = others.chain([new]).collect();
 
+    // A classic group cannot move members towards a target. It can only skip the rebalance if all
+    // members have reached an up-to-date one.
     let all_reconciled = members
         .iter()
         .all(|member| member.is_reconciled_to(group.assignment_epoch));
@@ -149,6 +158,8 @@ fn to_classic_group(
     for member in members {
         if let Some(classic_member) = classic.member_mut(&member.id) {
             let version = consumer_protocol::version(&classic_member.metadata(&protocol))?;
+            // A member owns the partitions that it is revoking until it has confirmed the
+            // revocation.
             let owned = assignment::partitions(&[&member.assigned, &member.pending_revocation]);
             classic_member.assignment = Assignment::of(&owned, topics).to_bytes(version)?;
         }

@@ -7,6 +7,11 @@
 //! - The group has no members.
 //! - The sender is a static member that takes over the instance id of the last member of the
 //!   consumer protocol.
+//!
+//! That conversion is a *downgrade*. A `GroupOutcome`, named `step` here, holds the records and the
+//! response of a request; the group only changes when the records are committed. The *target* is
+//! the assignment that the coordinator has computed for the group (KIP-848). It is *stale* if the
+//! group epoch has advanced since.
 
 use std::sync::Arc;
 
@@ -131,6 +136,8 @@ impl GroupShard {
 
         let mut records = update.records;
         let member = subscribed.member;
+        // Unless the records start a new group epoch, the subscribed topics are unchanged, and
+        // later requests can skip that check.
         self.mark_hash_checked(id, &records);
 
         // The member has rejoined and must send SyncGroup next. After a downgrade, the classic
@@ -174,6 +181,7 @@ impl GroupShard {
     /// Returns whether `old` is the last member of the consumer protocol, and the group may become
     /// a classic group when a classic member replaces it.
     fn replaces_last_consumer(&self, group: &ConsumerGroup, old: &Member) -> bool {
+        // `old` is not classic but all other members are, and they fit into `group.max.size`.
         old.details.classic.is_none()
             && group.classic_members() + 1 == group.members().len()
             && group.members().len() <= self.config.max_size
@@ -244,6 +252,7 @@ fn member_before_join(
         if !has_member_id {
             return Ok(update.replace(static_member, member_id));
         }
+        // A newer instance has taken over the instance id.
         if static_member.id != member_id {
             return Err(ErrorCode::FencedInstanceId);
         }

@@ -3,6 +3,11 @@
 //! The member epoch serves as the generation of a classic member. Such a member only moves towards
 //! its target assignment when it joins, so REBALANCE_IN_PROGRESS requests a rejoin whenever it has
 //! a step to take.
+//!
+//! A *classic member* uses the classic protocol in a group whose assignment the coordinator
+//! computes (KIP-848). That result is the *target assignment*, and `assignment_epoch` is its epoch.
+//! Besides the session timer, two timers remove a classic member that stalls: the join timer runs
+//! from the request to rejoin until JoinGroup, and the sync timer from JoinGroup until SyncGroup.
 
 use std::sync::Arc;
 
@@ -128,6 +133,7 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
+        // Not reachable: the caller has checked that this is a consumer group.
         let Some(group) = self.consumer.groups.get(&id) else {
             return Outcome::default();
         };
@@ -210,6 +216,7 @@ fn classic_member<'a>(
     generation: i32,
 ) -> Result<(&'a Member, &'a ClassicMemberMetadata), ErrorCode> {
     let member = group.sender(member_id, instance_id)?;
+    // A member of the consumer protocol must not send classic requests.
     let Some(classic) = &member.details.classic else {
         return Err(ErrorCode::UnknownMemberId);
     };

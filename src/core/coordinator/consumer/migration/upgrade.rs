@@ -1,5 +1,10 @@
 //! Conversion of a classic group with members into a consumer group when a member of the consumer
 //! protocol joins.
+//!
+//! The existing members keep using the classic protocol. Their current partitions become their
+//! *target assignment*, the assignment towards which a consumer group moves its members (KIP-848),
+//! so the conversion itself moves no partition. The *metadata hash* covers the subscribed topics; a
+//! heartbeat that finds it changed starts a new group epoch.
 
 use std::sync::Arc;
 
@@ -36,6 +41,8 @@ pub(in crate::consumer) fn upgrade(
     max_size: usize,
     topics: &Topics,
 ) -> Result<ConsumerGroup, HeartbeatError> {
+    // To the joining member, a group that cannot be converted is not a consumer group, which is
+    // reported as GROUP_ID_NOT_FOUND.
     let refuse = |reason: &str| {
         tracing::info!(
             group = %classic.id,
@@ -228,6 +235,7 @@ impl GroupShard {
         joining_id: &Arc<str>,
         now: Now,
     ) -> Vec<(Token, Response)> {
+        // The caller has already started the session of the joining member.
         for member in group.members().filter(|member| member.id != *joining_id) {
             if let Some(timeout_ms) = member.classic_session_timeout_ms() {
                 self.member_timers
