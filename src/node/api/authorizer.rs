@@ -7,6 +7,13 @@
 //!
 //! Like Kafka, denied requests are logged at INFO. Resources that are left out of a response are
 //! logged for the same APIs as in Kafka.
+//!
+//! Ottla also keeps a list of *refusals*: recent requests that it has rejected, which operators can
+//! query. The three checks return the same result, and differ in how they report a denial:
+//!
+//! - `Ctx::authorize` logs it at INFO and lists it as a refusal.
+//! - `Ctx::audit` only logs it at INFO.
+//! - `Ctx::allows` only logs it at TRACE.
 
 use std::sync::Arc;
 
@@ -96,10 +103,11 @@ impl Authorizer {
     }
 }
 
-/// A request can cause a line for each of its elements, and each line repeats the principal.
+/// Length at which a principal is cut in the log. A request can cause a line for each of its
+/// elements, and each line repeats the principal.
 const LOGGED_PRINCIPAL_BYTES_MAX: usize = 512;
-/// Listings log the names of resources that other clients have created. Valid topic names are
-/// shorter than this.
+/// Length at which a resource name is cut in the log. Listings log the names of resources that
+/// other clients have created. Valid topic names are shorter than this.
 const LOGGED_NAME_BYTES_MAX: usize = 255;
 
 /// Logs an authorization decision if the log level is enabled.

@@ -75,7 +75,8 @@ fn recently_ended(ctx: &Ctx, limit_ms: i64) -> BTreeMap<i32, i64> {
     brokers
 }
 
-/// Returns the brokers that the Metadata response lists even if they are fenced.
+/// Returns the brokers that the Metadata response lists even if they are fenced, with the monotonic
+/// time of their end. Only producers get any, and the request must be recognized as a producer's.
 ///
 /// By default, librdkafka's producers allow the creation of the topics that they name, and its
 /// consumers do not. Admin clients allow it too, but name no topics. The connection does not
@@ -107,6 +108,8 @@ pub(super) fn fencing(
     let mut brokers = recently_ended(ctx, FENCING_MAX_MS);
     brokers.retain(|id, _| awaits_failover(&image, *id) && is_relevant(&image, *id));
 
+    // The wait ends at the latest `FENCING_MAX_MS` after the most recent end of a broker. That time
+    // may have passed since the list was made, which gives a limit of 0.
     let last_ended_ms = brokers.values().max()?;
     let remaining_ms = last_ended_ms + FENCING_MAX_MS - ctx.monotonic_ms();
     let limit = Duration::from_millis(u64::try_from(remaining_ms).unwrap_or(0));

@@ -15,6 +15,10 @@
 //!
 //! A waiting request does not occupy a thread. The number of threads is limited, and many clients
 //! together could exhaust them.
+//!
+//! *Response permits* are a separate limit, for building responses that contain much of a
+//! coordinator's state. Unlike the permits of a pool, they are not mandatory: a request that has
+//! waited too long continues without one.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -216,6 +220,8 @@ impl Ctx {
     }
 }
 
+/// Lets the validation of a batch continue beyond its budget. `run` returns `None`, without running
+/// the work, if no general permit is free.
 impl LongWork for &CpuPermits {
     fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let _permit = self.general.try_acquire().ok()?;
@@ -229,7 +235,8 @@ pub(crate) async fn poll_blocking<T>(mut future: BoxFuture<'_, T>) -> T {
     poll_fn(move |context| run_blocking(|| future.poll_unpin(context))).await
 }
 
-/// Returns the number of permits of a pool: one per core, unless the memory allows fewer.
+/// Returns the number of permits of a pool: one per core, unless the memory allows fewer. A pool
+/// has at least one, because its work could otherwise never run.
 fn tasks_max(cores: usize, memory_bytes: Option<usize>) -> usize {
     let by_memory = match memory_bytes {
         Some(bytes) => bytes / MEMORY_DIVISOR / TASK_BYTES_MAX,

@@ -1,4 +1,5 @@
-//! Request context for handlers.
+//! The two things that every request handler gets: `Node`, the state that all requests share, and
+//! `Ctx`, the header and the connection of one request.
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -40,7 +41,7 @@ use super::throttle::Usage;
 use super::topics::auto_create::AutoCreations;
 use crate::denials::Denials;
 
-/// State of the node that is available to handlers. Built once by `broker`.
+/// State of the node that is available to handlers. Built once at startup, by `ottla_broker`.
 pub struct Node {
     /// Cluster id in the format of Kafka's tools: a UUID as 22 characters of base64.
     pub cluster_id: String,
@@ -51,7 +52,9 @@ pub struct Node {
     pub authorizer: Option<Authorizer>,
 
     pub replicas: Arc<ReplicaManager>,
+    /// Reads all logs in the background to find damaged records.
     pub scrubber: Arc<Scrubber>,
+    /// Access to the active controller, which is in this process or on another node.
     pub controller: ControllerLink,
     /// Reason why this broker cannot connect to other brokers, if it cannot. Other brokers are then
     /// not allowed to join the cluster.
@@ -86,10 +89,14 @@ pub struct Node {
     pub quotas: ClientQuotas,
 
     pub meters: RequestMetrics,
-    /// Clients, refusals and history. [`crate::activity::sample_regularly`] must run on a broker.
+    /// Monitoring data: the traffic of clients, recently rejected requests, and time series.
+    /// [`crate::activity::sample_regularly`] must run on a broker to collect it.
     pub activity: Activity,
+    /// Cache for the patterns with which client metrics subscriptions select clients (KIP-714).
     pub telemetry_patterns: PatternCache,
     pub unclean_elections: UncleanElections,
+    /// Brokers that have just completed a controlled shutdown, which Metadata still lists for
+    /// producers.
     pub stopped_brokers: StoppedBrokers,
     /// Requests the end offsets of partitions from their leaders, for the lag of groups.
     pub end_offsets: EndOffsets,
@@ -158,6 +165,7 @@ pub struct Ctx {
     pub connection: Arc<ConnectionInfo>,
     /// Resources that the request has used so far; `None` if no quota is set.
     pub usage: Option<Arc<Usage>>,
+    /// Permissions that this request was denied, so that each denial is logged once.
     pub(crate) denials: Denials,
 }
 

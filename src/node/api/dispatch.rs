@@ -4,6 +4,9 @@
 //! and its version in the [`table`]. It then calls the handler on the same thread, unless the
 //! request is forwarded to the active controller or may take long. The handlers in the table are
 //! wrapped in [`run`], which decodes the request and encodes the response.
+//!
+//! Ottla's own tools also send *private* requests, with API keys that Kafka does not have. They are
+//! not in the table, and bypass the quotas, the request metrics and the request log.
 
 use std::sync::Arc;
 
@@ -45,8 +48,10 @@ fn is_long_running(node: &Node, row: &Row, frame_bytes: usize) -> bool {
         ))
     );
 
+    // The size up to which a request of this class counts as quick.
     let quick_bytes = match row.class {
-        // Produce requests consist mostly of records.
+        // Produce requests consist mostly of records, so their size says little. The handler itself
+        // moves a long validation out of the way of other clients.
         Class::Produce => usize::MAX,
         // Always long-running: a few bytes can request all ACLs, quotas or configurations of the
         // cluster.
@@ -67,9 +72,10 @@ fn has_telemetry_subscriptions(node: &Node) -> bool {
     subscriptions.next().is_some()
 }
 
-/// Returns whether this broker may be a stale leader, because it cannot see leader changes. A stale
-/// leader would acknowledge `acks=1` writes that are truncated later, and its Metadata responses
-/// would hide the new leaders.
+/// Returns whether this broker may be a stale leader, because it cannot see leader changes: its
+/// metadata log waits for disk space or file descriptors. A stale leader would acknowledge `acks=1`
+/// writes that are truncated later, and its Metadata responses would hide the new leaders. The only
+/// broker of a cluster is exempt, because no other can replace it as the leader.
 fn may_be_superseded(node: &Node) -> bool {
     node.controller.is_metadata_blocked() && node.image.load().has_several_brokers()
 }
@@ -77,6 +83,8 @@ fn may_be_superseded(node: &Node) -> bool {
 /// Request service of the node, as used by `net`.
 pub struct Dispatch {
     node: Arc<Node>,
+    /// References to `node` for the requests. Each core has its own reference count, so that cores
+    /// do not contend for one.
     references: PerCore<NodeRef>,
 }
 
@@ -124,6 +132,7 @@ impl Dispatch {
             return Ok(MaybeReady::Now(Response::close("metadata log is blocked")));
         }
 
+        // The SASL layer responds itself to all frames except requests that may be handled now.
         if connection.listener.protocol.has_sasl()
             && let Some(response) = sasl::admit(&self.node, connection, &frame)
         {
@@ -142,6 +151,8 @@ impl Dispatch {
         let ctx = context(node, connection, header, frame_bytes);
         let version = ctx.api_version;
         ctx.record_request(row);
+        // Each is `None` if it does not apply: only a sample of Produce and Fetch requests is
+        // timed, and the request log is usually off.
         let started = self.node.meters.start_timer(row, version, connection);
         let logged = LoggedRequest::received(row, &ctx, frame_bytes);
 
@@ -190,6 +201,7 @@ impl Dispatch {
     ) -> Result<MaybeReady<Response>, WireError> {
         let key = header.api_key;
         let version = header.api_version;
+        // Only brokers serve the private requests.
         if connection.listener.is_controller {
             return Err(WireError::UnknownApiKey(key));
         }
@@ -209,7 +221,8 @@ impl Dispatch {
 }
 
 /// Handles a request that another broker has forwarded, as if the client were connected to this
-/// controller.
+/// controller. An error is for the Envelope response. UNSUPPORTED_VERSION, also for a header that
+/// cannot be parsed, shows the broker that this controller is older.
 pub(super) fn handle_forwarded(
     node: &NodeRef,
     client: &Arc<ConnectionInfo>,

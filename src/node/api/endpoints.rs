@@ -95,6 +95,8 @@ fn is_only_node(config: &BrokerConfig, image: &Image) -> bool {
 /// not registered yet.
 pub fn own_controller(ctx: &Ctx) -> (StrBytes, u16) {
     let listener = &ctx.connection.listener;
+    // The address that the client has connected to is also the fallback if the controller has no
+    // endpoint for this listener.
     let (host, port) = if let Ok(controller) = ctx.node.controller.local_handle()
         && !answers_with_own_address(ctx, listener, &ctx.image())
         && let Some(endpoint) = controller.endpoint(&listener.name)
@@ -114,8 +116,9 @@ pub fn alive(ctx: &Ctx, image: &Image) -> Vec<Endpoint> {
     brokers
 }
 
-/// Returns the brokers for Metadata responses: those that are not fenced, and those that have just
-/// ended.
+/// Returns the brokers for Metadata responses: those that are not fenced and, for producers, those
+/// whose process has just ended. If a response omits such a broker, librdkafka ignores the new
+/// leaders of its partitions in that response.
 pub fn listed(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<Endpoint> {
     let mut brokers = brokers(ctx, image);
     let ended = client_failover::listed(ctx, request);
@@ -125,7 +128,7 @@ pub fn listed(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<Endpoi
 
 /// Returns the broker for admin requests, which is in the controller field of responses. Any active
 /// broker can be used, because all forward such requests to the active controller (KIP-590). This
-/// node is preferred.
+/// node is preferred. Returns -1 if all brokers are fenced.
 pub fn admin_target(ctx: &Ctx, brokers: &[Endpoint]) -> i32 {
     let node_id = ctx.node.config.node_id;
     let mut alive = brokers.iter().filter(|broker| !broker.fenced);

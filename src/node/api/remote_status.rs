@@ -1,4 +1,9 @@
-//! The state of tiered storage in the response to DescribeRepairs.
+//! The state of tiered storage on this broker, as `ottla tier status` shows it. It is part of the
+//! response to DescribeRepairs, a request that only Ottla has.
+//!
+//! Each replica contributes a partial entry for its topic, and so do the *waits*: operations of
+//! tiered storage, such as the copy of a segment, that have not completed yet.
+//! `RemoteTopic::totals` adds the partial entries up.
 
 use std::collections::BTreeMap;
 
@@ -29,6 +34,8 @@ fn partition_entry(partition: &Partition) -> Option<RemoteTopic> {
     let name = partition.name();
     let error = stats.failure().map(|error| format!("{name}: {error}"));
 
+    // A follower contributes only its error, and only while it stays out of the ISR because another
+    // replica has records that are neither on this disk nor in remote storage.
     if !partition.is_leader() {
         return partition.lacks_uncopied_records().then(|| RemoteTopic {
             topic: name.topic.to_string(),
@@ -44,6 +51,7 @@ fn partition_entry(partition: &Partition) -> Option<RemoteTopic> {
         remote_bytes: stats.size_bytes,
         remote_segments: stats.segments,
         copy_lag_bytes: stats.copy_lag_bytes,
+        // During a restore, `max.message.bytes=0` closes the topic to producers.
         is_closed: partition.log().config().max_message_bytes == 0,
         error,
         waits: Vec::new(),

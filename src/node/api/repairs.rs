@@ -1,4 +1,12 @@
-//! DescribeRepairs and AlterRepairs, private requests: see [`ottla_wire::repair`].
+//! DescribeRepairs and AlterRepairs: the requests of `ottla scrub`, `ottla repair` and
+//! `ottla tier status`. Only Ottla has them; [`ottla_wire::repair`] defines their format.
+//!
+//! - The *scrubber* reads the logs to find *damage*: offset ranges whose records are not intact. A
+//!   *pass* is one background run over a log directory. Operators can also request a scrub.
+//! - The broker *repairs* damage from other replicas. If none has an intact copy, the range is
+//!   *lost*, and an operator can *accept the loss*, which drops the range.
+//! - A *quarantined* file is a segment file that the broker has taken out of its log.
+//! - A *stall* is a follower that repeats the same step of replication without progress.
 //!
 //! DescribeRepairs requires Describe on the cluster, and omits the topics that the client may not
 //! describe. A client with ClusterAction gets everything: it is another node, whose console filters
@@ -125,6 +133,7 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
         full_dirs: replicas.full_dirs().map(described_path).collect(),
         hanging_dirs: replicas.hanging_dirs().map(described_path).collect(),
         replicas: ctx.image().topics.replica_count(replicas.node_id()),
+        // 0 means that the broker has no limit.
         replicas_max: usize::try_from(replicas.replicas_max())
             .ok()
             .filter(|max| *max > 0),
@@ -138,6 +147,7 @@ fn status(ctx: &Ctx, is_node: bool) -> Status {
         dropped_offsets: replicas.repair_counts().dropped_offsets(),
         pass_age_ms,
         has_complete_pass: progress.iter().all(|dir| dir.completed_ms.is_some()),
+        // The age is `None` if background passes are disabled, and `None` is less than any `Some`.
         is_pass_overdue: pass_age_ms > Some(interval_ms.saturating_mul(2)),
         scrub: scrubber
             .requested()
@@ -202,6 +212,7 @@ fn quarantined_files(ctx: &Ctx, is_visible: impl Fn(&str) -> bool) -> Vec<Quaran
             path: file.path.display().to_string(),
             reason: file.reason.clone(),
             size_bytes: file.size_bytes,
+            // The wall clock may have been set back since the file was added.
             age_ms: now_ms.saturating_sub(file.added_ms).max(0),
         }));
     }

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 use super::Response;
 use super::table::{self, Row};
 
-/// Maximum size of a response whose error codes are read on a reactor thread. This takes about a
-/// third of a millisecond.
+/// Maximum size of a response whose error codes are read on a thread that also serves other
+/// connections. This takes about a third of a millisecond.
 const QUICK_BYTES: usize = 64 << 10;
 
 /// Counters since the start of the node.
@@ -61,6 +61,8 @@ impl RequestFailures {
             return;
         }
 
+        // The responses that get here are encoded into a single chunk in memory. There is no body
+        // if the request has closed the connection without a response.
         let body = response.body.as_ref();
         let Some(body) = body.and_then(|body| body.chunks().first()?.memory()) else {
             return;

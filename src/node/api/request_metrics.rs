@@ -2,6 +2,13 @@
 //!
 //! Each request costs one addition to a counter of its core. Only every sixteenth Produce and Fetch
 //! request is timed, because reading the clock is more expensive than counting.
+//!
+//! Requests are counted by *name*: the name of an API, or one of the two kinds of Fetch. The
+//! counters of a core are one flat array, with an element for each version of each API:
+//!
+//! ```text
+//! Produce v3..v13 | Fetch v4..v18 (consumers) | ListOffsets v1.. | ... | Fetch v4..v18 (followers)
+//! ```
 
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -104,6 +111,7 @@ impl RequestMetrics {
         version: i16,
         connection: &ConnectionInfo,
     ) -> Option<Instant> {
+        // The request counter of this core also selects the sample.
         if row.class.is_data() {
             let counter = self.counter(row, version, connection);
             if !counter
@@ -204,7 +212,7 @@ impl RequestMetrics {
     }
 
     /// Returns the distribution of each timed API, in microseconds or bytes. `shares` selects the
-    /// quantiles.
+    /// quantiles, such as 0.99 for the 99th percentile.
     pub fn distributions(
         &self,
         quantity: Quantity,
@@ -254,7 +262,8 @@ pub(super) fn record_when_ready(
     request_bytes: usize,
     response: MaybeReady<Response>,
 ) -> MaybeReady<Response> {
-    // A fetch is recorded a second time, under one of `FETCH_NAMES`.
+    // A fetch is recorded a second time, under one of `FETCH_NAMES`. They follow the names of the
+    // APIs: first that of consumers, then that of followers.
     let fetch_name_index = if row.key == FETCH_KEY {
         Some(ROWS.len() + usize::from(is_for_replica(row, connection)))
     } else {
@@ -308,12 +317,14 @@ struct Histogram {
     buckets: [AtomicU32; BUCKETS],
     /// The minute since the start of the node in which the counts were last halved.
     minute: AtomicU64,
-    /// Counts that the halving has removed from the buckets.
+    /// Counts that the halving has removed from the buckets. The statistics since the start of the
+    /// node still include them.
     expired: Mutex<[u64; BUCKETS]>,
     /// Highest sum that was reported.
     sum: AtomicU64,
 }
 
+/// Number of buckets per power of two.
 const EIGHTHS: usize = 8;
 /// Covers durations of up to a day, in microseconds.
 const BUCKETS: usize = 36 * EIGHTHS;
@@ -347,6 +358,7 @@ impl Histogram {
     fn halve_counts(&self) {
         let mut expired = self.expired.lock();
         for (bucket, expired) in self.buckets.iter().zip(expired.iter_mut()) {
+            // Rounded up, so that a count of 1 also expires.
             let half = bucket.load(Ordering::Relaxed).div_ceil(2);
             bucket.fetch_sub(half, Ordering::Relaxed);
             *expired += u64::from(half);
@@ -355,6 +367,7 @@ impl Histogram {
 
     /// Computes the statistics. The recorded values are a sample of this number of `requests`.
     fn distribution(&self, shares: &[f64], requests: u64) -> Distribution {
+        // NaN stands for "no sample". `f64::min` ignores it, so the first value replaces it.
         let mut min = f64::NAN;
         let mut max = f64::NAN;
         let mut samples = 0.0;
@@ -376,6 +389,7 @@ impl Histogram {
         drop(expired);
 
         let mean = sum / samples;
+        // Rounding can make the difference slightly negative, and its square root would be NaN.
         let variance = (sum_of_squares / samples - mean * mean).max(0.0);
         let quantiles = self.quantiles(shares);
 
@@ -407,6 +421,7 @@ impl Histogram {
             let mut cumulative = 0.0;
             for (bucket, count) in counts.iter().enumerate() {
                 cumulative += f64::from(*count);
+                // The first condition makes share 0 skip the empty buckets at the start.
                 if cumulative > 0.0 && cumulative >= total * share {
                     return middle(bucket);
                 }
@@ -418,8 +433,10 @@ impl Histogram {
     }
 }
 
-/// Returns the bucket of a value. Values below 8 have one each. For larger values, the highest bit
-/// selects a group of eight buckets, and the next three bits select the bucket in that group.
+/// Returns the bucket of a value. Values below 8 have one each, and form group 0. For larger
+/// values, the highest bit selects a group of eight buckets, and the next three bits select the
+/// bucket in that group. Group 1 covers 8 to 15, group 2 covers 16 to 31, and so on, so the group
+/// is `power - 2`. Values beyond the last group go into the last bucket.
 fn bucket_of(value: u64) -> usize {
     match value {
         0..8 => value as usize,
@@ -436,6 +453,8 @@ fn middle(bucket: usize) -> f64 {
     match bucket {
         0..8 => bucket as f64,
         _ => {
+            // The inverse of `bucket_of`: the buckets of group `g` have the width `2^(g - 1)`, and
+            // the group starts at eight times that width.
             let width = (1_u64 << (bucket / EIGHTHS - 1)) as f64;
             width * ((EIGHTHS + bucket % EIGHTHS) as f64 + 0.5)
         }

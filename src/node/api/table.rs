@@ -3,12 +3,12 @@
 //! A row has two lines. The first one has these columns:
 //!
 //! - The key and the name of the API.
-//! - The versions of Kafka's latest stable release.
+//! - The versions of Kafka's latest stable release. Removed APIs have the empty range `0..=-1`.
 //! - The listeners on which Kafka serves it.
-//! - The resource and the operation of the required permission.
+//! - The resource and the operation of the required permission, or `Nothing Any` if there is none.
 //! - The request class.
 //! - The first version whose response has a `throttle_time_ms`, or the position of that field if it
-//!   is not the first one.
+//!   is not the first one. A hyphen means that the response has no such field.
 //!
 //! The second line has the handler as `[family::file]`, followed by the [`Forwarding`] of requests
 //! that a broker forwards to the active controller. A hyphen means that there is none.

@@ -38,7 +38,7 @@ pub struct Usage {
 struct Throttle {
     /// Time at which the throttle ends; 0 if the request is not throttled.
     until_ms: i64,
-    /// `None` for partition mutations.
+    /// The quota that has imposed the throttle; `None` for the partition mutation quota (KIP-599).
     cause: Option<Measured>,
 }
 
@@ -72,8 +72,8 @@ impl Usage {
         result
     }
 
-    /// Returns the thread time since the last call, in percent of a second, and resets it. Includes
-    /// the part of the request that is running now.
+    /// Returns the thread time since the last call, and resets it. Includes the part of the request
+    /// that is running now. The unit is that of `request_percentage`: one second is 100.
     fn take_thread_time(&self) -> f64 {
         let mut stopwatch = self.stopwatch.lock();
         let running = match &mut stopwatch.running_since {
@@ -111,6 +111,7 @@ pub fn metered(
     request_bytes: usize,
     start: impl FnOnce(&Ctx) -> MaybeReady<Response>,
 ) -> MaybeReady<Response> {
+    // Quotas are looked up by user, so none applies before the authentication.
     if !ctx.node.quotas.is_any_set() || !ctx.connection.principal.is_known() {
         return start(&ctx);
     }
@@ -157,6 +158,8 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
         let bytes = usage.request_bytes as f64;
         ctx.charge(usage, Measured::ProducedBytes, bytes, now_ms);
     }
+    // The thread time of other nodes is only reported. A request without a response, such as
+    // Produce with acks=0, is not charged for its time.
     if is_from_node(row, ctx) {
         quotas.record_exempt_time(usage.take_thread_time(), now_ms);
     } else if response.body.is_some() && row.class != Class::Fetch {
@@ -169,6 +172,8 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
         );
     }
 
+    // If no quota has throttled the request, or the throttle has already ended, the wait is not
+    // positive and the response stays unchanged.
     let throttle = *usage.throttle.lock();
     let wait_ms = throttle.until_ms - now_ms;
     let Ok(throttle_ms @ 1..) = u64::try_from(wait_ms) else {
@@ -211,7 +216,8 @@ impl Ctx {
     }
 
     /// Runs a part of the request in a different task than the one that waits for the response, and
-    /// records its thread time.
+    /// records its thread time. Unlike `Usage::run_timed`, it leaves `running_since` alone, which
+    /// the waiting task may use at the same time.
     pub(super) fn run_timed<R>(&self, work: impl FnOnce() -> R) -> R {
         let Some(usage) = &self.usage else {
             return work();
@@ -311,7 +317,8 @@ impl Ctx {
     }
 
     /// Returns the partition mutation quota for a request. From version `strict_from` on, changes
-    /// that exceed it are rejected.
+    /// that exceed it are rejected. Older clients do not know THROTTLING_QUOTA_EXCEEDED, so their
+    /// changes are applied, and they are throttled afterwards.
     pub fn partition_changes(&self, strict_from: i16) -> PartitionMutationQuota {
         PartitionMutationQuota {
             ctx: self.clone(),

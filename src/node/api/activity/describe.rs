@@ -1,4 +1,9 @@
-//! DescribeActivity, a private request: see [`ottla_wire::activity`].
+//! DescribeActivity: a report of the clients, the recently rejected requests (*refusals*) and the
+//! time series of this broker. Only Ottla has this request; [`ottla_wire::activity`] defines its
+//! format.
+//!
+//! The report groups connections into *applications*: those with the same principal and the same
+//! client id, apart from a trailing number or UUID.
 //!
 //! It requires Describe on the cluster, and the report names only resources that the client may
 //! describe. A client with ClusterAction gets everything: it is another node, whose console filters
@@ -33,6 +38,7 @@ pub(crate) fn handle(ctx: Ctx, body: &[u8]) -> MaybeReady<Response> {
     };
 
     MaybeReady::exclusive(async move {
+        // The coordinators may have rebalances that the periodic sample has not collected yet.
         if query.rebalances {
             collect_rebalances(&ctx.node).await;
         }
@@ -72,7 +78,8 @@ pub fn retain_visible(ctx: &Ctx, report: &mut Report) {
         ctx.allows(operation, resource, name)
     });
 
-    // Java consumers name their topics in the reason for joining (KIP-800).
+    // Free text can name topics too. Java consumers name theirs in the reason for joining
+    // (KIP-800). Only words that are the name of an existing topic are masked.
     let image = ctx.image();
     let is_hidden = |name: &str| {
         image.topics.by_name(name).is_some()
@@ -138,7 +145,8 @@ fn balancer(node: &Node, query: &Query) -> Option<BalancerActivity> {
     query.balancer.then_some(state.activity)
 }
 
-/// Adds the progress of groups, and reduces the applications in the report to their consumption.
+/// Adds the progress of groups: their recent committed offsets and their dead letters. Such a query
+/// is about consumers, so the applications in the report keep only their groups and their reads.
 fn add_progress(node: &Node, query: &Query, report: &mut Report) {
     let consumes =
         |application: &Application| !application.groups.is_empty() || !application.reads.is_empty();
@@ -206,6 +214,7 @@ fn certificates(node: &Node) -> Vec<Certificate> {
 }
 
 fn applications(node: &Node) -> Vec<Application> {
+    // Includes the traffic since the last periodic sample.
     collect_counters(node);
     let api_name = |key: i16| table::row(key).map_or("?", |row| row.name);
     let now_ms = node.clock.now_ms();

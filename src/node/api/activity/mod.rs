@@ -1,8 +1,15 @@
-//! Monitoring of clients, and the history of the node (decision 23). The tables are in
-//! [`ottla_activity`].
+//! Monitoring of clients, and the history of the node (decision 23). `Activity` has these tables,
+//! whose types are in [`ottla_activity`]:
+//!
+//! - *Clients*: the traffic of each *application*, which is all connections with the same principal
+//!   and the same client id, apart from a trailing number or UUID.
+//! - *Refusals*: recently rejected requests, for example because of an ACL or a quota.
+//! - *Rebalances* and *progress*: the recent rebalances and committed offsets of groups.
+//! - *History*: time series of the last day.
 //!
 //! `recording` has the calls with which handlers count requests and refusals. `sampler` collects
-//! the counts every 10 seconds, and `describe` serves the private request that returns them.
+//! the counts every 10 seconds, and `describe` returns them in DescribeActivity, a request that
+//! only Ottla has.
 
 mod describe;
 mod recording;
@@ -25,8 +32,8 @@ pub use self::describe::retain_visible;
 pub use self::sampler::sample_regularly;
 use crate::Node;
 
-/// Maximum wait for a coordinator shard, so that a slow one delays neither a report nor the next
-/// sample.
+/// Maximum wait for a coordinator shard, which has the groups of one partition of
+/// `__consumer_offsets`. A slow shard must delay neither a report nor the next sample.
 const SHARD_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// The tables of a node. No code holds two of the locks at once.
@@ -41,7 +48,8 @@ pub struct Activity {
     balancer: Mutex<Option<BalancerState>>,
 }
 
-/// The result of the last round of the built-in balancer, for DescribeActivity and the metrics.
+/// The result of the last round of the built-in balancer, which moves replicas between brokers. For
+/// DescribeActivity and the metrics.
 #[derive(Clone, Debug, Default)]
 pub struct BalancerState {
     pub activity: BalancerActivity,
@@ -107,6 +115,7 @@ async fn collect_rebalances(node: &Node) {
 
     let activity = &node.activity;
     for response in join_all(requests).await {
+        // A shard that has timed out or failed is left out of this collection.
         let Ok(Ok(rebalances)) = response else {
             continue;
         };

@@ -1,4 +1,9 @@
-//! Counts the requests of clients in the counters of their connection, and records refusals.
+//! Counts the requests of clients in the counters of their connection, and records *refusals*:
+//! requests that were rejected or throttled, which operators can list.
+//!
+//! Connections of other brokers have no counters. A connection gets them only when a request shows
+//! that it belongs to a client. Its counts go to its *application*: all connections with the same
+//! principal and the same client id, apart from a trailing number or UUID.
 
 use std::sync::{Arc, Weak};
 
@@ -62,7 +67,8 @@ impl Ctx {
     }
 
     /// Creates the counters of the connection, and counts this request. Its client id applies to
-    /// all later requests.
+    /// all later requests. Does nothing on controller listeners, or before the authentication,
+    /// because the counters belong to a principal.
     #[cold]
     pub(crate) fn register_client(&self) {
         let connection = &self.connection;
@@ -107,6 +113,8 @@ impl Ctx {
         is_allowed
     }
 
+    /// Counts an error of Produce, under the nil id if the topic does not exist. A batch that is
+    /// too large is also listed as a refusal.
     #[cold]
     pub(crate) fn record_write_error(&self, topic: &TopicKey, error: ErrorCode) {
         let topic = self.find_topic(topic);
@@ -125,6 +133,7 @@ impl Ctx {
         }
     }
 
+    /// Counts an error of Fetch, under the nil id if the topic does not exist.
     #[cold]
     pub(crate) fn record_read_error(&self, topic: &TopicKey, error: ErrorCode) {
         if let Some(counters) = self.counters() {

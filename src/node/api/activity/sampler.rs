@@ -1,9 +1,13 @@
-//! Background task that collects the counters of the connections and writes the history.
+//! Background task that collects the counters of the connections and writes the *history*: time
+//! series of the last day for the node, its disks, topics and groups.
 //!
 //! Its work follows the traffic. Every 10 seconds, it samples the topics that clients have written
 //! or read, and the groups whose members have sent requests. Every 2 minutes, it also samples the
 //! other groups, but only if clients have written to this node since the last time. On an idle
 //! node, it reads only the free disk space.
+//!
+//! A sample that includes these other groups is *complete*. The history has room for a limited
+//! number of topics and groups, and prefers those whose samples have the highest *weight*.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Weak};
@@ -68,8 +72,8 @@ impl Sampler {
         let traffic = node.activity.clients.lock().take_traffic();
         let has_new_writes = traffic.total.bytes_in > 0;
 
-        // A long step is a step of the history of a day. A complete sample also covers inactive
-        // groups, whose lag grows only if clients write.
+        // The history of a day has one point per long step, which is 2 minutes. A complete sample
+        // also covers inactive groups, whose lag grows only if clients write.
         let is_long_step = self.samples % (Range::Day.step_ms() / SAMPLE_INTERVAL_MS) == 0;
         self.samples += 1;
         self.has_writes |= has_new_writes;
@@ -201,6 +205,7 @@ async fn group_offsets(
     active: &HashMap<String, u64>,
     is_complete: bool,
 ) -> BTreeMap<String, Vec<GroupOffset>> {
+    // The busiest groups come first, so the limits below drop the least active ones.
     let mut ids: Vec<String> = active.keys().cloned().collect();
     ids.sort_by_key(|id| std::cmp::Reverse(active.get(id).copied()));
     if is_complete {
@@ -224,6 +229,8 @@ async fn group_offsets(
         };
 
         let offsets = group_lag::committed(topics);
+        // A group that does not fit is skipped as a whole, because its sums need all of its
+        // partitions.
         if !offsets.is_empty() && offset_count + offsets.len() <= OFFSETS_MAX {
             offset_count += offsets.len();
             groups.insert(id, offsets);
@@ -241,7 +248,8 @@ async fn record_progress(
     active: &HashMap<String, u64>,
     offsets: &BTreeMap<String, Vec<GroupOffset>>,
 ) {
-    // Only a partition without progress since the previous sample needs its last stable offset.
+    // The last stable offset shows whether an open transaction holds the group back. Only a
+    // partition without progress since the previous sample needs it.
     let stalled = stalled_partitions(node, offsets);
     let stable = node
         .end_offsets
@@ -313,8 +321,9 @@ fn groups(
             values.push((Metric::GroupRebalances, count as f64));
         }
 
-        // The logarithm keeps abandoned groups with a large lag from displacing all groups with
-        // members.
+        // Requests dominate the weight: one counts as much as a lag of about 22,000 records. The
+        // logarithm keeps abandoned groups with a large lag from displacing all groups with
+        // members. The 1 keeps the weight above 0, with which a group would get no new series.
         let requests = active.get(&id).copied().unwrap_or(0);
         let weight = 1.0 + 10.0 * requests as f64 + lag.unwrap_or(0.0).ln_1p();
         samples.push(Sample {

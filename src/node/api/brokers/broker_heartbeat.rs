@@ -1,7 +1,7 @@
 //! BrokerHeartbeat (63), versions 0-2: a broker reports that it is alive, the metadata offset that
 //! it has applied, and the state that it wants to enter. Version 1 adds the failed log directories,
-//! version 2 the cordoned ones. Brokers of Ottla add a report about their replicas in a tagged
-//! field (decision 31).
+//! version 2 the cordoned ones. Brokers of Ottla add a report in a tagged field, which lists for
+//! example their damaged replicas and their full or hanging log directories (decision 31).
 
 use kafka_protocol::messages::BrokerHeartbeatResponse;
 use ottla_kraft::controller_loop::ended_brokers::HeartbeatConnection;
@@ -33,7 +33,8 @@ pub fn handle(ctx: &Ctx, request: BrokerHeartbeatRequest) -> MaybeReady<BrokerHe
     })
 }
 
-/// Associates the connection with the broker, so that the controller learns when it closes.
+/// Associates the connection with the broker. When it closes, the controller checks whether the
+/// broker's process has ended, instead of waiting for its session to expire.
 fn record_connection(ctx: &Ctx, broker_id: i32, broker_epoch: i64) {
     if let Ok(controller) = ctx.node.controller.local_handle() {
         let state = &ctx.connection.state;

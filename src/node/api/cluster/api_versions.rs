@@ -8,8 +8,8 @@
 //! node that the client expects. A broker with other ids responds with REBOOTSTRAP_REQUIRED
 //! (KIP-1242).
 //!
-//! For Ottla's own clients, tagged fields announce the private requests of [`ottla_wire::activity`]
-//! and [`ottla_wire::repair`].
+//! Ottla has requests that Kafka does not have: those of [`ottla_wire::activity`] and
+//! [`ottla_wire::repair`]. Empty tagged fields announce them, only to Ottla's own clients.
 
 use bytes::Bytes;
 use kafka_protocol::messages::api_versions_response::{
@@ -31,6 +31,7 @@ const SOFTWARE_FROM: i16 = 3;
 
 pub fn handle(ctx: &Ctx, request: ApiVersionsRequest) -> MaybeReady<Response<ApiVersionsResponse>> {
     let failed = |error: ErrorCode| ApiVersionsResponse::default().with_error_code(error.code());
+    // Between SaslHandshake and the end of the authentication, only SASL messages are allowed.
     if sasl::awaits_token(ctx) {
         let response = failed(ErrorCode::IllegalSaslState);
         return sasl::refuse(ctx, response, "request during authentication");
@@ -65,6 +66,7 @@ fn check(ctx: &Ctx, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     let has_valid_software = ctx.api_version < SOFTWARE_FROM
         || (is_software_name(&request.client_software_name)
             && is_software_name(&request.client_software_version));
+    // A node id of -1 means that the client expects no particular node.
     let has_both_ids_or_none = request.cluster_id.is_some() == (request.node_id != -1);
     if !has_valid_software || !has_both_ids_or_none {
         return Err(ErrorCode::InvalidRequest);
@@ -104,6 +106,8 @@ fn apis_for_client(ctx: &Ctx) -> Vec<ApiVersion> {
 }
 
 fn response(image: &Image, apis: Vec<ApiVersion>, version: i16) -> ApiVersionsResponse {
+    // The metadata offset serves as the epoch of the finalized features; -1 means that they are
+    // unknown.
     let features_epoch = if image.features.is_empty() {
         -1
     } else {

@@ -6,8 +6,8 @@
 //! (INVALID_REQUEST in version 0, which has no type), any other type UNSUPPORTED_ENDPOINT_TYPE.
 //! From version 2 on, fenced brokers are included on request (KIP-1073).
 //!
-//! On request, a [private field](ottla_wire::private_fields) lists the incarnation ids, which show
-//! that a node has restarted.
+//! Ottla's own clients can ask, with a [tagged field](ottla_wire::private_fields) that Kafka does
+//! not have, for the incarnation ids of the nodes. A changed id shows that a node has restarted.
 
 use bytes::Bytes;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;

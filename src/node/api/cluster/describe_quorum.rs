@@ -88,6 +88,7 @@ fn metadata_partition(ctx: &Ctx, image: &Image) -> PartitionData {
     let followers = log.followers(now_ms);
 
     let current_voters = voters.iter().map(|voter| {
+        // The leader does not fetch, and is always caught up.
         if voter.id == quorum.leader_id {
             replica(ctx, voter)
                 .with_log_end_offset(quorum.log_end_offset)
@@ -115,7 +116,8 @@ fn metadata_partition(ctx: &Ctx, image: &Image) -> PartitionData {
         .with_observers(observers.collect())
 }
 
-/// `progress` is `None` if the leader knows of no fetch of this follower.
+/// `progress` is `None` if the leader knows of no fetch of this follower. Offset and times are then
+/// -1, which means unknown.
 fn follower_state(ctx: &Ctx, key: &ReplicaKey, progress: Option<&Progress>) -> ReplicaState {
     let state = replica(ctx, key);
     match progress {

@@ -64,6 +64,8 @@ async fn update(
             let validate_only = true;
             c.update_features(image, &all, validate_only)
         };
+        // The validation returns the requested `kraft.version` only if it differs from the current
+        // one.
         let quorum_upgrade = controller.try_write(validate).await?;
         if quorum_upgrade.is_some() {
             let upgrade = controller.local_handle()?.upgrade_quorum(validate_only);

@@ -1,5 +1,6 @@
 //! AlterConfigs (33), versions 0-2: replaces the whole configuration of a resource. Keys that are
-//! not in the request are removed, except those of the balancer.
+//! not in the request are removed, except those with the prefix `ottla.balancer.`. They store the
+//! state of Ottla's replica balancer, which other tools must not delete by accident.
 //!
 //! Deprecated in favour of IncrementalAlterConfigs, because concurrent clients overwrite each
 //! other's changes. Old clients still use it. Broker loggers cannot be changed with this API.

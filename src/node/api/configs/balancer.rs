@@ -1,7 +1,8 @@
 //! Authorization and validation of the keys with the prefix `ottla.balancer.`.
 //!
-//! Operators control Ottla's balancer through these dynamic broker configs, for example to put a
-//! node into maintenance. Changing them needs Alter on the cluster.
+//! Ottla's *balancer* moves replicas and leaders between brokers. Operators control it through
+//! these dynamic broker configs. A *directive* is such a key that applies to one node, for example
+//! to put it into *maintenance* before it is stopped. Changing the keys needs Alter on the cluster.
 //!
 //! A cluster can mix Ottla with Apache Kafka, which does not check these keys. They are therefore
 //! checked twice: by the broker that receives the request, in case the controller runs Apache
@@ -29,8 +30,9 @@ use crate::cluster::describe_quorum::voters;
 const FETCH_TIMEOUT: Duration = Duration::from_secs(3);
 const FETCH_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Checks the changes of a broker resource. `replaces_all` is true for AlterConfigs, which changes
-/// none of these keys (decision 42).
+/// Checks the changes of a broker resource. `replaces_all` is true for AlterConfigs, which may
+/// change none of these keys: tools that replace a whole configuration would delete them, or write
+/// stale copies back (decision 42).
 pub(super) fn check(
     ctx: &Ctx,
     image: &Image,
@@ -123,6 +125,7 @@ pub(super) async fn options(
         .collect();
     let may_change_balancer = !brokers.is_empty() && ctx.allows_on_cluster(Operation::Alter);
 
+    // The nodes that this request puts into maintenance.
     let mut stopping = Vec::new();
     for change in brokers.iter().flat_map(|entry| &entry.changes) {
         if change.op == Op::Set

@@ -6,11 +6,11 @@
 //! - A broker returns its own configuration and, for the empty name, the dynamic defaults of all
 //!   brokers.
 //! - Broker loggers (KIP-412) are the log levels of this process.
-//! - Values of passwords and of unknown keys are null, except for the keys of the balancer.
-//!   Internal keys are not returned.
-//! - The keys of the balancer are returned only if the request names them or has Ottla's tagged
-//!   field. Tools that reconcile configs would otherwise delete them, or write stale copies back
-//!   (decision 42).
+//! - Values of passwords and of unknown keys are null. Internal keys are not returned.
+//! - Keys with the prefix `ottla.balancer.` store the state of Ottla's replica balancer. They are
+//!   returned, with their values, only if the request names them or has the tagged field that
+//!   Ottla's own clients send. Tools that reconcile configs would otherwise delete them, or write
+//!   stale copies back (decision 42).
 //! - The size of the response is limited, because a request can repeat the same broker or name any
 //!   number of unknown groups. Resources beyond the limit get POLICY_VIOLATION.
 
@@ -114,6 +114,9 @@ impl DescribeContext<'_> {
             return refused(resource, &error);
         }
 
+        // Two limits apply: the number of keys of all resources, and the bytes of repeated
+        // resources, whose values can be large. Both are checked before a resource is counted, so
+        // the resource that crosses a limit is still returned completely.
         let is_repeated = self.is_repeated(resource);
         let exceeds_repetition_limit =
             is_repeated && self.repeated_bytes.get() > REPEATED_BYTES_MAX;
@@ -128,6 +131,7 @@ impl DescribeContext<'_> {
                 }
                 self.requested_entries(resource, entries)
             }),
+            // Unknown types have failed the request, so only broker loggers have no `ConfigKind`.
             None => self.loggers(resource),
         };
 
@@ -240,7 +244,8 @@ impl DescribeContext<'_> {
         Ok(levels.map(logger).collect())
     }
 
-    /// Converts the entries whose keys the request asks for. All entries count towards the limit.
+    /// Converts the entries whose keys the request asks for. All entries count towards the limit,
+    /// because all of them have been computed.
     fn requested_entries(
         &self,
         resource: &DescribeConfigsResource,
@@ -300,6 +305,7 @@ impl DescribeContext<'_> {
     fn reserve_repeated(&self, entries: &[Entry]) {
         let size_bytes = |entry: &Entry| {
             let pair_bytes = entry.name.len() + entry.value.as_ref().map_or(0, String::len);
+            // An estimate: each synonym counts as much as the setting itself.
             let synonym_bytes = pair_bytes * entry.synonyms.len();
             let documentation_bytes = self.documentation(entry).map_or(0, str::len);
             SETTING_BYTES + pair_bytes + synonym_bytes + documentation_bytes

@@ -57,6 +57,8 @@ pub(super) async fn alter_configs(
 }
 
 fn full_resource(image: &Image, entry: &ResourceChanges) -> full::AlterConfigsResource {
+    // AlterConfigs deletes the keys that it omits. The `ottla.balancer.` keys must survive that,
+    // also with an Apache Kafka controller, so their current values are added.
     let changes = with_current_keys(image, &entry.resource, &entry.changes);
     let configs = changes.iter().map(|change| {
         full::AlterableConfig::default()
@@ -111,7 +113,8 @@ fn incremental_resource(entry: &ResourceChanges) -> incremental::AlterConfigsRes
         .with_configs(configs.collect())
 }
 
-/// Sorts the controller's results into request order, which the controller does not preserve.
+/// Sorts the controller's results into request order, which the controller does not preserve. A
+/// missing result or an unknown error code becomes UNKNOWN_SERVER_ERROR.
 fn in_request_order(
     split: &SplitRequest,
     results: &[ControllerResult],

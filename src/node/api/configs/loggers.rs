@@ -5,7 +5,10 @@
 //! `ottla.net` is the crate `ottla_net`. The names of Kafka's loggers are mapped to the modules
 //! that log the same events (`KAFKA_LOGGERS`).
 //!
-//! Log levels apply to the whole process, until it ends. `startup` installs the function that
+//! The `tracing` crate calls a module path a *target*, and takes levels as filter *directives* such
+//! as `info,ottla_net=debug`. This module translates between these and Kafka's loggers.
+//!
+//! Log levels apply to the whole process, until it ends. `ottla_startup` installs the function that
 //! changes them. Without it, levels are stored but have no effect.
 
 use std::collections::BTreeMap;
@@ -90,8 +93,8 @@ fn modules_of(name: &str) -> Vec<&str> {
     }
 }
 
-/// Prepends the default level of the request logger to the user's directives, which can override
-/// it.
+/// Prepends two defaults to the user's directives, which can override them: ERROR for the root
+/// logger, and the level of the request logger.
 pub fn with_request_logger(directives: &str) -> String {
     format!(
         "error,{}={REQUEST_LOGGER_LEVEL},{directives}",
@@ -187,6 +190,7 @@ impl Levels {
     /// Parses directives such as `info,ottla_net=debug`. Directives for spans or fields are ignored
     /// here; only the filter handles them.
     fn from_directives(text: &str) -> Self {
+        // Directives without a root level leave the root at ERROR, as in `with_request_logger`.
         let mut levels = Self {
             root: "ERROR",
             ..Self::default()
@@ -214,6 +218,7 @@ impl Levels {
         let mut valid = Vec::new();
         let mut ignored = Vec::new();
         for &(name, level) in named {
+            // `MODULES` lists only crates, but any module within them can have its own level.
             let is_logger = existing.contains_key(name) || name.starts_with("ottla.");
             match level_named(level) {
                 Some(level) if is_logger => valid.push((name, level)),

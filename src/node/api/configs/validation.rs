@@ -6,6 +6,9 @@
 //!    changes of log levels get their result there.
 //! 2. The remaining resources go to the controller, which is in this process or on another node.
 //! 3. [`merge`] combines both kinds of results, in the order of the request.
+//!
+//! Broker configs with the prefix `ottla.balancer.` control Ottla's *balancer*, which moves
+//! replicas between brokers. They have rules of their own, in `balancer`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,6 +77,7 @@ pub(super) fn alter<R: Send + 'static>(
     MaybeReady::later(async move {
         check_stores(&ctx, &mut split).await;
 
+        // `check_stores` may have rejected the last remaining resource.
         let results = if split.for_controller.is_empty() {
             Ok(Vec::new())
         } else if replaces_all {
@@ -99,8 +103,8 @@ pub(super) struct SplitRequest {
     /// The result of each resource in the request; `None` while it depends on the controller.
     outcomes: Vec<Option<ResourceResult>>,
     pub for_controller: Vec<ResourceChanges>,
-    /// Configurations whose key stores must be checked, by the index of the resource in the
-    /// request. See [`CheckedResource::tls_config`].
+    /// Configurations that this node would have after the changes, by the index of the resource in
+    /// the request. `check_stores` tests whether their TLS key stores can be opened.
     tls_configs: Vec<(usize, EffectiveConfig)>,
 }
 
@@ -335,8 +339,9 @@ fn check(
     }))
 }
 
-/// Validates the changes of a broker resource as far as this node can. Returns the
-/// [`CheckedResource::tls_config`].
+/// Validates the changes of a broker resource as far as this node can. Returns the configuration
+/// that this node would have afterwards, if its key stores must be checked: the change is for this
+/// node instead of the defaults of all brokers, and the node has TLS listeners.
 fn check_broker(
     ctx: &Ctx,
     image: &Image,
@@ -440,7 +445,9 @@ fn is_for_other_broker(ctx: &Ctx, resource: &ConfigResource) -> bool {
     let config = &ctx.node.config;
     let is_for_other = match resource.name.parse::<i32>() {
         Ok(id) => id != config.node_id,
-        // The empty name stands for the defaults of all brokers.
+        // The empty name stands for the defaults of all brokers. A node that is also a broker
+        // validates them against its own file. Any other name that is not a number fails in that
+        // validation.
         Err(_) => resource.name.is_empty() && !config.is_broker,
     };
 

@@ -51,6 +51,7 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
         for topic in requested.topics {
             let partitions = start_topic_moves(ctx, &topic, dir);
 
+            // A topic that is not in the response yet gets the index just past the end.
             let topic_index = *index_by_topic
                 .entry(topic.name.clone())
                 .or_insert(results.len());
@@ -117,6 +118,8 @@ fn start_move(ctx: &Ctx, name: &TopicPartition, dir: Uuid) -> Result<(), ErrorCo
             tokio::spawn(run_move(Arc::clone(&ctx.node), replica_move));
             Ok(())
         }
+        // The replica manager does not distinguish a partition of another broker from an unknown
+        // one.
         Err(MoveError::NotHosted) if !exists(ctx, name) => Err(ErrorCode::UnknownTopicOrPartition),
         // Not logged, because a line for each partition would repeat the long name.
         Err(error @ MoveError::NameTooLong) => Err(error.code()),

@@ -23,9 +23,10 @@ use crate::{Ctx, MaybeReady};
 /// Low watermark in error responses.
 const NO_LOW_WATERMARK: i64 = -1;
 
-/// Followers receive the new log start offset with their next fetch and confirm it with the one
-/// after. The response waits for all live followers. Does not run on a reactor thread, because the
-/// log may be locked by a roll or an fsync.
+/// Deletes the records, and responds when all live followers have done so too. Followers receive
+/// the new log start offset with their next fetch and confirm it with the one after.
+///
+/// The deletion runs on a blocking thread, because the log may be locked by a roll or an fsync.
 pub fn handle(ctx: &Ctx, request: DeleteRecordsRequest) -> MaybeReady<DeleteRecordsResponse> {
     let ctx = ctx.clone();
     let timeout_ms = u64::try_from(request.timeout_ms).unwrap_or(0);
@@ -100,6 +101,8 @@ fn keep_last_entries(request: &mut DeleteRecordsRequest) {
 
 fn delete(ctx: &Ctx, image: &Image, topic: &str, partition: i32, offset: i64) -> Deleted {
     let partition = partition_lookup::by_name(ctx, image, topic, partition)?;
+    // Coordinators rebuild their state from the internal topics. Without the records of
+    // `__remote_log_metadata`, the records in remote storage would be unreadable for good.
     if is_internal_topic(topic) || topic == REMOTE_LOG_METADATA_TOPIC {
         return Err(ErrorCode::InvalidTopicException);
     }

@@ -21,7 +21,7 @@ use ottla_wire::messages::describe_log_dirs::{
 use crate::authorizer::Operation;
 use crate::{Ctx, MaybeReady};
 
-/// Queries the file system, so this does not run on a reactor thread.
+/// Responds from a blocking thread, because the query of the file system may wait for the disk.
 pub fn handle(ctx: &Ctx, request: DescribeLogDirsRequest) -> MaybeReady<DescribeLogDirsResponse> {
     if !ctx.authorize_cluster(Operation::Describe) {
         return MaybeReady::Now(response(ErrorCode::ClusterAuthorizationFailed, Vec::new()));
@@ -62,11 +62,14 @@ fn describe(ctx: &Ctx, request: DescribeLogDirsRequest) -> DescribeLogDirsRespon
         let mut topics = Topics::default();
 
         for log in current_logs.iter().filter(|log| is_listed(log)) {
+            // The protocol defines the lag of a current log as its distance behind the high
+            // watermark. A log that is ahead of it has no lag.
             let lag = log.high_watermark().saturating_sub(log.log_end_offset());
             topics.add(log, lag.max(0), false);
         }
 
-        // A future log is the copy of a replica that is moving to this directory.
+        // A future log is the copy of a replica that is moving to this directory. Its lag is its
+        // distance behind that replica, or -1 (unknown) if the replica no longer exists.
         for log in future_logs.iter().filter(|log| is_listed(log)) {
             let lag = match log_dirs.get(log.topic_partition()) {
                 Some(source) => source.log_end_offset() - log.log_end_offset(),
@@ -129,6 +132,8 @@ fn dir_result(ctx: &Ctx, dir: &LogDir, topics: Topics) -> DescribeLogDirsResult 
         _ => return offline_result(dir),
     };
 
+    // A cordoned directory takes no new replicas (KIP-1066). It is reported as such only if the
+    // `metadata.version` of the cluster supports that.
     let is_cordoned =
         dir.is_cordoned() && ctx.image().features.metadata_version().has_cordoned_dirs();
     let topics = topics
@@ -148,6 +153,8 @@ fn dir_result(ctx: &Ctx, dir: &LogDir, topics: Topics) -> DescribeLogDirsResult 
     }
 }
 
+/// Returns the entry of a directory that is offline or whose volume cannot be queried. A size of -1
+/// means unknown.
 fn offline_result(dir: &LogDir) -> DescribeLogDirsResult {
     DescribeLogDirsResult {
         error_code: ErrorCode::KafkaStorageError.code(),

@@ -16,6 +16,8 @@
 //! - The fetch of a follower skips the *idle* partitions of its session, in which the follower has
 //!   everything (see `fetch_session_idle`). If an idle partition changes while the fetch waits, it
 //!   is added to that fetch.
+//! - Besides consumers and followers, a *repair* can fetch: a broker that replaces damaged records
+//!   of its log with those of another replica.
 //!
 //! `docs/architecture.md` has a diagram of the states of a waiting fetch.
 //!
@@ -73,7 +75,8 @@ pub struct FetchState {
     /// Whether consumers are redirected to replicas in their rack.
     is_rack_aware: bool,
     /// How long the fetches of a follower may skip a partition: a tenth of
-    /// `replica.lag.time.max.ms`.
+    /// `replica.lag.time.max.ms`. A follower counts as caught up only when a fetch reads the
+    /// partition, so skipping it for the whole lag time would risk its removal from the ISR.
     idle_max_ms: i64,
 }
 
@@ -113,6 +116,8 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     }
 
     let options = PlanOptions::of(ctx, &request);
+    // Only the request shows whether the connection belongs to a follower or a consumer. Metrics
+    // and quotas treat followers separately, and only consumers get traffic counters.
     if request.is_from_follower() {
         ctx.connection.is_replica.store(true, Ordering::Relaxed);
     } else if ctx.counters().is_none() && !options.reader.is_broker() {
@@ -120,6 +125,8 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     }
 
     let mut wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
+    // A minimum above the maximum size could not be reached, and every fetch would wait for its
+    // timeout.
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0);
     let min_bytes = min_bytes.min(options.max_bytes);
     let start_ms = ctx.monotonic_ms();
@@ -136,13 +143,14 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
         start_ms,
     };
 
-    // The first read runs on the reactor thread, so it must not wait for a disk.
+    // The first read runs on a thread that serves many connections, so it must not wait for a disk.
     let mut read = fetch.plan.read(None, Blocking::Forbidden);
     let all_positions = 0..fetch.initial_partitions;
     fetch
         .plan
         .record_follower_progress(&mut read, all_positions);
 
+    // A download may take longer than the client's wait, and has its own limit.
     if read.awaits_remote {
         wait_ms = wait_ms.max(remote_wait_ms(ctx));
     }
@@ -209,6 +217,7 @@ impl Fetch {
     /// Returns whether `read` is a sufficient response: it has enough records, or waiting is of no
     /// use.
     fn is_sufficient(&self, read: &FetchRead) -> bool {
+        // Without partitions, nothing could wake the fetch. Idle partitions can, when they change.
         let has_no_partitions = self.plan.partitions.is_empty() && !self.context.has_idle();
         if has_no_partitions || read.must_respond {
             return true;
@@ -224,7 +233,8 @@ impl Fetch {
     }
 
     /// Returns whether the wait can end. A large fetch also ends when the next fetch of its session
-    /// has begun.
+    /// has begun, so that a client cannot accumulate large waiting fetches by using one session on
+    /// many connections.
     fn is_complete(&self, read: &FetchRead) -> bool {
         self.is_sufficient(read) || (self.is_large() && self.context.is_superseded())
     }
@@ -260,6 +270,7 @@ impl Fetch {
             // The result can hold a batch in memory; do not keep it while waiting.
             drop(read);
 
+            // An append that wakes the reader may pass its batch, which is then sent from memory.
             let (new_batch, must_end) = tokio::select! {
                 biased;
                 // Another request of the connection cannot start before this response.
@@ -327,6 +338,7 @@ impl Fetch {
         let fetch = Arc::clone(self);
         match spawn_blocking(move || fetch.plan.read(None, Blocking::Allowed)).await {
             Ok(read) if !read.would_block => read,
+            // The read has panicked, or reports that it would block although it may.
             _ => self.plan.failed(ErrorCode::UnknownServerError),
         }
     }
@@ -483,6 +495,8 @@ impl PlanOptions {
         } else {
             ctx.fetched_bytes_max()
         };
+        // The response has three limits: that of the request, `fetch.max.bytes` of the broker, and
+        // the most that the quota of a consumer allows at once. A negative limit counts as 0.
         let max_bytes =
             usize::try_from(request.max_bytes.min(ctx.node.fetch.bytes_max)).unwrap_or(0);
 

@@ -9,6 +9,9 @@
 //!
 //! Besides consumers and followers, Ottla has a third kind of reader. A *repair* is a broker that
 //! has found damaged records in its log, and fetches them again from another replica.
+//!
+//! Requests use -1 (`NO_EPOCH`) for a leader epoch that the client does not know. `.max(NO_EPOCH)`
+//! gives all other negative epochs the same meaning.
 
 use std::sync::Arc;
 
@@ -27,8 +30,12 @@ pub(super) struct ReadPlan {
     /// Replica of each partition, or the reason why it cannot be read.
     pub replicas: Vec<Result<Arc<Partition>, ErrorCode>>,
     pub reader: Reader,
+    /// Offset at which reads stop: the log end offset, the high watermark or the last stable
+    /// offset.
     pub bound: ReadBound,
+    /// Whether a replica that is not the leader rejects the read.
     pub leader_only: bool,
+    /// Limit for the records of all partitions together.
     pub max_bytes: usize,
 }
 
@@ -136,7 +143,8 @@ impl FetchRead {
 
     /// Includes the result of another partition in the sizes and in `must_respond`.
     fn add_to_totals(&mut self, result: &PartitionResult) {
-        // The error of a failed download does not end the wait; see `awaits_remote`.
+        // A failed download appears as UNKNOWN_SERVER_ERROR. It does not end the wait, because the
+        // consumer would retry in a tight loop.
         let is_deferred = self.awaits_remote && result.error == ErrorCode::UnknownServerError;
         let is_rejected = !result.is_accepted() && !is_deferred;
         self.must_respond |=
@@ -281,7 +289,9 @@ impl ReadPlan {
             .filter(|new| new.partition == replica.id())
             .map(|new| &new.batch);
 
-        // A throttled follower gets no records, but its fetch offset is still checked.
+        // A throttled follower gets no records, but its fetch offset is still checked. There are
+        // two throttles: the rate of a replica move by Ottla's balancer, and Kafka's leader
+        // replication throttle. Only the first has a known end.
         if let Reader::Follower { replica_id, .. } = self.reader {
             let paused_until = replica.move_paused_until(replica_id);
             if paused_until.is_some() || replica.is_follower_throttled(replica_id) {
@@ -298,6 +308,8 @@ impl ReadPlan {
             leader_only: self.leader_only,
         };
         let local_read = match self.reader {
+            // While damaged records are being repaired, a consumer gets an empty result, so its
+            // fetch waits.
             Reader::Consumer { .. } => replica.read_or_wait(&request),
             Reader::Follower { replica_id, .. } => {
                 let local_read = replica.read(&request);
@@ -320,6 +332,7 @@ impl ReadPlan {
         };
 
         // As in Kafka, the list of aborted transactions is null if the first batch does not fit.
+        // That does not apply if there was no room for records at all.
         if result.read.first_batch_too_large && max_bytes > 0 {
             result.read.aborted = None;
         }
@@ -377,7 +390,8 @@ impl ReadPlan {
 }
 
 /// Rejects the fetch of a broker that is not a replica of the partition. Errors of the leadership
-/// and of the leader epoch take precedence.
+/// and of the leader epoch take precedence. Otherwise the error is UNKNOWN_LEADER_EPOCH, or
+/// NOT_LEADER_OR_FOLLOWER for a request without an epoch.
 fn check_follower(
     replica: &Partition,
     follower_id: i32,

@@ -15,10 +15,11 @@ use super::fetch_session::SessionResponse;
 use super::partition_lookup;
 use crate::endpoints::Endpoint;
 
-/// First versions that contain the named field. From `FLEXIBLE_FROM` on, the encoding has compact
-/// lengths and tagged fields.
+/// First versions that have the named field or feature. From `FLEXIBLE_FROM` on, the encoding has
+/// compact lengths and tagged fields.
 const LOG_START_FROM: i16 = 5;
-/// Older clients do not know KAFKA_STORAGE_ERROR.
+/// Older clients do not know KAFKA_STORAGE_ERROR. They get NOT_LEADER_OR_FOLLOWER, which also makes
+/// them refresh their metadata and retry.
 const STORAGE_ERROR_FROM: i16 = 6;
 const SESSIONS_FROM: i16 = 7;
 const PREFERRED_REPLICA_FROM: i16 = 11;
@@ -38,7 +39,7 @@ pub fn encode(
 ) -> Body {
     let mut out = ResponseWriter::new(version >= FLEXIBLE_FROM);
 
-    // The throttle time.
+    // The throttle time. If a quota applies, it is overwritten in the encoded response.
     out.i32(0);
     if version >= SESSIONS_FROM {
         out.i16(session.error.code());
@@ -153,8 +154,10 @@ pub fn write_records(
         return out.records(Chunk::File(slice));
     };
 
-    // The leader has changed fields of the header, such as the base offset, since it received the
-    // batch.
+    // The header is written separately, because the leader has changed fields such as the base
+    // offset since it received the batch. The rest is sent from memory if the socket takes it at
+    // once, and otherwise from the file, so that a slow consumer does not keep the producer's
+    // buffer alive.
     out.bytes(&batch.header_bytes());
     let body_in_file = FileSlice {
         position: slice.position + HEADER_BYTES as u64,
@@ -164,6 +167,8 @@ pub fn write_records(
     out.records(Chunk::New(batch.body, body_in_file));
 }
 
+/// Writes the tagged fields of a partition: 0 is the diverging epoch with its end offset, and 1 the
+/// current leader with its epoch.
 fn write_partition_tags(
     out: &mut ResponseWriter,
     diverging_epoch: Option<(i32, i64)>,

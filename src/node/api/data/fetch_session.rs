@@ -32,9 +32,12 @@ use super::fetch_read::PartitionResult;
 use super::fetch_session_cache::FetchSessionCache;
 use super::fetch_session_idle::{FollowerResponse, IdlePartitions, SessionPartition};
 
-/// Session id of a fetch without a session, and the epochs with a special meaning.
+/// Session id of a fetch without a session.
 pub const NO_SESSION: i32 = 0;
+/// Epoch of a full fetch that asks for a new session.
 const INITIAL_EPOCH: i32 = 0;
+/// Epoch of a full fetch that wants no session. Both epochs close the session that the request
+/// names.
 const FINAL_EPOCH: i32 = -1;
 
 /// Up to this number of changed partitions, searching the list for each is faster than hashing all
@@ -56,6 +59,8 @@ pub(super) struct LastResponse {
 }
 
 impl LastResponse {
+    /// The state before the first response. No successful read has these offsets, so that response
+    /// includes the partition.
     const NONE: Self = Self {
         high_watermark: -1,
         log_start_offset: -1,
@@ -102,8 +107,8 @@ pub struct FetchSession {
     responses: Vec<LastResponse>,
     idle: IdlePartitions,
 
-    /// The fetch of this session that is waiting for records. Set only if that fetch is large or
-    /// the session has idle partitions.
+    /// The fetch of this session that is waiting for records. Set only if the session has idle
+    /// partitions, or if that fetch is *large*: it has so many partitions that its memory matters.
     ///
     /// The next fetch of the session wakes this reader, and a large fetch then ends. A client
     /// therefore cannot accumulate large waiting fetches by using one session on many connections.
@@ -167,6 +172,7 @@ impl FetchSession {
             .iter()
             .filter(|last| last.has_records)
             .count();
+        // If no partition or every partition is busy, the order stays the same.
         if busy_count == 0 || busy_count == self.partitions.len() {
             return;
         }
@@ -418,6 +424,7 @@ fn continue_session(
     }
 
     if !request.forgotten.is_empty() {
+        // The session has no overlong names, and hashing one for each partition would be expensive.
         let forgotten: HashSet<PartitionKey> = request
             .forgotten
             .into_iter()
@@ -489,6 +496,8 @@ impl FetchContext {
     /// Excludes the partitions that are idle after this response from later fetches. Must follow
     /// [`Self::respond`].
     pub fn exclude_idle(&self, response: FollowerResponse<'_>) {
+        // A partition that has returned records cannot be idle. If all have, the session is not
+        // locked.
         let is_busy = |result: &PartitionResult| result.read.records_bytes() > 0;
         if response.results.iter().all(is_busy) {
             return;
@@ -602,6 +611,7 @@ fn may_keep_session(is_from_follower: bool, results: &[PartitionResult]) -> bool
     let is_inaccessible =
         |result: &&PartitionResult| is_denied(result) || (is_unknown(result) && !is_from_follower);
 
+    // The first test only saves the count for small fetches.
     results.len() <= INACCESSIBLE_MAX
         || results.iter().filter(is_inaccessible).count() <= INACCESSIBLE_MAX
 }

@@ -179,6 +179,8 @@ impl FetchSessionCache {
     /// Ids are random, so that an id from before a restart does not match the new session of
     /// another client.
     fn unused_session_id(&self, shard_index: usize, shard: &Shard) -> i32 {
+        // Each shard has its own range of ids, so that an id identifies its shard. Hashing with the
+        // random key of this process yields the random number; the inputs only have to vary.
         let base = shard_index as i32 * SHARD_ID_RANGE;
         let mut attempt = 0u64;
         loop {
@@ -204,6 +206,7 @@ impl FetchSessionCache {
 impl Shard {
     /// Evicts sessions until a new one with these properties fits. Returns false if it does not.
     fn evict_for(&mut self, is_privileged: bool, partition_count: usize, now_ms: i64) -> bool {
+        // This session would not fit even into an empty shard, so nothing is evicted for it.
         if partition_count > PARTITIONS_MAX / SHARDS {
             return false;
         }

@@ -12,6 +12,10 @@
 //!
 //! Version 2 adds READ_COMMITTED, 4 leader epochs, 5 OFFSET_NOT_AVAILABLE, 10 a timeout for lookups
 //! in tiered storage.
+//!
+//! A request is answered at once if it is small and all data is in memory. Otherwise all of its
+//! lookups start again in `Lookup::respond_waiting`, which may wait for the disk and for remote
+//! storage. The *tiered end* of a log is the offset below which remote storage has all records.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -245,6 +249,8 @@ impl Lookup {
             config.get(keys::REMOTE_LIST_OFFSETS_REQUEST_TIMEOUT_MS)
         };
 
+        // The broker's setting has 64 bits. It is limited to the range of the request's field,
+        // about 25 days, so that the deadline cannot overflow.
         Duration::from_millis(timeout_ms.min(i32::MAX.into()).unsigned_abs())
     }
 
@@ -287,6 +293,7 @@ impl Lookup {
 
         match partition.cold_read(find).await {
             Some(Some(found)) => found,
+            // The lookup has panicked, or reports that it would block although it may.
             _ => Err(ErrorCode::UnknownServerError),
         }
     }
@@ -313,6 +320,7 @@ impl Lookup {
         }
 
         let index = requested.partition_index;
+        // The isolation level matters only for consumers. 0 is READ_UNCOMMITTED.
         let is_isolation_unknown =
             self.replica_id == CONSUMER && !matches!(self.isolation_level, 0 | READ_COMMITTED);
         let is_duplicate = checked
@@ -469,12 +477,15 @@ fn with_epoch(log: &Log, offset: i64) -> ListedOffset {
     }
 }
 
+/// Returns the last offset in remote storage.
 fn latest_tiered(partition: &Partition, log: &Log) -> ListedOffset {
     if log.tiered_end() > log.log_start_offset() {
         return with_epoch(log, log.tiered_end() - 1);
     }
 
-    // Like Kafka, returns the last copied offset even after its deletion.
+    // Remote storage has no records of the log now. Like Kafka, this returns the last copied offset
+    // even after its deletion, but none beyond the tiered end. If nothing was ever copied, the end
+    // is 0, so the result is -1: no offset.
     let copied_end = partition.remote_stats().map_or(0, |stats| stats.copied_end);
     ListedOffset {
         offset: copied_end.min(log.tiered_end()) - 1,
@@ -482,11 +493,14 @@ fn latest_tiered(partition: &Partition, log: &Log) -> ListedOffset {
     }
 }
 
+/// Returns the first committed offset that is not in remote storage yet, if there is one.
 fn earliest_pending_upload(log: &Log) -> ListedOffset {
     if log.config().remote.is_none() {
         return NO_OFFSET;
     }
 
+    // The tiered end can be below the first local offset, for example while it is still 0 because
+    // nothing has been copied. Only local records can be uploaded.
     let offset = log.tiered_end().max(log.local_start_offset());
     if offset < log.high_watermark() {
         with_epoch(log, offset)

@@ -121,6 +121,7 @@ pub fn write_endpoints(out: &mut ResponseWriter, endpoints: &[Endpoint]) {
     }
 
     out.tags(1);
+    // The node endpoints have tag 0 in both Produce and Fetch responses.
     out.tagged(0, |out| {
         out.length(endpoints.len());
         for endpoint in endpoints {

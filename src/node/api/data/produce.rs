@@ -10,8 +10,13 @@
 //! that `flush.messages` requires.
 //!
 //! After a request with a producer id, the next one starts only when the response has been written
-//! (decision 3). A producer snapshot has only the last batch of each producer. If two batches were
-//! without a response, a leader that has loaded the snapshot would reject the retry of the first.
+//! (decision 3). Otherwise this could happen:
+//!
+//! 1. Two batches of a producer are appended, and the connection fails before either response.
+//! 2. The leader loads its producer state from a snapshot, which has only the last batch of each
+//!    producer.
+//! 3. The producer retries the first batch. The leader does not recognize it as a duplicate, and
+//!    rejects it.
 //!
 //! With acks=0 there is no response. A failure then closes the connection, because that is the only
 //! way to report it.
@@ -19,6 +24,9 @@
 //! The first batch of a transaction in a partition is appended after the transaction coordinator
 //! has confirmed that the transaction is open (KIP-890). Such a request is handled alone, so that
 //! no later request is appended before it.
+//!
+//! Validating a batch can take long if it decompresses to a large size. Beyond a *budget* of bytes,
+//! it needs one of the node's CPU *permits*, which limit how many long computations run at once.
 //!
 //! Version 7 adds zstd, 8 errors for individual records, 10 the current leader (KIP-951), 11
 //! TRANSACTION_ABORTABLE. From version 12 on, the request adds its partitions to the transaction.
@@ -91,7 +99,8 @@ pub(super) struct Produce {
 
     pub partitions: SmallVec<[ProducePartition; 1]>,
     /// Only for requests that list a partition several times: the errors of malformed entries, by
-    /// the position of the partition in `partitions`. See `produce_repetitions`.
+    /// the position of the partition in `partitions`. As in Kafka, the response reports such an
+    /// error even if another entry of the partition was appended. See `produce_repetitions`.
     pub malformed_repetitions: BTreeMap<usize, Failure>,
     /// Position of the next partition to append to.
     pub next: usize,
@@ -112,6 +121,7 @@ impl Produce {
             record_errors_left: RECORD_ERRORS_MAX,
         };
         let image = ctx.node.image.load();
+        // This flag and the summaries of the batches are only for the monitoring of clients.
         let acks_flag = match request.acks {
             ACKS_NONE => ClientFlags::ACKS_NONE,
             ACKS_LEADER => ClientFlags::ACKS_LEADER,
@@ -231,6 +241,8 @@ impl Produce {
 
     /// Verifies the transactional batches with the producer state of their partitions. Returns the
     /// unfinished verification if it has to wait for the coordinator or for a log directory.
+    /// Returns `None` if nothing is left to verify: there is no such batch, or the states of the
+    /// partitions already contain the results.
     fn verify_locally(
         &mut self,
         ctx: &Ctx,
@@ -292,7 +304,11 @@ impl Produce {
                 Ok(_) if !has_valid_acks => {
                     *state = State::Failed(ErrorCode::InvalidRequiredAcks.into())
                 }
+                // The transaction is already open in this partition, or the verification is
+                // disabled.
                 Ok(None) => {}
+                // The batch opens the transaction in this partition, and the append needs the guard
+                // as proof of the verification.
                 Ok(Some(guard)) => {
                     if let State::Pending(pending) = state {
                         pending.origin = AppendOrigin::VerifiedClient(guard);
@@ -415,6 +431,8 @@ fn verification_failure(code: ErrorCode, support: Support) -> Failure {
         | ErrorCode::CoordinatorLoadInProgress
         | ErrorCode::CoordinatorNotAvailable
         | ErrorCode::NotCoordinator => ErrorCode::NotEnoughReplicas,
+        // Only producers that leave it to the broker to add partitions to the transaction (version
+        // 12 and newer) expect this error from Produce.
         ErrorCode::ConcurrentTransactions if support != Support::AddsPartitions => {
             ErrorCode::NotEnoughReplicas
         }

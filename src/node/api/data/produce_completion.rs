@@ -1,5 +1,9 @@
 //! Second half of Produce: waits for fsync and replication of the appended batches, and sends the
 //! response.
+//!
+//! After a request with a producer id (`is_idempotent`), the next request of the connection starts
+//! only when the response has been written. A producer snapshot has only the last batch of each
+//! producer, so a leader that has loaded one could not recognize the retry of an earlier batch.
 
 use std::time::Duration;
 
@@ -34,6 +38,8 @@ impl Produce {
         let future = Box::pin(async move {
             self.wait_appended().await;
 
+            // The timeout of the request starts after the appends. It ends only the wait for the
+            // replicas, not that for the fsync.
             let timeout = Duration::from_millis(u64::try_from(self.timeout_ms).unwrap_or(0));
             let deadline = Instant::now() + timeout;
             self.sync().await;
@@ -64,8 +70,8 @@ impl Produce {
         response
     }
 
-    /// Returns whether the request must wait for a disk, because of queued appends or a required
-    /// fsync.
+    /// Returns whether the request must wait for a disk: an append is queued for the thread of its
+    /// log directory, or has reached `flush.messages` and needs an fsync.
     fn needs_disk(&self) -> bool {
         self.partitions
             .iter()

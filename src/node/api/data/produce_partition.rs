@@ -93,6 +93,7 @@ impl State {
 /// Reason why a batch was not appended or not acknowledged.
 pub(super) struct Failure {
     pub code: ErrorCode,
+    /// -1 if the response does not report it.
     pub log_start_offset: i64,
     pub record_errors: Vec<RecordError>,
     pub message: Option<String>,
@@ -103,7 +104,9 @@ pub(super) struct Failure {
 }
 
 impl Failure {
-    /// Keeps the first record error and as many as `left` permits, and subtracts them.
+    /// Limits the record errors to `left`, the number that the response may still describe, and
+    /// subtracts those that remain. The first one is always kept, so that each rejected batch has
+    /// an explanation.
     pub fn limit_record_errors(&mut self, left: &mut usize) {
         self.record_errors.truncate((*left).max(1));
         self.record_errors.shrink_to_fit();
@@ -146,8 +149,9 @@ impl From<ErrorCode> for Failure {
     }
 }
 
-/// After a sequence error, the response contains the log start offset, because the producer's
-/// missing batches may have been deleted.
+/// Converts the error of an append. If the producer state has rejected the batch, because of its
+/// epoch, its sequence or its transaction, the response contains the log start offset. It shows the
+/// producer whether its earlier batches have been deleted.
 fn not_appended(error: &ReplicaError, log_start_offset: i64) -> Failure {
     tracing::debug!(%error, "produce failed");
 

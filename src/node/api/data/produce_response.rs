@@ -55,6 +55,7 @@ fn write_partition(out: &mut ResponseWriter, partition: &ProducePartition, versi
 
     out.i32(partition.index);
     out.i16(error.code());
+    // The base offset and the log append time. Offsets and times that are unknown are -1.
     out.i64(appended.map_or(-1, |info| info.first_offset));
     out.i64(appended.map_or(-1, |info| info.log_append_time_ms));
 
@@ -69,6 +70,8 @@ fn write_partition(out: &mut ResponseWriter, partition: &ProducePartition, versi
         write_errors(out, failure);
     }
 
+    // Tagged field 0 is the current leader. The caller sets it only for versions that have the
+    // field.
     match failure.and_then(|failure| failure.current_leader) {
         Some(leader) => {
             out.tags(1);
