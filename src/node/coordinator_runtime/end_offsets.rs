@@ -47,6 +47,7 @@ impl EndOffsets {
         self.read(image, partitions, true).await
     }
 
+    /// Reads the last stable offsets if `is_stable` is set, otherwise the high watermarks.
     async fn read(
         &self,
         image: &Image,
@@ -82,6 +83,9 @@ impl EndOffsets {
             .replicas
             .by_name(&partition.topic, partition.partition)?;
         replica.check_leader(NO_EPOCH).ok()?;
+
+        // Just after an election, the high watermark can be lower than that of the previous leader.
+        // The partition is omitted until it has caught up.
         replica.check_offsets_available().ok()?;
 
         let log = replica.log();

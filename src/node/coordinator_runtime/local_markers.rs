@@ -29,6 +29,7 @@ pub struct TxnMarker {
     pub kind: EndTxn,
     /// Leader epoch of the coordinator's partition. Markers from an older coordinator are rejected.
     pub coordinator_epoch: i32,
+    /// Level of `transaction.version` under which the transaction ran.
     pub transaction_version: i16,
 }
 
@@ -103,9 +104,10 @@ impl MarkerWriter {
         producer_id: i64,
         since_ms: i64,
     ) -> Option<EndTxn> {
-        // A directory knows the previous broker epoch only if it has all writes of the previous
-        // process. If all directories do, nothing was lost, and a comparison of timestamps could
-        // only mislead.
+        // A log directory reports the broker epoch of the previous process only if it has all
+        // writes of that process: after a clean shutdown, or a crash that the page cache survived.
+        // If all directories do, nothing was lost, and a comparison of timestamps could only
+        // mislead.
         let dirs = self.replicas.log_dirs().dirs();
         if dirs.iter().all(|dir| dir.previous_broker_epoch().is_some()) {
             return None;
@@ -113,6 +115,7 @@ impl MarkerWriter {
 
         let partition = self.replicas.by_name(&name.topic, name.partition)?;
         let lookup = partition.cold_read(move |log| log.last_marker_since(producer_id, since_ms));
+        // The lookup runs on a blocking thread. Its panic and a read error both result in `None`.
         lookup.await?.ok()?
     }
 
@@ -171,7 +174,8 @@ impl MarkerWriter {
             Err(error) => return ready(error).boxed(),
         };
 
-        // The timestamp type is among the attributes that the checksum covers.
+        // The marker gets the timestamp type of the topic. The checksum covers that attribute, so
+        // it is computed again.
         let timestamp_type = partition.client_rules().timestamp_type;
         batch.header.set_timestamp_type(timestamp_type);
         batch.header.crc = batch.header.compute_crc(&batch.body);

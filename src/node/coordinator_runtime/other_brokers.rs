@@ -51,7 +51,7 @@ impl OtherBrokers {
         }
     }
 
-    /// Returns the broker; `None` if it is not registered.
+    /// Returns the broker; `None` if it is not registered or has no inter-broker listener.
     pub fn get(&self, image: &Image, broker_id: i32) -> Option<OtherBroker> {
         let broker = image.brokers.get(&broker_id)?;
         let endpoint = broker.endpoint(&self.listener)?;
@@ -101,8 +101,8 @@ impl OtherBroker {
     async fn fenced(&self) {
         let is_gone = |image: &Arc<Image>| {
             let broker = image.brokers.get(&self.id);
-            // The published image may be slightly older than the image in which the broker was
-            // looked up.
+            // Only a later image counts. The published one may still be older than the image in
+            // which the broker was looked up, and show its previous registration.
             image.offset > self.looked_up_at
                 && broker.is_none_or(|broker| broker.fenced || broker.epoch != self.epoch)
         };

@@ -14,6 +14,9 @@
 //! it, so clients cannot lock out other brokers. The total can therefore exceed `max.connections`,
 //! as it can after the setting is lowered. `connection_eviction` then selects connections to close.
 //! Exceeding the limit of a single listener does not close connections.
+//!
+//! Rates are measured over sliding *sample windows*, like Kafka's quotas. The *login* of a
+//! connection is its TLS handshake and its SASL authentication.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -81,6 +84,8 @@ impl Default for Admission {
             connections_per_ip_overrides: HashMap::new(),
             open_connections_max: usize::MAX,
             open_controller_connections_max: usize::MAX,
+            // Kafka's defaults: 11 windows (`quota.window.num`) of 1 second
+            // (`quota.window.size.seconds`).
             windows: Windows::new(11, 1),
         }
     }
@@ -313,7 +318,8 @@ impl ConnectionCount {
         self.freed.notify_waiters();
     }
 
-    /// Closes idle connections if `max.connections` is exceeded.
+    /// Closes unauthenticated or idle connections while more are open than `max.connections` or the
+    /// limit on open files allows.
     fn evict_idle(&self) {
         let admission = self.admission.load();
         let connections_max = admission
@@ -326,6 +332,7 @@ impl ConnectionCount {
         let count = counters.connections.evict(excess, connections_max);
         drop(counters);
 
+        // The warning is rate-limited; `held_back` is the number of suppressed lines.
         if count > 0
             && let Some(held_back) = self.disconnect_log.admit()
         {
@@ -357,6 +364,7 @@ impl ConnectionCount {
         listener: &Arc<Listener>,
         ip: IpAddr,
     ) -> Result<ConnectionPermit, AdmissionError> {
+        // An IPv4-mapped IPv6 address must count as its IPv4 address.
         let ip = ip.to_canonical();
         let delay = self.record_attempt(&listener.name);
         if !delay.is_zero() {
@@ -383,6 +391,8 @@ impl ConnectionCount {
             freed.await;
         };
 
+        // The new connection may have taken the total above a limit: it is protected, or file
+        // descriptors are running out.
         let permit = admitted.map(|activity| self.permit(listener, ip, activity));
         self.evict_idle();
         permit
@@ -432,6 +442,7 @@ impl ConnectionCount {
         let listener_limits = admission.listener_limits(listener);
         let listener_wait_ms = record(counters.listener_rate(listener), listener_limits);
 
+        // Both rates must be met, so the longer delay applies.
         at_most_one_window(windows, total_wait_ms.max(listener_wait_ms))
     }
 
@@ -489,6 +500,7 @@ impl ConnectionCount {
         ip: IpAddr,
     ) -> Option<Duration> {
         let quotas = self.ip_rates.load();
+        // An address without a quota is not measured.
         let quota = quotas.by_ip.get(&ip).copied().or(quotas.others)?;
 
         let windows = admission.windows;
@@ -502,7 +514,8 @@ impl ConnectionCount {
             return None;
         }
 
-        // The connection is rejected, so it does not count towards any rate.
+        // The connection is rejected, so it does not count towards any rate. Recording -1 undoes
+        // the entry above and those of `record_attempt`.
         ip_rate.record(windows, -1.0, now_ms);
         counters
             .listener_rate(listener)
@@ -520,7 +533,8 @@ impl ConnectionCount {
 /// reconnects at once.
 const REJECTION_DELAY_MIN: Duration = Duration::from_millis(500);
 
-/// Limits a delay to one sample window.
+/// Limits a delay to one sample window, so that a burst of connections cannot stall a listener or
+/// keep a rejected socket open for long.
 fn at_most_one_window(windows: Windows, wait_ms: i64) -> Duration {
     let wait_ms = wait_ms.min(windows.length_ms());
     Duration::from_millis(u64::try_from(wait_ms).unwrap_or(0))

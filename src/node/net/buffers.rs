@@ -53,6 +53,8 @@ impl Default for BufferPool {
 
 impl BufferPool {
     pub fn new(limits: &NetLimits) -> Self {
+        // Each core gets its own list if the memory allows that many full lists. `PerCore` creates
+        // at least one, even if `lists_max` is 0.
         let free_bytes_max =
             limits.all_request_bytes_max.unwrap_or(usize::MAX) / REQUEST_MEMORY_DIVISOR;
         let lists_max = free_bytes_max / FREE_BYTES_MAX;
@@ -77,8 +79,9 @@ impl BufferPool {
         buffer
     }
 
-    /// Returns a buffer to the pool. If a frame still refers to its memory, the buffer is handed
-    /// back to the caller.
+    /// Returns a buffer to the pool, or frees it if its size is unsuitable or the pool is full. If
+    /// a frame (a received request) still refers to its memory, the buffer is handed back to the
+    /// caller.
     pub fn recycle(&self, mut buffer: BytesMut) -> Option<BytesMut> {
         buffer.clear();
         // `BytesMut` cannot be asked directly whether a frame that was split off still shares its

@@ -3,7 +3,8 @@
 //!
 //! Apache Kafka handles one request of a connection at a time. Here, Produce and Fetch requests may
 //! *overlap*: they start while earlier requests are still in flight. Any other request is *blocked*
-//! until all earlier requests are complete, and then runs alone.
+//! until all earlier requests are complete, and then runs alone. The service marks a request that
+//! must run alone as *exclusive*.
 //!
 //! ```text
 //! socket -> Inbound -> Service::call -> InFlight -> Outbound -> socket
@@ -18,6 +19,14 @@
 //!
 //! A client is *slow* if it holds request memory while it takes long to send a request or reads no
 //! responses. Its connection is closed only if other requests wait for that memory.
+//!
+//! *Request memory* is the budget `queued.max.request.bytes`, which all connections share; a
+//! *claim* is one share of such a budget. Until its *login* (the SASL authentication) is complete,
+//! a connection uses a separate budget and a lower frame size limit. A connection is *evicted* when
+//! a limit for all connections selects it to be closed.
+//!
+//! A response can contain *file ranges* of log segments. A range that is not in the page cache is
+//! *loaded* on a blocking thread before it is sent.
 
 use std::convert::Infallible;
 use std::future::{poll_fn, ready};
@@ -90,6 +99,7 @@ impl Closed {
         match self {
             Self::ByPeer | Self::Shutdown | Self::Idle(_) | Self::Io(_) | Self::MidFrame => false,
             Self::SlowFrame(_) | Self::SlowReader(_) | Self::Refused(_) | Self::Frame(_) => true,
+            // A client that is closed to make room for new connections has done nothing wrong.
             Self::Evicted(reason) => *reason != Eviction::TooManyConnections,
             Self::Handshake(refused) => refused.is_violation(),
         }
@@ -111,6 +121,7 @@ pub async fn serve<T: Transport>(
     let now = Instant::now();
     let unsent = Unsent::new(buffers.unsent.clone());
 
+    // The service returns a frame size limit only if the client still has to authenticate.
     let (login, inbound) = match service.login_bytes_max(&info) {
         Some(bytes_max) => (Some(claim), Inbound::before_login(buffers, bytes_max)),
         None => {
@@ -531,6 +542,8 @@ impl<T: Transport> Connection<'_, T> {
     fn mute(&mut self, throttle_ms: u64) {
         self.is_muted_until_written = true;
         if throttle_ms > 0 {
+            // `None` orders before `Some`, so `max` keeps the later end, and ignores a delay that
+            // overflows.
             let until = Instant::now().checked_add(Duration::from_millis(throttle_ms));
             self.muted_until = self.muted_until.max(until);
         }
@@ -548,6 +561,7 @@ impl<T: Transport> Connection<'_, T> {
     /// Writes as much as the socket accepts. If the next file range is not in the page cache,
     /// starts to load it.
     fn write(&mut self) -> Result<(), Closed> {
+        // The next bytes are still being read from the disk; `write_loaded` continues.
         if self.loading.is_some() {
             return Ok(());
         }
@@ -562,6 +576,8 @@ impl<T: Transport> Connection<'_, T> {
         }
         self.update_write_stall(written_bytes);
 
+        // Report the remaining bytes to the shared limit. A connection that was counted before also
+        // reports an empty queue, which releases its share.
         if !self.outbound.is_empty() || self.unsent.is_counted() {
             let unsent_bytes = self.outbound.bytes();
             let memory_bytes = self.outbound.memory_bytes();
@@ -612,7 +628,9 @@ impl<T: Transport> Connection<'_, T> {
     fn deadline(&self) -> Instant {
         let mut deadline = self.last_active + self.limits.idle_max;
 
-        // A slow client stays connected while its memory is not needed, so the check repeats.
+        // A slow client is first checked when its time limit expires. It stays connected while its
+        // memory is not needed, so the check then repeats at intervals; the `max` keeps that
+        // deadline in the future.
         if let Some((since, _)) = self.slowness() {
             let too_slow_at = since + self.limits.slow_client_max;
             let next_check_at = self.memory_checked + MEMORY_CHECK_INTERVAL;
@@ -635,6 +653,8 @@ impl<T: Transport> Connection<'_, T> {
             return Some((since, Closed::SlowFrame));
         }
 
+        // Short requests do not count towards the request memory, so closing their connection would
+        // free none.
         let since = self.write_stalled?;
         let holds_memory =
             self.inbound.has_claim() || self.held_request_bytes() > SHORT_REQUEST_BYTES;

@@ -9,6 +9,10 @@
 //! The first step is skipped while the unauthenticated connections are few and recent. Every
 //! connection starts unauthenticated, so on a node full of idle connections, each new client would
 //! otherwise evict the previous new client before its login is complete.
+//!
+//! Connections on the inter-broker listener are *protected*: once authenticated, they are never
+//! evicted for the connection limit. The memory limits select their own victims, and only use the
+//! signal of `ConnectionActivity` to close them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::poll_fn;
@@ -55,6 +59,7 @@ pub struct ConnectionActivity {
     active_ms: AtomicU64,
     /// Value of `active_ms` by which [`OpenConnections`] has sorted this connection.
     sorted_ms: AtomicU64,
+    /// Time origin that all connections share, so that their times are comparable.
     began: Instant,
 
     /// Set if the connection must close, and read by the connection task.
@@ -157,11 +162,15 @@ impl OpenConnections {
     /// Records that a connection has authenticated. From now on, it is evicted only as the
     /// longest-idle one, and never if it is protected.
     pub fn record_login(&mut self, activity: &ConnectionActivity) {
+        // The entry is missing if the login was recorded before, or if the connection is being
+        // evicted.
         let Some((_, activity)) = self.unauthenticated_of(activity).remove(&activity.id) else {
             return;
         };
 
         if !activity.is_protected {
+            // The login counts as activity. Otherwise the new connection would appear to be the
+            // longest idle.
             activity.record_request(Instant::now());
             self.insert_by_activity(activity);
         }
@@ -235,6 +244,7 @@ impl OpenConnections {
             self.insert_by_activity(activity);
         }
 
+        // Every entry was outdated and has been sorted again, so the first is the best candidate.
         self.by_activity.pop_first().map(|(_, activity)| activity)
     }
 }

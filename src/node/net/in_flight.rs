@@ -3,6 +3,10 @@
 //! Responses are polled concurrently and returned in order. Most connections have a single request
 //! in flight, which is stored directly; the queue for more needs an allocation and several shared
 //! counters per entry.
+//!
+//! A Fetch response can refer to recently appended records in the buffer of the Produce request
+//! that delivered them. `release_buffers` replaces these references by ranges of the log files, so
+//! that a response that has to wait does not keep those buffers allocated.
 
 use std::collections::VecDeque;
 use std::pin::Pin;
@@ -149,7 +153,9 @@ struct PendingResponse {
     is_first: bool,
 }
 
+/// A response that was complete when it was added, or the future that produces it.
 enum Awaited {
+    /// `None` after `poll` has taken the response. A completed future is not polled again.
     Ready(Option<Response>),
     Waiting(BoxFuture<'static, Response>),
 }

@@ -11,6 +11,11 @@
 //!   poll.
 //! - The client has not authenticated, or request memory is scarce. The copy keeps the allocated
 //!   memory close to the amount that is counted towards the limit.
+//!
+//! *Request memory* is the budget `queued.max.request.bytes`, which all connections share. It is
+//! *scarce* while more than half is in use. A *claim* is the share of one request; requests up to
+//! `SHORT_REQUEST_BYTES` need none. Clients that have not completed their *login* (the SASL
+//! authentication) use a separate budget.
 
 use std::sync::Arc;
 
@@ -141,7 +146,8 @@ impl Inbound {
         };
 
         // The claim ends when the request is dropped. If the start of the next frame stayed in the
-        // same allocation, that memory would remain in use without being counted.
+        // same allocation, that memory would remain in use without being counted. The remainder is
+        // copied only if it is smaller than the frame, which bounds the cost of the copy.
         if self.is_memory_scarce() && self.buffer.len() < size {
             self.buffer = BytesMut::from(&self.buffer[..]);
         }
@@ -160,6 +166,7 @@ impl Inbound {
     /// Reserves memory for the received part of a large request of `size` bytes. Returns false if
     /// no memory is available.
     fn claim_received_bytes(&mut self, size: usize) -> bool {
+        // No claim is needed without a limit, for a short request, or before the login.
         let Some(requests) = &self.pool.requests else {
             return true;
         };
@@ -167,6 +174,7 @@ impl Inbound {
             return true;
         }
 
+        // Bytes beyond this frame belong to the next request.
         let received_bytes = self.buffer.len().min(SIZE_BYTES + size);
         let claim = self.claim.get_or_insert_with(|| requests.claim());
         claim.grow_to(received_bytes)
@@ -220,6 +228,7 @@ impl Inbound {
             return &mut self.buffer;
         }
 
+        // An empty buffer is kept if its allocation still has room for a full read.
         if self.buffer.is_empty() && !self.buffer.try_reclaim(PREFERRED_READ_BYTES) {
             self.buffer = self.pool.take();
         }
@@ -273,6 +282,7 @@ impl Inbound {
 
 /// Detects a TLS handshake in the size field: record type 22, version 3.1 to 3.3.
 fn is_tls_handshake(size: i32) -> bool {
+    // The shift drops the fourth byte, which belongs to the length of the TLS record.
     matches!(size >> 8, 0x16_0301..=0x16_0303)
 }
 

@@ -219,6 +219,8 @@ impl Outbound {
             }
         }
 
+        // Whatever remains must wait for the socket, and must not retain the buffers of produce
+        // requests.
         self.replace_by_file_ranges();
         Ok(written)
     }
@@ -237,6 +239,8 @@ impl Outbound {
         let sent = stream.try_io(Interest::WRITABLE, send).unwrap_or(0);
         self.bytes -= sent;
 
+        // After a complete write, the buffer is kept only if it is small, so that idle connections
+        // retain little memory.
         if sent < self.small.len() {
             self.small.advance(sent);
         } else if self.small.capacity() <= KEPT_BYTES_MAX {

@@ -1,5 +1,5 @@
-//! Checks and loads file ranges in the page cache, so that `sendfile` does not block a reactor
-//! thread.
+//! Checks and loads file ranges in the page cache, so that `sendfile` does not block a thread of
+//! the async runtime. Data is *resident* if it is in the page cache.
 //!
 //! Consumers mostly read recent records, which are in memory. [`load`] reads other ranges on a
 //! thread that may block.
@@ -29,6 +29,7 @@ pub fn piece(slice: &FileSlice) -> FileSlice {
 /// Returns whether the range can probably be read without blocking, by checking some pages. File
 /// systems that do not support the check are assumed to be fast.
 pub fn is_resident(slice: &FileSlice) -> bool {
+    // Sample one byte per stride, and the last byte of the range.
     let last_offset = slice.len.saturating_sub(1);
     let mut sampled_offsets = (0..last_offset)
         .step_by(CHECK_STRIDE_BYTES)
@@ -67,11 +68,14 @@ pub fn load(slice: &FileSlice) {
         match send_file(&dev_null, &slice.file, position, slice.len - loaded_bytes) {
             Ok(sent @ 1..) => loaded_bytes += sent,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            // The end of the file, or an error.
             _ => break,
         }
     }
 }
 
+/// Probes the page cache with a one-byte read that fails with `WouldBlock` instead of waiting for
+/// the disk. Any other error counts as resident, because loading the range would not help.
 fn is_byte_resident(slice: &FileSlice, position: u64) -> bool {
     match read_now(&slice.file, &mut [0], position) {
         Ok(_) => true,

@@ -135,6 +135,7 @@ impl Claim {
         self.bytes += additional_bytes;
         self.memory.update_scarcity();
 
+        // Only the claim that takes the last free byte logs, so there is one warning per shortage.
         let has_used_up_memory = free_before > 0 && free_before <= additional_bytes;
         if has_used_up_memory {
             let bytes_max = self.memory.bytes_max;
@@ -165,7 +166,8 @@ impl Claim {
         }
 
         // No memory is free. One request that already holds memory may exceed the limit, so that it
-        // can complete and release its memory.
+        // can complete and release its memory. A request that holds none is not part of a deadlock,
+        // and waits.
         if self.bytes == 0 {
             return None;
         }

@@ -134,6 +134,7 @@ impl Server {
         which: impl Fn(&Listener) -> bool,
         identity: impl Fn(&str) -> Option<Arc<ArcSwap<Identity>>>,
     ) -> Result<(), ListenError> {
+        // Limits how many TLS handshakes compute their signature at the same time.
         let signers = Arc::new(Semaphore::new(cores()));
         let (served, waiting): (Vec<_>, Vec<_>) = self
             .bound
@@ -147,6 +148,7 @@ impl Server {
                     identity,
                     signers: signers.clone(),
                     buffers: self.buffers.clone(),
+                    // A client that stalls in its handshake has the same time limit as an idle one.
                     step_max: self.limits.idle_max,
                 })
             });
@@ -190,6 +192,8 @@ impl Server {
     pub async fn shutdown(mut self) {
         self.stop.send_replace(true);
 
+        // Each connection drains for up to `drain_max`. Twice that leaves it time to close by
+        // itself; dropping `tasks` aborts the rest.
         let all_closed = async { while self.tasks.join_next().await.is_some() {} };
         if timeout(self.limits.drain_max * 2, all_closed)
             .await
@@ -315,6 +319,8 @@ impl Acceptor {
         permit: ConnectionPermit,
         connections: &mut JoinSet<()>,
     ) {
+        // This can fail if the client has already disconnected. Returning closes the socket and
+        // releases the permit.
         let Ok(local) = configure_socket(&stream, peer, &self.limits) else {
             return;
         };
@@ -357,6 +363,7 @@ impl Acceptor {
         };
 
         match opened {
+            // The client has authenticated with a certificate.
             Ok((tls, Some(principal))) => {
                 self.serve(tls, info.certified(&principal), permit, claim)
                     .await
@@ -425,6 +432,8 @@ fn configure_socket(
     socket.set_keepalive(true)?;
 
     let local = stream.local_addr()?;
+    // Without network latency, a large send buffer has no benefit, but the kernel would let it grow
+    // to megabytes. Local clients therefore get a fixed size unless one is configured.
     let is_same_machine = peer.ip().to_canonical() == local.ip().to_canonical();
     let send_buffer_bytes = match limits.send_buffer_bytes {
         None if is_same_machine => limits.local_send_buffer_bytes,
@@ -440,7 +449,8 @@ fn configure_socket(
 /// Returns the addresses that a listener binds.
 ///
 /// An empty host means all addresses, as in `PLAINTEXT://:9092`. So do `[::]` and `0.0.0.0`,
-/// because Java's sockets accept both address families on them.
+/// because Java's sockets accept both address families on them. Without `is_dual_stack`, an empty
+/// host and `0.0.0.0` mean IPv4 only.
 async fn resolve(host: &str, port: u16, is_dual_stack: bool) -> io::Result<Vec<SocketAddr>> {
     let ipv4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, port));
     let ipv6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));

@@ -1,6 +1,9 @@
 //! Transport of a connection: [`Plain`] TCP or [`super::tls::Tls`].
 //!
 //! Connections are compiled separately for each transport, so plain connections have no overhead.
+//!
+//! Responses can contain *ranges* of log files. A write never waits for the disk: it stops at a
+//! range that is not in the page cache, and the connection calls `load` for it.
 
 use std::io;
 
@@ -25,8 +28,9 @@ pub trait Transport: Send + Sync + 'static {
     /// Returns 0 at the end of the stream, or `WouldBlock` if nothing has arrived.
     fn read(&mut self, buffer: &mut BytesMut, bytes_max: usize) -> io::Result<usize>;
 
-    /// Writes until everything is written, the limit of an iteration is reached, the socket is
-    /// full, or the next range is not in the page cache. Returns the number of written bytes.
+    /// Writes until everything is written, the socket is full, or the next range is not in the page
+    /// cache. A transport with `TAKES_TURNS` also stops after a limited amount. Returns the number
+    /// of written bytes.
     fn write(&mut self, outbound: &mut Outbound) -> io::Result<usize>;
 
     /// Returns whether everything taken from [`Outbound`] has been sent.
@@ -61,6 +65,7 @@ impl Transport for Plain {
     }
 
     fn is_flushed(&self) -> bool {
+        // Plain TCP has no buffer between `Outbound` and the socket.
         true
     }
 

@@ -144,10 +144,14 @@ impl Unsent {
         let backlog = backlogs.by_id.entry(id).or_insert_with(|| Backlog {
             bytes: 0,
             since: Instant::now(),
+            // Includes `sent`, because that is subtracted below for new and existing backlogs
+            // alike.
             old_bytes: unsent + sent,
             is_closing: false,
             activity: activity.clone(),
         });
+        // An evicted connection may write once more before it closes. Its bytes must not be counted
+        // again.
         if backlog.is_closing {
             return;
         }
@@ -177,6 +181,7 @@ impl Unsent {
             backlogs.bytes -= backlog.bytes;
         }
 
+        // The total has not grown, so this only updates `is_half_full`.
         self.all.enforce_limit(&mut backlogs);
     }
 }

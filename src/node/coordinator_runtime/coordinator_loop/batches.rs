@@ -1,5 +1,10 @@
 //! Packs the records of a state machine into batches: as few as the maximum batch size allows, with
 //! records that belong together in the same batch.
+//!
+//! For each command, a coordinator's state machine returns an *outcome*: records, the responses
+//! that wait for their commit, and the action after the commit (`then`). This module converts
+//! outcomes to *units*, groups of records that are never divided, and fills each batch with whole
+//! units.
 
 use bytes::Bytes;
 use ottla_base::ErrorCode;
@@ -40,6 +45,8 @@ pub(super) fn units<M: Machine>(
         ..
     } = outcome;
 
+    // Records that must stay together have to fit into one batch, so their encoding stops at that
+    // size.
     let capacity = batch_bytes_max.saturating_sub(HEADER_BYTES);
     let bytes_max = if splittable { usize::MAX } else { capacity };
     let Some(encoded) = encode_all::<M>(&records, bytes_max) else {
@@ -93,6 +100,7 @@ pub(super) fn units<M: Machine>(
             last.then = then;
             Ok(units)
         }
+        // The last record alone is larger than a batch.
         _ => Err(Refused {
             delayed_responses,
             then,
@@ -125,7 +133,8 @@ pub(super) struct Refused<M: Machine> {
     pub error: ErrorCode,
 }
 
-/// Returns the action for the units before the last one. Only the last unit resumes a command.
+/// Returns the action for the units before the last one. Each unit replays its own records, but the
+/// machine must be resumed only once, so only the last unit does that.
 fn replayed_like<M: Machine>(then: &AfterCommit<M>) -> AfterCommit<M> {
     match then {
         AfterCommit::Replay => AfterCommit::Replay,
@@ -152,6 +161,8 @@ pub(super) fn next_batch<M: Machine>(
         count += 1;
     }
 
+    // A first unit that is too large is taken anyway, so that its append fails and it does not
+    // block the queue. The `min` covers an empty queue.
     let count = count.max(1).min(units.len());
     units.drain(..count).collect()
 }

@@ -7,7 +7,8 @@
 //! because the outcome of their transaction is not known yet.
 //!
 //! Clients can write arbitrary records to the internal topics. A record that cannot be decoded is
-//! therefore ignored, but only if the checksum of its batch is valid (decision 17).
+//! therefore ignored, but only if the checksum of its batch is valid. Otherwise the log is damaged,
+//! and the load fails (decision 17).
 
 #![deny(clippy::indexing_slicing)]
 
@@ -147,11 +148,14 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
 
         let mut finder = SupersededFinder::new(self.start, self.end);
         self.each_batch(|batch| {
+            // Markers and transactional records take no part in superseding.
             if batch.is_control() || batch.producer_id() != NO_PRODUCER {
                 return Ok(());
             }
 
             batch.each_record(|record| {
+                // Tombstones are always replayed, and so are values that do not replace the whole
+                // state of their key.
                 if let (Some(key), Some(value)) = (record.key, record.value)
                     && M::replaces_earlier(key, value)
                 {
@@ -182,6 +186,7 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
             let mut bytes = buffer.as_slice();
             let mut next = offset;
             while let Some(batch) = next_batch(&mut bytes, next, offset)? {
+                // The range can end before the log does, if only the committed part is loaded.
                 if batch.header.next_offset() > self.end {
                     return Ok(());
                 }
@@ -189,6 +194,8 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
                 next = batch.header.next_offset();
             }
 
+            // The read returned data, but no complete batch beyond `offset`. Repeating it would
+            // loop forever.
             if next <= offset {
                 return Err(LoadError::Short(offset));
             }
@@ -207,6 +214,8 @@ struct Loader<M> {
 }
 
 impl<M: Machine> Loader<M> {
+    /// Replays one batch. Only the current message format has markers and a record count in its
+    /// header, so a batch in a legacy format is always read record by record.
     fn replay_batch(&mut self, batch: &BatchToReplay<'_>) -> Result<(), LoadError> {
         self.summary.bytes += batch.bytes.len() as u64;
 
@@ -236,6 +245,7 @@ impl<M: Machine> Loader<M> {
         })
     }
 
+    /// Commits or aborts the producer's pending records. Other control batches are ignored.
     fn replay_marker(
         &mut self,
         header: &BatchHeader,
@@ -277,6 +287,8 @@ impl<M: Machine> Loader<M> {
         }
 
         let summary = &mut self.summary;
+        // If the first pass has treated this record as the latest value of its key, a valid earlier
+        // value was skipped. The flag makes `load` start again without skipping.
         if let (Some(key), Some(value)) = (record.key, record.value) {
             summary.ignored_latest_value |= M::replaces_earlier(key, value);
         }
@@ -324,6 +336,8 @@ impl BatchToReplay<'_> {
         &self,
         mut visit: impl FnMut(&RecordView<'_>) -> Result<(), LoadError>,
     ) -> Result<(), LoadError> {
+        // `visit_records` cannot stop early, so the first error is kept and later records are
+        // skipped.
         let mut visited = Ok(());
         visit_records(self.bytes, DECOMPRESSED_BYTES_MAX, |record| {
             if record.offset >= self.from && visited.is_ok() {
@@ -357,6 +371,8 @@ fn next_batch<'a>(
     let Some(mut length_field) = bytes.get(LENGTH_AT..PREFIX_BYTES) else {
         return Ok(None);
     };
+    // A negative length is treated like an incomplete batch. The caller's next read begins here,
+    // makes no progress, and fails with `LoadError::Short`.
     let Ok(length) = usize::try_from(length_field.get_i32()) else {
         return Ok(None);
     };

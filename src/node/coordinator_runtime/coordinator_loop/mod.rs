@@ -7,7 +7,9 @@
 //! commits ──┘                       └─► records ─► batch ─► append ─► commit ─► replay, responses
 //! ```
 //!
-//! A *shard* is the machine of one partition, together with the task that runs it.
+//! A *machine* is the state machine of a coordinator. It performs no I/O: for each command or
+//! expired timer, it returns an *outcome*, which consists of records to append and responses to
+//! send. A *shard* is the machine of one partition, together with the task that runs it.
 //!
 //! Each loaded partition has its own task, so a partition that loads or writes slowly does not
 //! delay the members of others. Before it writes, the task yields to the other tasks of its thread,
@@ -189,6 +191,8 @@ impl<M: Machine> ShardHandle<M> {
             committed: committed.clone(),
         };
 
+        // The task catches the panics of a serving machine, and `reload` then replaces the shard.
+        // Any other panic stops the node, because the task is `critical`.
         let log = Arc::new(log);
         let reload = reload_after_panic(phase.clone(), reload);
         if log.start_offset() == log.end_offset() && phase.activate() {
@@ -216,6 +220,8 @@ impl<M: Machine> ShardHandle<M> {
         transaction: Option<InTransaction>,
         command: M::Command,
     ) -> impl Future<Output = M::Response> + Send + use<M> {
+        // `committed` is set only while the load waits for the high watermark. A list request is
+        // then answered from it, and does not fail with COORDINATOR_LOAD_IN_PROGRESS.
         let queued = if M::is_listing(&command)
             && let Some(committed) = &mut *self.committed.lock()
         {
@@ -355,6 +361,7 @@ async fn load_and_serve<M: Machine>(
     let machine = match load_with_retries(&new_machine, &log, &options, &phase).await {
         Ok(machine) => machine,
         Err(error) => {
+            // If the shard was closed during the load, the failure is expected and not logged.
             if phase.get() != CLOSED {
                 phase.close();
                 error!(
@@ -375,6 +382,7 @@ async fn load_and_serve<M: Machine>(
     }
     *committed.lock() = None;
 
+    // The wait also ends when the shard is closed.
     if !phase.activate() {
         drain(&mut commands).await;
         return;
@@ -385,7 +393,7 @@ async fn load_and_serve<M: Machine>(
     task.run().await;
 }
 
-/// Runs after the task of a shard has ended.
+/// Runs after the task of a shard has ended, and calls `reload` if the cause was a panic.
 async fn reload_after_panic(phase: Arc<Phase>, reload: impl FnOnce()) {
     if phase.get() == PANICKED {
         tokio::time::sleep(RELOAD_DELAY).await;
@@ -428,6 +436,8 @@ impl<M: Machine> CommittedState<M> {
         &mut self,
         command: M::Command,
     ) -> Result<oneshot::Receiver<M::Response>, ErrorCode> {
+        // This machine runs no timers and has one request at a time, so the uptime and the token,
+        // which matches a response to its request, are arbitrary.
         let now = Now {
             wall_ms: self.clock.now_ms(),
             uptime_ms: 0,
@@ -458,6 +468,8 @@ async fn offer_committed<M: Machine>(
 ) {
     tokio::time::sleep(options.commit_timeout).await;
 
+    // If the leadership is lost or this second load fails, list requests keep failing like all
+    // other requests.
     if let Ok(end) = log.committed_end() {
         warn!(
             partition = %options.name,

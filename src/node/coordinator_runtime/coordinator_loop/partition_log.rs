@@ -1,4 +1,7 @@
 //! The log of a coordinator's state machine: a partition that this node leads.
+//!
+//! The *loop* is the task that drives the state machine and appends its records. It uses the log
+//! through the `CoordinatorLog` trait, so that tests can replace the partition.
 
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
@@ -94,6 +97,8 @@ impl CoordinatorLog for PartitionLog {
     type Watch = Registration;
 
     async fn append(&self, batch: ValidBatch, origin: AppendOrigin) -> Result<i64, ErrorCode> {
+        // The append returns without waiting for replicas. The loop watches `committed_end`
+        // instead.
         let now_ms = self.clock.now_ms();
         let job = self.partition.append(batch, origin, Acks::All, now_ms);
         // There is no result if the thread that writes to this log directory has stopped.
@@ -102,8 +107,8 @@ impl CoordinatorLog for PartitionLog {
 
         let first_offset = info.first_offset;
         if info.flush_due {
-            // Sync in the background: the high watermark advances after the sync, which wakes the
-            // loop.
+            // `flush.messages` is reached. Sync in the background: the high watermark advances
+            // after the sync, which wakes the loop.
             let sync = sync(self.partition.clone(), info);
             self.runtime.spawn(critical("coordinator log sync", sync));
         }
@@ -123,6 +128,7 @@ impl CoordinatorLog for PartitionLog {
 
     fn batch_bytes_max(&self) -> usize {
         let log = self.partition.log();
+        // A batch must also fit into one segment.
         let bytes_max = log.setting(|config| config.max_message_bytes.min(config.segment_bytes));
         usize::try_from(bytes_max).unwrap_or(0)
     }
@@ -147,6 +153,7 @@ impl CoordinatorLog for PartitionLog {
     ) -> Result<(), CoordinatorLogError> {
         let log = self.partition.log();
         let result = log.read(&ReadOptions {
+            // Check the batches even if this process has written or checked them before.
             verify: true,
             ..ReadOptions::new(offset, max_bytes, ReadBound::LogEnd)
         });

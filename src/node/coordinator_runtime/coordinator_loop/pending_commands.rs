@@ -1,4 +1,8 @@
-//! Queue of commands that cannot be processed yet.
+//! Queue of the commands that a coordinator cannot process yet, because they wait for earlier
+//! records to be committed.
+//!
+//! A caller that waits too long gets a timeout error, but its command stays queued and runs later,
+//! as in Kafka: a member whose LeaveGroup request has timed out still leaves the group.
 
 use std::collections::VecDeque;
 
@@ -20,6 +24,7 @@ struct Waiting<M: Machine> {
     /// When the caller gets a timeout error. `None` if the command has no caller, or its caller
     /// waits without a limit.
     deadline: Option<Instant>,
+    /// Whether the caller has received the timeout error. Only such commands may be discarded.
     has_timed_out: bool,
 }
 
@@ -42,6 +47,8 @@ impl<M: Machine> PendingCommands<M> {
 
     /// Adds a command. `deadline` applies only if a caller waits for it with a time limit.
     pub fn push_back(&mut self, queued: Queued<M>, deadline: Instant) {
+        // A command that waits by design, such as the long poll of a background worker, never times
+        // out.
         let has_caller = match &queued {
             Queued::Command {
                 command, sender, ..
@@ -65,7 +72,7 @@ impl<M: Machine> PendingCommands<M> {
         self.0.clear();
     }
 
-    /// Returns the earliest deadline.
+    /// Returns the earliest deadline, which is the first one in the queue.
     pub fn deadline(&self) -> Option<Instant> {
         self.0.iter().find_map(|waiting| waiting.deadline)
     }
@@ -79,6 +86,8 @@ impl<M: Machine> PendingCommands<M> {
             }
         }
 
+        // The length of the whole queue is compared, which is an upper bound of the timed-out
+        // commands. All of those are then discarded; their callers already have an error.
         if self.0.len() > TIMED_OUT_MAX {
             self.0.retain(|waiting| !waiting.has_timed_out);
         }

@@ -1,5 +1,8 @@
 //! The shards of one coordinator: one per partition of its topic that this node leads. Maps each
 //! key to its shard.
+//!
+//! A *shard* is the state machine of one partition, together with the task that runs it. A *key* is
+//! the id by which the coordinator distributes its state, such as a group id or a transactional id.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -119,6 +122,8 @@ impl<M: Machine> Shards<M> {
         replicas: &ReplicaManager,
         open: impl Fn(Arc<Partition>, i32) -> ShardHandle<M>,
     ) {
+        // A deleted topic takes all state with it, so a recreated one may have another partition
+        // count.
         let deleted = &delta.deleted_topics;
         if deleted.values().any(|topic| *topic.name == *self.topic) {
             self.close();
@@ -132,6 +137,8 @@ impl<M: Machine> Shards<M> {
             return;
         };
 
+        // Only the first count of the topic is adopted. With a later one, keys would map to
+        // partitions that do not have their state.
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         if !self.is_count_fixed.swap(true, Ordering::Relaxed) {
             self.partitions.store(count, Ordering::Relaxed);
@@ -189,7 +196,8 @@ impl<M: Machine> Shards<M> {
         if let Some(shard) = shards.get_mut(&index) {
             // The loaded state is valid as long as no other node has written to the partition. That
             // is certain if the epoch is the same or the next one. If an epoch was skipped, another
-            // node may have led the partition in it. An older epoch is ignored.
+            // node may have led the partition in it. An older epoch is ignored. A shard that is
+            // closed, for example after a failed load, is opened again.
             let is_stale = leader_epoch < shard.leader_epoch;
             let skips_no_epoch = leader_epoch <= shard.leader_epoch + 1;
             let is_still_valid = is_stale || (skips_no_epoch && !shard.handle.is_closed());
@@ -213,6 +221,7 @@ impl<M: Machine> Shards<M> {
         shards.insert(index, shard);
     }
 
+    /// Closes the shard of a partition that this node no longer leads, if there is one.
     fn resign(&self, index: i32) {
         if let Some(shard) = self.shards.write().remove(&index) {
             shard.handle.close();

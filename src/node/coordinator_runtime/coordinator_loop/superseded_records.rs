@@ -1,6 +1,9 @@
 //! Finds the records of a log that need not be replayed, because a later record with the same key
 //! replaces them.
 //!
+//! A load reads the log twice: the first pass finds these records, and the second replays the
+//! others.
+//!
 //! The map from keys to the offsets of their latest values is only needed during the first pass.
 //! Whenever a later offset replaces an earlier one in the map, a bit is set for the earlier one.
 //! Only this bitmap, with one bit per offset, remains.
@@ -51,6 +54,8 @@ impl SupersededRecords {
         offsets.all(|offset| self.contains(offset))
     }
 
+    /// Marks a record as superseded. An offset beyond the bitmap is ignored, so its record is
+    /// replayed.
     fn insert(&mut self, offset: i64) {
         let (word, bit) = self.bit_position(offset);
         if let Some(bits) = self.bits.get_mut(word) {
@@ -99,6 +104,7 @@ impl SupersededFinder {
 
     /// Moves the buffered records into the map, and marks the records that they replace.
     fn flush(&mut self) {
+        // Prefetch the slots of all keys, so that their cache misses overlap.
         self.latest
             .touch(self.buffered.iter().map(|(hash, _)| *hash));
 

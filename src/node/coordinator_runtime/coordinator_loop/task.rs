@@ -1,6 +1,12 @@
 //! Loop of one coordinator partition: processes commands, writes their records, and sends the
 //! responses when they are committed.
 //!
+//! The *machine* is the coordinator's state machine, which performs no I/O. For each command or
+//! expired timer, it returns an *outcome*: responses, records to append, and the action after their
+//! commit. That action may be to *resume* the machine with the result of the write. A *token*
+//! matches a response to its caller. The machine and its task together are a *shard*, and one
+//! iteration of the loop is a *round*.
+//!
 //! A command passes through these queues of the [`Task`]:
 //!
 //! 1. `commands`, or `held` if it cannot be processed at once.
@@ -8,7 +14,7 @@
 //!    *unit* is a group of records that must go into the same batch.
 //! 3. `uncommitted`: the records are in the log and wait for the high watermark.
 //!
-//! An *exclusive* command deletes state, so it must see the effects of all earlier commands, and
+//! An *exclusive* command, such as a deletion, must see the effects of all earlier commands, and
 //! runs alone. It waits until the last two queues are empty, and later commands wait until its own
 //! records are committed. During both waits, the loop is *blocked*: it processes no commands and
 //! expires no timers.
@@ -108,6 +114,8 @@ impl<M: Machine> UncommittedWrite<M> {
         self.first_offset + record_count
     }
 
+    /// Returns whether a timeout of this write must still be reported, to a caller or to the
+    /// machine.
     fn has_waiting_callers(&self) -> bool {
         match &self.written {
             Written::Records(unit) => {
@@ -182,6 +190,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
     /// Sleeps until there may be work: a command, a commit, a deadline, or the end of the shard.
     async fn wait(&mut self, mut timer: Pin<&mut Sleep>) {
+        // A held command can run now, and no event would announce it.
         if !self.held.is_empty() && !self.is_blocked() {
             return;
         }
@@ -212,6 +221,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             // Lets other tasks submit the requests that they have already received, so that their
             // records go into the same batch.
             yield_now().await;
+
+            // The tasks that earlier responses have woken have had their turn.
             self.has_responded = false;
             self.process_commands().await;
         }
@@ -287,8 +298,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
     /// Returns the next command that may be processed now.
     ///
-    /// An exclusive command deletes state, so it must see the complete state. It waits until all
-    /// earlier records are committed, and all later commands wait for it.
+    /// An exclusive command is put into `held` until all earlier records are committed, and all
+    /// later commands wait behind it.
     fn next_command(&mut self) -> Option<Queued<M>> {
         if self.is_blocked() {
             return None;
@@ -344,6 +355,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             }
         }
 
+        // The loop was idle before an exclusive command, so any pending records are its own.
         self.has_exclusive_write = is_exclusive && !self.is_idle();
     }
 
@@ -381,6 +393,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         for (token, response) in std::mem::take(&mut outcome.responses) {
             self.respond(token, response);
         }
+        // Delayed responses and the action after the commit apply only to an outcome with records.
         if outcome.records.is_empty() {
             return;
         }
@@ -397,6 +410,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
     /// Appends the queued records and processes committed ones until nothing is left to do.
     async fn append_and_complete(&mut self) {
+        // A machine that is resumed after a commit can return further records.
         loop {
             self.append().await;
             self.complete_committed();
@@ -440,8 +454,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Lets another thread run the task that the last response has woken, because an append may
-    /// block this thread.
+    /// Lets another thread run the task that the last response has woken. tokio keeps that task in
+    /// a slot of this thread, from which other threads cannot steal, and an append may block this
+    /// thread.
     fn release_woken_task(&mut self) {
         if std::mem::take(&mut self.has_responded) {
             release_lifo_slot();
@@ -546,6 +561,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
             match &mut write.written {
                 Written::Records(unit) => {
+                    // The write stays queued, but loses everything that is failed now, so that its
+                    // commit does not respond or resume a second time. Any other action still waits
+                    // for the commit.
                     let delayed_responses = std::mem::take(&mut unit.delayed_responses);
                     let then = if continues_after_timeout(&unit.then) {
                         std::mem::replace(&mut unit.then, AfterCommit::Nothing)
@@ -623,7 +641,8 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             .map(|write| write.deadline);
 
         // The machine may have deferred commands until an overdue write is committed. Their
-        // deadlines are not known here, so wake up periodically for `time_out_queued`.
+        // deadlines are not known here, so wake up periodically for `time_out_queued`. Their errors
+        // are then at most an eighth of the timeout late.
         let deferred_check = match self.uncommitted.front() {
             Some(oldest) if oldest.deadline <= Instant::now() => {
                 Some(Instant::now() + self.options.commit_timeout / 8)
@@ -655,7 +674,7 @@ fn is_exclusive<M: Machine>(queued: &Queued<M>) -> bool {
 }
 
 /// Converts the error of a failed append to one that makes clients look up the coordinator again or
-/// retry.
+/// retry. A retry cannot help with oversized records, so those become UNKNOWN_SERVER_ERROR.
 fn client_error(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::UnknownTopicOrPartition

@@ -2,8 +2,8 @@
 //! transaction commits.
 //!
 //! Transactional records are written in separate batches with the producer's id and epoch. The
-//! machine replays them as pending offsets. The marker from the transaction coordinator is written
-//! after the records of all commands that were processed before it.
+//! coordinator's state machine replays them as pending offsets. The marker from the transaction
+//! coordinator is written after the records of all commands that were processed before it.
 
 use ottla_storage::batch::BatchOptions;
 use ottla_storage::{AppendOrigin, VerificationGuard};
@@ -13,7 +13,8 @@ use ottla_storage::{AppendOrigin, VerificationGuard};
 pub struct InTransaction {
     pub producer_id: i64,
     pub producer_epoch: i16,
-    /// Guard of the verification, if these may be the first records of the transaction.
+    /// Proof that the transaction coordinator has confirmed the transaction as open (KIP-890). Set
+    /// if these may be its first records in the partition.
     pub guard: Option<VerificationGuard>,
 }
 

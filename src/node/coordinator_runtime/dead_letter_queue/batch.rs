@@ -1,5 +1,8 @@
 //! Builds the batches of a dead-letter queue: one record for each offset, with headers that name
 //! its source.
+//!
+//! A *dead letter* reports a record that a share group could not process (KIP-1191). If the group
+//! enables copying, it also contains the key and the value of that *original* record.
 
 use bytes::Bytes;
 use ottla_base::TopicPartition;
@@ -38,6 +41,7 @@ impl BatchSpec {
         let mut remaining = Vec::new();
 
         for range in &self.ranges {
+            // Once a record is left over, all later ranges are too, so that the order is preserved.
             let first_remaining = if remaining.is_empty() {
                 self.append_range(&mut builder, range, &mut original)
             } else {
@@ -112,6 +116,8 @@ impl BatchSpec {
             value = None;
         }
 
+        // The first record is always accepted, even above the limits, so that every batch makes
+        // progress.
         let index = usize::try_from(builder.record_count()).unwrap_or(0);
         let size_bytes = builder.size_bytes() + record_bytes(index, key, value, &headers);
         let fits = index == 0 || size_bytes <= self.bytes_max.min(BATCH_BYTES_MAX);
@@ -130,6 +136,7 @@ fn record_bytes(
     value: Option<&[u8]>,
     headers: &[Header<'_>],
 ) -> usize {
+    /// One byte of attributes, and one for the timestamp delta of 0.
     const ATTRIBUTES_AND_TIMESTAMP_BYTES: usize = 2;
 
     // A field is its length and its bytes. Null is the length -1, which takes one byte.
@@ -142,6 +149,7 @@ fn record_bytes(
         .iter()
         .map(|(key, value)| field(Some(key)) + field(*value));
 
+    // The index is the offset delta. The record begins with the length of this body.
     let body = ATTRIBUTES_AND_TIMESTAMP_BYTES
         + varint_bytes(index)
         + field(key)

@@ -1,6 +1,11 @@
 //! Writer for the dead-letter queues of share groups (KIP-1191).
 //! `ottla_replica::share::dead_letters` selects the records.
 //!
+//! A *dead letter* is a record that a consumer has rejected or that has reached the delivery limit.
+//! The *source* is the partition that contains it, and the *queue* is the topic to which it is
+//! reported. Afterwards the record is *archived*, that is, never delivered again, even if the write
+//! to the queue has failed.
+//!
 //! `topic` checks the group's queue, `batch` builds the records, and `originals` reads their keys
 //! and values from the source partition. Every attempt repeats all three, so a write that waits for
 //! a retry holds no records in memory.
@@ -133,6 +138,8 @@ impl WriteError {
                     | ErrorCode::NotController
                     | ErrorCode::ThrottlingQuotaExceeded
             ),
+            // A refused TLS handshake or login would be refused again; a broken connection may
+            // recover.
             Self::Peer(error) => !error.is_refusal(),
             Self::ReadCancelled => true,
             Self::Invalid(_) | Self::SourceMoved | Self::NoCredentials => false,
@@ -245,6 +252,7 @@ impl DeadLetterWriter {
                 .create_topics(&topics, None, RESPONSE_WAIT_MAX);
             created.await.map_err(WriteError::Create)?
         } else {
+            // The controller runs in this process. No quota applies to this creation.
             let created = self.controller.create_topics(topics, None, unlimited);
             created.await.map_err(WriteError::Create)?
         };
@@ -267,8 +275,9 @@ impl DeadLetterWriter {
             Bytes::new()
         };
 
-        // After a download, the batch ends with the downloaded records; the next one downloads
-        // more.
+        // Records in remote storage are downloaded a part at a time. After a download, the batch
+        // ends with the downloaded records; the next one downloads more. Without a download, there
+        // is no such limit, which `i64::MAX` expresses.
         let last_downloaded = headers_in(&downloaded).map_while(Result::ok).last();
 
         let spec = BatchSpec {
@@ -326,6 +335,8 @@ impl DeadLetterWriter {
             .map_err(WriteError::Produce)
     }
 
+    /// Returns the connection to a broker. `others` is missing if this node cannot log in at the
+    /// inter-broker listener.
     fn broker(&self, id: i32) -> Result<OtherBroker, WriteError> {
         let others = self.others.as_ref().ok_or(WriteError::NoCredentials)?;
         let broker = others.get(&self.image(), id);
@@ -345,6 +356,7 @@ impl DeadLetterWriter {
             .map(|range| range.last_offset.abs_diff(range.first_offset) + 1)
             .sum();
 
+        // Only errors of the append or of a request to a broker count as failed produce requests.
         let has_produced = matches!(
             error,
             WriteError::Produce(_) | WriteError::Peer(_) | WriteError::Invalid(_)

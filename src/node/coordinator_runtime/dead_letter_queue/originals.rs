@@ -1,5 +1,9 @@
 //! Reads the records whose keys and values are copied to a dead-letter queue. One local batch or
 //! one download is in memory at a time.
+//!
+//! With tiered storage, the records may exist only in remote storage, from which `download` fetches
+//! them first. A record that cannot be read is not an error: its entry in the queue, the *dead
+//! letter*, is written without key and value.
 
 use std::error::Error;
 use std::iter::Peekable;
@@ -25,7 +29,8 @@ pub(super) const DECOMPRESSED_BYTES_MAX: usize = 16 << 20;
 
 /// Size of a read from remote storage.
 const DOWNLOAD_BYTES: usize = 1 << 20;
-/// Interval between reads. The tier can postpone a download, and then does not wake the reader.
+/// Interval between remote reads. Tiered storage can postpone a download, and then does not wake
+/// the reader.
 const DOWNLOAD_RETRY: Duration = Duration::from_millis(500);
 
 /// Returns the batches from the first record that still exists, if it is only in remote storage.
@@ -36,6 +41,9 @@ pub(super) async fn download(letters: &DeadLetters, wait_max: Duration) -> Bytes
     let reader = WaitingReader::new(ReadBound::HighWatermark);
     let _registration = source.register_reader(&reader);
 
+    // A remote read does not wait for its download, so it is repeated until the data is there.
+    // Failed downloads are retried too. Retention may delete records meanwhile, so the offset is
+    // determined again each time.
     while let Some(offset) = first_remote_offset(letters) {
         let options = ReadOptions {
             blocking: Blocking::Forbidden,
@@ -67,6 +75,7 @@ fn first_remote_offset(letters: &DeadLetters) -> Option<i64> {
         .iter()
         .find(|range| range.last_offset >= start)?;
 
+    // Retention may have deleted the beginning of this range.
     let offset = range.first_offset.max(start);
     (offset < log.local_start_offset()).then_some(offset)
 }
@@ -93,7 +102,7 @@ pub(super) struct Originals<'a> {
     decompressed_bytes_max: usize,
     /// Remaining records of the current batch; `None` if it has none to copy.
     records: Option<Peekable<Records>>,
-    /// Offset from which the next batch must be read.
+    /// Offset from which the next batch must be read; `i64::MAX` if nothing more can be read.
     next_offset: i64,
 }
 
@@ -102,6 +111,8 @@ impl<'a> Originals<'a> {
         Self {
             log,
             downloaded,
+            // A queue that accepts large batches raises the limit, up to the broker's limit for any
+            // batch.
             decompressed_bytes_max: queue_bytes_max
                 .clamp(DECOMPRESSED_BYTES_MAX, DECOMPRESSED_BATCH_BYTES_MAX),
             records: None,
@@ -137,6 +148,7 @@ impl<'a> Originals<'a> {
         // offset. The paths below lower `next_offset` if reading can continue.
         self.next_offset = i64::MAX;
 
+        // Downloaded batches that end before `offset` are discarded.
         while let Some(first) = self.first_downloaded() {
             let bytes = self.downloaded.split_to(first.size_bytes());
             if first.last_offset() >= offset {

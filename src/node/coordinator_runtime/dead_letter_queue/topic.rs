@@ -77,6 +77,8 @@ impl Queue {
             return Err(QueueError::NotEnabled(name));
         }
 
+        // The queue may have fewer partitions than the source topic. The `max` only prevents a
+        // division by zero.
         let partition_count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let partition = TopicPartition {
             topic: topic.name.clone(),

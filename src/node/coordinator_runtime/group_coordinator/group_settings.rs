@@ -1,4 +1,7 @@
 //! Settings of the group coordinator: the broker's settings, and the overrides of single groups.
+//!
+//! *Managed* groups are those whose assignment the coordinator computes: consumer, streams and
+//! share groups. Only their settings, `ManagedConfig`, can be overridden for a single group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,6 +62,8 @@ impl GroupOptions {
             offsets_retention_ms: i64::from(retention_minutes) * MINUTE_MS,
             consumer_migration: MigrationPolicy::by_name(&migration_policy).unwrap_or_default(),
             managed: Arc::new(managed_config(config)),
+            // An assignor can run for a long time, and must not delay the other tasks of its
+            // thread.
             executor: AssignorExecutor(|assign| run_blocking(assign)),
             ..GroupConfig::default()
         };
@@ -87,7 +92,7 @@ fn assignors(config: &impl Settings) -> Vec<Assignor> {
         .collect()
 }
 
-/// Returns the broker's group settings.
+/// Returns the broker's settings for managed groups, which apply unless a group overrides them.
 pub(super) fn managed_config(config: &impl Settings) -> ManagedConfig {
     ManagedConfig {
         consumer: ConsumerGroupConfig {
@@ -156,6 +161,7 @@ struct Bounded<'a> {
 }
 
 impl Bounded<'_> {
+    /// Returns the group's value of `key`. An override is limited to the broker setting `max`.
     fn at_most(&self, key: Key<i32, keys::Group>, max: Key<i32>) -> i32 {
         let value = self.group.get(key);
         if self.overrides.contains_key(key.name()) {
@@ -165,6 +171,8 @@ impl Bounded<'_> {
         }
     }
 
+    /// Like `at_most`, with a lower bound too. Unlike `clamp`, this does not panic if the bounds
+    /// cross.
     fn between(&self, key: Key<i32, keys::Group>, min: Key<i32>, max: Key<i32>) -> i32 {
         let value = self.group.get(key);
         if self.overrides.contains_key(key.name()) {
@@ -223,6 +231,7 @@ impl Bounded<'_> {
                 keys::group::STREAMS_NUM_STANDBY_REPLICAS,
                 keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
             ),
+            // This setting has only a lower bound, which applies to an inherited value too.
             task_offset_interval_ms: task_offset_interval_ms.max(task_offset_interval_min_ms),
             acceptable_recovery_lag: group.get(keys::group::STREAMS_ACCEPTABLE_RECOVERY_LAG),
             rack_aware_tags: group.get(keys::group::STREAMS_RACK_AWARE_ASSIGNMENT_TAGS),
@@ -252,11 +261,13 @@ impl Bounded<'_> {
     }
 }
 
+/// Reads a setting as a size or a count; a negative value becomes 0.
 fn size(config: &impl Settings, key: Key<i32>) -> usize {
     usize::try_from(config.get(key)).unwrap_or(0)
 }
 
-/// Returns the compression codec with this id in the batch attributes.
+/// Returns the compression codec with this id in the batch attributes. An unknown id means no
+/// compression.
 pub(crate) fn codec(number: i32) -> Codec {
     i16::try_from(number)
         .ok()

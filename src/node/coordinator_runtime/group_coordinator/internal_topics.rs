@@ -110,6 +110,7 @@ impl InternalTopic {
         controller: &ControllerLink,
     ) -> Result<(), ErrorCode> {
         let topic = self.create(config);
+        // `unlimited`: no controller mutation quota applies to internal topics.
         let results = controller
             .create_topics(vec![topic], None, unlimited)
             .await?;
@@ -123,6 +124,8 @@ impl InternalTopic {
                 ),
                 Err(problem) if problem.code == ErrorCode::TopicAlreadyExists => {}
                 Err(problem) => {
+                    // The message names the replication factor, because a cluster with fewer
+                    // brokers than that cannot create the topic.
                     let key = self.replication_key();
                     let replicas = config.get(key);
                     warn!(

@@ -1,5 +1,9 @@
 //! Cluster metadata that the shards of the group coordinator need: topics, and settings of groups.
 //!
+//! A *shard* is the state machine for the groups of one partition of `__consumer_offsets`. The
+//! *managed* settings are those of groups whose assignment the coordinator computes: consumer,
+//! streams and share groups.
+//!
 //! A shard receives the complete state when this node becomes leader of its partition, and
 //! afterwards only the changes that affect groups. Leader changes do not, so frequent leader
 //! elections cause no updates.
@@ -100,6 +104,8 @@ impl MetadataView {
 
     /// Returns whether anything has changed that is visible to groups.
     fn update_topics(&mut self, image: &Image, delta: &Delta, is_first: bool) -> bool {
+        // The metadata offset serves as the version. It can be 0 or less in a new cluster, but the
+        // version must differ from `NO_VERSION`, or the next update would count as the first again.
         let version = image.offset.max(NO_VERSION + 1);
 
         // The rack of a broker may appear in any topic, so a change rebuilds all of them.
@@ -110,6 +116,8 @@ impl MetadataView {
             return true;
         }
 
+        // The delta also lists topics of which only a leader or an ISR has changed. Comparing them
+        // with the previous view removes those.
         let is_known = |id: &Uuid| self.topics.by_id(*id).is_some();
         let deleted: Vec<Uuid> = delta
             .deleted_topics

@@ -1,6 +1,9 @@
 //! Group coordinator of this node: one shard per partition of `__consumer_offsets` that the node
 //! leads.
 //!
+//! A *shard* is the state machine with the groups of one partition, together with the task that
+//! runs it. It receives requests and notifications as *commands* in a queue.
+//!
 //! A request is routed to its shard by the hash of the group id. Metadata updates start and stop
 //! shards and inform them of changed topics. `group_settings` contains the group configuration,
 //! `metadata_view` the topics that consumer groups subscribe to, and `regexes` resolves their
@@ -160,6 +163,8 @@ impl GroupCoordinator {
             self.submit_to_all(&Command::TopicsDeleted(deleted));
         }
 
+        // The existing shards get the changes. Shards that open below get the complete state, which
+        // already includes them.
         let mut metadata = self.metadata.lock();
         let changes = metadata.apply(image, delta, &replicas.config());
         self.notify_shards(changes);
@@ -209,6 +214,8 @@ impl GroupCoordinator {
         };
 
         let log = PartitionLog::new(partition, self.clock.clone(), self.runtime.clone());
+        // The settings of consumer, streams and share groups (`managed`) can change at runtime, so
+        // the current values replace those from the startup.
         let config = Arc::new(GroupConfig {
             managed: Arc::new(metadata.managed.clone()),
             ..GroupConfig::clone(&self.options.groups)

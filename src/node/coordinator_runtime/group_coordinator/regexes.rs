@@ -1,5 +1,9 @@
 //! Resolves the regular expressions of consumer groups on blocking threads. One worker per shard
 //! fetches them from the state machine and submits the results as commands.
+//!
+//! A *shard* is the state machine for the groups of one partition of `__consumer_offsets`. To
+//! *resolve* an expression is to find the topics that it matches, which can take too long to do in
+//! the shard's own task.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -28,6 +32,8 @@ pub(super) struct RegexWorker {
 impl RegexWorker {
     /// Runs until the shard is closed.
     pub async fn run(self) {
+        // The command is a long poll: the shard responds when it has expressions to resolve, or
+        // with an error when it is closed.
         while let Response::ResolveRegexes(resolutions) =
             self.shard.submit_after_load(Command::NextResolutions).await
         {

@@ -10,6 +10,7 @@ use crate::other_brokers::OtherBroker;
 /// Replica id that consumers use in ListOffsets requests. For a consumer, the leader returns the
 /// end of the committed records, not the log end offset.
 const CONSUMER: i32 = -1;
+/// Leader epoch that disables the epoch check.
 const ANY_EPOCH: i32 = -1;
 
 impl SharePersister {
@@ -26,6 +27,7 @@ impl SharePersister {
                     .ok_or(ErrorCode::LeaderNotAvailable)?;
                 remote_end_offset(&leader, partition).await
             }
+            // This node is the leader, or has no connections to other brokers.
             _ => self.local_end_offset(partition),
         }
     }
@@ -40,6 +42,8 @@ impl SharePersister {
         replica
             .check_leader(ANY_EPOCH)
             .map_err(|error| error.code())?;
+
+        // Just after an election, the high watermark can be lower than that of the previous leader.
         replica
             .check_offsets_available()
             .map_err(|error| error.code())?;

@@ -1,6 +1,11 @@
 //! Share coordinator of this node: one shard per partition of `__share_group_state` that the node
 //! leads. It stores the progress of share groups in their partitions.
 //!
+//! A *shard* is the state machine of one such partition, together with the task that runs it. A
+//! *share partition* is a topic partition as one share group consumes it (KIP-932). Its state is
+//! stored as a snapshot record followed by updates, so a new snapshot makes its earlier records
+//! obsolete.
+//!
 //! [`persister`] sends requests to the coordinator of a share partition, on this node or on another
 //! one (`remote_coordinator`). Requests to other nodes are batched by [`request_batcher`].
 //! [`end_offsets`] returns the end offsets of the partitions.
@@ -127,6 +132,7 @@ impl ShareCoordinator {
         let image = self.image.load();
         let topic = image.topics.by_id(key.topic_id);
         let command = PartitionCommand {
+            // The shard has no cluster metadata, so the command carries the result of this check.
             exists: topic.is_some_and(|topic| topic.partitions.contains_key(&key.partition)),
             key,
             operation,
@@ -210,6 +216,8 @@ impl ShareCoordinator {
     /// Deletes obsolete records. The topic is not compacted and would otherwise grow forever.
     async fn prune(&self) {
         for index in self.shards.led() {
+            // The shard reports the offset of the oldest record that it still needs. If it reports
+            // none, for example during its load, the partition is skipped until the next interval.
             let needed = self.shards.submit(index, Command::FindFirstNeeded).await;
             let Response::FirstNeeded(Some(offset)) = needed else {
                 continue;
@@ -238,6 +246,7 @@ impl ShareCoordinator {
 /// Makes the shards write new snapshots of idle share partitions, so that their old records can be
 /// pruned. Runs until the coordinator is dropped.
 async fn refresh_regularly(coordinator: Weak<ShareCoordinator>) {
+    // No strong reference is held during the sleep, so that the coordinator can be dropped.
     while let Some(interval_ms) = coordinator
         .upgrade()
         .map(|coordinator| coordinator.options.states.refresh_interval_ms)

@@ -2,6 +2,9 @@
 //! the partition of `__share_group_state`. Partition leaders store their share state through it,
 //! and group coordinators initialize and delete it.
 //!
+//! A *share partition* is a topic partition as one share group consumes it (KIP-932). A *shard* is
+//! the coordinator's state machine for one partition of `__share_group_state`.
+//!
 //! Requests are retried while there is no coordinator or the topic does not exist yet; the topic is
 //! created when it is first needed.
 
@@ -29,7 +32,8 @@ use crate::group_coordinator::internal_topics::{InternalTopic, SHARE_GROUP_STATE
 
 /// First delay between two attempts; each delay is twice as long as the previous one.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
-/// Last delay. All delays add up to half a minute, which should be enough to load a partition.
+/// The retries end when the next delay would exceed this. All delays add up to about 25 seconds,
+/// which should be enough to load a partition.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 
 /// Maximum time that a read-only query waits for a response.
@@ -66,6 +70,8 @@ impl SharePersister {
             (partition, self.submit(key, operation).await)
         };
 
+        // The operations run in rounds of this size. The inner `max` prevents a division by zero,
+        // and the outer one ensures progress with an id that exceeds the limit by itself.
         let concurrent = (GROUP_ID_BYTES_MAX / group_id.len().max(1)).max(1);
         let mut results = Vec::with_capacity(operations.len());
         let mut operations = operations.into_iter();
@@ -144,6 +150,7 @@ impl SharePersister {
                 self.submit_remote(others, coordinator, key, operation)
                     .await
             }
+            // This node is the coordinator, or the only broker.
             _ => {
                 let group_hash = java_hash_code(&key.group_id);
                 self.local

@@ -100,6 +100,7 @@ impl RequestBatcher {
             let mut responses = send(operations).await;
 
             for (partition, sender) in senders {
+                // A partition that the coordinator has omitted from its response counts as failed.
                 let response = responses
                     .remove(&partition)
                     .unwrap_or(Response::Failed(ErrorCode::UnknownServerError));

@@ -1,6 +1,9 @@
 //! Transactions across several brokers: sends markers to the partition leaders, and verification
 //! requests to the coordinator of the transactional id. With a single broker, both are handled
 //! locally.
+//!
+//! A partition leader sends a *verification* request before it appends the first batch of a
+//! transaction, to check that the transaction is open and includes the partition (KIP-890).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -128,6 +131,7 @@ impl TransactionVerifier for ClusterVerifier {
             return self.local.verify(request);
         }
 
+        // If the transactional id has no coordinator at present, the local one returns the error.
         let coordinator = match self.local.broker_for(&request.transactional_id) {
             Some(id) if id != self.others.node_id => id,
             _ => return self.local.verify(request),

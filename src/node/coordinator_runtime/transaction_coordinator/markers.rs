@@ -19,7 +19,8 @@ pub trait MarkerSender: Send + Sync {
     fn send(&self, image: Arc<Image>, markers: Markers) -> Sending;
 }
 
-/// Marker sender of a node that leads all partitions.
+/// Marker sender for the partitions that this node leads. Partitions that need no marker are
+/// reported as successful.
 pub struct LocalMarkers {
     pub writer: Arc<MarkerWriter>,
 }
@@ -67,8 +68,11 @@ fn marker(markers: &Markers) -> TxnMarker {
 /// Returns false if the partition is deleted, or if it already has a marker of the producer that
 /// was written since `written_since_ms`.
 ///
-/// That time is set if the coordinator may have lost later transactions of the producer. A repeated
-/// marker could then end one of those, with the outcome of the earlier transaction.
+/// That time is set if the coordinator may have lost later transactions of the producer:
+///
+/// 1. Transaction A is committed and its markers are written. The producer starts transaction B.
+/// 2. A power failure removes the last records of `__transaction_state`, so A appears unfinished.
+/// 3. The coordinator sends the commit marker of A again, which would commit the records of B.
 async fn needs_marker(
     writer: &MarkerWriter,
     image: &Image,

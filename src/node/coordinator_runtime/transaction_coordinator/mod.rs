@@ -1,6 +1,9 @@
 //! Transaction coordinator of this node: one shard per partition of `__transaction_state` that the
 //! node leads, and the I/O that the state machines cannot do themselves.
 //!
+//! A *shard* is the state machine of one partition, together with the task that runs it. It
+//! receives requests and notifications as *commands* in a queue.
+//!
 //! Each shard has a `worker`, which waits for work from the machine: markers to write to the
 //! partitions of a committed or aborted transaction ([`markers`]), or a producer id to allocate.
 //! The result is returned to the machine as a command. Workers keep no state: a newly loaded shard
@@ -160,8 +163,9 @@ impl TransactionCoordinator {
         self.submit_with_producer_id(partition, with_id).await
     }
 
-    /// First submits the command without a new producer id, so that no ids are wasted. In the rare
-    /// case that the command needs one, submits it again with a new id.
+    /// First submits the command without a new producer id, so that no ids are wasted. The state
+    /// machine needs one only for a new transactional id or when the epochs are exhausted, and
+    /// cannot allocate it itself. The command is then submitted again with a new id.
     async fn submit_with_producer_id<R: Request<Command, Response>>(
         &self,
         partition: i32,
@@ -212,6 +216,8 @@ impl TransactionCoordinator {
             return Err(ErrorCode::CoordinatorNotAvailable);
         };
         let partitions = topic.partitions.len();
+
+        // No states and a negative duration disable those two filters.
         let filters = Arc::new(ListTransactions {
             states: BTreeSet::new(),
             producer_ids,
@@ -239,6 +245,7 @@ impl TransactionCoordinator {
         for stored in self.describe_producers(producer_ids).await? {
             let used_epoch = match used.get(&stored.producer_id) {
                 Some(&epoch) if epoch > stored.producer_epoch => epoch,
+                // The stored epoch is not behind, so the next one is unused.
                 _ => continue,
             };
             warn!(
@@ -263,7 +270,8 @@ impl TransactionCoordinator {
     /// Fences the producer of a transactional id, and returns the new producer id and epoch. If a
     /// transaction is open, it starts the abort and fails with CONCURRENT_TRANSACTIONS.
     pub async fn fence(&self, transactional_id: &str) -> Result<(i64, i16), ErrorCode> {
-        // The next producer sets its own timeout.
+        // The request needs a valid timeout, but no transaction runs with it: the next producer
+        // sets its own.
         let request = InitProducerId {
             transactional_id: transactional_id.to_owned(),
             timeout_ms: 1,
@@ -346,6 +354,9 @@ impl TransactionCoordinator {
             load_buffer_bytes: self.options.load_buffer_bytes,
         };
 
+        // The state machine guards against different failures with and without replicas. With them,
+        // another broker may already be the coordinator. Without them, a power failure may have
+        // removed the last records.
         let index = partition.name().partition;
         let image = self.image.load();
         let state = image.partition(TRANSACTION_STATE, index);

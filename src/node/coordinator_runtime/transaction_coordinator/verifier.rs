@@ -1,5 +1,9 @@
 //! Verification of transactions: partitions check the state of a transaction before they append its
 //! first batch.
+//!
+//! Without the check, a delayed batch could open a transaction that the coordinator never ends
+//! (KIP-890). With `transaction.version` 2, the same request adds the partition to the transaction;
+//! otherwise it only verifies that the producer has added it.
 
 use std::sync::Arc;
 
@@ -72,6 +76,7 @@ fn errors(partitions: &[TopicPartition], response: Result<Verified, ErrorCode>) 
         let result = results
             .iter()
             .find(|(topic, index, _)| *topic == partition.topic && *index == partition.partition);
+        // A partition that is missing from the response must not count as verified.
         result.map_or(ErrorCode::UnknownServerError, |(_, _, error)| *error)
     };
     partitions.iter().map(error_of).collect()

@@ -1,5 +1,8 @@
 //! Executes the work that a transaction state machine requests: one worker per shard, and one task
 //! per work item.
+//!
+//! A *shard* is the state machine of one partition of `__transaction_state`. It performs no I/O, so
+//! it leaves writing markers and allocating producer ids to its worker.
 
 use std::sync::Arc;
 
@@ -25,6 +28,8 @@ pub(super) struct Worker {
 impl Worker {
     /// Runs until the shard is closed.
     pub async fn run(self) {
+        // The command is a long poll: the shard responds when it has work, or with an error when it
+        // is closed.
         while let Response::Work(items) = self.shard.submit_after_load(Command::NextWork).await {
             for work in items {
                 // Work items run concurrently, so a partition that does not respond delays only its
