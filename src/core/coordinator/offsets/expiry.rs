@@ -2,6 +2,9 @@
 //!
 //! An offset expires when it has been unused for the retention time. Offsets of subscribed topics,
 //! and offsets that an open transaction may change, never expire.
+//!
+//! A *modern* group is a consumer group (KIP-848) or a streams group (KIP-1071). A *simple* group
+//! is a classic group that has only committed offsets and never had members.
 
 use std::collections::BTreeSet;
 
@@ -58,6 +61,9 @@ impl GroupShard {
         records: &mut Vec<Record>,
     ) {
         let is_subscribed = |topic: &str| subscribed.contains(topic);
+        // The retention time starts with the last commit or when the last member left, whichever is
+        // later. Otherwise, a group that commits rarely could lose its offsets during a short
+        // restart.
         let unused_since_ms =
             |committed: &Committed| Some(committed.commit_timestamp_ms.max(group.empty_since_ms));
         let all_expired =
@@ -139,6 +145,7 @@ fn unused_since_ms(group: &ClassicGroup, committed: &Committed) -> Option<i64> {
             Some(committed.commit_timestamp_ms)
         }
 
+        // The group is rebalancing or its subscriptions are unknown, so any offset may be in use.
         _ => None,
     }
 }

@@ -3,6 +3,10 @@
 //!
 //! The requests in this file only produce records. The offsets in `store` change when these records
 //! are committed and replayed. `expiry` deletes the offsets whose retention time has passed.
+//!
+//! A `GroupShard` is the group coordinator for one partition of `__consumer_offsets`. Its handlers
+//! return an `Outcome`: the records to append, and the response to the request that `token`
+//! identifies. An offset is *unstable* while an open transaction may still change it (KIP-447).
 
 mod expiry;
 mod store;
@@ -90,6 +94,7 @@ impl GroupShard {
         if let Some(group) = self.streams.groups.get(request.group_id.as_str()) {
             return group.check_commit(request);
         }
+        // A share group has no committed offsets. The share coordinator stores its progress.
         if self.share.contains(&request.group_id) {
             return Err(ErrorCode::GroupIdNotFound);
         }
@@ -104,7 +109,9 @@ impl GroupShard {
             return accepted;
         }
 
-        // The group does not exist. A commit without a generation creates it as a simple group.
+        // The group does not exist. A commit without a generation (-1) creates it as a simple
+        // group. A commit with a generation comes from a member of a group that is gone. Older
+        // request versions expect ILLEGAL_GENERATION for that.
         if request.generation_id < 0 {
             Ok(())
         } else if request.supports_epoch_errors {
@@ -124,6 +131,7 @@ impl GroupShard {
         let check = group.check_commit(request)?;
 
         for topic in &request.topics {
+            // An unknown topic gets the nil id, which matches no partition of the member.
             let topic_id = self.resolve_topic_id(topic).unwrap_or_default();
             for partition in &topic.partitions {
                 check.check(topic_id, partition.partition)?;
@@ -226,8 +234,11 @@ impl GroupShard {
         Ok(())
     }
 
+    /// Handles OffsetDelete.
+    ///
     /// Deletes committed offsets, except for topics that members subscribe to. Classic groups whose
-    /// protocol type is not `consumer` must be empty.
+    /// protocol type is not `consumer` must be empty, because the coordinator cannot parse their
+    /// subscriptions.
     pub(crate) fn delete_offsets(&self, request: DeleteOffsets, token: Token) -> Outcome<Self> {
         let fail = |error| Outcome::respond(token, Response::Failed(error));
         let id = request.group_id.as_str();
@@ -423,6 +434,8 @@ fn fetch_all_partitions(name: &str, offsets: &Partitions, unstable: &Unstable<'_
 }
 
 /// Returns whether the offset belongs to this topic, and not to a deleted topic with the same name.
+/// A commit or a fetch by topic name has a nil id. The ids cannot be compared then, so the name
+/// decides.
 fn is_of_topic(committed: &Committed, topic_id: Uuid) -> bool {
     committed.topic_id.is_nil() || topic_id.is_nil() || committed.topic_id == topic_id
 }
@@ -437,6 +450,7 @@ fn fetched(partition: i32, committed: &Committed) -> FetchedOffset {
     }
 }
 
+/// Returns the entry of a partition without an offset, which the protocol represents as -1.
 fn no_offset(partition: i32, error: ErrorCode) -> FetchedOffset {
     FetchedOffset {
         partition,

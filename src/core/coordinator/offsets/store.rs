@@ -26,6 +26,7 @@ pub(crate) struct Committed {
     pub commit_timestamp_ms: i64,
     /// [`NO_EXPIRE_TIMESTAMP`] unless the commit has its own retention time.
     pub expire_timestamp_ms: i64,
+    /// Nil if the commit identified the topic only by its name.
     pub topic_id: Uuid,
 }
 
@@ -227,8 +228,9 @@ impl OffsetStore {
             .collect()
     }
 
-    /// Returns the tombstones for the offsets of a topic. Offsets without a topic id are matched by
-    /// name.
+    /// Returns the tombstones for the committed and pending offsets of a deleted topic. Offsets
+    /// without a topic id are matched by name. Offsets with another id belong to another topic with
+    /// the same name, and are kept.
     pub fn tombstones_of_topic(&self, topic_id: Uuid, name: &str) -> Vec<Record> {
         let stores = std::iter::once(&self.committed).chain(self.pending.values());
 

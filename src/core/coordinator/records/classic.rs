@@ -1,4 +1,8 @@
 //! Records of committed offsets and classic groups: types 0, 1 and 2.
+//!
+//! The type is the number at the start of a record key in `__consumer_offsets`. The fields follow
+//! Kafka's schemas. `= x` declares a default, `versions` the versions that contain a field, and
+//! `tag` a tagged field.
 
 use std::sync::Arc;
 
@@ -64,8 +68,11 @@ record_schema! {
 }
 
 impl OffsetCommitValue {
-    /// Returns the version to write. Only version 1 has a field for an explicit expiration time,
-    /// and only version 4 for the topic id.
+    /// Returns the version to write:
+    ///
+    /// - 1 for a commit with an expiration time (not -1), because no other version has that field.
+    /// - 4 for a commit with a topic id, which version 4 adds.
+    /// - 3 otherwise. It is the last version before the topic id.
     pub(super) fn written_version(&self) -> i16 {
         if self.expire_timestamp != -1 {
             1

@@ -1,5 +1,10 @@
 //! Records of groups of the consumer protocol (KIP-848): types 3 to 8 and 16. Share and streams
 //! groups use some of the values as well.
+//!
+//! The type is the number at the start of a record key in `__consumer_offsets`. The fields follow
+//! Kafka's schemas. `= x` declares a default, and `tag` a tagged field. Timestamps are in
+//! milliseconds since the Unix epoch. The `state` of a member is 0 if it is stable, 1 while it must
+//! revoke partitions, and 2 while it waits for other members to release partitions.
 
 use bytes::Bytes;
 use ottla_base::{Uuid, record_schema};

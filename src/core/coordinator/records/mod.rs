@@ -54,7 +54,8 @@ impl Encoded {
     }
 }
 
-/// Table of record types: number, name, key, value, and the version in which the value is written.
+/// Generates `Record` from a table. Each row has the form `number Name: Key => Value, version;`.
+/// `version` is a function that returns the version in which a given value is written.
 macro_rules! record_types {
     ($($(#[$meta:meta])* $type:literal $name:ident: $key:ty => $value:ty, $version:expr;)*) => {
         /// A record of `__consumer_offsets`. Without a value, it is a tombstone.

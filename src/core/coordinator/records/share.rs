@@ -1,4 +1,7 @@
 //! Records of share groups (KIP-932): types 10 to 15.
+//!
+//! The type is the number at the start of a record key in `__consumer_offsets`. The fields follow
+//! Kafka's schemas. The target assignment (types 12 and 13) uses the values of consumer groups.
 
 use ottla_base::{Uuid, record_schema};
 

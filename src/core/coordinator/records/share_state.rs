@@ -1,5 +1,12 @@
 //! Records of `__share_group_state`: snapshots of the state of a share partition, and updates since
 //! the last snapshot.
+//!
+//! A *share partition* is a topic partition as read by one share group (KIP-932). Its state is the
+//! start offset and the delivery states of the records after it. `delivery_complete_count` is the
+//! number of these records whose delivery is complete, or -1 if that is unknown.
+//!
+//! The snapshot epoch numbers the snapshots of a share partition. The state epoch and the leader
+//! epoch fence writes from before a reset of the state and from previous partition leaders.
 
 use std::sync::Arc;
 

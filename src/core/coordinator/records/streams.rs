@@ -1,4 +1,14 @@
 //! Records of streams groups (KIP-1071): types 17 and 19 to 23.
+//!
+//! The type is the number at the start of a record key in `__consumer_offsets`. The fields follow
+//! Kafka's schemas. `= x` declares a default, and `tag` a tagged field.
+//!
+//! A topology epoch is the version of the application's topology, and -1 stands for none. The
+//! *validated* epoch is that of the topology that matched the existing topics. The two
+//! *description* epochs belong to a plugin of Apache Kafka (KIP-1331), and are only preserved.
+//!
+//! The `state` of a member is 1 if it is stable, 2 while it must revoke tasks, and 3 while it waits
+//! for other members to release tasks.
 
 use ottla_base::record_schema;
 

@@ -1,4 +1,8 @@
 //! Records of `__transaction_state`: a single type, with one key per transactional id.
+//!
+//! The fields follow Kafka's schema. `= x` declares a default, `versions` the versions that contain
+//! a field, and `tag` a tagged field. A producer receives a new producer id when the epochs of its
+//! id are exhausted. `previous_producer_id` and `next_producer_id` track that change; -1 is none.
 
 use ottla_base::record_schema;
 use ottla_base::schema::{Reader, Schema};

@@ -54,6 +54,8 @@ pub(crate) fn removal(group: &ShareGroup, member: &Member, topics: &Topics) -> V
     let mut records = group.member_tombstones(&member.id).to_vec();
     records.push(group.epoch_record(epoch, hash));
 
+    // If this is the last member, no later heartbeat would compute a target assignment. The
+    // assignment epoch then advances together with the group epoch.
     let removed_count = 1;
     records.extend(group.empty_assignment_record(removed_count, epoch));
     records

@@ -1,6 +1,10 @@
 //! Kafka's simple assignor for share groups. Each partition has at least one member. If there are
 //! more members than partitions, each member shares a partition with others. Members keep their
 //! previous partitions as long as the distribution is even.
+//!
+//! The result is the *target assignment*: the partitions that each member receives with its next
+//! heartbeat. A partition is *assignable* once the share coordinator has initialized its delivery
+//! state for the group.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

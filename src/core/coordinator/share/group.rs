@@ -1,4 +1,9 @@
-//! Share group: the partitions that have a state, in addition to what all modern groups have.
+//! State and records that are specific to share groups (KIP-932).
+//!
+//! `ModernGroup` holds what consumer, share and streams groups have in common: the members, the
+//! epochs and the target assignment. A share group also tracks which partitions have a *state* in
+//! the share coordinator: the start offset of the group and the delivery states of the records
+//! after it. A partition can only be assigned after its state has been initialized.
 
 use std::collections::BTreeSet;
 
@@ -23,8 +28,9 @@ pub type ShareGroup = ModernGroup<Share>;
 pub struct ShareGroupDetails {
     /// `None` until the first initialization of a partition state starts.
     pub states: Option<States>,
-    /// Version of the topic metadata for which all partitions were initialized and assigned. Kept
-    /// in memory only.
+    /// Version of the topic metadata for which all partitions were initialized and assigned. While
+    /// this version is current, heartbeats skip the checks of all members and partitions. Kept in
+    /// memory only.
     pub settled_topics_version: Option<i64>,
 }
 
@@ -82,8 +88,9 @@ impl GroupType for Share {
 }
 
 impl ShareGroup {
-    /// Returns the subscribed topics of all members except the one with the id `excluded`.
-    /// `replacement` takes the place of that member.
+    /// Returns the topics that the group would subscribe to if `replacement` took the place of the
+    /// member with the id `excluded`. This gives the subscriptions after a heartbeat or a removal
+    /// whose records are not replayed yet.
     pub fn subscribed_names<'a>(
         &'a self,
         excluded: &str,
@@ -129,6 +136,8 @@ impl ShareGroup {
             assigned.entry(*topic).or_default().extend(partitions);
         }
 
+        // A topic keeps its states when the members unsubscribe, and a deleted topic may still be
+        // listed. No assignment can contain either, so they must not count as unassigned.
         states.initialized.iter().any(|(topic_id, initialized)| {
             subscribed.contains(initialized.name.as_str())
                 && topics.by_id(*topic_id).is_some()

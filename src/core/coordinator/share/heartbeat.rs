@@ -1,4 +1,4 @@
-//! One step of a share group on behalf of one member.
+//! Computes the records and the response of one ShareGroupHeartbeat request (KIP-932).
 //!
 //! The subscriptions and the initialized partitions determine the group epoch, and the group epoch
 //! determines the target assignment. The member takes its new assignment immediately. The state
@@ -32,6 +32,7 @@ pub(super) struct MemberUpdate<'a> {
     pub group: &'a ShareGroup,
     pub topics: &'a Topics,
     pub config: &'a ShareGroupConfig,
+    /// Runs the assignor, and keeps large assignments off the threads that serve requests.
     pub executor: AssignorExecutor,
     pub now_ms: i64,
     pub records: Vec<Record>,
@@ -82,6 +83,10 @@ impl MemberUpdate<'_> {
         let is_settled = self.records.is_empty()
             && group.assignment_epoch >= group.epoch
             && !group.is_initializing();
+
+        // A join (member epoch 0) or a request with the full subscription may come from a member
+        // that does not know its assignment. Other responses contain the assignment only if it has
+        // changed.
         let sends_assignment = request.member_epoch == 0
             || request.topic_names.is_some()
             || member.assigned != stored.assigned;
@@ -119,6 +124,7 @@ impl MemberUpdate<'_> {
         if self.group.members().len() >= self.config.max_size {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
+        // Only a join, which has member epoch 0, may use an unknown member id.
         if request.member_epoch != 0 {
             return Err(ErrorCode::UnknownMemberId);
         }
@@ -164,6 +170,7 @@ impl MemberUpdate<'_> {
 
         let assignable = group.assignable_partitions();
         let partition_count: usize = assignable.values().map(BTreeSet::len).sum();
+        // The executor uses the size as an estimate of the assignor's work.
         let size = group.members().count() + partition_count;
 
         self.executor.run(size, || {

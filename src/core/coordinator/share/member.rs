@@ -7,7 +7,8 @@ use crate::records::{
     Record, ShareGroupCurrentMemberAssignmentValue, ShareGroupMemberMetadataValue,
 };
 
-/// Code of the member state in records.
+/// Code of the stable member state in share group records. The codes of the other states are
+/// derived from it. A share member is always stable, because it never has to revoke partitions.
 const STABLE: i8 = 0;
 
 pub type Member = modern_group::Member<Share>;

@@ -1,7 +1,14 @@
-//! Lifecycle of share partition states from the group's view: initializing, initialized, altered,
-//! deleted.
+//! The group coordinator's part in listing, altering and deleting the offsets of a share group.
 //!
-//! Each step is persisted before the request to the share coordinator is sent, so no state can
+//! The share coordinator stores a *state* for each partition that a share group reads: the start
+//! offset and the delivery states of the records after it. The group only records whether each
+//! state is initializing, initialized or being deleted. A change takes three steps:
+//!
+//! 1. The group marks the states as initializing or deleting, and responds with their partitions.
+//! 2. The caller sends the request for these partitions to the share coordinator.
+//! 3. The caller reports the result, and the group records it.
+//!
+//! The mark is persisted before the request to the share coordinator is sent, so no state can
 //! remain there that the group does not know about.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,6 +72,7 @@ impl GroupShard {
                 Ok(start_deletion(group, names, topics))
             }
             ShareStatesStep::BeginGroupDeletion => {
+                // DeleteGroups does not name the group type, so another type is not an error.
                 let Some(group) = group else {
                     return Ok((Vec::new(), ShareStatesResponse::NotShare));
                 };
@@ -155,6 +163,7 @@ impl GroupShard {
     }
 }
 
+/// Checks that the group has no members, which could be using the states that are to change.
 fn check_empty(group: &ShareGroup) -> Result<(), ErrorCode> {
     if group.is_empty() {
         Ok(())
@@ -232,7 +241,8 @@ fn start_deletion(group: &ShareGroup, names: Vec<String>, topics: &Topics) -> Re
             states.deleting.insert(topic);
             to_delete.insert(topic, initialized.partitions);
         } else if states.deleting.contains(&topic) {
-            // An earlier deletion has not completed, so it is repeated.
+            // An earlier deletion has not completed, so it is repeated. `deleting` stores no
+            // partitions, so the repetition covers all partitions of the topic.
             to_delete
                 .entry(topic)
                 .or_insert_with(|| all_partitions(topic, topics));

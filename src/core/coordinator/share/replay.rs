@@ -1,4 +1,7 @@
-//! Replay of committed share group records.
+//! Replay of committed share group records: applies them to the groups in memory.
+//!
+//! A record without a value is a tombstone. `ModernGroups` implements the replay that consumer,
+//! share and streams groups have in common, and this file converts the values for it.
 
 use super::group::Share;
 use super::member::Member;
@@ -33,6 +36,8 @@ impl ModernGroups<Share> {
             }
 
             Record::ShareGroupStatePartitionMetadata(key, value) => {
+                // After compaction, this can be the first record of its group, so a value creates
+                // the group. A tombstone must not bring a deleted group back.
                 let may_create = value.is_some();
                 self.change(&key.group, may_create, |group| {
                     group.details.states = value.map(|value| States::from_record(value, now_ms));

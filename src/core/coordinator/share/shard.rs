@@ -1,4 +1,9 @@
 //! ShareGroupHeartbeat in the state machine of a `__consumer_offsets` partition.
+//!
+//! `MemberUpdate` computes the records and the response of a heartbeat without changing anything.
+//! This file finds or creates the share group (KIP-932) for that computation, extends the member's
+//! session, and starts the write. The response to the request that `token` identifies is sent when
+//! the records are committed.
 
 use std::sync::Arc;
 

@@ -1,5 +1,9 @@
 //! Partitions for which a share group has a state, and those whose state is being initialized or
 //! deleted.
+//!
+//! A *state* is the start offset of the group in one partition, and the delivery states of the
+//! records after it (KIP-932). The share coordinator stores it. The group only tracks the progress
+//! of the requests to that coordinator, so that it can repeat those that did not complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 

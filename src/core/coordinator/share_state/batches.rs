@@ -1,8 +1,12 @@
 //! Merges the stored delivery states of a share partition with the changes from its leader.
 //!
+//! A *share partition* is a topic partition as read by one share group (KIP-932). A `StateBatch` is
+//! an inclusive range of offsets with the same delivery count and delivery state: 0 available, 2
+//! acknowledged, 3 archiving or 4 archived.
+//!
 //! If two states exist for an offset, the one with more deliveries is newer. With equal delivery
-//! counts, a final state takes precedence. The result therefore does not depend on the order of the
-//! batches.
+//! counts, the higher state code wins, so a final state takes precedence over "available". The
+//! result therefore does not depend on the order of the batches.
 
 use std::collections::{BTreeSet, BinaryHeap};
 

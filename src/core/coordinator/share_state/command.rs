@@ -1,4 +1,11 @@
 //! Commands and responses of the share coordinator.
+//!
+//! A *share partition* is a topic partition as read by one share group (KIP-932). Its *state* is
+//! the start offset and the delivery states of the records after it. `__share_group_state` stores
+//! each state as a snapshot, followed by updates.
+//!
+//! Two epochs fence outdated writers: the *leader epoch* of the partition, and the *state epoch*,
+//! which increases when an administrator resets the start offset.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +22,7 @@ pub enum Command {
     /// Writes new snapshots of states that have not been written for a long time, so the start of
     /// the log can be deleted.
     RefreshOld,
-    /// Responds with [`Response::FirstNeeded`].
+    /// Finds the offset before which the log can be deleted. Responds with `Response::FirstNeeded`.
     FindFirstNeeded,
 }
 

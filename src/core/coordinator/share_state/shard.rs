@@ -10,6 +10,10 @@
 //!
 //! The log can only be deleted up to the oldest snapshot in use. An idle share partition would hold
 //! back the deletion, so old snapshots are *refreshed*: written again at the end of the log.
+//!
+//! The shard performs no I/O. Each call returns an `Outcome` with the records to append and the
+//! responses to send, and a `Token` identifies the request that a response belongs to. The runtime
+//! calls `resume` with the result of a write, and `expire` when a deadline is due.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -27,7 +31,7 @@ use crate::transaction::state::NO_PRODUCER_ID;
 /// A deadline in the past, so queued requests are due immediately.
 const DUE_IMMEDIATELY_MS: i64 = 0;
 
-/// Summary for a partition without a state.
+/// Summary for a partition without a state. The count of -1 means "unknown".
 const NO_SUMMARY: StateSummary = StateSummary {
     state_epoch: 0,
     leader_epoch: 0,
@@ -154,6 +158,7 @@ impl ShareStateShard {
         match command.operation {
             StateOperation::Write(change) => {
                 let state = state.ok_or(ErrorCode::InvalidRequest)?;
+                // A write keeps the stored leader epoch. Only the read of a new leader advances it.
                 let leader_epoch = state.current.leader_epoch;
                 let record = state.change_record(record_key, &change, leader_epoch, context);
                 Ok((Some(record), Response::Done))
@@ -206,6 +211,7 @@ impl ShareStateShard {
         let mut records = Vec::new();
         for (key, state) in &self.states {
             let age_ms = now.wall_ms.saturating_sub(state.current.write_timestamp);
+            // A state that is too large for one record keeps its old snapshot until it has shrunk.
             if age_ms >= self.config.refresh_interval_ms && state.fits_into_snapshot() {
                 records.push(state.refresh_record(key.to_record(), now.wall_ms));
             }
@@ -237,7 +243,9 @@ impl ShareStateShard {
     }
 }
 
-/// Checks the leader epoch and the state epoch of the request.
+/// Checks the leader epoch and the state epoch of the request. They fence a previous partition
+/// leader, and a writer whose state an administrator has reset in the meantime. Each operation is
+/// checked only for the epochs that it carries.
 fn check_epochs(
     state: Option<&PartitionState>,
     operation: &StateOperation,
@@ -253,6 +261,7 @@ fn check_epochs(
         return Err(ErrorCode::InvalidRequest);
     }
 
+    // A state must be initialized before it can be read or written.
     let Some(state) = state else {
         return match operation {
             StateOperation::Initialize { .. } => Ok(()),
@@ -298,6 +307,8 @@ impl Machine for ShareStateShard {
         Response::Failed(error)
     }
 
+    /// These commands write records for many share partitions and bypass their queues, so they must
+    /// run while no other write is in flight.
     fn is_exclusive(command: &Command) -> bool {
         matches!(command, Command::TopicsDeleted(_) | Command::RefreshOld)
     }
@@ -319,6 +330,8 @@ impl Machine for ShareStateShard {
         (!self.ready.is_empty()).then_some(DUE_IMMEDIATELY_MS)
     }
 
+    /// Executes the next queued request. The shard has no real timers: it uses a deadline that is
+    /// already due to give each queued request an outcome of its own.
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>> {
         let (command, token) = self.ready.pop_front()?;
         Some(self.handle_partition(command, token, now))

@@ -1,5 +1,10 @@
 //! State of one share partition and its conversion from and to records.
 //!
+//! A *share partition* is a topic partition as read by one share group (KIP-932). Its state is the
+//! start offset and *state batches*: ranges of later offsets with the same delivery state. The
+//! *delivery-complete count* is the number of offsets from the start offset whose delivery is
+//! complete. The *state epoch* increases when an administrator resets the start offset.
+//!
 //! The log contains a snapshot of each state, followed by updates. The methods that return a record
 //! do not change the state; it changes when the committed record is replayed.
 
@@ -71,7 +76,10 @@ impl PartitionState {
     ) -> ShareStateRecord {
         let current = &self.current;
 
-        // A write that arrives late must not undo the progress of a newer one.
+        // A write that arrives late must not undo the progress of a newer one, so the start offset
+        // never decreases. The count is relative to the start offset, and comes from the side with
+        // the higher one. At the same start offset, the count only grows, so the larger count is
+        // the newer one.
         let start_offset = change.start_offset.max(current.start_offset);
         let delivery_complete_count = match change.start_offset.cmp(&current.start_offset) {
             Ordering::Less => current.delivery_complete_count,
@@ -81,6 +89,7 @@ impl PartitionState {
             Ordering::Greater => change.delivery_complete_count,
         };
 
+        // A snapshot is due. If it would be too large to write, the change becomes another update.
         if self.updates >= context.updates_per_snapshot {
             let state_batches = combine(&current.state_batches, &change.batches, start_offset);
             if state_batches.len() <= SNAPSHOT_BATCHES_MAX {
@@ -154,12 +163,15 @@ impl PartitionState {
         offset: i64,
         updates_per_snapshot: i32,
     ) {
+        // The epochs that fence requests never decrease, although the snapshot of a reset starts
+        // again at `INITIAL_LEADER_EPOCH`. A previous leader thus stays fenced after a reset.
         self.leader_epoch = self.leader_epoch.max(value.leader_epoch);
         self.state_epoch = self.state_epoch.max(value.state_epoch);
 
         self.current = value;
         self.snapshot_offset = Some(offset);
 
+        // A refresh or a reset before the limit is reached leaves the counter running.
         if self.updates >= updates_per_snapshot {
             self.updates = 0;
         }

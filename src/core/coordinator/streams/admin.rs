@@ -1,4 +1,8 @@
 //! Description of streams groups for administrators, and the removal of members.
+//!
+//! A streams group (KIP-1071) stores the topology of a Kafka Streams application. The *configured*
+//! topology adds the partition counts that the coordinator has derived from the existing topics.
+//! It is kept in memory only, and is missing until a heartbeat has computed it.
 
 use super::configure::Configured;
 use super::group::{Streams, StreamsGroup};
@@ -122,6 +126,8 @@ pub(crate) fn removal(group: &StreamsGroup, member: &Member) -> Vec<Record> {
     let mut records = group.member_tombstones(&member.id).to_vec();
     records.push(epoch_record);
 
+    // If this is the last member, no later heartbeat would compute a target assignment. The
+    // assignment epoch then advances together with the group epoch.
     let removed_count = 1;
     records.extend(group.empty_assignment_record(removed_count, epoch));
     records

@@ -6,6 +6,10 @@
 //! *load* of a process is its number of tasks per member. The *quota* is the number of tasks up to
 //! which a member is given the tasks that it already runs or has state of.
 //!
+//! An *active* task processes input. A *standby* keeps a copy of the task's state in another
+//! process. *Local state* is state on a member's disk, for which the member reports a *task
+//! offset*: the higher the offset, the less of the changelog remains to be restored.
+//!
 //! If several processes or members are equally suitable, Kafka selects the first in the iteration
 //! order of its hash maps. Here, the one with the smallest id is selected.
 
@@ -175,7 +179,8 @@ impl ProcessLoad {
 }
 
 /// Maximum number of tasks per member so that all tasks can be assigned. When a member reaches it,
-/// the quota is recomputed for the remaining members and tasks.
+/// the quota is recomputed for the remaining members and tasks. For 7 tasks and 3 members, it
+/// starts at 3. Once a member has 3 tasks, it drops to 2, so the result is 3, 2, 2 and not 3, 3, 1.
 struct Quota {
     remaining_tasks: usize,
     remaining_members: usize,

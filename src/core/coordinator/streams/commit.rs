@@ -1,4 +1,8 @@
 //! Checks of offset commits and fetches in streams groups.
+//!
+//! In a streams group (KIP-1071), members own tasks instead of partitions. Task `n` of a
+//! subtopology reads partition `n` of its input topics. A request carries the member epoch in the
+//! field for the generation id, and a negative epoch if the sender is not a member.
 
 use ottla_base::ErrorCode;
 
@@ -58,6 +62,8 @@ impl StreamsGroup {
                 let assigned_in = reader.and_then(|subtopology| {
                     assignment_epoch(member, subtopology, partition.partition)
                 });
+                // `None` means that no subtopology reads the topic, or that the member does not own
+                // the task.
                 if assigned_in.is_none_or(|assigned_in| assigned_in > epoch) {
                     return false;
                 }
@@ -66,7 +72,8 @@ impl StreamsGroup {
         true
     }
 
-    /// Checks an offset fetch. A request without member id and epoch is always allowed.
+    /// Checks an offset fetch. A request without member id and epoch comes from an administrator or
+    /// an older client, and is always allowed.
     pub fn check_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
         if member_id.is_none() && epoch < 0 {
             return Ok(());

@@ -1,6 +1,12 @@
 //! Applies a topology to the existing topics: the number of tasks of each subtopology, the
 //! partition counts of the internal topics, and the missing topics.
 //!
+//! A *subtopology* is a part of a Kafka Streams application with one task per partition of its
+//! largest input. Its inputs are *source* topics, which the user creates, and *repartition* topics,
+//! which other subtopologies write as their *sinks*. *Changelog* topics store the state of tasks.
+//! Repartition and changelog topics are the *internal* topics. The inputs of a join form a
+//! *copartition group*.
+//!
 //! Members, tools and other coordinators expect the same numbers as in Kafka, so they are derived
 //! in the same way. A repartition topic has the partition count that the application sets, or that
 //! of the largest input of the subtopologies that write it. Copartitioned topics have equal
@@ -217,15 +223,19 @@ impl<'a> Configurator<'a> {
         let mut unresolved: BTreeMap<usize, &Subtopology> =
             subtopologies.into_iter().enumerate().collect();
         while let Some((round, index)) = queue.pop_first() {
+            // A subtopology can be queued once for each input, but only its first visit with a
+            // count matters.
             let Some(&subtopology) = unresolved.get(&index) else {
                 continue;
             };
+            // No input has a count yet. The subtopology is queued again when one receives a count.
             let Some(largest) = self.largest_input(subtopology, &counts) else {
                 continue;
             };
             unresolved.remove(&index);
 
             for sink in &subtopology.repartition_sink_topics {
+                // A count from the application or from an earlier writer of the topic is final.
                 if counts.contains_key(sink) {
                     continue;
                 }
@@ -412,6 +422,7 @@ impl<'a> RepartitionTopics<'a> {
 
 /// Checks that each repartition topic has received a partition count.
 fn check_all_counted(topology: &Topology, counts: &PartitionCounts) -> Result<(), HeartbeatError> {
+    // A sink only lacks a count if no input of its writer has received one, as in a cycle.
     for subtopology in topology.subtopologies.values() {
         let sinks = &subtopology.repartition_sink_topics;
         if sinks.iter().any(|sink| !counts.contains_key(sink)) {

@@ -1,5 +1,9 @@
 //! Partitions by process endpoint. The application uses them to route interactive queries for a
 //! key.
+//!
+//! An *endpoint* is the address (`application.server`) at which a Kafka Streams process answers
+//! queries of its state stores. It can answer for the input partitions of its active tasks, and
+//! with possibly stale data for those of its standby and warm-up tasks.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +14,9 @@ use super::topology::{Topology, input_topics};
 use crate::command::EndpointPartitions;
 use crate::modern_group::topics::Topics;
 
-/// Returns the partitions of all members with an endpoint. `updated` replaces the stored version of
-/// that member. Warm-up tasks count as standby tasks.
+/// Returns the partitions of all members with an endpoint. `updated` is the member whose heartbeat
+/// is being handled. Its changes are not stored in the group yet, so it replaces its stored
+/// version. Warm-up tasks count as standby tasks.
 pub fn of_members(
     group: &StreamsGroup,
     updated: &Member,

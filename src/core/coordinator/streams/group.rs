@@ -1,4 +1,12 @@
-//! Streams group: topology and task owners, in addition to what all modern groups have.
+//! State and records that are specific to streams groups (KIP-1071): the topology and task owners.
+//!
+//! `ModernGroup` holds what consumer, share and streams groups have in common: the members, the
+//! epochs and the target assignment.
+//!
+//! A *process* is one instance of the application, and each of its stream threads is a member. An
+//! *active* task processes input. *Standby* and *warm-up* tasks, together called *replicas*, only
+//! keep a copy of its state. An *endpoint* is the address at which a process answers interactive
+//! queries.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -40,7 +48,7 @@ pub struct StreamsGroupDetails {
 
 /// Topology epochs for which a plugin of Apache Kafka has stored a topology description, or has
 /// failed to (KIP-1331). Ottla has no such plugin, but preserves the values in case Apache Kafka
-/// coordinates the group again.
+/// coordinates the group again. -1 stands for no epoch.
 #[derive(Clone, Copy, Debug)]
 pub struct DescriptionEpochs {
     pub stored: i32,
@@ -64,7 +72,7 @@ pub struct VolatileState {
     /// Version of the topic metadata for which the metadata hash was last confirmed.
     pub checked_topics_version: Option<i64>,
     /// Incremented when the endpoint of a member changes, or the tasks of a member with an
-    /// endpoint.
+    /// endpoint. A member that sends another epoch receives the endpoints of all members again.
     pub endpoint_epoch: i32,
     /// The member that requested a shutdown of the application; kept while the group has members.
     pub shutdown_requested_by: Option<Arc<str>>,

@@ -1,4 +1,4 @@
-//! One step of a streams group on behalf of one member.
+//! Computes the records and the response of one StreamsGroupHeartbeat request (KIP-1071).
 //!
 //! The request and the topic metadata determine the group epoch, the group epoch determines the
 //! target assignment, and the member then moves towards its target. Apart from [`VolatileState`],
@@ -7,6 +7,10 @@
 //! The *configured* topology is the topology applied to the existing topics, which yields the
 //! tasks. An *endpoint* is the address at which a member answers interactive queries. A member
 //! receives the endpoints of all members when its endpoint epoch differs from the group's.
+//!
+//! A *join* is a heartbeat with member epoch 0. The *metadata hash* covers the topics that the
+//! topology requires, so a new hash means that one of them has changed. The *topics version*
+//! changes with any topic, and is cheaper to compare.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -47,6 +51,7 @@ pub(super) struct MemberUpdate<'a> {
     pub is_new_group: bool,
     pub topics: &'a Topics,
     pub config: &'a StreamsGroupConfig,
+    /// Runs the assignor, and keeps large assignments off the threads that serve requests.
     pub executor: AssignorExecutor,
     pub now_ms: i64,
     /// The first assignment is delayed to wait for more members.
@@ -97,6 +102,9 @@ impl MemberUpdate<'_> {
         let mut volatile = self.group.details.volatile.clone();
         let topology = self.resolve_topology(&member, request)?;
         let (hash, configured) = self.configure_topology(&topology, &mut volatile)?;
+        // The reported tasks are only checked once all topics exist. While a source topic is
+        // missing, for example, the group has no tasks, and each task that a member still runs
+        // would count as unknown.
         if configured.is_ready() {
             check_tasks(request, &configured)?;
         }
@@ -112,6 +120,7 @@ impl MemberUpdate<'_> {
             volatile.request_shutdown(&member.id);
         }
 
+        // The response omits the tasks if the member already knows them.
         let has_new_tasks = member.assigned != stored.assigned;
         let is_target_current = target.epoch >= group_epoch;
         let sends_tasks = request.member_epoch == 0
@@ -123,6 +132,7 @@ impl MemberUpdate<'_> {
             volatile.endpoint_epoch = volatile.endpoint_epoch.wrapping_add(1);
         }
 
+        // Without task counts, the topics do not match the topology, and there is nothing to route.
         let knows_endpoints = volatile.endpoint_epoch == request.endpoint_epoch;
         let sends_endpoints = !knows_endpoints && !configured.task_counts.is_empty();
         let endpoints = sends_endpoints
@@ -187,6 +197,8 @@ impl MemberUpdate<'_> {
 
         let member = find_sender(self.group, request)?;
         let owned = request.owned.as_ref();
+        // A member that has missed a response sends its previous epoch. That is accepted only if
+        // the request shows that the member runs no task that may have moved to another member.
         let owns_only_assigned = || owned.is_some_and(|owned| owned.is_part_of(&member.assigned));
         if member.accepts_epoch(request.member_epoch, owns_only_assigned) {
             Ok(member.clone())
@@ -340,6 +352,7 @@ impl MemberUpdate<'_> {
         stored: &Member,
         updated: &Member,
     ) -> bool {
+        // For a member without an instance id, any change counts, including its first join.
         if request.instance_id.is_none() {
             return updated != stored;
         }
@@ -397,6 +410,7 @@ impl MemberUpdate<'_> {
             tasks: group.inherited_target(member),
         };
 
+        // No member receives tasks during the initial delay, which starts when the group is empty.
         if self.is_delayed {
             self.report_delay("Assignment delayed due to the configured initial rebalance delay.");
             return Target {
@@ -432,7 +446,8 @@ impl MemberUpdate<'_> {
         })
     }
 
-    /// Returns the number of members plus tasks.
+    /// Returns the number of members plus tasks, from which the executor estimates the assignor's
+    /// work.
     fn assignment_size(&self, configured: &Configured) -> usize {
         let task_count: usize = configured
             .task_counts
@@ -621,6 +636,7 @@ fn apply_request(member: &mut Member, request: &StreamsHeartbeat) {
     if let Some(process_id) = &request.process_id {
         details.process_id = process_id.as_str().into();
     }
+    // A join contains all properties, so a missing endpoint means that the member has none.
     if request.user_endpoint.is_some() || request.member_epoch == 0 {
         details.user_endpoint.clone_from(&request.user_endpoint);
     }

@@ -1,5 +1,9 @@
-//! Member of a streams group: its properties in addition to those of other modern groups, and its
-//! records.
+//! Member of a streams group (KIP-1071): its specific properties, and its records.
+//!
+//! `modern_group::Member` holds what the members of consumer, share and streams groups have in
+//! common. A member is one stream thread of a *process*, an instance of the application. Its
+//! *active* tasks process input, and each has the member epoch in which it was assigned. Its
+//! *passive* tasks, the standby and warm-up tasks, only keep a copy of a task's state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +16,8 @@ use crate::records::{
     UserEndpoint,
 };
 
-/// Code of [`MemberState::Stable`] in records.
+/// Code of `MemberState::Stable` in streams group records. The codes of the other states are
+/// derived from it.
 const STABLE: i8 = 1;
 
 pub type Member = modern_group::Member<Streams>;
@@ -24,6 +29,7 @@ pub struct StreamsMemberDetails {
     pub topology_epoch: i32,
     /// Members of the same process share its state directory.
     pub process_id: Arc<str>,
+    /// Address at which the process answers interactive queries (`application.server`).
     pub user_endpoint: Option<UserEndpoint>,
     pub client_tags: BTreeMap<String, String>,
 }

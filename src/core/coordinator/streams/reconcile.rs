@@ -11,6 +11,10 @@
 //!
 //! A *replica* in this file is a standby or warm-up task: a copy of the task's state that follows
 //! the changelog topics, but processes no input.
+//!
+//! A *process* is one instance of the application, and each of its stream threads is a member
+//! (KIP-1071). The member states are shared with consumer groups, so "partitions" in their names
+//! stands for tasks.
 
 use super::group::StreamsGroup;
 use super::member::Member;
@@ -80,6 +84,8 @@ impl Reconciliation<'_> {
     /// otherwise advances to the target epoch.
     fn advance(&self, member: &mut Member, epoch: i32) {
         let difference = self.difference(member);
+        // If the request shows that the member owns none of the revoked tasks, there is no
+        // confirmation to wait for, and the member advances at once.
         if !difference.revoked.is_empty() && self.may_own(&difference.revoked) {
             member.start_revocation(epoch, difference.retained, difference.revoked);
             return;
@@ -174,6 +180,8 @@ impl Reconciliation<'_> {
         let process = &*member.details.process_id;
 
         for task in self.target.standby.difference(&current.standby) {
+            // The member's own active task does not block the standby, because it only changes its
+            // role.
             let is_demoted = current.active.contains_key(task);
             let is_active_in_other_member = self.group.is_active_at(task, process) && !is_demoted;
             if is_active_in_other_member || self.is_replica_of_other_member(member, task) {
@@ -204,6 +212,7 @@ impl Reconciliation<'_> {
                 continue;
             }
 
+            // A standby that becomes a warm-up task only changes its role, so it is not revoked.
             let was_standby = difference.revoked.standby.remove(task);
             if was_standby {
                 difference.retained.warmup.insert(task.clone());

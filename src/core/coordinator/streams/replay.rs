@@ -1,4 +1,9 @@
-//! Replay of committed streams group records.
+//! Replay of committed streams group records (KIP-1071): applies them to the groups in memory.
+//!
+//! A record without a value is a tombstone. `ModernGroups` implements the replay that consumer,
+//! share and streams groups have in common. This file adds the *details*: the group state that only
+//! streams groups have. Their *volatile* part has no records, so the replay only clears what has
+//! become outdated.
 
 use std::sync::Arc;
 
@@ -12,7 +17,8 @@ use crate::records::{
     StreamsGroupTargetAssignmentMemberValue, StreamsGroupTopologyValue,
 };
 
-/// Returns the group id if this is a streams group record other than a tombstone.
+/// Returns the group id if this is a streams group record other than a tombstone. Such a record
+/// replaces a classic group with the same id.
 pub fn group_of(record: &Record) -> Option<&str> {
     match record {
         Record::StreamsGroupMetadata(key, Some(_)) => Some(&key.group),
@@ -26,7 +32,8 @@ pub fn group_of(record: &Record) -> Option<&str> {
 }
 
 impl ModernGroups<Streams> {
-    /// Applies a record. Returns the record as an error if it does not belong to a streams group.
+    /// Applies a record. Returns the record as an error if it does not belong to a streams group,
+    /// so that the caller can pass it to the next group type.
     pub fn replay(&mut self, record: Record) -> Result<(), Box<Record>> {
         match record {
             Record::StreamsGroupMetadata(key, value) => self.replay_group_metadata(&key, value),
@@ -73,6 +80,8 @@ impl ModernGroups<Streams> {
     }
 
     fn replay_topology(&mut self, key: &GroupKey, value: Option<StreamsGroupTopologyValue>) {
+        // The topology can be the first record of its group, so a value creates the group. A
+        // tombstone must not bring a deleted group back.
         let may_create = value.is_some();
         self.change(&key.group, may_create, |group| {
             group.details.topology = value.map(Topology::from_record).map(Arc::new);

@@ -6,6 +6,10 @@
 //!
 //! All group types share one namespace of group ids. A join can replace an empty classic group by a
 //! streams group, and the reverse.
+//!
+//! The member epoch of a heartbeat is 0 for a join, -1 for a leave, and -2 (`LEAVE_STATIC_EPOCH`)
+//! for a static member that leaves temporarily (KIP-1071). An `Outcome` holds the records to append
+//! and the response to the request that `token` identifies.
 
 use std::sync::Arc;
 
@@ -267,6 +271,8 @@ impl GroupShard {
         let Some(group) = self.streams.groups.get(&id) else {
             return Outcome::default();
         };
+        // During the delay, all members may have left, or nothing may have required a new
+        // assignment.
         let is_target_current = group.assignment_epoch >= group.epoch;
         if group.is_empty() || is_target_current {
             return Outcome::default();

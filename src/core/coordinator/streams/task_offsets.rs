@@ -25,6 +25,8 @@ pub type TaskOffsets = BTreeMap<TaskId, i64>;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReportedOffsets {
     pub offsets: TaskOffsets,
+    /// The same sums for the end offsets of the changelog partitions. The difference to `offsets`
+    /// is the lag of the local state.
     pub end_offsets: TaskOffsets,
 }
 
@@ -53,6 +55,7 @@ impl StreamsGroup {
 
     /// Replaces the stored offsets of a member, which may still be joining.
     pub(super) fn store_offsets(&mut self, member: Arc<str>, reported: ReportedOffsets) {
+        // The map is taken out, so that `retain` below can borrow `self`.
         let mut by_member = std::mem::take(&mut self.details.task_offsets);
 
         // A join whose records could not be written leaves an entry without a member. The next join

@@ -1,5 +1,10 @@
 //! Tasks and their assignment to members. A task processes one partition of the inputs of a
 //! subtopology.
+//!
+//! A *subtopology* is an independent part of a Kafka Streams application (KIP-1071). A member has a
+//! task in one of three roles. An *active* task processes input. A *standby* task keeps a copy of
+//! the state for a failover, and a *warm-up* task builds one before the active task moves. The last
+//! two are called *passive*.
 
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
@@ -134,7 +139,8 @@ pub fn to_record(tasks: &Tasks) -> Vec<TaskIds> {
 }
 
 /// Restores active tasks from a record. Records of older releases contain no epoch per task; the
-/// member epoch is used instead.
+/// member epoch is used instead. The same applies to a list of epochs with the wrong length, which
+/// cannot be matched to the tasks.
 pub fn active_from_record(lists: Vec<AssignedTasks>, member_epoch: i32) -> BTreeMap<TaskId, i32> {
     let mut tasks = BTreeMap::new();
     for assigned in lists {

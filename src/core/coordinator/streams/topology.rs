@@ -1,4 +1,8 @@
 //! Topology of a Kafka Streams application, as its members send it when they join.
+//!
+//! A topology consists of *subtopologies* (KIP-1071). Each reads *source* topics, which the user
+//! creates, and *repartition* topics, which other subtopologies write. It stores its state in
+//! *changelog* topics. A *copartition group* lists inputs that need equal partition counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,6 +12,7 @@ use crate::records::{InternalTopic, StreamsGroupTopologyValue, Subtopology};
 /// The subtopologies of an application, with the topics that they read and write.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Topology {
+    /// Version of the topology, which the application sets.
     pub epoch: i32,
     /// By subtopology id.
     pub subtopologies: BTreeMap<String, Subtopology>,
@@ -113,6 +118,7 @@ fn are_in_bounds(indexes: &[i16], len: usize) -> bool {
 
 /// Checks the partition counts that the application sets for internal topics; 0 means unset.
 fn check_partition_counts(subtopology: &Subtopology) -> Result<(), HeartbeatError> {
+    // A changelog topic always has one partition per task, so the application cannot choose.
     for topic in &subtopology.state_changelog_topics {
         if topic.partitions != 0 {
             let message = format!(

@@ -1,4 +1,8 @@
-//! Describe and list transactions, and expiration of transactional ids.
+//! DescribeTransactions, ListTransactions, and the expiration of idle transactional ids.
+//!
+//! A `TransactionShard` is the transaction coordinator for one partition of `__transaction_state`.
+//! A transactional id has a *pending transition* while its next record is being written, or while
+//! its transaction waits for the markers.
 
 use std::sync::Arc;
 
@@ -86,7 +90,8 @@ impl TransactionShard {
 }
 
 impl ListTransactions {
-    /// Returns the state filters that do not match any known state.
+    /// Returns the state filters that do not match any known state. Kafka's transient states (Dead
+    /// and PrepareEpochFence) are valid filters, although no stored transaction has them.
     pub fn unknown_states(&self) -> impl Iterator<Item = &str> {
         let is_known = |name: &str| {
             STATES.iter().any(|state| state.name() == name) || TRANSIENT_STATES.contains(&name)
@@ -105,8 +110,9 @@ fn is_idle_since(entry: &Entry, since_ms: i64) -> bool {
     !is_open && entry.current.last_update_ms <= since_ms
 }
 
-/// Checks a transaction against the filters. As in Kafka, an id without a transaction counts as
-/// running since timestamp 0.
+/// Checks a transaction against the filters. An empty list or a negative duration matches all
+/// transactions. As in Kafka, an id that has not started a transaction has the start time -1, so it
+/// matches any realistic duration.
 fn matches_filters(transaction: &Transaction, filters: &ListTransactions, now_ms: i64) -> bool {
     let ListTransactions {
         states,

@@ -1,4 +1,11 @@
 //! Commands and responses of the transaction coordinator.
+//!
+//! The coordinator is a state machine without I/O. Its *runtime* passes commands to it and sends
+//! the responses. The state machine can neither write markers nor allocate producer ids, so the
+//! runtime fetches such `Work` with `NextWork`, and passes each result back as a command.
+//!
+//! A producer id is *exhausted* when its 16-bit epoch cannot be incremented further. With
+//! `transaction.version` 2 (KIP-890), the end of each transaction increments the epoch.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -70,7 +77,8 @@ pub struct EndTransaction {
     pub committed: bool,
     /// The `transaction.version` of the client: 0 or 2.
     pub client_version: i16,
-    /// See [`InitProducerId`].
+    /// An unused producer id, in case the current one is exhausted. The caller sets it after
+    /// `Response::NeedsProducerId`.
     pub fresh_producer_id: Option<i64>,
 }
 
@@ -157,7 +165,8 @@ pub struct Markers {
     pub coordinator_epoch: i32,
     pub transaction_version: i16,
     pub partitions: Arc<Partitions>,
-    /// Set if the producer may have begun later transactions that the coordinator has lost. A
-    /// partition then needs no marker if the last one of this producer has at least this timestamp.
+    /// Set if a power failure may have removed later transactions of the producer from the
+    /// coordinator's log. A repeated commit marker could then commit one of those. A partition is
+    /// therefore skipped if its last marker of this producer has at least this timestamp.
     pub written_since_ms: Option<i64>,
 }

@@ -5,6 +5,10 @@
 //! transaction bumps the epoch. When a producer id has no epochs left, it is *rotated*: the
 //! producer continues with a new id and epoch 0. The state machine cannot allocate ids, so it
 //! responds with `NeedsProducerId`, and the command is repeated with a `fresh_producer_id`.
+//!
+//! A transactional id has a *pending transition* while its next record is being written, or while
+//! its transaction waits for the markers. EndTxn then fails with CONCURRENT_TRANSACTIONS, and the
+//! producer retries.
 
 use std::sync::Arc;
 
@@ -123,7 +127,8 @@ impl TransactionShard {
         }
 
         // In older versions, the end of a transaction keeps the epoch. It is incremented here to
-        // fence the producer.
+        // fence the producer. The last epoch is cleared, so that an InitProducerId request of the
+        // fenced producer cannot pass as a retry.
         Some(Transaction {
             producer_epoch: current.producer_epoch.saturating_add(1),
             last_producer_epoch: NO_PRODUCER_EPOCH,
@@ -147,6 +152,7 @@ impl TransactionShard {
             None => false,
         };
         if !has_timed_out {
+            // The timer has been consumed, so a transaction that is still open needs a new one.
             self.watch_timeout(id, now);
             return Outcome::default();
         }
@@ -199,6 +205,8 @@ fn end_with_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result<En
         return Err(ErrorCode::ConcurrentTransactions);
     }
 
+    // A retry carries the id and the epoch from before the bump, so it is exempt from the two
+    // checks that would reject the request as outdated.
     let is_retry = is_retry(current, request);
     if current.producer_id != request.producer_id && !is_retry {
         return Err(ErrorCode::InvalidProducerIdMapping);
@@ -221,6 +229,7 @@ fn end_with_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result<En
         // An abort of a transaction without partitions.
         (_, false) if !is_retry => Ok(prepare_with_bump(current, request, now)),
 
+        // A commit without an open transaction, or a retry with the opposite outcome.
         _ => Err(ErrorCode::InvalidTxnState),
     }
 }

@@ -5,6 +5,10 @@
 //! producer that has just started sends neither. A running producer that recovers from an error
 //! sends both as `expected`, and only receives the next epoch if no other producer has taken over
 //! the transactional id (KIP-360).
+//!
+//! A producer id is *exhausted* when its epoch cannot be incremented further. It is then *rotated*:
+//! replaced by a new id with epoch 0. The state machine cannot allocate ids, so it responds with
+//! `NeedsProducerId`, and the command is repeated with a `fresh_producer_id`.
 
 use std::sync::Arc;
 
@@ -43,6 +47,8 @@ impl TransactionShard {
         let Some(entry) = self.entries.get(id) else {
             return fail(ErrorCode::UnknownServerError);
         };
+        // A record of this id is being written, or its transaction waits for the markers. The
+        // producer retries.
         if entry.has_pending_transition() {
             return fail(ErrorCode::ConcurrentTransactions);
         }
@@ -92,6 +98,8 @@ impl TransactionConfig {
             return Err(ErrorCode::InvalidRequest);
         }
 
+        // An external coordinator decides the outcome of a two-phase commit (KIP-939), so the
+        // transaction must not time out. The broker must be configured to allow that.
         if request.two_phase_commit {
             return if self.two_phase_commit {
                 Ok(NO_TIMEOUT_MS)
@@ -110,7 +118,8 @@ impl TransactionConfig {
 
 /// Returns whether a producer may continue with the id that it sent, because no other producer has
 /// started since. The previous producer id is also valid if its epochs were exhausted: the response
-/// with the new id may have been lost.
+/// with the new id may have been lost. An entry without an epoch accepts any id. It was just
+/// created, for example because the transactional id had expired, and has no producer to protect.
 fn is_valid_producer_id(current: &Transaction, expected: Option<(i64, i16)>) -> bool {
     let Some((producer_id, epoch)) = expected else {
         return true;

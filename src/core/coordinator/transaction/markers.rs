@@ -1,5 +1,9 @@
 //! Transaction markers: a prepared transaction is complete when all of its partitions have received
 //! the marker. Failed writes are retried.
+//!
+//! A transaction is *prepared* when its PrepareCommit or PrepareAbort record is committed. The
+//! state machine performs no I/O: it queues the markers as `Work` for the runtime, which sends them
+//! to the partition leaders and passes the results to `markers_written`.
 
 use std::sync::Arc;
 
@@ -32,6 +36,8 @@ impl TransactionShard {
         let Some(entry) = self.entries.get(id) else {
             return Outcome::default();
         };
+        // A retry can fire after the transaction has completed, or while its Complete record is
+        // being written.
         if !entry.current.state.is_prepared() || entry.is_writing {
             return Outcome::default();
         }
@@ -56,7 +62,8 @@ impl TransactionShard {
         Outcome::default()
     }
 
-    /// Returns [`Markers::written_since_ms`], which protects against this sequence (decision 4):
+    /// Returns the timestamp from which a partition's marker counts as that of this transaction. It
+    /// protects against this sequence:
     ///
     /// 1. A producer commits transaction A and starts transaction B. Before `transaction.version`
     ///    2, both have the same producer epoch.
@@ -73,8 +80,10 @@ impl TransactionShard {
         let marker_fits_later_transactions =
             current.state == State::PrepareCommit && current.client_version < EPOCH_BUMP_VERSION;
 
-        // The marker of the transaction before A can have the same timestamp as the start of A. It
-        // must not be taken for the marker of A, so the result is later than that start.
+        // The markers of A are written after its PrepareCommit record, which has the time
+        // `last_update_ms`. If A started in that same millisecond, the marker of the transaction
+        // before A can have this timestamp too. It must not be taken for the marker of A, so the
+        // result is at least one millisecond after the start.
         let since_ms = current
             .last_update_ms
             .max(current.start_ms.saturating_add(1));
@@ -89,7 +98,8 @@ impl TransactionShard {
             return Outcome::default();
         };
 
-        // Results that do not belong to the prepared transaction are outdated.
+        // Results are outdated if they do not belong to the prepared transaction, or if its
+        // Complete record is already being written.
         let current = &mut entry.current;
         let is_same_transaction = current.state.is_prepared()
             && current.producer_id == written.producer_id

@@ -1,5 +1,10 @@
 //! Partitions of a transaction: adding the first one starts the transaction. Partition leaders
 //! verify them before they append.
+//!
+//! A transactional id has a *pending transition* while its next record is being written, or while
+//! its transaction is *prepared*: the outcome is decided, but markers are outstanding. A handler
+//! returns an `Outcome` with the records to append and the responses to send. An empty outcome
+//! leaves the request that `token` identifies waiting for a later response.
 
 use std::sync::Arc;
 
@@ -133,6 +138,7 @@ impl TransactionShard {
             return Response::Failed(error);
         }
 
+        // A prepared transaction accepts no more data. The sender retries until it is complete.
         if entry.current.state.is_prepared() {
             return Response::Failed(ErrorCode::ConcurrentTransactions);
         }

@@ -8,6 +8,11 @@
 //!
 //! A transaction is *prepared* when its PrepareCommit or PrepareAbort record is committed, and
 //! *complete* when all its partitions have the marker and the Complete record is committed.
+//!
+//! The runtime drives the shard through the `Machine` trait. Each call returns an `Outcome` with
+//! the records to append and the responses to send, and a `Token` identifies the request that a
+//! response belongs to. Timers use the *uptime*, a monotonic clock, unless their deadline must
+//! survive a change of the coordinator.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -83,7 +88,8 @@ pub(super) struct Entry {
     /// The record of the next state is being written. No other transition can start until this
     /// completes.
     pub is_writing: bool,
-    /// `current` was read from the log when the shard was loaded.
+    /// `current` was read from the log when the shard was loaded. It may then be outdated, if a
+    /// power failure has removed the end of the log.
     pub is_loaded: bool,
     /// Number of successive retries of the current state.
     pub retries: u32,
@@ -102,8 +108,8 @@ impl Entry {
         }
     }
 
-    /// Returns whether a transition is in progress. Other requests for the transactional id are
-    /// then rejected, and the clients retry.
+    /// Returns whether a transition is in progress. Requests that add partitions then wait. Other
+    /// requests that change the transactional id are rejected, and the clients retry.
     pub fn has_pending_transition(&self) -> bool {
         self.is_writing || self.current.state.is_prepared()
     }
@@ -417,6 +423,8 @@ impl Machine for TransactionShard {
     /// Values of newer releases are skipped, as in Kafka. A later record of the same id contains
     /// the complete state.
     fn decode(key: &[u8], value: Option<&[u8]>) -> Result<StateRecord, RecordError> {
+        // The loader treats a malformed record as an error, but an unknown type as written by a
+        // newer release. An unknown value version is therefore reported as an unknown type.
         let record = TransactionRecord::decode(key, value).map_err(|error| match error {
             RecordError::Malformed(SchemaError::UnsupportedVersion { version, .. }) => {
                 RecordError::UnknownType(version)
@@ -427,6 +435,7 @@ impl Machine for TransactionShard {
         Ok(StateRecord {
             transactional_id: record.key.transactional_id.into(),
             transaction: record.value.map(Transaction::try_from).transpose()?,
+            // Only `encode` uses the version, and a decoded record is never written again.
             value_version: 0,
         })
     }
@@ -528,6 +537,7 @@ impl Machine for TransactionShard {
             .iter()
             .map(|(id, entry)| (id.clone(), entry.current.state))
             .collect();
+        // The order of a hash map is random. Sorting keeps the state machine deterministic.
         states.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
 
         for (id, state) in states {

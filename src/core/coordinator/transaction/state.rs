@@ -1,7 +1,12 @@
 //! Transaction states, and the state of one transactional id as stored in its record.
 //!
-//! Each transition returns a new [`Transaction`]. The shard writes it as a record, and replaces the
-//! current state when that record is committed.
+//! Each transition returns a new `Transaction`. The coordinator writes it as a record, and replaces
+//! the current state when that record is committed.
+//!
+//! A producer *session* starts with InitProducerId. A transaction is *prepared* when its outcome is
+//! decided, and *complete* when all its partitions have the marker. A *bump* is an increment of the
+//! producer epoch. A producer id without epochs left is *exhausted*, and is *rotated*: replaced by
+//! a new id with epoch 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -44,7 +49,8 @@ pub struct Transaction {
     /// exhausted.
     pub next_producer_id: i64,
     pub producer_epoch: i16,
-    /// Epoch before the last increment that the producer requested; not persisted.
+    /// Epoch before the last increment that the producer requested. It identifies a retry after a
+    /// lost response (KIP-360). Not persisted.
     pub last_producer_epoch: i16,
 
     pub timeout_ms: i32,
@@ -150,8 +156,8 @@ impl Transaction {
         }
     }
 
-    /// Returns the prepared state with `transaction.version` 0 and 1: the epoch is unchanged,
-    /// unless the coordinator has fenced the producer.
+    /// Returns the prepared state for `transaction.version` 0 and 1, in which the end of a
+    /// transaction keeps the epoch. A caller that fences the producer increments the epoch itself.
     pub fn prepared(&self, committed: bool, now_ms: i64) -> Self {
         debug_assert!(
             self.state == State::Ongoing,
@@ -243,6 +249,8 @@ impl Transaction {
             State::PrepareCommit => next == State::CompleteCommit && self.partitions.is_empty(),
             State::PrepareAbort => next == State::CompleteAbort && self.partitions.is_empty(),
             State::Ongoing => next == State::Ongoing || next.is_prepared(),
+            // No transaction is open. With KIP-890, a producer may still abort, because it does not
+            // know whether its first partition was added.
             _ => matches!(next, State::Empty | State::Ongoing | State::PrepareAbort),
         }
     }
@@ -281,6 +289,8 @@ impl TryFrom<TransactionValue> for Transaction {
                 .or_default()
                 .extend(topic.partition_ids);
         }
+        // No marker would ever remove a topic without partitions, so the transaction could not
+        // complete.
         partitions.retain(|_, indexes| !indexes.is_empty());
 
         Ok(Self {
