@@ -3,6 +3,12 @@
 //! A successful request takes no lock and allocates nothing, except for the first one for each
 //! topic or group. The collector resets the counters, so they contain only the activity since the
 //! last collection.
+//!
+//! The *collector* is the task that periodically calls `ConnectionCounters::take` for all
+//! connections; one such pass is a *collection*.
+//!
+//! For each topic, the counters also keep the *farthest* fetch, which is the one with the largest
+//! lag. Its repetitions (*refetches*) reveal a consumer that is stuck at one record.
 
 use std::collections::BTreeMap;
 use std::ops::BitOr;
@@ -47,6 +53,7 @@ impl ClientFlags {
 
     /// Returns the compression codec in the attributes of a record batch.
     pub const fn codec(attributes: i16) -> Self {
+        // The lowest three bits of the attributes are the number of the codec.
         Self(1 << (attributes & 7))
     }
 
@@ -204,6 +211,8 @@ impl ConnectionCounters {
             return;
         }
 
+        // The group takes its existing slot or the first free one. If all are taken, it is not
+        // counted.
         for slot in &self.groups {
             let (id, requests) = slot.get_or_init(|| (group_id.into(), AtomicU64::new(0)));
             if **id == *group_id {
@@ -297,6 +306,7 @@ impl ConnectionCounters {
         let mut slot = tree;
         let mut bits = id.as_u128();
         loop {
+            // The nil id is exempt from the limits, so the recursion ends after one level.
             if slot.get().is_none() && !id.is_nil() && self.is_full() {
                 return self.find_or_insert(tree, Uuid::nil());
             }
@@ -366,8 +376,9 @@ impl Drop for ConnectionCounters {
 }
 
 impl TopicCounters {
-    /// Records a fetch that has the largest lag since the last collection. See
-    /// [`crate::refetches`].
+    /// Records a fetch that has the largest lag since the last collection, and counts its
+    /// repetitions. The lag of a stuck consumer grows with each new record, so its next fetch
+    /// arrives here again.
     #[cold]
     fn record_farthest(&self, (partition, offset): (i32, i64), bytes: u64, lag: u64) {
         self.lag_max.store(lag, Relaxed);

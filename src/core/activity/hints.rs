@@ -1,4 +1,7 @@
 //! Hints at client behaviour that risks data or wastes resources.
+//!
+//! An *application* is the set of connections with the same principal and the same client id, apart
+//! from a trailing number or UUID.
 
 use serde::Serialize;
 
@@ -88,6 +91,7 @@ pub fn hints(application: &Application, rebalances: &[Rebalance], now_ms: i64) -
 /// Detects `acks=0` or `acks=1` on a topic that has followers.
 fn weak_acks(writes: &Writes) -> Option<Hint> {
     let topic = writes.topic.as_ref()?;
+    // `acks=all` is -1.
     let acks = writes.acks.iter().find(|acks| **acks >= 0)?;
     let replicas = writes.replicas.filter(|replicas| *replicas > 1)?;
 

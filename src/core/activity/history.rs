@@ -5,6 +5,8 @@
 //! are complete. The subjects with the highest *weight*, which measures how busy they are, get
 //! these places. The others *overflow*: their counters are added to one shared series.
 //!
+//! A series has one value for each *step*: 10 seconds in the hour, and 2 minutes in the day.
+//!
 //! An idle subject gets no samples and costs no time. A step without a sample therefore means 0
 //! for a counter, unless the subject may have overflowed at that time. Then the value is unknown.
 //!
@@ -152,6 +154,7 @@ impl Subject {
     /// Returns how many subjects of this kind can have their own series.
     fn entries_max(self) -> usize {
         match self {
+            // The node has no name, so it uses `Entries::unnamed`.
             Self::Node => 0,
             Self::Disk => 32,
             Self::Topic => 250,
@@ -219,6 +222,7 @@ impl History {
     pub fn new(now_ms: i64) -> Self {
         Self {
             first_ms: now_ms,
+            // No interval has ended yet, so the latest one lies before the first.
             latest_ms: now_ms - SAMPLE_INTERVAL_MS,
             subjects: BTreeMap::new(),
         }
@@ -319,6 +323,8 @@ impl Entries {
     /// If the table is full, a new subject replaces the entry with the lowest weight, provided that
     /// it is [`REPLACEMENT_FACTOR`] times busier. Otherwise its sample overflows.
     fn insert(&mut self, samples: Vec<Sample>, entries_max: usize, time_ms: i64) {
+        // Read before the loop: an overflow in this call does not affect the subjects that get an
+        // entry.
         let unknown_until_ms = self.overflowed_ms;
         // Once a sample is too light to replace an entry, the following ones are too.
         let mut may_replace = true;
@@ -330,6 +336,8 @@ impl Entries {
                 continue;
             };
 
+            // Either way, a subject overflows: the removed one, or that of this sample.
+            // sample.
             if self.named.len() >= entries_max && may_replace {
                 may_replace = self.remove_lightest(sample.weight / REPLACEMENT_FACTOR, time_ms);
                 self.overflowed_ms = Some(time_ms);
@@ -381,6 +389,8 @@ impl Entry {
     }
 
     fn record(&mut self, sample: Sample, time_ms: i64) {
+        // The weight is a decaying peak, so one quiet interval does not cost a busy subject its
+        // entry.
         self.weight = self.weight_at(time_ms).max(sample.weight);
         self.sampled_ms = time_ms;
 

@@ -269,6 +269,7 @@ impl Stall {
 
     /// Records a hold if an open transaction keeps the group from reading to the high watermark.
     fn update_holds(&mut self, position: &Position<'_>, until_ms: i64) {
+        // The last stable offset is below the high watermark only while a transaction is open.
         // A group that is past the last stable offset reads uncommitted records.
         if let Some(offset) = position.stable
             && (position.offset..position.end).contains(&offset)

@@ -5,8 +5,10 @@
 //! *farthest* fetch: the fetch with the largest lag. A consumer that is stuck at one offset falls
 //! further behind with each new record, so its fetch soon is the farthest.
 //!
-//! Each collection of the counters turns that fetch into a *candidate*, or adds it to the candidate
-//! with the same partition and offset. A candidate with enough fetches is reported.
+//! The broker periodically collects the counters of its connections. Each collection turns that
+//! fetch into a *candidate*, or adds it to the candidate with the same partition and offset. A
+//! candidate with enough fetches is reported. Candidates are kept for each topic of an
+//! *application*: the connections that share a principal and a client id.
 
 use std::cmp::Reverse;
 

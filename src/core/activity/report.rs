@@ -2,6 +2,11 @@
 //!
 //! Nodes of different versions exchange these types as JSON. Unknown fields are ignored, and a new
 //! field needs a default.
+//!
+//! The request is *private* in that only Ottla implements it. An *application* is the set of
+//! connections with the same principal and the same client id, apart from a trailing number or
+//! UUID. It has one *row* for each topic that it writes or reads. The *progress* of a group is its
+//! recent offsets and lags, with its *stalls*: partitions that have lag but no new commit.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -210,7 +215,8 @@ impl Report {
         self.traffic.retain(|row| row.topic == topic);
     }
 
-    /// Removes the older half of the applications. Repeated calls empty the report.
+    /// Shrinks a report that is too large for a response, by removing the older half of the
+    /// applications. The caller repeats it until the report fits. Repeated calls empty the report.
     pub fn halve(&mut self) {
         self.applications
             .sort_by_key(|application| Reverse(application.last_seen_ms));

@@ -184,6 +184,8 @@ enum Field<'a> {
 }
 
 impl Fields<'_> {
+    /// Reads an integer of 7 bits per byte, the lowest first. The top bit of a byte means that
+    /// another follows. Returns `None` if the integer is truncated or longer than 10 bytes.
     fn varint(&mut self) -> Option<u64> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {

@@ -1,4 +1,7 @@
 //! The balancer's output: requests of the Admin API.
+//!
+//! In each *round*, the balancer turns one observation of the cluster into a list of actions. The
+//! *driver* is the broker or command that runs the rounds and sends these requests.
 
 use ottla_base::TopicPartition;
 use ottla_config::balancer::Directive;
@@ -67,7 +70,8 @@ impl ConfigChange {
         }
     }
 
-    /// Returns the change that stores a directive.
+    /// Returns the change that stores a directive: a config in which the balancer keeps its state.
+    /// Its name is its content, because Apache Kafka hides the values of such configs.
     pub(crate) fn mark(directive: &Directive) -> Self {
         Self::set(directive, Directive::VALUE)
     }

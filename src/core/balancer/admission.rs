@@ -3,6 +3,10 @@
 //! A move needs a slot on each broker that sends or receives a copy, or that becomes the leader.
 //! The running moves occupy their slots first. The planned moves take the remaining ones in the
 //! order of their priority.
+//!
+//! A *move* changes the replicas, a log directory or the leader of one partition (`Part`). A *slot*
+//! is a unit of a broker's limit for concurrent moves in one `Role`. A *repair* is a move that
+//! replaces an offline replica. An *obstacle* is a reason for a delay that the operator sees.
 
 use std::collections::BTreeMap;
 
@@ -70,7 +74,8 @@ pub(crate) fn admit(
         }
     }
 
-    // Copies change leaders too, so elections come last.
+    // Copies change leaders too, so elections come last. `Cause` is ordered from the most urgent to
+    // the least, and all causes before `Leaders` may copy data.
     let has_planned_copies = moves
         .iter()
         .any(|(_, change)| change.cause < Cause::Leaders);
@@ -82,6 +87,7 @@ pub(crate) fn admit(
         let is_reserved = is_repair && repair_slots.move_count < RESERVED_REPAIRS;
         let is_full = slots.move_count >= MOVES_MAX && !is_reserved;
         let waits_for_copies = change.cause == Cause::Leaders && is_copying;
+        // The moves are sorted by priority, so the same condition would stop all later ones.
         if is_full || waits_for_copies {
             break;
         }
@@ -93,6 +99,9 @@ pub(crate) fn admit(
             continue;
         }
 
+        // These two waits end by themselves, so they are not reported. The cleanup deletes the
+        // record of the partition's previous move; only then is the observation certain to show its
+        // outcome.
         let competing = if is_repair { &repair_slots } else { &slots };
         if ownership.awaits_cleanup(part) || !competing.has_room(&roles, part.size_bytes) {
             continue;
@@ -121,6 +130,7 @@ fn obstacle_to_start(
         return Some((Reason::Rejected, message.to_owned()));
     }
 
+    // Without the configs of a broker, the balancer cannot set its throttle rates.
     for (id, _) in roles {
         let broker = model.cluster.brokers.get(id);
         let has_responded = broker.is_some_and(|broker| broker.configs.is_some());
@@ -149,6 +159,7 @@ fn planned_roles(part: &Part<'_>, change: &Move) -> Vec<(i32, Role)> {
         return copy_roles(part, change.added().chain(change.dir_moves()));
     }
 
+    // The leader of a partition of an internal topic is a coordinator, which has to load its state.
     let role = if ottla_base::ids::is_internal_topic(&change.topic) {
         Role::NewCoordinator
     } else {

@@ -6,6 +6,13 @@
 //! therefore delay automatic work, but never starts it early.
 //!
 //! A log directory that is filling up *sheds* replicas: they move to other directories or brokers.
+//!
+//! A *directive* is a dynamic config that holds state of the balancer, and a *request* is a
+//! directive that asks for work. To *fill* a broker is to move replicas to it. The *scope* is the
+//! work to plan in one round. The *cooldown* is the time for which a copied partition stays put.
+//!
+//! A *goal* is a quantity to even out, such as the size. A broker's *share* is its target load in a
+//! goal, and its *band* is the tolerance on either side of the share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -146,6 +153,10 @@ impl Triggers {
     }
 
     /// Returns why the work on racks, load and leaders has to wait for a broker.
+    ///
+    /// A broker that is briefly absent has no share, so balancing now would aim at the wrong
+    /// targets. A fenced broker causes a wait only if it has replicas or is to be filled, and only
+    /// until the repair delay has passed. After that, it is no longer expected to return.
     pub fn reason_to_wait(&self, model: &Model<'_>) -> Option<Obstacle> {
         let directives = &model.cluster.directives;
         for directive in directives {
@@ -186,6 +197,9 @@ impl Triggers {
             .iter()
             .filter(|node| !is_expected_offline(node) && node.has_offline_replicas);
 
+        // If more than a fifth of the brokers are fenced, a zone or the network has probably
+        // failed, and nothing is replaced. A single failure is always repaired, even in a small
+        // cluster.
         let fenced = failed.clone().filter(|node| node.is_fenced()).count();
         let fenced_max = (model.nodes.len() / 5).max(1);
         if fenced > fenced_max {
@@ -200,6 +214,8 @@ impl Triggers {
         let delay_ms = model.cluster.settings.repair_delay_ms;
         let mut lost = BTreeSet::new();
         for id in failed.map(|node| node.id) {
+            // The replicas are offline either because a directory has failed or because the broker
+            // is fenced. Only one of the two timers runs at a time.
             let failed_dir_ms = self.duration_ms(Condition::FailedDir(id));
             let offline_ms = failed_dir_ms.unwrap_or(self.fenced_ms(id));
 
@@ -244,6 +260,8 @@ impl Triggers {
                     shedding.active_ms = now_ms;
                 }
 
+                // The sum omits removed logs whose files still exist. The measured value is the
+                // lower one if other files have been deleted since shedding began.
                 full.push(SheddingDir {
                     node: node_index,
                     dir: dir_index,
@@ -268,7 +286,8 @@ fn current_conditions(planner: &Planner<'_>) -> BTreeSet<Condition> {
         if node.is_hanging() {
             conditions.insert(Condition::Hanging(node.id));
         }
-        // The share of a broker that is not active is 0, so it never counts as empty.
+        // A broker counts as empty below a tenth of its share of the replicas. The share of a
+        // broker that is not active is 0, so it never counts as empty.
         if node.load[REPLICAS] < share[REPLICAS] / 10.0 {
             conditions.insert(Condition::Empty(node.id));
         }

@@ -1,4 +1,7 @@
 //! The balancer's input: a cluster as the Admin API describes it.
+//!
+//! A *directive* is a dynamic broker config in which the balancer keeps its state, such as a
+//! request to drain a broker or a note that a node is in maintenance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +32,7 @@ pub struct Cluster {
 pub struct Broker {
     pub rack: Option<String>,
     pub is_fenced: bool,
+    /// False for a broker of Apache Kafka. A cluster has both kinds during a migration.
     pub is_ottla: bool,
     /// A write to a log directory has not returned for several seconds.
     pub has_hanging_disk: bool,

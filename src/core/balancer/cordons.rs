@@ -1,8 +1,11 @@
 //! Cordons the brokers and log directories that are being drained (KIP-1066), and removes these
 //! cordons afterwards.
 //!
+//! To *drain* is to move all replicas away. A cordon keeps new replicas from arriving meanwhile.
+//!
 //! Operators use `cordoned.log.dirs` too. The balancer records each entry that it adds in a
-//! [`Directive::OwnsCordon`]. All other entries are *foreign*, and it preserves them.
+//! *directive*, which is another dynamic config of the broker ([`Directive::OwnsCordon`]). These
+//! entries are *owned*. All other entries are *foreign*, and the balancer preserves them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,16 +14,18 @@ use ottla_config::balancer::Directive;
 use crate::{Broker, Cluster, ConfigChange, LogDir};
 
 const CORDONED: &str = "cordoned.log.dirs";
+/// The value that cordons all log directories of a broker.
 const ALL: &str = "*";
 
 /// Returns the changes of one broker's configs. With `is_lifted`, the balancer removes its cordons
-/// although the drain continues.
+/// although the drain continues, because they would block a repair or a cancellation.
 pub(crate) fn changes(
     cluster: &Cluster,
     id: i32,
     broker: &Broker,
     is_lifted: bool,
 ) -> Vec<ConfigChange> {
+    // The broker has not responded, so a new list could overwrite foreign entries.
     let Some(configs) = &broker.configs else {
         return Vec::new();
     };
@@ -42,6 +47,8 @@ pub(crate) fn changes(
         wanted_paths(cluster, id, broker, &foreign, listed.is_empty())
     };
 
+    // An owned entry is missing from the list if an operator has overwritten the list. It is then
+    // added again.
     let are_all_listed = wanted.iter().all(|path| listed.contains(&path.as_str()));
     if wanted == owned && are_all_listed {
         return Vec::new();
@@ -96,10 +103,12 @@ fn wanted_paths(
     foreign: &[&str],
     is_list_empty: bool,
 ) -> BTreeSet<String> {
+    // Either `metadata.version` is too old for cordons, or the operator has cordoned everything.
     if !cluster.supports_cordon || foreign.contains(&ALL) {
         return BTreeSet::new();
     }
 
+    // `*` is only valid as the sole entry. Next to foreign entries, each directory is named below.
     let drains_broker = cluster.directives.contains(&Directive::Drain(id));
     if drains_broker && foreign.is_empty() {
         return BTreeSet::from([ALL.to_owned()]);

@@ -7,8 +7,9 @@
 //! A partition that was copied to even out the load begins its *cooldown*: it is not copied for
 //! that purpose again for `ottla.balancer.cooldown.ms`.
 //!
-//! A *request* is a directive that asks for balancing, such as `Directive::Balance`. An operator or
-//! the automation writes it, and it is *open* until the balancer deletes it.
+//! A *directive* is a dynamic config that holds state of the balancer. A *request* is a directive
+//! that asks for balancing, such as `Directive::Balance`. An operator or the *automation*
+//! (`ottla.balancer.auto`) writes it, and it is *open* until the balancer deletes it.
 
 use std::collections::{HashMap, HashSet};
 
@@ -80,6 +81,8 @@ impl History {
         self.observe_requests(model);
 
         // A request copies each partition at most once, even if it takes longer than the cooldown.
+        // Without an open request, `u64::MAX` makes the second condition false, so only the
+        // cooldown applies.
         let cooldown_ms = model.cluster.settings.cooldown_ms;
         let requested_ms = self.requested_ms.unwrap_or(u64::MAX);
         self.copied_ms
@@ -148,7 +151,8 @@ impl History {
         self.attempts.insert(part.id(), attempt);
     }
 
-    /// Resets the counts, but keeps the attempts, because they may still have an effect.
+    /// Resets the counts after an Admin request has failed, which does not show that the cluster
+    /// rejects a move. It keeps the attempts, because they may still have an effect.
     pub fn reset_attempts(&mut self) {
         for attempt in self.attempts.values_mut() {
             attempt.count = 0;
@@ -198,6 +202,7 @@ impl Placement {
                 future_dir: replica.future_log.map(|log| log.dir),
             })
             .collect();
+        // For a copy, an unrelated leader change must not look like the effect of the move.
         let leader = match cause {
             Cause::Leaders => part.current.leader,
             _ => None,

@@ -9,9 +9,12 @@
 //!                          |  ownership, throttles, cordons: the configs around them
 //! ```
 //!
-//! The balancer stores no plan. Requests and the changes that it owns are directives in the
-//! cluster's configs ([`ottla_config::balancer::Directive`]), so any process can continue the work
-//! of another one.
+//! The work proceeds in *rounds*: the caller describes the cluster, the balancer plans all
+//! remaining work, and the caller sends the resulting Admin requests.
+//!
+//! The balancer stores no plan. Requests for work, and the changes that it has made, are recorded
+//! in *directives*: dynamic broker configs whose name is their content
+//! ([`ottla_config::balancer::Directive`]). Any process can therefore continue the work of another.
 //!
 //! Reading order: `cluster`, `action` and `status` (input and output), `round`, `automation`,
 //! `planner`, `admission`, `running`, `ownership`, `throttles`, `cordons`, `history` and `growth`.

@@ -1,8 +1,12 @@
 //! Tells the balancer's own moves from those of other tools, which it never changes.
 //!
-//! Kafka does not record who has started a move. The balancer therefore writes a directive before
-//! it starts a move, and deletes the directive in a round that sees the move has ended. It *owns*
-//! a running move if a directive matches that move.
+//! A *move* is a reassignment of a partition (`Part`), or a move between log directories. Kafka
+//! does not record which tool has started it. The balancer therefore first writes a *directive*: a
+//! dynamic broker config whose name describes the move. It *owns* a running move if a directive
+//! matches that move.
+//!
+//! In each *round*, the balancer observes the cluster once and acts on that observation. The round
+//! that sees that a move has ended deletes its directive.
 
 use std::collections::{BTreeMap, BTreeSet};
 

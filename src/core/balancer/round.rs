@@ -4,6 +4,12 @@
 //! *requests* for work, such as a drain; others record a move that the balancer has started. An
 //! *obstacle* is a reason why requested work cannot proceed, and appears in the status.
 //!
+//! A *drain* moves all replicas off a broker or a log directory. The *automation*
+//! (`ottla.balancer.auto`) adds requests by itself. The *scope* is the work to plan in this round;
+//! its *optional* part (racks, load and leaders) waits for a healthy cluster. The *cooldown* is the
+//! time for which a partition is not copied again to even out the load. The *driver* is the broker
+//! or command that runs the rounds.
+//!
 //! The order of the actions makes a round safe to interrupt: a directive is written before the
 //! changes that it records, and deleted after they have been undone.
 
@@ -229,7 +235,8 @@ impl Balancer {
         planner.run(&scope);
         let moves = planner.moves();
 
-        // The automation stores a request only if the request leads to a move.
+        // The automation stores a request only if the request leads to a move. `Cause` is ordered
+        // by descending priority, so the comparison selects `Load` and `Leaders`.
         let evens_out_load = moves.iter().any(|(_, change)| change.cause >= Cause::Load);
         if !evens_out_load {
             new_requests.clear();
@@ -260,6 +267,7 @@ impl Balancer {
         mut scope: Scope,
     ) -> bool {
         let copied_by_request = self.history.copied_by_request();
+        // `scope.copied` includes the copies of the open request, so any further ones are earlier.
         let has_earlier_copies = scope.copied.len() > copied_by_request.len();
         if !has_earlier_copies {
             return false;
@@ -407,11 +415,17 @@ fn finished_requests(planner: &Planner<'_>, is_quiet: bool) -> Vec<String> {
 fn is_finished(planner: &Planner<'_>, directive: &Directive, is_quiet: bool) -> bool {
     let cluster = planner.model.cluster;
     match directive {
+        // Blocked work on racks, load or leaders keeps these requests open. A blocked drain or
+        // repair does not, because it is not part of them.
         Directive::Balance | Directive::BalanceLeaders | Directive::Fill(_) => {
             is_quiet && !planner.obstacles.blocks_this_or_lower(Cause::Racks)
         }
+        // The rate limit applies to all work, including work that is blocked now.
         Directive::Limit(_) => is_quiet && planner.obstacles.is_empty(),
+        // This marks requests that Apache Kafka's controller may have stored without authorization.
         Directive::Unconfirmed => !has_defaults_to_confirm(cluster),
+        // A drain lasts until the broker is unregistered and no partition lists it, so that the
+        // broker gets no new replicas before it stops.
         Directive::Drain(id) => planner.model.node(*id).is_none(),
         Directive::DrainDir(id, path) => is_dir_removed(cluster, *id, path),
         Directive::RelaxRacks(id) => !has_drain(cluster, *id),
@@ -421,6 +435,8 @@ fn is_finished(planner: &Planner<'_>, directive: &Directive, is_quiet: bool) -> 
             .filter(|topic| topic.id == *topic_id)
             .flat_map(|topic| &topic.partitions)
             .all(|partition| partition.replicas.len() == *factor && !partition.is_reassigning()),
+        // The records of moves are deleted when the moves end. The others, such as a pause, do not
+        // describe work that the balancer could finish.
         _ => false,
     }
 }
@@ -451,6 +467,7 @@ fn has_drain(cluster: &Cluster, broker: i32) -> bool {
 /// requests.
 fn all_requests(cluster: &Cluster) -> Vec<String> {
     let is_request = |directive: &&Directive| match directive {
+        // These record facts, which remain true after a stop.
         Directive::Move(_)
         | Directive::DirMove(..)
         | Directive::Maintenance(_)

@@ -1,5 +1,10 @@
 //! The moves that are in progress: their progress, and the cancellation of those that cannot
 //! complete.
+//!
+//! A *move* is a reassignment of a partition (`Part`), or a move between log directories. The
+//! balancer *owns* the moves that it has recorded in a *directive*, which is a dynamic config.
+//! Those of other tools are *foreign*, and it never cancels them. A *destination* is a broker or
+//! directory that receives a copy. An *obstacle* tells the operator why a move is stuck.
 
 use crate::automation::Triggers;
 use crate::ownership::Ownership;
@@ -46,6 +51,8 @@ impl Running {
                 running.has_foreign_reassignments = true;
             }
 
+            // An own reassignment counts even if another tool also moves a replica between
+            // directories. The second test covers partitions that only move between directories.
             let is_own = owns_reassignment || ownership.owns_all_moves(part);
             if is_own {
                 running.owned.push(index);
@@ -109,12 +116,16 @@ enum Verdict {
     Blocked(Obstacle),
 }
 
+/// Decides whether one of the balancer's reassignments continues. After a cancellation, a later
+/// round can plan the move again with another destination.
 fn review_reassignment(
     model: &Model<'_>,
     triggers: &Triggers,
     part: &Part<'_>,
     cancels_all: bool,
 ) -> Verdict {
+    // Nothing is copied without a leader, so the reassignment waits, even if it should be
+    // cancelled.
     if part.current.leader.is_none() {
         return Verdict::Blocked(obstacles::no_leader());
     }
@@ -188,12 +199,15 @@ fn dir_cancellations(
 
 /// Returns whether a new replica should be replaced by one on another broker.
 fn has_failed(model: &Model<'_>, triggers: &Triggers, replica: &Replica) -> bool {
+    // The broker is unknown, so the copy cannot complete.
     let Some(node) = model.node(replica.broker) else {
         return true;
     };
 
     match node.state {
+        // The replica would have to leave the broker again.
         BrokerState::Draining => true,
+        // The operator has announced that the broker returns.
         BrokerState::Maintenance => false,
         BrokerState::Fenced => triggers.fenced_ms(node.id) >= DESTINATION_TIMEOUT_MS,
         BrokerState::Hanging => triggers.hanging_ms(node.id) >= DESTINATION_TIMEOUT_MS,
@@ -205,6 +219,7 @@ fn has_failed(model: &Model<'_>, triggers: &Triggers, replica: &Replica) -> bool
 
 /// Returns whether the directory of a log is so full that moves to it are cancelled.
 fn is_full(model: &Model<'_>, broker: i32, log: Option<Log>) -> bool {
+    // A directory that the broker has not reported is no reason to cancel.
     let Some(dir) = log.and_then(|log| model.node(broker)?.dirs.get(log.dir)) else {
         return false;
     };
@@ -230,11 +245,14 @@ pub(crate) fn likely_cause(model: &Model<'_>, part: &Part<'_>) -> Cause {
     most_urgent.unwrap_or(Cause::ReplicationFactor)
 }
 
+/// Returns the progress of a move. Each new replica and each future log is one copy of the whole
+/// partition.
 fn describe(part: &Part<'_>, is_own: bool) -> RunningMove {
     let mut total_bytes = 0;
     let mut copied_bytes = 0;
     let mut add_copy = |size_bytes: u64| {
         total_bytes += part.size_bytes;
+        // The size of the partition ignores future logs, so such a copy may be larger than it.
         copied_bytes += size_bytes.min(part.size_bytes);
     };
 

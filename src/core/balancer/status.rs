@@ -1,4 +1,11 @@
 //! Plans and progress, for commands and the console.
+//!
+//! A *move* changes the replicas, a log directory or the leader of one partition. In each *round*,
+//! the balancer observes the cluster, plans all remaining moves, and starts some of them.
+//!
+//! Operators request work through *directives*, which are dynamic broker configs. A `drain`
+//! directive asks to move all replicas off a broker or a log directory. A broker's *share* is the
+//! load that it would have in an even cluster.
 
 use std::fmt;
 

@@ -78,6 +78,7 @@ impl Cluster {
     /// Adds the next of the topics `t0`, `t1`, …. Its `min.insync.replicas` tolerates the loss of
     /// one replica, if it has several.
     pub(crate) fn add_topic(&mut self, partitions: Vec<Partition>) -> &mut Topic {
+        // The ids start at 100, and a name has the distance from that first id.
         let number = self.topics.last().map_or(100, |last| last.id.as_u128() + 1);
         let factor = partitions
             .first()
@@ -108,7 +109,7 @@ impl Cluster {
 
     /// Adds topics of 1 to 48 partitions with one replica in each rack, log-normal write rates and
     /// 1 to 30 days of retention. Resizes the log directories, so that they are 40 % full on
-    /// average.
+    /// average. `sigma` is the standard deviation of the logarithm of a topic's write rate.
     pub(crate) fn add_workload(&mut self, random: &mut Rng, partitions: usize, sigma: f64) {
         let mut racks: BTreeMap<_, Vec<i32>> = BTreeMap::new();
         for (id, broker) in &self.brokers {
@@ -129,6 +130,7 @@ impl Cluster {
             self.add_topic(topic);
         }
 
+        // 5 / 2 of the average load of a broker makes its directory 40 % full.
         let dir_bytes = total_bytes / self.brokers.len() as u64 * 5 / 2;
         for broker in self.brokers.values_mut() {
             broker.dirs[0].total_bytes = dir_bytes;
@@ -215,6 +217,7 @@ fn random_partitions(
     count: usize,
     sigma: f64,
 ) -> Vec<Partition> {
+    // The median partition receives 50 kB/s.
     let bytes_per_s = 50_000.0 * (sigma * standard_normal(random)).exp();
     let retention_s = 86_400 * random.u64(1..=30);
     let readers = random.u64(0..=3);
@@ -234,8 +237,12 @@ fn random_partitions(
             .zip(&starts)
             .map(|(rack, start)| rack[(start + index) % rack.len()])
             .collect();
+        // The leader's rack advances with each partition, and by one more after every third.
+        // Otherwise, with three racks of three brokers, one broker per rack would lead all of the
+        // topic's partitions.
         brokers.rotate_left((first_rack + index + index / 3) % racks.len());
 
+        // The partitions of a topic deviate from its rate by up to 20 %.
         let written = (bytes_per_s * (0.8 + 0.4 * random.f64())) as u64;
         let mut partition = partition(index, &brokers, written * retention_s, written);
         if let Some(traffic) = &mut partition.traffic {
@@ -249,6 +256,7 @@ fn random_partitions(
 
 /// Samples the standard normal distribution with the Box-Muller transform.
 fn standard_normal(random: &mut Rng) -> f64 {
+    // `f64` may return 0 but not 1, so the subtraction keeps the logarithm finite.
     let radius = (-2.0 * (1.0 - random.f64()).ln()).sqrt();
     let angle = std::f64::consts::TAU * random.f64();
     radius * angle.cos()

@@ -6,6 +6,9 @@
 //!
 //! The replication of new writes to a listed partition counts towards a rate. The balancer
 //! therefore adds these writes to the rate; otherwise a move might never catch up.
+//!
+//! The balancer recognizes its own entries and rates by *directives*: dynamic broker configs whose
+//! names record them. The *ceiling* is the configured speed of the copies, without the writes.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,7 +36,8 @@ const RATE_MAX: u64 = i64::MAX as u64 - 1;
 /// Number of topics that a warning names.
 const TOPICS_NAMED_MAX: usize = 10;
 
-/// Returns the rate at which a broker copies at most.
+/// Returns the rate at which a broker copies at most. A limit that an operator has requested for
+/// the current work replaces the setting.
 pub(crate) fn ceiling_bytes_per_s(cluster: &Cluster) -> u64 {
     for directive in &cluster.directives {
         if let Directive::Limit(rate) = directive {
@@ -51,6 +55,7 @@ pub(crate) fn directive(part: &Part<'_>, change: &Move) -> MoveDirective {
         throttled_leaders: Vec::new(),
         throttled_followers: Vec::new(),
     };
+    // Without a new replica, nothing is copied that could be throttled.
     if !change.adds_replica() {
         return directive;
     }
@@ -89,6 +94,7 @@ pub(crate) fn add_entries<'a>(
             .filter(|entry| !listed.contains(entry))
             .collect();
 
+        // `*` throttles all replicas already, and cannot be combined with other entries.
         if missing.is_empty() || listed.contains("*") {
             None
         } else {
@@ -351,11 +357,13 @@ impl Rates {
         for part in &model.parts {
             let [leaders, followers] = &lists_by_topic[part.topic_index];
             let has_entries = !leaders.is_empty() || !followers.is_empty();
+            // The writes of the balancer's own reassignments have been added already.
             if !has_entries || ownership.owns_reassignment(part) {
                 continue;
             }
 
             for replica in &part.current.replicas {
+                // A leader sends each write to all followers. A follower receives it once.
                 let (list, key, copies) = if part.current.leader == Some(replica.broker) {
                     (leaders, LEADER_RATE, part.current.replicas.len() as u64 - 1)
                 } else {
@@ -431,7 +439,9 @@ impl Rates {
         }
 
         let Some(&written) = self.written.get(&(broker, key)) else {
-            // While other moves are running, the next one may need this rate again.
+            // No move needs this rate now. While other moves are running, the next one may need it
+            // again, so it stays. A draining broker loses it at once, because the broker is about
+            // to be stopped.
             let is_draining = cluster.directives.contains(&Directive::Drain(broker));
             let keeps_unused = !self.written.is_empty() && !is_draining;
             return if keeps_unused { current } else { None };
@@ -500,10 +510,14 @@ fn owned_rate(configs: &BTreeMap<String, String>, key: &str) -> Option<u64> {
 /// Returns the rate that an operator has set for this broker or for all.
 fn foreign_rate(cluster: &Cluster, broker: i32, key: &str) -> Option<u64> {
     let configs = broker_configs(cluster, broker)?;
+    // A rate of the balancer does not hide a cluster-wide default. If an operator sets one later,
+    // the balancer sees it here and removes its own rate.
     let value = match configs.get(key) {
         Some(value) if owned_rate(configs, key).is_none() => value,
         _ => cluster.defaults.get(key)?,
     };
 
+    // A value that cannot be parsed is still the operator's and must not be overwritten. It counts
+    // as unlimited, so that no move is reported as too slow because of it.
     Some(value.trim().parse().unwrap_or(u64::MAX))
 }

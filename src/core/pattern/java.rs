@@ -123,6 +123,7 @@ impl JavaPattern {
             .iter()
             .map(|group| group.map(|group| group.range()))
             .collect();
+        // Group 0 is the whole match and always exists. The error only avoids a panic.
         let range = groups.first().cloned().flatten().ok_or(MatchError)?;
         Ok(Some(Match { range, groups }))
     }
@@ -150,6 +151,7 @@ fn compile_error(error: Error) -> PatternError {
             CompileError::InnerError(inner) if inner.size_limit().is_some() => {
                 PatternError::TooLarge
             }
+            // The names of Unicode classes are the only part that the translation copies unchecked.
             CompileError::InnerError(_) => {
                 PatternError::Unsupported("a Unicode class of this name".to_owned())
             }

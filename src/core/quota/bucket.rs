@@ -2,6 +2,9 @@
 //! created at once, and with a simple rate limit the client would have to wait for minutes. While
 //! tokens are available, a client may take more than the bucket contains, and must then wait until
 //! the debt is repaid.
+//!
+//! `limit` is the quota in tokens per second; one token pays for one partition. `Windows` has the
+//! number and the length of Kafka's quota windows, which here only determine the capacity.
 
 use super::windows::{Meter, Windows};
 
@@ -61,6 +64,7 @@ impl TokenBucket {
 
 impl Level {
     fn tokens_at(&self, now_ms: i64) -> f64 {
+        // A clock that was set back must not remove tokens.
         let elapsed_ms = (now_ms - self.at_ms).max(0) as f64;
         let accrued = self.tokens_per_s * elapsed_ms / 1000.0;
         (self.tokens + accrued).min(self.capacity)

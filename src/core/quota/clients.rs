@@ -2,6 +2,10 @@
 //!
 //! Without quotas, a request only checks one flag. Otherwise it looks up the limit without a lock,
 //! and then briefly locks one of sixteen shards of the clients' meters.
+//!
+//! An *entity* is the user, the client id, or the pair of both, for which a quota is measured. A
+//! *meter* holds the recent usage of one entity. Rates are measured over Kafka's sample *windows*
+//! (`quota.window.num` and `quota.window.size.seconds`).
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
@@ -189,6 +193,8 @@ impl ClientQuotas {
     pub fn burst_max(&self, measured: Measured, client: Client<'_>) -> Option<f64> {
         let quota = self.quota(measured);
         let applicable = quota.limits.load().find(client.user, client.client_id)?;
+        // A rate is averaged over at least `full_ms`, so the quota of that period can be used at
+        // once.
         Some(applicable.limit * quota.windows.full_ms() as f64 / 1000.0)
     }
 
@@ -238,8 +244,8 @@ pub struct QuotaUsage {
     pub throttle_ms: f64,
 }
 
-/// Returns the windows for throttle times, which are the defaults of Kafka's metrics. The windows
-/// of a quota would not do, because a throttle time can be longer than they are.
+/// Returns the windows for throttle times: two of 30 seconds, the defaults of Kafka's metrics. The
+/// windows of a quota would not do, because a throttle time can be longer than they are.
 fn throttle_windows() -> Windows {
     Windows::new(2, 30)
 }
@@ -274,6 +280,8 @@ impl ClientRate {
 
         QuotaUsage {
             per_second,
+            // The quotient of the two rates is the time per request, or NaN (0 / 0) without any
+            // request.
             throttle_ms: throttle_ms / throttled_requests,
         }
     }

@@ -1,5 +1,8 @@
 //! Meters of all clients. Their memory is bounded, because clients choose their client ids and
 //! could use a new one for every request.
+//!
+//! A *meter* holds the recent usage of one *entity*: the user, client id or pair of both to which a
+//! quota applies. A meter is *idle* once that usage has expired, so removing it loses nothing.
 
 use std::collections::HashMap;
 
@@ -17,6 +20,7 @@ const SWEEP_INTERVAL_MS: i64 = 1000;
 #[derive(Debug)]
 pub struct Meters<M> {
     by_hash: HashMap<u64, M>,
+    /// Time of the last search for idle meters; `i64::MIN` makes the first one due at once.
     swept_ms: i64,
 }
 

@@ -98,6 +98,7 @@ impl WindowedRate {
         let measured_ms = self.measured_ms(windows, now_ms) as f64;
 
         if rate > limit {
+            // The wait is the extra time over which the same amount would average out to `limit`.
             // With a limit of 0, the quotient is infinite and the cast returns the maximum value.
             ((rate - limit) / limit * measured_ms).round() as i64
         } else {
@@ -121,7 +122,8 @@ impl WindowedRate {
 
     fn expire_old(&mut self, windows: Windows, now_ms: i64) {
         // Detects windows that are in the future because the clock was set back. Otherwise they
-        // would not expire until the clock has caught up.
+        // would not expire until the clock has caught up. A step back of up to one window is
+        // tolerated.
         let is_in_future = |window: &Window| window.last_ms > now_ms + windows.length_ms;
         if self.windows.back().is_some_and(is_in_future) {
             self.windows.clear();

@@ -3,6 +3,10 @@
 //! Requests update only the [`ConnectionCounters`] of their connection. [`Clients::collect`] moves
 //! these counts to three places: the table of applications, the [`Traffic`] from which the history
 //! is sampled, and the totals by principal.
+//!
+//! An *application* is the set of connections with the same principal and the same client id, apart
+//! from a trailing number or UUID. An *instance* is one of its clients. The *history* is the
+//! broker's time series of the last day.
 
 mod table;
 #[cfg(test)]
@@ -184,6 +188,8 @@ impl Traffic {
             });
         }
 
+        // An idle consumer keeps sending empty fetches, which must not make its topic count as
+        // active.
         for read in counts.reads.iter().filter(|read| read.bytes > 0) {
             self.update(&read.topic, |totals| totals.bytes_out += read.bytes);
         }

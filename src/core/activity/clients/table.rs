@@ -1,5 +1,9 @@
 //! Table with a row for each application, and for each topic that an application writes or reads.
 //!
+//! An *application* is the set of connections with the same principal and the same client id, apart
+//! from a trailing number or UUID. An *instance* is one of its clients. The counts of the
+//! connections arrive in a *collection*, at least once per `SAMPLE_INTERVAL_MS`.
+//!
 //! The number of rows is limited, both in total and for each principal. Activity that does not fit
 //! is added to a more general row:
 //!
@@ -60,7 +64,8 @@ const RETRIED: [&str; 12] = [
 
 /// Retried errors that can persist in one partition while the others succeed.
 const REJECTED_WRITES: [&str; 2] = ["NOT_ENOUGH_REPLICAS", "OUT_OF_ORDER_SEQUENCE_NUMBER"];
-/// A longer pause between two failed retries ends a period of failing retries.
+/// A longer pause between two failed retries ends a period of failing retries. Failures are only
+/// seen at collections, so this is one interval, plus half of one for a late collection.
 const RETRY_GAP_MAX_MS: i64 = SAMPLE_INTERVAL_MS * 3 / 2;
 
 /// Identifies the row of an application. `None` stands for all values that did not fit.
@@ -571,6 +576,8 @@ impl Rate {
         self.current += amount;
     }
 
+    /// Returns the average since the start of the previous minute, or since `first_seen_ms` if that
+    /// is later. The divisor is at least one sample interval, even if the clock was set back.
     fn per_second(self, first_seen_ms: i64, now_ms: i64) -> f64 {
         let rate = self.at(now_ms);
 

@@ -9,6 +9,10 @@
 //!   side of the share. *Deviations* from the share are measured in bands, which makes the goals
 //!   comparable. With a share of 100 GiB and a band of 10 GiB, a load of 80 GiB deviates by -2.
 //! - A *transfer* moves one replica or one leadership between two brokers.
+//! - A *node* is a broker and a *part* is a partition, both as indexes in the planner's model.
+//! - A node's *pressure* is how overloaded it is with the kind of load that a partition brings.
+//! - An *obstacle* tells the operator why work cannot proceed. It also keeps the request for
+//!   balancing *open*, so that it is planned again later.
 //!
 //! Each step takes the broker that is furthest from its share, and pairs it with a *partner* that
 //! deviates in the opposite direction. It then makes a transfer that reduces their [`Excess`].
@@ -48,8 +52,8 @@ const SEARCHES: [Effort; 2] = [
         samples: 512,
     },
 ];
-/// See [`Planner::keeps_proportions`]. Values from 0.6 to 0.8 give the best results in
-/// `target_tests`.
+/// After a random transfer, the smallest gap between the two brokers in any goal must exceed this
+/// fraction of the largest gap. Values from 0.6 to 0.8 give the best results in `target_tests`.
 const PROPORTION_MIN: f64 = 0.7;
 /// A broker that lacks this many bands has not been filled.
 const FAR_BELOW: f64 = 2.0;
@@ -112,6 +116,7 @@ struct Search {
 impl Planner<'_> {
     /// Plans the copies that even out the sizes, the writes and the numbers of replicas.
     pub(super) fn balance_replicas(&mut self, scope: &Scope) {
+        // Such a broker has reported neither the sizes of its logs nor its free space.
         let is_undescribed = |node: &&Node<'_>| node.is_active() && node.dirs.is_empty();
         if let Some(node) = self.model.nodes.iter().find(is_undescribed) {
             let message = format!("Broker {} has not described its log directories.", node.id);
@@ -173,6 +178,7 @@ impl Planner<'_> {
             }
         }
 
+        // A broker that lacks room for even an average partition cannot be filled.
         let space_bytes: u64 = self.model.parts.iter().map(Part::space_bytes).sum();
         let average_bytes = space_bytes / self.model.parts.len().max(1) as u64;
         let percent = self.limits.moves;
@@ -202,6 +208,7 @@ impl Planner<'_> {
 
     /// Returns why the search could not move a partition, if that should keep the request open.
     fn reason_to_stay(&self, part: &Part<'_>, has_unfilled_node: bool) -> Option<Obstacle> {
+        // The operator has excluded the topic on purpose, and a running move ends by itself.
         if self.excluded[part.topic_index] || part.is_moving() {
             return None;
         }
@@ -362,6 +369,7 @@ impl Planner<'_> {
     /// may deviate by three bands wherever the partition is placed.
     fn unavoidable_deviation(&self, node: usize, goal: usize) -> f64 {
         match goal {
+            // Each partition adds exactly 1 to a count, so no partition is too large.
             REPLICAS | LEADERS => 1.0,
             _ => (self.shares.largest[goal] / self.shares.bands[node][goal]).max(1.0),
         }
@@ -416,6 +424,7 @@ impl Planner<'_> {
         let transfers = if search.goals == REPLICA_GOALS {
             self.sample_copies(search, node, effort)
         } else {
+            // The number is doubled because one sample serves both directions, unlike for copies.
             self.sample_elections(search, node, 2 * effort.samples)
         };
 
@@ -499,6 +508,8 @@ impl Planner<'_> {
             if from == to || !search.is_destination[to] || search.candidates[from].is_empty() {
                 continue;
             }
+            // The racks are fixed if an even spread determines how many replicas of each partition
+            // a rack has.
             let changes_rack = self.model.nodes[from].rack != self.model.nodes[to].rack;
             if changes_rack && self.shares.are_racks_fixed {
                 continue;

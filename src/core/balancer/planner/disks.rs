@@ -5,6 +5,10 @@
 //! broker if one has room, and otherwise to another broker. Shedding starts at
 //! `DiskLimits::shed_from` and continues down to the lower `DiskLimits::shed_to`. The *excess* of
 //! a directory is the number of bytes above such a limit.
+//!
+//! A `node` is a broker and a `part` is a partition, both as indexes in the planner's model. The
+//! `Scope` is the work to plan. A *draft* holds the new replicas of a partition until `finish` has
+//! checked and committed them.
 
 use super::model::Dir;
 use super::{Destination, Planner, Scope, SheddingDir, obstacles};
@@ -45,6 +49,8 @@ impl Planner<'_> {
             let logs = self.logs_of(&mut index, shedding.node)[shedding.dir].clone();
             self.shed_logs(shedding, logs);
 
+            // Missing `shed_to` is harmless. The operator has to act only if the directory stays
+            // above the level at which shedding starts.
             if self.excess_bytes(shedding, self.limits.shed_from) > 0 {
                 self.report_full_dir(shedding);
             }
@@ -98,6 +104,7 @@ impl Planner<'_> {
     /// Plans the move of a replica to another directory or broker. Returns whether that was
     /// possible.
     fn try_shed(&mut self, part: usize, node: usize) -> bool {
+        // A partition has at most one planned move, and needs a leader and no running move.
         if self.cause_of(part).is_some() || self.check_movable(part).is_err() {
             return false;
         }
@@ -138,6 +145,8 @@ impl Planner<'_> {
             while let Some(uneven) = self.uneven_dirs(node) {
                 let logs = &self.logs_of(&mut index, node)[uneven.fullest];
                 let destination = &self.model.nodes[node].dirs[uneven.emptiest];
+                // The largest log that does not overshoot reduces the difference the most with one
+                // move.
                 let largest = logs
                     .iter()
                     .filter(|log| log.size_bytes <= uneven.surplus_bytes)
@@ -181,12 +190,15 @@ impl Planner<'_> {
         let fullest = usable.clone().max_by(by_usage)?;
         let emptiest = usable.min_by(by_usage)?;
 
+        // `even_usage` is the fraction to which both directories would be filled if they were even.
         let source = &dirs[fullest];
         let destination = &dirs[emptiest];
         let capacity_bytes = source.total_bytes as f64 + destination.total_bytes as f64;
         let even_usage = (planned_bytes(source) + planned_bytes(destination)) / capacity_bytes;
         let surplus_bytes = planned_bytes(source) - even_usage * source.total_bytes as f64;
 
+        // The tolerance is a percentage of the bytes that the smaller directory would then hold.
+        // The lower limit keeps almost empty directories from exchanging replicas.
         let tolerance = self.model.cluster.settings.tolerance_percent as f64 / 100.0;
         let smaller_bytes = source.total_bytes.min(destination.total_bytes) as f64;
         let band_bytes = (tolerance * even_usage * smaller_bytes).max(NEGLIGIBLE_BYTES);

@@ -4,6 +4,16 @@
 //! corresponds to a [`Cause`], and applies its changes to the model of the cluster, so that later
 //! classes see their effect. The result depends only on the input.
 //!
+//! Terms:
+//!
+//! - A *node* is a broker and a *part* is a partition. As a `usize`, each is an index in the model.
+//! - A *directive* is a dynamic config that requests work, such as a *drain*, which moves all
+//!   replicas off a broker or a log directory. A *repair* replaces an offline replica.
+//! - A log directory that is filling up *sheds* replicas: they move elsewhere.
+//! - A *goal* is a quantity to even out, such as the size. A node's *share* is its target load in a
+//!   goal, and its *band* is the tolerance on either side of the share.
+//! - An *obstacle* tells the operator why work cannot proceed.
+//!
 //! Reading order: [`model`], [`shares`], `replacement` (repairs, drains, replication factors and
 //! racks), `disks`, `balance`, [`obstacles`]. `replacement`, `disks` and `balance` add the methods
 //! of their classes to [`Planner`].
@@ -115,6 +125,9 @@ pub(crate) struct DiskLimits {
 }
 
 impl DiskLimits {
+    /// Derives the limits from `ottla.balancer.disk.max.percent`. The gaps between them keep one
+    /// action from triggering another: a move does not make its destination shed, and a repair is
+    /// not cancelled as soon as it has used its allowance.
     pub fn of(cluster: &Cluster) -> Self {
         let max = cluster.settings.disk_max_percent;
         Self {
@@ -122,6 +135,7 @@ impl DiskLimits {
             moves: max.saturating_sub(5),
             shed_from: max,
             repairs: max + 5,
+            // Even with a high setting, moves are cancelled before the disk is completely full.
             cancel: (max + 10).min(98),
         }
     }
@@ -222,6 +236,8 @@ impl<'a> Planner<'a> {
 
         if !scope.leader_destinations.is_empty() {
             self.balance_leaders(scope);
+            // Without a move or an obstacle, the request would count as finished even if the
+            // cluster is uneven.
             if self.changes.is_empty() && !self.obstacles.blocks_this_or_lower(Cause::Load) {
                 self.explain_imbalance(scope);
             }
@@ -437,6 +453,7 @@ impl<'a> Planner<'a> {
     /// `fraction` of the partition's load is first added to the node. Callers pass 0.5 for a
     /// destination and -0.5 for a source, which evaluates the node halfway through the move.
     fn pressure(&self, part: usize, node: usize, goals: Range<usize>, fraction: f64) -> f64 {
+        // Small enough to matter only between nodes with almost equal deviations.
         const TIE_BREAK: f64 = 1e-4;
 
         let part = &self.model.parts[part];
@@ -456,6 +473,8 @@ impl<'a> Planner<'a> {
         let topic_replicas = counts.and_then(|counts| counts.get(node).copied());
         let tie_break = TIE_BREAK * f64::from(topic_replicas.unwrap_or(0));
 
+        // Dividing by the length of the weight vector makes large and small partitions comparable.
+        // The length is never 0, because each partition counts as one replica and one leader.
         weighted_deviations / squared_weights.sqrt() + tie_break
     }
 

@@ -6,6 +6,10 @@
 //! corresponding list, and an `i32` is a broker id.
 //!
 //! A *goal* is a quantity that the balancer evens out. It is an index in a [`Vector`].
+//!
+//! A *directive* is a dynamic config with a request of the operator, such as a *drain*, which moves
+//! all replicas off a broker or a log directory. A directory that is filling up *sheds* replicas:
+//! the planner moves them elsewhere.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -271,6 +275,8 @@ impl<'a> Node<'a> {
             });
         }
 
+        // The operator's intent takes precedence over the observed state: a broker that is stopped
+        // during its drain or maintenance keeps that state.
         let state = if has_directive(Directive::Drain(id)) {
             BrokerState::Draining
         } else if has_directive(Directive::Maintenance(id)) {
@@ -330,6 +336,8 @@ impl<'a> Node<'a> {
             && let Some(dir) = self.dirs.get_mut(log.dir)
         {
             dir.log_bytes += log.size_bytes;
+            // An arriving log still needs the rest of its space, and a leaving log frees its space.
+            // Only a log that stays adds to the expected growth.
             if replica.is_adding {
                 dir.incoming_bytes += missing_bytes(log);
             } else if replica.is_removing || replica.future_log.is_some() {
@@ -360,6 +368,8 @@ impl<'a> Node<'a> {
     }
 
     /// Returns whether the broker takes no replicas now, but is expected to take them again soon.
+    ///
+    /// A fenced broker without replicas does not count, because it may have been retired for good.
     pub fn is_absent(&self) -> bool {
         matches!(self.state, BrokerState::Maintenance | BrokerState::Hanging)
             || (self.state == BrokerState::Fenced && self.has_replicas)
@@ -398,6 +408,8 @@ impl<'a> Node<'a> {
 
     /// Returns whether the controller rejects every reassignment whose target lists this broker.
     pub fn is_rejected(&self) -> bool {
+        // The controller rejects a broker that is not registered, or that has no usable log
+        // directory. An empty list of directories only means that the broker has not responded.
         let Some(broker) = self.broker else {
             return true;
         };
@@ -428,6 +440,7 @@ impl<'a> Node<'a> {
     /// Returns the emptiest directory that stays below `percent` with `bytes` more, other than
     /// `except`.
     pub fn dir_with_room(&self, bytes: u64, percent: u64, except: Option<usize>) -> Option<usize> {
+        // `max(1)` avoids a division by 0, and ranks a directory of unknown size behind the others.
         let usage = |dir: &Dir| {
             (dir.log_bytes + dir.incoming_bytes + bytes) as f64 / dir.total_bytes.max(1) as f64
         };
@@ -444,6 +457,8 @@ impl<'a> Node<'a> {
 impl Dir {
     /// Returns whether the directory stays below `percent` with `bytes` more, and would not have to
     /// shed replicas afterwards.
+    ///
+    /// It would have to shed them if the expected growth of its logs filled it to 100 %.
     pub fn has_room(&self, bytes: u64, percent: u64) -> bool {
         let added_bytes = self.incoming_bytes + bytes;
         self.takes_replicas
@@ -481,7 +496,8 @@ impl Dir {
         above_percent.min(above_tenth_of_free)
     }
 
-    /// Returns whether the directory should start to shed replicas.
+    /// Returns whether the directory should start to shed replicas: it has reached `percent`, or
+    /// the expected growth of its logs would fill it completely.
     pub fn is_filling_up(&self, percent: u64) -> bool {
         // `is_below` lets moves add logs up to a tenth of the free space. Shedding starts only at a
         // fifth, so that filling and shedding do not alternate.

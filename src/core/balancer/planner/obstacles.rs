@@ -1,4 +1,8 @@
 //! Collects the reasons why work cannot proceed.
+//!
+//! An *obstacle* is such a reason, with advice for the operator. It is filed under the `Cause` of
+//! the work that it blocks, such as a repair. Causes are ordered from the most urgent to the least,
+//! so a greater cause has a lower priority.
 
 use std::collections::BTreeMap;
 

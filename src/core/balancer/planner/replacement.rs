@@ -5,6 +5,14 @@
 //!
 //! The rack rule: a change must not raise the number of replicas that share a rack, and prefers
 //! racks with few of them.
+//!
+//! A *repair* replaces an offline replica. A *drain* moves all replicas off a broker or a log
+//! directory, and is requested by a *directive*, which is a dynamic config. An *obstacle* tells the
+//! operator why work cannot proceed.
+//!
+//! A `node` is a broker and a `part` is a partition, both as indexes in the planner's model. A node
+//! is *active* if it takes replicas, and *absent* if it is expected to take them again soon. Its
+//! *pressure* is how overloaded it is with the kind of load that a partition brings.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -222,6 +230,8 @@ impl Planner<'_> {
 
         for &node in &task.leaving {
             let replica = part.replica(self.model.nodes[node].id);
+            // A repair may fill its destination further, because the partition lacks a replica
+            // until then.
             let percent = match replica {
                 Some(replica) if replica.is_offline => self.limits.repairs,
                 _ => self.limits.moves,
@@ -319,6 +329,8 @@ impl Planner<'_> {
     /// Checks that a partition is not moving already, and has a leader to copy from.
     pub(super) fn check_movable(&self, part: usize) -> Result<(), Obstacle> {
         let part = &self.model.parts[part];
+        // `replace_replicas`, the only caller that reports this obstacle, skips the balancer's own
+        // moves.
         if part.is_moving() {
             Err(obstacles::foreign_move())
         } else if part.current.leader.is_none() {
@@ -384,6 +396,9 @@ impl Planner<'_> {
         let log = self.model.parts[draft.part].log(source.id);
 
         match reason {
+            // An active source could also have used another of its own directories. Unless the
+            // directory of the replica has failed, too few brokers are therefore reported as a lack
+            // of space, in the last arm.
             Reason::Racks => same_rack(source, log),
             Reason::ReplicaLimit => obstacles::replica_limit(),
             Reason::Waiting => obstacles::absent_destination(),
@@ -451,7 +466,7 @@ impl Planner<'_> {
         let part = &self.model.parts[draft.part];
 
         // Only a repair accepts a broker whose free space is unknown, unless no broker reports its
-        // space.
+        // space. A repair is recognized by its higher limit.
         let is_repair = percent >= self.limits.repairs;
         let needs_known_space =
             !is_repair && self.model.nodes.iter().any(|node| !node.dirs.is_empty());
@@ -487,6 +502,8 @@ impl Planner<'_> {
             let rank = DestinationRank {
                 replicas_in_rack,
                 has_unknown_space,
+                // 0.5 evaluates the node halfway through the move, with half of the partition's
+                // load added.
                 pressure: self.pressure(draft.part, index, REPLICA_GOALS, 0.5),
             };
             if best.is_none_or(|(best_rank, _)| rank < best_rank) {
@@ -501,6 +518,8 @@ impl Planner<'_> {
     /// it is the one whose broker is under the most pressure.
     fn most_dispensable(&self, draft: &Draft, leaving: &[usize]) -> usize {
         let rank = |node| self.removal_rank(draft, node, leaving);
+        // -0.5 evaluates the node halfway through the removal, without half of the partition's
+        // load.
         let pressure = |node| self.pressure(draft.part, node, REPLICA_GOALS, -0.5);
 
         let best = draft

@@ -1,6 +1,11 @@
 //! The share of the load that each broker should have, and the band around it in which the broker
 //! counts as balanced.
 //!
+//! A *goal* is a quantity to even out: the size, the writes, the number of replicas, the client
+//! traffic or the number of leaders. A `Vector` has one figure for each, in this order. A *node* is
+//! a broker; it is *active* if it takes replicas. The *rack rule* spreads the replicas of each
+//! partition evenly over the racks.
+//!
 //! The load of a goal is divided among the racks first, and then among the brokers of each rack.
 //! Both steps divide in proportion to the *weights* of the brokers: usually their disk capacities
 //! for the size, and 1 for the other goals.
@@ -156,6 +161,9 @@ impl RackBounds {
             };
         }
 
+        // A broker has at most one replica of a partition, so a rack with few brokers may be unable
+        // to take what the rack rule allows, or even what it demands. Both bounds are lowered to
+        // that capacity.
         let most = self.most[goal].min(self.per_broker_most[goal] * node_count as f64);
         RackClaim {
             weight,
@@ -200,6 +208,7 @@ fn rack_bounds(model: &Model<'_>, rack_count: usize) -> (RackBounds, Vector) {
             .iter()
             .filter(|node| model.nodes[**node].is_active())
             .count();
+        // For example, 3 replicas in 2 racks put at least 1 and at most 2 into each.
         let least_per_rack = (replicas / rack_count) as f64;
         let most_per_rack = replicas.div_ceil(rack_count) as f64;
 

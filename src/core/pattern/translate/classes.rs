@@ -1,4 +1,11 @@
 //! Literals and character classes: `[...]`, `\w` and `\p{...}`.
+//!
+//! These methods rewrite the syntax of `java.util.regex` and RE2/J for Rust's regex libraries. The
+//! *content* of a class is the text between its brackets. The flag `i` ignores case, and Java's
+//! flag `U` extends the predefined classes from ASCII to Unicode.
+//!
+//! Clients can send expressions, and a short one can be expensive to compile. Case-insensitive
+//! Unicode ranges and Unicode properties are therefore *charged* to a budget of *work*.
 
 use regex_syntax::hir::{ClassUnicode, ClassUnicodeRange};
 
@@ -64,6 +71,7 @@ impl Translator<'_> {
         if self.flags.ignores_case && self.flags.unicode_case {
             class.case_fold_simple();
         } else if self.flags.ignores_case {
+            // Only ASCII letters have another case here, so the scan can stop at the last of them.
             let both_cases = (first..=last.min('z'))
                 .filter(char::is_ascii_alphabetic)
                 .flat_map(|c| [c.to_ascii_lowercase(), c.to_ascii_uppercase()])
@@ -210,6 +218,7 @@ impl Translator<'_> {
             'd' if is_unicode => r"\p{Nd}",
             'd' => "0-9",
             's' if is_unicode => r"\p{White_Space}",
+            // Java's `\s` includes the vertical tab; that of RE2/J does not.
             's' if self.is_java => r"\t-\r\x20",
             's' => r"\t\n\x0c\r\x20",
             'w' => self.word(),
@@ -243,6 +252,8 @@ impl Translator<'_> {
         }
 
         let content = match name.as_str() {
+            // General categories, such as `L` and `Lu`, have one or two letters. In RE2/J, a longer
+            // name is `Any` or a script.
             category if category.len() <= 2 => format!(r"\p{{{category}}}"),
             name if self.is_java => self.java_property(name)?,
             "Any" => r"\p{Any}".to_owned(),

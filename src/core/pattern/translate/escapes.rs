@@ -1,4 +1,5 @@
-//! Sequences that start with a backslash.
+//! Translates the sequences that start with a backslash, from `java.util.regex` or RE2/J to the
+//! syntax of Rust's regex libraries. Where `is_java` is false, the dialect is RE2/J.
 
 use std::ops::Range;
 
@@ -24,6 +25,7 @@ pub(super) fn expand_quotes(text: &str) -> String {
         expanded.push_str(before);
 
         if let Some(after) = after.strip_prefix('Q') {
+            // Without `\E`, the quote extends to the end of the expression.
             let (quoted, after) = after.split_once(r"\E").unwrap_or((after, ""));
             expanded.extend(quoted.chars().map(|c| format!(r"\x{{{:x}}}", u32::from(c))));
             rest = after;
@@ -52,6 +54,7 @@ impl Translator<'_> {
             Some('Z') if self.is_java => self.text_end(),
             Some('R') if self.is_java => r"(?:\r\n|[\n-\r\x{85}\x{2028}\x{2029}])".to_owned(),
 
+            // In RE2/J, only ASCII characters form words, so Unicode is switched off.
             Some(letter @ ('b' | 'B')) if !self.is_java => format!(r"(?-u:\{letter})"),
             // As in Java 19 and later, a word consists of the characters of `\w`.
             Some('b') => format!("(?:(?<=[{word}])(?![{word}])|(?<![{word}])(?=[{word}]))"),
@@ -93,9 +96,12 @@ impl Translator<'_> {
     }
 
     fn backreference(&self, group: usize) -> Result<String, PatternError> {
+        // The translation implements the flag `i` by expanding each letter to a class of its cases.
+        // That is impossible for a backreference, whose text is only known during the match.
         if self.flags.ignores_case {
             return Err(Unsupported("a backreference with the flag i".to_owned()));
         }
+        // The group keeps a literal digit that follows from becoming part of the number.
         Ok(format!(r"(?:\{group})"))
     }
 
@@ -135,7 +141,10 @@ impl Translator<'_> {
                 self.octal(0o777)
             }
 
+            // Valid in Java, but without a translation: the end of the previous match, a character
+            // by its name, and a grapheme cluster.
             'G' | 'N' | 'X' if is_java => return Err(Unsupported(format!(r"\{letter}"))),
+            // Other letters and digits are reserved. Any other escaped character stands for itself.
             _ if letter.is_ascii_alphanumeric() => None,
             _ => Some(u32::from(letter)),
         };

@@ -113,6 +113,7 @@ pub(crate) fn translate(
         extent,
         flags: Flags {
             unicode_case: dialect == Dialect::Re2 { is_unicode: true },
+            // In RE2/J, `\n` is always the only line terminator.
             unix_lines: !is_java,
             ..Flags::default()
         },
@@ -203,6 +204,7 @@ impl<'a> Translator<'a> {
             '*' | '+' | '?' => return self.quantifier(&first.to_string(), previous),
             '{' => match self.counts()? {
                 Some(counts) => return self.quantifier(&counts, previous),
+                // A brace that starts no repetition is an error in Java, and a literal in RE2/J.
                 None if self.is_java => return Err(BAD_COUNT),
                 None => self.literal('{'),
             },
@@ -264,6 +266,7 @@ impl<'a> Translator<'a> {
         };
 
         let counts = self.rest.strip_suffix(after_counts).unwrap_or_default();
+        // `{n}` means `{n,n}`. Neither `{,m}` nor a text with a second comma is a repetition.
         let (min, max) = counts.split_once(',').unwrap_or((counts, counts));
         if min.is_empty() || max.contains(',') {
             return Ok(None);
@@ -391,6 +394,8 @@ impl<'a> Translator<'a> {
         if self.flags.unix_lines {
             r"(?:(?m:^)(?!\z))".to_owned()
         } else {
+            // The double negation matches after a line terminator, and also at the start of the
+            // text.
             format!(r"(?:(?<![^{LINE_TERMINATORS}]){OUTSIDE_CRLF}(?!\z))")
         }
     }
@@ -402,6 +407,8 @@ impl<'a> Translator<'a> {
         } else if self.flags.unix_lines {
             "(?m:$)".to_owned()
         } else {
+            // The double negation matches before a line terminator, and also at the end of the
+            // text.
             format!("(?:(?![^{LINE_TERMINATORS}]){OUTSIDE_CRLF})")
         }
     }
