@@ -81,6 +81,9 @@ impl FromStr for AddressRange {
             .map(without_leading_zeros)
             .collect();
         let address: IpAddr = address.parse().map_err(|_| RangeError::Syntax)?;
+
+        // Only an IPv4-mapped IPv6 address, such as `::ffff:10.0.0.1`, differs from its canonical
+        // form.
         if address.to_canonical() != address {
             return Err(RangeError::Ipv4Mapped);
         }
@@ -124,7 +127,8 @@ fn is_number(text: &str, digits_max: usize) -> bool {
     text.len() <= digits_max && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 
-/// Removes the leading zeros of a number, except for its last digit.
+/// Removes the leading zeros of a number, except for its last digit. The text may end with the
+/// separator that follows the number: `007.` becomes `7.`, and `0:` stays unchanged.
 fn without_leading_zeros(mut text: &str) -> &str {
     while let Some(rest) = text.strip_prefix('0')
         && rest.starts_with(|next: char| next.is_ascii_hexdigit())

@@ -4,6 +4,10 @@
 //! [`run`] marks the work, and its loops call [`yield_if_due`] where they hold no lock that a
 //! request needs. Between these points, the thread has the normal priority, so it releases a lock
 //! as quickly as any other thread.
+//!
+//! A *turn* is the time for which the work runs between two yields. The *wait* is the time until it
+//! gets the core back. A long wait shows that the core is busy. The next turn is then longer, so
+//! that the work does not starve.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -11,6 +15,7 @@ use std::time::{Duration, Instant};
 /// Length of a turn while the other threads need little CPU time. A request that wakes up on the
 /// same core waits at most this long.
 const TURN_MIN: Duration = Duration::from_micros(50);
+/// Length of a turn on a saturated core. It limits the delay that the work adds to a request.
 const TURN_MAX: Duration = Duration::from_micros(500);
 /// A turn lasts the previous wait divided by this number, so that the work gets up to a fifth of a
 /// saturated core.

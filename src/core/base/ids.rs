@@ -94,7 +94,8 @@ pub fn id_without_dash(mut generate: impl FnMut() -> Uuid) -> Uuid {
 }
 
 /// Returns a random incarnation id for a controller. It is a version 8 UUID, whereas Apache Kafka's
-/// controllers use version 4.
+/// controllers use version 4. In a cluster that has run both, the registration of a controller
+/// thereby shows which of the two it runs.
 pub fn ottla_incarnation() -> Uuid {
     uuid::Builder::from_custom_bytes(Uuid::new_v4().into_bytes()).into_uuid()
 }

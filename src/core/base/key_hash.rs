@@ -20,9 +20,13 @@ pub fn extend_java_hash_code(prefix: i32, text: &str) -> i32 {
     })
 }
 
-/// Returns the sort key for the order in which Kafka's coordinators list groups and members. Their
-/// hash tables use Fibonacci hashing. Ids that share a slot there may have another order.
+/// Returns the sort key for the order in which Kafka's coordinators list groups and members.
+///
+/// They iterate over hash tables that use Fibonacci hashing: the slot of an id is given by the
+/// highest bits of this product. Sorting by the product therefore gives the order of the slots for
+/// any table size. Ids that share a slot may have another order in Kafka.
 pub fn listing_order(id: &str) -> u64 {
+    // 2^64 divided by the golden ratio.
     const GOLDEN_RATIO: u64 = 0x9e37_79b9_7f4a_7c15;
     i64::from(java_hash_code(id))
         .cast_unsigned()

@@ -21,8 +21,9 @@ struct Window {
 }
 
 impl LogLimit {
-    /// Returns `None` if the line must not be written, else the number of lines that were
-    /// suppressed in the previous minute.
+    /// Returns `None` if the line must not be written. Otherwise, returns the number of suppressed
+    /// lines that the caller should mention: for the first line of a window those of the previous
+    /// window, and 0 for later lines.
     pub fn admit(&self, now: Instant) -> Option<u32> {
         let mut window = self.window.lock().unwrap_or_else(PoisonError::into_inner);
 

@@ -1,5 +1,7 @@
-//! Lock guards that react to a panic, which may leave the protected state partly updated (decision
-//! 22).
+//! Lock guards that react to a panic, which may leave the protected state partly updated.
+//!
+//! The locks of `parking_lot` have no poisoning, so the next thread would use that state. The guard
+//! here runs a callback first, with which the owner can mark the state as unusable (decision 22).
 
 use std::ops::{Deref, DerefMut};
 use std::thread::panicking;

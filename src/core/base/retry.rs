@@ -12,9 +12,9 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 /// Number of files that `has_spare_descriptors` opens at once. One is not enough, because a process
 /// near its limit has a few free descriptors at times but cannot rely on them.
 ///
-/// The write test of an unwritable replica must open at least as many files. Otherwise, the test
-/// could pass while descriptors are still short, and the replica would join and leave its ISR every
-/// second.
+/// A replica that cannot write leaves its ISR, and the broker periodically tests whether it can
+/// write again. That test must open at least as many files. Otherwise, it could pass while
+/// descriptors are still short, and the replica would join and leave its ISR every second.
 const SPARE_DESCRIPTORS: usize = 8;
 
 /// Returns whether the error is a lack of disk space, file descriptors or memory, which can end
@@ -37,6 +37,7 @@ pub fn is_out_of_descriptors(error: &io::Error) -> bool {
 pub fn has_spare_descriptors() -> bool {
     match open_spare_descriptors() {
         Ok(()) => true,
+        // Another failure, such as a missing `/dev/null`, is no evidence of a shortage.
         Err(error) => !is_out_of_descriptors(&error),
     }
 }

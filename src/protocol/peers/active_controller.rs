@@ -64,6 +64,9 @@ impl ActiveController {
     /// Repeats the request until the active controller responds or `limit` expires. If a response
     /// is lost, the request can be executed twice. `code_of` returns the error code of a response,
     /// to detect NOT_CONTROLLER.
+    ///
+    /// Each attempt goes to the current leader, and may take the rest of `limit`, but at most
+    /// `request_timeout`. After a leader change, the next attempt starts without a backoff.
     pub(super) async fn call_until_response<C: PeerRequest>(
         &self,
         request: &C,
@@ -89,6 +92,9 @@ impl ActiveController {
                 Ok(response) => {
                     let code = decode_error(code_of(&response));
                     if code != ErrorCode::NotController {
+                        // Logs errors that indicate a misconfiguration, and replaces a connection
+                        // that seems to lead to the wrong node. The caller still handles the error
+                        // code.
                         peer.check_errors([code]);
                         return Ok(response);
                     }
@@ -109,6 +115,7 @@ impl ActiveController {
             };
             peer.log_failure("request to the active controller failed", &failure);
 
+            // No time would be left for another attempt after the backoff.
             if Instant::now() + RETRY_BACKOFF >= deadline {
                 return Err(failure);
             }
@@ -146,6 +153,7 @@ impl ActiveController {
         let mut leader = self.leader.clone();
         let reached = async {
             while let Ok((_, peer)) = self.leader_peer(&mut leader).await {
+                // The loop does not spin, because the peer waits for its backoff after a failure.
                 if peer.connect_if_needed().await {
                     return true;
                 }
@@ -161,6 +169,7 @@ impl ActiveController {
         &self,
         leader: &mut watch::Receiver<Option<Leader>>,
     ) -> Result<(i32, Arc<Peer>), PeerError> {
+        // `wait_for` fails only if the sender is gone. The `ok_or` cannot fail after it.
         let current = leader
             .wait_for(Option::is_some)
             .await

@@ -1,5 +1,7 @@
 //! Connections to the other brokers: one per broker, created on first use and replaced when the
 //! broker's address or registration changes.
+//!
+//! A `Peer` is the client for one broker. It connects when it sends its first request.
 
 use std::collections::HashMap;
 use std::sync::Arc;

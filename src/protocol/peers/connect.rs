@@ -1,5 +1,9 @@
 //! Opens the stream to another node: a TCP connection, with TLS if the listener uses it. The SASL
 //! login follows in [`super::login`].
+//!
+//! The *stores* are this node's key store and trust store, which are reloaded when their files
+//! change. The *fallback* is the TLS configuration from before such a reload. The caller passes it
+//! for a second attempt if the other node has rejected the new files.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -29,6 +33,7 @@ const TLS_READ_BYTES: usize = 128 << 10;
 /// 8305).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
 
+/// Combines reading and writing, because a trait object can have only one of the two traits.
 pub(super) trait Duplex: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Duplex for T {}
 

@@ -4,8 +4,12 @@
 //! ends for any reason, all waiting callers are notified. The task also ends when a response is
 //! overdue, even if its caller no longer waits.
 //!
-//! A response is not overdue while a frame is being transferred, so a slow link delays large frames
-//! but does not fail them.
+//! A response is *overdue* when the deadline of its request has passed and no frame is making
+//! *progress*, which is the transfer of a part of a frame that needs several reads or writes. A
+//! slow link therefore delays large frames but does not fail them.
+//!
+//! The task runs a writer and a reader. The writer passes each request that expects a response to
+//! the reader, which matches the next response frame with the oldest of them.
 
 use std::io;
 use std::sync::{Arc, OnceLock};
@@ -129,6 +133,7 @@ impl InFlight {
 
         match &self.oldest {
             Some(oldest) => progress.overdue(oldest.deadline).await,
+            // The writer has ended, so no request can become overdue.
             None => std::future::pending().await,
         }
     }
@@ -330,6 +335,7 @@ async fn read_responses(
     let mut largest_bytes = 0;
 
     loop {
+        // `deliver` rejects an empty frame, so the size is positive after any response.
         let is_first_response = largest_bytes == 0;
         let bytes_max = if is_first_response {
             response_bytes_max.min(FIRST_RESPONSE_BYTES_MAX)
@@ -338,7 +344,8 @@ async fn read_responses(
         };
 
         // A node that has sent large responses will probably send more. Allocating for them at once
-        // avoids the copies of a growing buffer.
+        // avoids the copies of a growing buffer. The factor leaves room for a response that is
+        // larger than before.
         let initial_bytes = INITIAL_RESPONSE_BYTES.max(2 * largest_bytes);
 
         let frame = tokio::select! {
@@ -382,6 +389,7 @@ async fn read_frame(
     progress: &FrameProgress,
 ) -> io::Result<Bytes> {
     let announced = reader.read_i32().await?;
+    // A negative size fails the same check as one that is too large.
     let size = usize::try_from(announced).unwrap_or(usize::MAX);
     if size > bytes_max {
         let reason = if announced.to_be_bytes().starts_with(&TLS_ALERT) {
@@ -392,10 +400,13 @@ async fn read_frame(
         return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
     }
 
+    // A large response counts towards the caller's memory limit until its last slice is dropped.
     let reservation = memory.reserve_response(size).map_err(io::Error::other)?;
     let mut frame = BytesMut::new();
     while frame.len() < size {
         let missing_bytes = size - frame.len();
+        // The buffer grows by what has arrived so far, or by `initial_bytes` if that is more, but
+        // never beyond the end of the frame.
         let chunk_bytes = missing_bytes.min(frame.len().max(initial_bytes));
         frame.reserve(chunk_bytes);
 
@@ -406,6 +417,8 @@ async fn read_frame(
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
 
+        // The last read is no progress. Otherwise, every small response would extend the deadlines
+        // of the requests behind it.
         if frame.len() < size {
             progress.record();
             progress.received.notify_waiters();

@@ -1,5 +1,12 @@
 //! Requests from a broker to the active controller, with the types of `ottla_metadata`. If the
 //! controller runs in the same process, it receives the same requests without a connection.
+//!
+//! Each call follows leader changes and retries until the active controller responds or its time
+//! `limit` expires. A call without a response fails with NOT_CONTROLLER. A `Problem` is an error
+//! code with a message.
+//!
+//! A request on behalf of a client is wrapped in an Envelope request (KIP-590), so that the
+//! controller applies the ACLs and the quota of that client.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -224,6 +231,7 @@ impl ActiveController {
         let header = RequestHeader {
             api_key: C::KEY,
             api_version: version,
+            // The Envelope request has its own correlation id, which matches the response.
             correlation_id: 0,
             client_id: client.id.clone(),
         };
@@ -250,6 +258,7 @@ impl ActiveController {
         client: IpAddr,
         limit: Duration,
     ) -> Result<Bytes, ErrorCode> {
+        // An IPv4 client of an IPv6 socket has an IPv4-mapped address, which is sent as plain IPv4.
         let address = match client.to_canonical() {
             IpAddr::V4(address) => Bytes::copy_from_slice(&address.octets()),
             IpAddr::V6(address) => Bytes::copy_from_slice(&address.octets()),
@@ -274,7 +283,8 @@ fn transport_problem(error: PeerError) -> Problem {
     Problem::new(ErrorCode::NotController, error.to_string())
 }
 
-/// The CreateTopics response has no top-level error code, only one per topic.
+/// Returns the code in which to look for NOT_CONTROLLER. The CreateTopics response has no top-level
+/// error code, but a controller that is not active rejects every topic, so the first is sufficient.
 fn first_topic_error(response: &CreateTopicsResponse) -> i16 {
     match response.topics.first() {
         Some(topic) => topic.error_code,

@@ -77,12 +77,13 @@ impl PeerError {
         matches!(self, Self::Disconnected { .. }) || self.is_connection_refused()
     }
 
-    /// Returns whether the TLS handshake, the login or the sending was refused, in which case an
-    /// immediate retry would fail too. Returns false if the connection ended or timed out during
-    /// either step.
+    /// Returns whether an immediate retry would fail too: the TLS handshake was rejected, the login
+    /// has failed, or a `Transport` has refused to send the request. Returns false if the
+    /// connection ended or timed out during the handshake or the login.
     pub fn is_refusal(&self) -> bool {
         match self {
-            // rustls reports alerts and certificate errors as invalid data.
+            // rustls reports alerts and certificate errors as invalid data. Invalid input is a host
+            // name that is not valid for TLS.
             Self::Tls { source, .. } => {
                 matches!(
                     source.kind(),

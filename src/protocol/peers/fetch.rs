@@ -97,10 +97,10 @@ impl Peer {
     pub async fn fetch(&self, fetch: &Fetch, limit: Duration) -> Result<Fetched, PeerError> {
         let fetched = self.fetch_without_session(fetch, limit).await?;
 
-        // The host name may resolve to several controllers, or to the wrong one.
-        // `reconnect_if_misrouted` alone would tolerate errors for a second, which is too long for
-        // the short fetch timeout of a voter. The connection is therefore replaced at the first
-        // error. FENCED_LEADER_EPOCH is exempt, because it only shows that this replica's epoch is
+        // The host name may resolve to several controllers, or to the wrong one, and a new
+        // connection resolves it again. A voter starts an election after a short time without a
+        // successful fetch, so the connection is replaced at the first error of a partition.
+        // FENCED_LEADER_EPOCH is exempt, because it only shows that this replica's epoch is
         // outdated.
         let is_from_leader = fetched.partitions.iter().all(|partition| {
             matches!(
@@ -111,6 +111,9 @@ impl Peer {
         if !is_from_leader {
             self.reconnect();
         }
+
+        // This also covers errors of the whole response. It replaces the connection once all
+        // responses have indicated the wrong node for a second.
         self.reconnect_if_misrouted(fetched.errors());
 
         Ok(fetched)

@@ -4,7 +4,8 @@
 //! requests and responses would be many times larger than the records.
 //!
 //! The caller always passes only the changes. If the leader has lost the session or does not create
-//! one, this module sends all partitions.
+//! one, this module sends all partitions. After a failed fetch, however, the session is empty, and
+//! the caller must add its partitions again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,6 +19,7 @@ use parking_lot::Mutex;
 use super::fetch::{Fetch, Fetched, FetchedPartition, PartitionToFetch, fetch_request};
 use super::{Peer, PeerError};
 
+/// Session id in the response of a leader that has not created a session.
 const NO_SESSION: i32 = 0;
 /// Epoch of a request that opens a new session and closes the one whose id it contains.
 const INITIAL_EPOCH: i32 = 0;
@@ -86,6 +88,8 @@ impl FollowedPeer {
             .await?;
 
         let fetched = session.handle_response(fetch, response);
+        // Logs errors that indicate a misconfiguration, and replaces a connection that seems to
+        // lead to the wrong node.
         self.peer.check_errors(fetched.errors());
         Ok(fetched)
     }
@@ -128,6 +132,8 @@ impl Session {
         let changed = self.update_positions(&fetch.partitions);
         let forgotten = self.forget(removed);
 
+        // The leader has no usable session: this is the first request, the previous one has failed,
+        // or the leader has declined to create one.
         if self.epoch == INITIAL_EPOCH {
             return self.full_request(fetch);
         }

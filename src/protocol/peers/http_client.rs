@@ -270,8 +270,8 @@ async fn exchange(
         Ok((status, body.to_bytes()))
     };
 
-    // The connection future performs the I/O. It can complete before the response has been read
-    // completely.
+    // The connection future performs the I/O, so it must be polled too. It can complete while the
+    // body is still buffered. Its result is ignored, because a failure also fails `response_body`.
     match select(pin!(response_body), pin!(connection)).await {
         Either::Left((body, _)) => body,
         Either::Right((_, response_body)) => response_body.await,

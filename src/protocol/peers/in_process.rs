@@ -1,5 +1,9 @@
-//! Requests to this node without a socket. They pass through the same [`Service`] as those of a
-//! connection, so ACLs, quotas and the forwarding to the controller apply.
+//! Requests to this node without a socket, which the web console sends. They pass through the same
+//! request handlers ([`Service`]) as those of a connection, so ACLs, quotas and the forwarding to
+//! the controller apply.
+//!
+//! A connection that exceeds a quota is *muted*: it starts no request during the throttle time.
+//! `InProcess` imitates this by delaying its next call.
 
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -30,8 +34,9 @@ pub struct InProcess {
     versions: OnceCell<NodeApiVersions>,
     /// End of the throttle time of the last response.
     muted_until: Mutex<Instant>,
-    /// One permit, so that a producer never has two appended batches without a response (decision
-    /// 3).
+    /// One permit, so that a producer never has two appended batches without a response. A producer
+    /// snapshot has only the last batch of each producer, so a broker that has loaded it would
+    /// reject the retry of the first batch (decision 3).
     produce_turn: Semaphore,
     memory: Memory,
 }
@@ -90,7 +95,8 @@ impl InProcess {
     }
 
     /// Requests the API versions, which for forwarded requests depend on the active controller. The
-    /// response omits the private APIs, which every Ottla broker has.
+    /// response does not list the private APIs, which are Ottla's additions to the protocol. They
+    /// are added here, because every Ottla broker has them.
     async fn request_versions(&self, address: &Address) -> Result<NodeApiVersions, PeerError> {
         const VERSION: i16 = 0;
 
@@ -132,6 +138,8 @@ impl InProcess {
         };
         let response = self.service.call(&self.connection, frame).ready().await;
 
+        // `Mute(0)` only waits for the response to be written to a socket, which does not apply
+        // here.
         if let Next::Mute(throttle_ms @ 1..) = response.then {
             *self.muted_until.lock() = Instant::now() + Duration::from_millis(throttle_ms);
         }
@@ -160,6 +168,7 @@ impl InProcess {
         let header = RequestHeader {
             api_key: request.key(),
             api_version: version,
+            // The service returns the response directly, so no id is needed to match it.
             correlation_id: 0,
             client_id: Some(StrBytes::from_static_str(self.client_id)),
         };

@@ -1,5 +1,6 @@
 //! Kerberos tickets with which this node logs in to other nodes (GSSAPI). There is one ticket per
-//! host. It is requested on first use and cached until it expires.
+//! host. It is requested on first use from a key distribution center (KDC), with this node's key
+//! from the keytab file, and cached until shortly before it expires.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -89,6 +90,7 @@ impl KerberosTickets {
         };
         // Some KDCs reject nonces in which the sign bit is set.
         let nonce = u32::from_be_bytes(random_bytes()?) >> 1;
+        // Kerberos puts a random block, the confounder, before the plaintext that it encrypts.
         let confounder = random_bytes()?;
         let now_ms = SystemClock.now_ms();
         let (request, message) = TicketRequest::start_request(

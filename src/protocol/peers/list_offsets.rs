@@ -1,6 +1,11 @@
 //! ListOffsets (2) for followers: returns the start or end offset of the leader's log. Followers
 //! need it if their own log has no data in common with the leader's. Coordinators use it for the
 //! lag of groups.
+//!
+//! The lookups for one partition return a nested result. The outer error means that there was no
+//! usable response, and the inner one is the leader's error code. They also pass that code to
+//! `Peer::check_errors`, which logs misconfigurations and replaces a connection that seems to lead
+//! to the wrong node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,7 +76,8 @@ impl Peer {
         let response = self.call(&request, limit).await?;
         let topic = response.topics.first();
         let Some(result) = topic.and_then(|topic| topic.partitions.first()) else {
-            // An empty response shows no sign of a misrouted or rejected request.
+            // A response without an error code does not indicate the wrong node, so the errors of
+            // earlier responses are forgotten.
             self.check_errors([]);
             return Ok(Err(ErrorCode::UnknownServerError));
         };

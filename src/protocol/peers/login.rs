@@ -160,6 +160,7 @@ impl Login<'_> {
             PeerSecret::Ticket(tickets) => self.gssapi(tickets).await?,
         };
 
+        // A lifetime of 0 means that the session does not expire. A negative one is treated alike.
         let lifetime_ms = u64::try_from(final_response.session_lifetime_ms).unwrap_or(0);
         if lifetime_ms == 0 {
             return Ok(None);
@@ -248,7 +249,12 @@ impl Login<'_> {
             .map_err(|_| timed_out("a ticket"))??;
 
         // Some servers use signed sequence numbers and reject values that reach the sign bit.
+        // Starting below 2^30 leaves room for increments.
         let sequence = u32::from_be_bytes(random_bytes()?) >> 2;
+
+        // The AP request presents the ticket, with a timestamp that is encrypted behind a random
+        // block, the confounder. With the AP reply, the server proves that it could decrypt the
+        // ticket.
         let confounder = random_bytes()?;
         let (pending, ap_request) =
             ticket.create_ap_request(SystemClock.now_ms(), sequence, &confounder)?;
@@ -261,6 +267,9 @@ impl Login<'_> {
                 return Err(error);
             }
         };
+
+        // The reply may contain a key that the server has chosen for the next messages, the
+        // acceptor subkey.
         let (key, is_acceptor_subkey) = pending.check(&ap_reply)?;
 
         // The server answers an empty message with the security layers that it offers.

@@ -1,4 +1,8 @@
-//! Reservations of memory, for a client that runs inside a broker and shares its memory.
+//! Reservations of memory, for a client that runs inside a broker and shares its memory, such as
+//! the web console.
+//!
+//! The owner of the client implements `MemoryLimit`. The client reserves bytes through a `Memory`
+//! before it allocates them, and the `Reservation` returns them when it is dropped.
 
 use std::fmt;
 use std::sync::Arc;
@@ -7,7 +11,8 @@ use bytes::Bytes;
 use thiserror::Error;
 
 /// Size up to which a response needs no reservation. Responses to requests that change the cluster
-/// are smaller, so the limit never hides whether a change was made.
+/// are smaller. If such a response were dropped for lack of memory, the caller would not know
+/// whether the change was made.
 const UNRESERVED_BYTES_MAX: usize = 64 << 10;
 
 /// Counts reserved bytes. It never waits, so callers that hold reservations cannot deadlock.

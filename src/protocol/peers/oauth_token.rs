@@ -28,11 +28,14 @@ pub(super) struct OauthToken {
 }
 
 enum Source {
+    /// An unsigned JWT that this node creates for each login.
     Unsigned {
         claims: Vec<(String, Claim)>,
         lifetime_s: i64,
     },
+    /// A file that is read for each login, so that the token can be replaced without a restart.
     File(PathBuf),
+    /// The token endpoint of an OAuth provider, with the client credentials grant.
     Provider {
         provider: HttpClient,
         /// Authorization header with the client id and secret.
@@ -144,8 +147,9 @@ impl OauthToken {
             return Err(HttpError::invalid("the response contains no token"));
         };
 
-        // Reuse the token for 80 % of its lifetime. A token without an expiry time is only used
-        // once.
+        // Reuse the token for 80 % of its lifetime, so that it does not expire during a login. A
+        // token is only used once if it has no expiry time, or a lifetime so long that the addition
+        // overflows.
         let renew_at = Instant::now().checked_add(Duration::from_secs(lifetime_s / 10 * 8));
         *self.cached.lock() = renew_at.map(|renew_at| CachedToken {
             token: token.clone(),

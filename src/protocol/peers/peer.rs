@@ -9,6 +9,12 @@
 //! because a stale DNS record pointed to an address that now belongs to another broker. Such a
 //! connection stays open, but every request fails with an error such as NOT_LEADER_OR_FOLLOWER.
 //! `Peer::reconnect_if_misrouted` detects this and connects again, which repeats the name lookup.
+//!
+//! A response is *overdue* when its time limit has passed and no large frame is being transferred
+//! in either direction. `FrameProgress` records these transfers.
+//!
+//! The *stores* are this node's TLS key store and trust store. After their files have been
+//! replaced, the previous ones remain as a *fallback* for nodes that still reject the new ones.
 
 use std::fmt::Display;
 use std::io::{self, ErrorKind};
@@ -97,7 +103,7 @@ pub struct Peer {
     address: Address,
     settings: PeerSettings,
     /// If set, no connection is opened. Requests go to this transport, with this broker id as their
-    /// destination.
+    /// destination. The web console uses it to serve some requests within the process.
     transport: Option<(i32, Arc<dyn Transport>)>,
 
     connection: Mutex<ConnectionSlot>,
@@ -230,6 +236,7 @@ impl Peer {
         limit: Duration,
     ) -> Result<(), PeerError> {
         let request = UntypedRequest::new(version_max, request);
+        // A transport always waits for a response.
         if self.transport.is_some() {
             return Err(self.unsupported_api(request.key()));
         }
@@ -252,7 +259,8 @@ impl Peer {
     }
 
     /// Runs `calls`, and calls `on_progress` at intervals while the parts of a large response
-    /// arrive.
+    /// arrive. A follower of the metadata log thereby sees that its leader is alive during a slow
+    /// transfer.
     pub async fn reporting_progress<T>(
         &self,
         calls: impl Future<Output = T>,
@@ -302,6 +310,8 @@ impl Peer {
     /// stale DNS record. `errors` are the error codes of a response, including those that indicate
     /// success.
     pub fn reconnect_if_misrouted(&self, errors: impl IntoIterator<Item = ErrorCode>) {
+        // A single success or other error shows that this is the intended node. A response without
+        // any error code is no evidence of a wrong node either.
         let mut errors = errors.into_iter().peekable();
         let is_misrouted =
             errors.peek().is_some() && errors.all(|error| MISROUTED.contains(&error));
@@ -476,6 +486,8 @@ impl Peer {
             return Ok(connected.clone());
         }
 
+        // The lock stays held during the backoff and the attempt, so that concurrent callers share
+        // one new connection.
         sleep_until(slot.retry_at).await;
         match self.connect(&mut slot.previous).await {
             Ok(connected) => {
@@ -538,6 +550,7 @@ impl Peer {
 
         match opened {
             Ok(opened) => {
+                // This node accepts the new stores, so the fallback is no longer used for it.
                 stores.confirm(&self.address);
                 Ok(opened)
             }
@@ -593,7 +606,8 @@ impl Peer {
             return Err(self.unsupported_api(ApiKey::ApiVersions as i16));
         }
 
-        // An Ottla node announces its private APIs in tagged fields instead of the list.
+        // The private APIs are Ottla's additions to the protocol. A node announces them in tagged
+        // fields instead of the list.
         let mut apis = response.api_keys;
         for (tag, key, version) in PRIVATE_APIS {
             if response.unknown_tagged_fields.contains_key(&tag) {
@@ -623,7 +637,10 @@ impl Peer {
     /// Returns the error for a request whose connection has ended, with the cause if it is known.
     fn disconnected(&self, connection: &Connection) -> PeerError {
         let why = match connection.close_error() {
+            // The connection task has closed the connection because a response was overdue.
             Some(error) if error.kind() == ErrorKind::TimedOut => return self.timed_out(),
+            // A protocol violation or a TLS alert. Other causes, such as a reset, add no
+            // information.
             Some(error) if error.kind() == ErrorKind::InvalidData => format!(": {error}"),
             _ => String::new(),
         };

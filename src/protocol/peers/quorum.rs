@@ -2,6 +2,10 @@
 //! leader, with the types of [`ottla_metadata::raft`]. Other controllers register with the active
 //! one through ControllerRegistration (70), and manage their membership as voters through
 //! AddRaftVoter (80), RemoveRaftVoter (81) and UpdateRaftVoter (82).
+//!
+//! The Raft state machine does no I/O. It produces a `Call`, which is a request and the voter that
+//! is to receive it. This module sends it, and converts the result to the `Response` that the state
+//! machine expects.
 
 use std::fmt::Display;
 use std::time::Duration;
@@ -42,6 +46,9 @@ pub struct Caller {
 
 impl Peer {
     /// Sends a quorum request to this peer. An invalid response is treated like a lost one.
+    ///
+    /// The error code also goes to `check_errors`, which logs misconfigurations and replaces a
+    /// connection that seems to lead to the wrong node.
     pub async fn call_voter(&self, caller: &Caller, call: &Call, limit: Duration) -> Response {
         match self.send_to_voter(caller, call, limit).await {
             Ok((_, Some(partition))) => {
@@ -94,8 +101,8 @@ impl Peer {
                 Ok((response.error_code, Some(update_voter_result(response))))
             }
 
-            // These responses do not contain the leader. The metadata log shows whether the change
-            // was made.
+            // These responses do not contain the leader, so `call_voter` returns `Response::Failed`
+            // even after a success. The metadata log shows whether the change was made.
             Request::AddRaftVoter { voter } => {
                 let request = add_voter_request(caller, voter, limit);
                 let response = self.call(&request, limit).await?;
@@ -113,7 +120,8 @@ impl Peer {
     }
 
     /// Returns the minimum and maximum level of a feature that the node supports, or zeros if it
-    /// does not know the feature.
+    /// does not know the feature. The leader asks this before it adds the node as a voter, so any
+    /// failure is worded as the error of that AddRaftVoter request.
     pub async fn feature_levels(
         &self,
         feature: &str,
@@ -185,6 +193,7 @@ fn metadata_topic() -> TopicName {
     TopicName(StrBytes::from_static_str(METADATA_TOPIC))
 }
 
+/// Builds the request for a `call` that contains a `Request::Vote`.
 fn vote_request(caller: &Caller, call: &Call) -> VoteRequest {
     let mut partition = vote::PartitionData::default()
         .with_replica_id(BrokerId(caller.key.id))
@@ -354,6 +363,7 @@ fn end_epoch_result(response: EndQuorumEpochResponse) -> Option<PartitionRespons
 
 fn update_voter_result(response: UpdateRaftVoterResponse) -> PartitionResponse {
     let leader = response.current_leader;
+    // The port is 0 or negative if the response has no address of the leader.
     let address = match u16::try_from(leader.port) {
         Ok(port @ 1..) => Some(Address {
             host: leader.host.to_string(),

@@ -103,8 +103,8 @@ struct Opened {
     identity: ClientIdentity,
 }
 
-/// Modification time and size of a file. Read it before the content, so that a concurrent change is
-/// detected the next time.
+/// Modification time and size of a file, or `None` if there is no such file. Read it before the
+/// content, so that a concurrent change is detected the next time.
 type Stamp = Option<(SystemTime, u64)>;
 
 impl Stores {
@@ -151,6 +151,7 @@ impl Stores {
 
     /// Reads the revocation lists again if their file has changed.
     fn reload_lists(&self, opened: &mut Opened) -> Result<(), SettingError> {
+        // The certificate authorities of the operating system are used without revocation lists.
         let Some(settings) = opened.settings.clone() else {
             return Ok(());
         };
@@ -172,6 +173,7 @@ impl Stores {
 
     /// Reads the key store and the trust store again if their files or settings have changed.
     fn reload_stores(&self, opened: &mut Opened) -> Result<(), SettingError> {
+        // Without settings, there are no store files that could change.
         let Some(settings) = self.settings.load_full() else {
             return Ok(());
         };

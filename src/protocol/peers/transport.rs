@@ -1,5 +1,7 @@
-//! Requests without their type, and the trait with which a caller replaces the connections to
-//! brokers.
+//! Type-erased requests, and the `Transport` trait, which replaces the connections to brokers.
+//!
+//! The web console runs inside a broker. Its transport passes the requests for that broker directly
+//! to the request handlers, and checks the encoded requests against the user's permissions.
 
 use std::time::Duration;
 

@@ -1,5 +1,10 @@
-//! ZooKeeper client for `ottla zookeeper` and for containers (decisions 46 and 48). It cannot
-//! change or delete a znode, has no watches, and does not resume a session.
+//! Minimal ZooKeeper client. It cannot change or delete a znode, has no watches, and does not
+//! resume a session. It has two users:
+//!
+//! - `ottla zookeeper` reads the metadata of a stopped cluster, to convert it to a KRaft snapshot
+//!   (decision 46).
+//! - A container whose settings expect ZooKeeper starts as a single broker. It creates znodes, so
+//!   that a second such container notices it and does not start a separate cluster (decision 48).
 //!
 //! Each frame starts with its length. A request continues with its id and operation, and a response
 //! with that id, the server's transaction id and an error code. Strings and lists have a length of
@@ -27,6 +32,7 @@ use super::{LoginError, PeerError, Security};
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum number of read requests that are sent before their responses have arrived.
 const IN_FLIGHT_MAX: usize = 500;
+/// Maximum size of a response, which limits the memory that a wrong length can occupy.
 const FRAME_BYTES_MAX: u32 = 256 << 20;
 /// Size of the id and the operation at the start of a request.
 const REQUEST_HEADER_BYTES: u32 = 8;
@@ -123,6 +129,8 @@ impl ZooKeeper {
         security: &Security,
         session_timeout: Duration,
     ) -> Result<Self> {
+        // There is no previous IP address to avoid, and no previous TLS configuration to fall back
+        // to.
         let stream = dial(address, &mut None, security, None).await?;
         let mut stream = BufReader::new(stream);
 
@@ -131,6 +139,7 @@ impl ZooKeeper {
             .await?;
         stream.flush().await?;
 
+        // A server without a quorum, or one that expects TLS, just closes the connection.
         let mut response = read_frame(&mut stream)
             .await
             .map_err(|_| ZooKeeperError::NoSession)?;
@@ -209,6 +218,7 @@ impl ZooKeeper {
         match code {
             // Another client may have created the znode in the meantime, with other data.
             OK | NODE_EXISTS => self.data_of(path).await,
+            // NO_NODE means that a parent is still missing, so its creation has failed.
             NO_AUTH | NO_NODE => Err(ZooKeeperError::CreationDenied(full_path)),
             code => Err(ZooKeeperError::Code(code)),
         }
@@ -448,7 +458,9 @@ async fn digest_login(session: &mut ZooKeeper, user: &User) -> Result<(), LoginE
         .ok_or_else(|| io::Error::other("the server does not offer DIGEST-MD5"))?;
     let own_nonce = Uuid::new_v4().simple();
 
-    // The RFC calls the key HEX(H(A1)), and the request HEX(H(A2)).
+    // The RFC calls the key HEX(H(A1)), and the request HEX(H(A2)). `00000001` counts the uses of
+    // the server's nonce, and `auth` selects authentication without integrity protection or
+    // encryption.
     let credentials = [&user.name, REALM, &user.password].map(latin1_if_possible);
     let secret = Md5::digest(credentials.join(&b':'));
     let nonces = format!(":{nonce}:{own_nonce}");
@@ -487,7 +499,12 @@ fn latin1_if_possible(text: &str) -> Vec<u8> {
 
 /// GSSAPI (RFC 4752) without a security layer.
 async fn gssapi_login(session: &mut ZooKeeper, ticket: &ClientTicket) -> Result<(), LoginError> {
+    // The initial sequence number stays far below the sign bit, which some servers reject.
     let sequence = u32::from(u16::from_be_bytes(random_bytes()?));
+
+    // The AP request presents the ticket, with a timestamp that is encrypted behind a random block,
+    // the confounder. The AP reply authenticates the server, and may contain its own key for the
+    // next messages, the acceptor subkey.
     let confounder = random_bytes()?;
     let (pending, ap_request) =
         ticket.create_ap_request(SystemClock.now_ms(), sequence, &confounder)?;

@@ -1,5 +1,6 @@
-//! DescribeActivity, the private request for the clients, refusals and history of an Ottla broker
-//! (decision 23).
+//! DescribeActivity, a request that only Ottla has (decision 23). It returns which applications use
+//! a broker, which connections and requests the broker has refused, and time series of the last
+//! day.
 //!
 //! Request and response have headers without tagged fields. The request body is a [`Query`] as
 //! JSON. The response body is an error code of two bytes and a [`Report`] as JSON.
@@ -71,7 +72,8 @@ pub fn decode_query(body: &[u8]) -> Option<Query> {
     (query.series.len() <= Query::SERIES_MAX).then_some(query)
 }
 
-/// Encodes the body of a response. Removes rows until the report has at most 8 MiB.
+/// Encodes the body of a response. A report of more than 8 MiB would be rejected by the client, so
+/// its lists are halved until it fits. This ends, because repeated halving empties the report.
 pub fn encode_response(error: ErrorCode, mut report: Report) -> Result<Body, WireError> {
     loop {
         let mut body = error.code().to_be_bytes().to_vec();

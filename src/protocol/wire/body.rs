@@ -11,8 +11,10 @@ pub enum Chunk {
     Bytes(Bytes),
     /// Records that are sent from the segment file with `sendfile`.
     File(FileSlice),
-    /// Records in a segment file that are also still in memory, in the buffer of the produce
-    /// request. The buffer must be released if they cannot be sent immediately.
+    /// Newly appended records, which are in a segment file and also still in the buffer of the
+    /// produce request. They are sent from memory if the socket accepts them immediately.
+    /// Otherwise, the buffer must be released, so that a slow consumer does not hold the memory of
+    /// produce requests.
     New(Bytes, FileSlice),
 }
 
@@ -93,7 +95,9 @@ impl Body {
         self
     }
 
-    /// Overwrites a part of the first chunk.
+    /// Overwrites a part of the first chunk, to set the throttle time after encoding. Does nothing
+    /// if that chunk is not a `Chunk::Bytes` or is too short, in which case it cannot contain the
+    /// field.
     pub(super) fn overwrite(&mut self, position: usize, bytes: &[u8]) {
         let Some(Chunk::Bytes(first)) = self.chunks.first_mut() else {
             return;

@@ -1,4 +1,11 @@
 //! Decodes requests and encodes responses by API key and version.
+//!
+//! Most messages use the types of the kafka-protocol crate. Some versions are newer than that crate
+//! but have the encoding of an older version, which `request_encoded_as` and `response_encoded_as`
+//! return.
+//!
+//! kafka-protocol allocates memory for the element counts that a request announces, so
+//! `schema::check` first validates them against the size of the body.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};

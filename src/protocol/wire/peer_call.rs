@@ -1,4 +1,8 @@
 //! Requests that this node sends to other nodes, and their responses.
+//!
+//! Most messages use the types of the kafka-protocol crate. Some versions are newer than that crate
+//! but have the encoding of an older version, which `request_encoded_as` and `response_encoded_as`
+//! return.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Request};

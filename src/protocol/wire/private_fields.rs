@@ -7,6 +7,11 @@
 //! | DescribeConfigs request | empty; requests the keys of the balancer too |
 //! | DescribeCluster request | empty; requests the next field |
 //! | DescribeCluster response | for each node, its id (4 bytes) and its incarnation id (16 bytes) |
+//!
+//! - The *expected replicas* are those that the client saw when it planned the reassignment. They
+//!   let the controller reject the request if the partition has changed since.
+//! - The *keys of the balancer* are the settings of Ottla's partition balancer.
+//! - An *incarnation id* is new for each start of a node, so a client can detect a restart.
 
 use std::collections::BTreeMap;
 

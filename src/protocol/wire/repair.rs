@@ -1,8 +1,17 @@
-//! The private requests of `ottla scrub`, `ottla repair` and `ottla tier status` (decision 28).
-//! They are encoded and announced like [DescribeActivity](crate::activity).
+//! DescribeRepairs and AlterRepairs, two requests that only Ottla has. They serve `ottla scrub`,
+//! `ottla repair` and `ottla tier status` (decision 28). A broker announces them with the tagged
+//! field `TAG` in its ApiVersions response, and their headers have no tagged fields.
 //!
 //! DescribeRepairs has an empty body. The body of AlterRepairs is an [`Action`] as JSON. The
 //! response to both is an error code of two bytes and a [`Status`] as JSON.
+//!
+//! - A *scrub* reads logs to find damaged batches and indexes. An operator can start one. A
+//!   background *pass* is the periodic scrub of a whole log directory.
+//! - A *repair* replaces a damaged range by the records of another replica. If no replica has them,
+//!   an operator can *accept the loss*, which drops these offsets.
+//! - The *quarantine* of a log directory keeps the files that the broker has replaced or truncated
+//!   and that may still contain valid records.
+//! - The *tier* is the remote storage of tiered topics (KIP-405).
 
 use std::collections::BTreeMap;
 
@@ -63,10 +72,12 @@ pub struct Status {
     /// Number of files beyond [`QUARANTINED_FILES_MAX`].
     pub omitted_quarantine: usize,
     pub repaired_segments: u64,
+    /// Number of offsets whose records were dropped because of damage.
     pub dropped_offsets: u64,
 
-    /// Time since the end of the last background pass in the log directory in which it is oldest,
-    /// or since the start of the first pass. `None` if background passes are disabled.
+    /// Time since the end of the last background pass, or since the start of the first pass if none
+    /// has ended. It is the maximum over the log directories. `None` if background passes are
+    /// disabled.
     pub pass_age_ms: Option<i64>,
     /// Whether all log directories have had a complete pass.
     pub has_complete_pass: bool,
@@ -96,13 +107,16 @@ pub struct Stall {
     pub topic: String,
     pub partition: i32,
     pub offset: i64,
-    /// Leader epoch of the batch at the offset, if the partition has not reached it. Otherwise, the
-    /// follower truncates to the offset.
+    /// The cause. `Some` is the leader epoch of the batch at `offset`, which is later than that of
+    /// the partition, so the follower must not append the batch. With `None`, the leader keeps
+    /// sending batches and then reporting that they diverge, so the follower truncates to `offset`
+    /// again.
     pub later_epoch: Option<i32>,
 }
 
-/// The partitions of a tiered topic that a broker leads, and the waits of all its replicas. The
-/// sizes are those of the segment files, before the compression of the tier.
+/// State of a tiered topic on one broker. The totals cover the partitions that the broker leads,
+/// and `waits` covers all its replicas. The sizes are those of the segment files, before they are
+/// compressed for remote storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RemoteTopic {

@@ -1,7 +1,9 @@
-//! Interface between the network layer and the request handlers: `net` passes a frame to a
-//! [`Service`] and receives a [`MaybeReady`].
+//! Interface between the network layer and the request handlers, whose crates (`net` and `api`) do
+//! not depend on each other.
 //!
-//! `net` and `api` do not depend on each other.
+//! `net` passes a *frame*, which is one request without its size field, to a [`Service`]. It
+//! receives a [`MaybeReady`], which is the response or a future of it. Such a future is *exclusive*
+//! if no later request of the connection may start before it completes.
 
 use std::any::Any;
 use std::fmt;
@@ -39,7 +41,8 @@ pub trait Service: Send + Sync + 'static {
         None
     }
 
-    /// Called when the network layer has refused a connection or a request.
+    /// Called when the network layer has refused a connection or a request, so that the broker can
+    /// add it to the list of refusals that operators see.
     fn refused(&self, _client: RefusedClient, _cause: Cause) {}
 }
 
@@ -58,8 +61,8 @@ pub struct ConnectionInfo {
     /// Whether the request arrived in an Envelope request. The other fields then describe the
     /// client of the broker.
     pub is_forwarded: bool,
-    /// Set by the first request that shows that the connection belongs to a client, not to another
-    /// node.
+    /// Counters for the broker's report of client activity. Set by the first request that shows
+    /// that the connection belongs to a client, not to another node.
     pub counters: OnceLock<Arc<ConnectionCounters>>,
 
     pub next_request: NextRequest,

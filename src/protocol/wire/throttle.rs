@@ -13,6 +13,7 @@ const EMPTY_TAGS_BYTES: usize = 1;
 /// Position of `throttle_time_ms` in the responses of an API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ThrottleField {
+    /// No version of the response has the field.
     Missing,
     /// The field exists from this version on. It is at the start of the body, unless the encoder
     /// has marked another position with `ResponseWriter::throttle_time`.
@@ -46,6 +47,7 @@ impl ThrottleField {
             Self::Missing => None,
             Self::Since(first) => (version >= first).then_some(body.throttle_time_at),
             Self::Second => Some(ERROR_CODE_BYTES),
+            // These two kinds of responses contain no records, so they consist of a single chunk.
             Self::Third => after_apis(version, body.chunks().first()?.memory()?),
             Self::Last => {
                 let bytes = body.chunks().last()?.memory()?;
@@ -64,12 +66,15 @@ fn after_apis(version: i16, body: &[u8]) -> Option<usize> {
 
     let apis_bytes = match version {
         0 => return None,
+        // The number of APIs has 32 bits.
         1 | 2 => {
             let count = u32::from_be_bytes(*apis.first_chunk()?) as usize;
             size_of::<u32>() + count * API_BYTES
         }
         _ => {
-            // The number of APIs plus 1 is a varint of one byte.
+            // Versions from 3 on are flexible: the list starts with the number of APIs plus 1 as a
+            // varint, and each API ends with tagged fields. The varint has one byte, because there
+            // are fewer than 127 APIs.
             let count = usize::from(apis.first()?.checked_sub(1)?);
             1 + count * (API_BYTES + EMPTY_TAGS_BYTES)
         }

@@ -1,5 +1,10 @@
 //! Field-by-field encoder for Produce and Fetch responses, the most frequent ones. Records remain
 //! in their files until they are sent, which the message types of kafka-protocol do not support.
+//!
+//! The result is a `Body`: a list of chunks in which encoded fields alternate with records.
+//!
+//! Flexible versions (KIP-482) write a length as a varint of the length plus 1, so that 0 is null.
+//! Older versions write a signed integer, and -1 is null.
 
 use bytes::{BufMut, BytesMut};
 use ottla_base::Uuid;
@@ -47,6 +52,8 @@ impl ResponseWriter {
     pub fn topic(&mut self, topic: &TopicKey, by_id: bool) {
         match topic {
             TopicKey::Name(name) if !by_id => self.text(Some(name)),
+            // The version requires an id, but only the name is known. The nil UUID stands for "no
+            // id".
             TopicKey::Name(_) => self.bytes(Uuid::nil().as_bytes()),
             TopicKey::Id(id) => self.bytes(id.as_bytes()),
         }
@@ -110,8 +117,10 @@ impl ResponseWriter {
         self.head.put_u8(value as u8);
     }
 
-    /// Writes `throttle_time_ms`, which is 0 unless the client is throttled after encoding. Only
-    /// for responses without records, and not needed if it is the first field.
+    /// Writes 0 for `throttle_time_ms`, and records its position so that it can be overwritten if
+    /// the client is throttled. The position refers to the first chunk, so this is only for
+    /// responses without records. It is not needed for the first field, because the default
+    /// position is 0.
     pub fn throttle_time(&mut self) {
         self.body.throttle_time_at = self.head.len();
         self.i32(0);

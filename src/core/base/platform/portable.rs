@@ -1,5 +1,5 @@
-//! Replacements for the items of `linux.rs` that need only POSIX. The items are documented there;
-//! the comments here describe only the differences.
+//! Replacements for the Linux system calls of `linux.rs` that need only POSIX, for macOS. Hints and
+//! optimizations that POSIX lacks do nothing here.
 
 use std::fs::File;
 use std::io;
@@ -13,12 +13,15 @@ use socket2::{Domain, Protocol, Socket, Type};
 pub const IS_PORTABLE: bool = true;
 /// Rust programs ignore SIGPIPE, so `MSG_NOSIGNAL` is not required.
 pub const SEND_FLAGS: MsgFlags = MsgFlags::empty();
+/// POSIX has no flag that delays a partial packet until more data follows.
 pub const SEND_MORE: MsgFlags = MsgFlags::empty();
+/// POSIX has no flag of `open` that bypasses the page cache.
 pub const OPEN_DIRECT: i32 = 0;
 
 /// Limits the bytes that [`send_file`] reads again if the socket is full.
 const COPY_BYTES_MAX: usize = 128 << 10;
 
+/// POSIX cannot report the core of a thread, so all threads share the per-core state of core 0.
 pub fn current_core() -> usize {
     0
 }
@@ -29,7 +32,8 @@ pub fn tcp_socket(domain: Domain) -> io::Result<Socket> {
     Ok(socket)
 }
 
-/// Copies the bytes through a buffer.
+/// Replaces `sendfile` by a copy through a buffer. Returns the number of bytes written, which is 0
+/// at the end of the file.
 pub fn send_file(target: impl AsFd, file: &File, position: u64, len: usize) -> io::Result<usize> {
     let mut buffer = vec![0; len.min(COPY_BYTES_MAX)];
     match file.read_at(&mut buffer, position)? {
@@ -38,7 +42,7 @@ pub fn send_file(target: impl AsFd, file: &File, position: u64, len: usize) -> i
     }
 }
 
-/// Blocks if the data is not in the page cache.
+/// Reads at `position`. Unlike on Linux, it blocks if the data is not in the page cache.
 pub fn read_now(file: &File, buffer: &mut [u8], position: u64) -> io::Result<usize> {
     file.read_at(buffer, position)
 }
@@ -52,7 +56,7 @@ pub fn read_now_uninit(
     read_now(file, initialized, position)
 }
 
-/// Appends zeros.
+/// Extends a file to at least `len` bytes that occupy disk space, by appending zeros.
 pub fn allocate(file: &File, len: u64) -> io::Result<()> {
     let end = file.metadata()?.len();
     let missing = usize::try_from(len.saturating_sub(end)).map_err(io::Error::other)?;
@@ -69,7 +73,8 @@ pub fn sync_file_system(dir: &File) -> io::Result<()> {
     dir.sync_all()
 }
 
-/// POSIX cannot show that a file system has stayed mounted.
+/// On Linux, an unchanged id shows that writes without a sync have survived. There is no id here,
+/// because POSIX cannot show that a file system has stayed mounted.
 pub fn page_cache_id(_file: &File) -> Option<String> {
     None
 }

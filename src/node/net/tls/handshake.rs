@@ -3,6 +3,10 @@
 //! The signature of the server takes up to several milliseconds, so it is computed on a blocking
 //! thread, for at most as many clients at once as there are cores. A thousand reconnecting clients
 //! therefore do not delay existing connections.
+//!
+//! A handshake occupies memory before the client has authenticated. Each listener limits the total
+//! of this memory, and closes its oldest unauthenticated connections above the limit. A
+//! `LoginClaim` is the share of one connection, and every byte read here is added to it.
 
 use std::io;
 use std::sync::Arc;
@@ -228,6 +232,7 @@ async fn close_after_alert(mut stream: TcpStream, error: HandshakeError) -> Hand
         Ok(())
     };
 
+    // Only a failure in rustls produces an alert. After any other error, there is nothing to read.
     if matches!(error, HandshakeError::Failed(_)) {
         // Ignore errors and timeouts: the connection is closed in any case.
         let _ = timeout(ALERT_WAIT_MAX, discard_input).await;

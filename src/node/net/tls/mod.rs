@@ -1,5 +1,5 @@
-//! TLS connections: received data is decrypted into the frame buffer, responses are encrypted piece
-//! by piece as the socket accepts them.
+//! TLS connections: received data is decrypted into the buffer from which the connection parses
+//! requests, and responses are encrypted piece by piece as the socket accepts them.
 //!
 //! `sendfile` cannot encrypt, so file ranges are read: immediately if they are in the page cache,
 //! otherwise on a blocking thread. A connection holds a limited amount of encrypted data, and none
@@ -20,7 +20,8 @@ use super::buffers::BufferPool;
 use super::outbound::Outbound;
 use super::transport::{Transport, read_some};
 
-/// Maximum number of bytes to encrypt before yielding to other tasks: less than 0.1 ms of work.
+/// Maximum number of bytes to encrypt in one *turn*, which is one call of `write`, before other
+/// connections of the thread may run: less than 0.1 ms of work.
 const TURN_BYTES: usize = 128 << 10;
 /// Minimum number of encrypted bytes to read at once, even if there is less space for the decrypted
 /// data.
@@ -71,8 +72,13 @@ impl Tls {
         buffer: &mut BytesMut,
         bytes_max: usize,
     ) -> io::Result<usize> {
+        // The plaintext is a little smaller than the encrypted data, so reading as much as `buffer`
+        // has room for and the caller allows normally avoids growing `buffer`. `READ_BYTES` takes
+        // precedence, so that a TLS record of up to 16 KiB does not take many small reads.
         let spare_bytes = buffer.capacity() - buffer.len();
         let wanted_bytes = spare_bytes.min(bytes_max).max(READ_BYTES);
+
+        // `encrypted` comes from the pool, and must not grow.
         let limit = wanted_bytes.min(encrypted.capacity());
 
         let read_bytes = read_some(&self.stream, &mut (&mut *encrypted).limit(limit), limit)?;
@@ -85,6 +91,7 @@ impl Tls {
     fn decrypt(&mut self, mut encrypted: &[u8], buffer: &mut BytesMut) -> io::Result<()> {
         while !encrypted.is_empty() {
             let consumed_bytes = self.session.read_tls(&mut encrypted)?;
+            // rustls accepts no more input after the client's close_notify.
             if consumed_bytes == 0 {
                 break;
             }
@@ -143,8 +150,10 @@ impl Transport for Tls {
         self.buffers.recycle(encrypted);
 
         match read? {
+            // The client has closed the TCP connection.
             0 => Ok(0),
             _ if buffer.len() > len_before => Ok(buffer.len() - len_before),
+            // A close_notify is the end of the stream too, once all plaintext has been returned.
             _ if self.has_peer_closed => Ok(0),
             // Only a part of a TLS record has arrived, or a record without application data.
             _ => Err(io::ErrorKind::WouldBlock.into()),
@@ -155,6 +164,9 @@ impl Transport for Tls {
         // More data is encrypted only after the socket has accepted all earlier records.
         let mut written = self.flush()?;
         if self.session.wants_write() {
+            // The socket is full. A Fetch response can refer to records in the buffer of a Produce
+            // request. They are read from the log files instead, so that a slow client does not
+            // hold that buffer.
             outbound.replace_by_file_ranges();
             return Ok(written);
         }
@@ -163,11 +175,15 @@ impl Transport for Tls {
         while remaining_bytes > 0 {
             let encrypt = |slices: &[io::IoSlice<'_>]| self.session.writer().write_vectored(slices);
             let encrypted_bytes = outbound.write_to(remaining_bytes, &self.buffers, encrypt)?;
+            // Nothing is left, or the next file range is not in the page cache and needs `load`.
             if encrypted_bytes == 0 {
                 break;
             }
             remaining_bytes = remaining_bytes.saturating_sub(encrypted_bytes);
         }
+
+        // The rest has to wait for a later turn, so it must not hold the buffers of Produce
+        // requests.
         outbound.replace_by_file_ranges();
 
         written += self.flush()?;

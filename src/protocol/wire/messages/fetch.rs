@@ -73,6 +73,8 @@ pub struct FetchPartition {
     pub max_bytes: i32,
     /// Only replicas of the metadata log send this and the high watermark.
     pub replica_directory_id: Uuid,
+    /// High watermark that the replica knows. `i64::MAX` if the request has none, so that the
+    /// leader's is never higher and causes no early response (KIP-1166).
     pub high_watermark: i64,
 }
 
@@ -87,6 +89,7 @@ impl Default for FetchRequest {
             max_bytes: i32::MAX,
             isolation_level: 0,
             session_id: 0,
+            // With session id 0, this is a full fetch that opens no session (KIP-227).
             session_epoch: -1,
             uses_topic_ids: false,
             partitions: Vec::new(),

@@ -71,6 +71,7 @@ impl<'a> Fields<'a> {
     }
 
     pub fn nullable_text(&mut self) -> Result<Option<StrBytes>, SchemaError> {
+        // `false` selects the length of a string, which has 16 bits in non-flexible versions.
         let Some(len) = self.reader.length(self.layout, false)? else {
             return Ok(None);
         };
@@ -83,6 +84,7 @@ impl<'a> Fields<'a> {
 
     /// Reads a byte field or records. Null is returned as empty.
     pub fn nullable_bytes(&mut self) -> Result<Bytes, SchemaError> {
+        // `true` selects the wide length, which has 32 bits in non-flexible versions.
         let len = self.reader.length(self.layout, true)?.unwrap_or(0);
         Ok(self.body.slice_ref(self.reader.take(len)?))
     }

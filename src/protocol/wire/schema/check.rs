@@ -1,7 +1,9 @@
 //! Validates the structure of a message body.
 //!
-//! A [`Walk`] follows the table of the message through the body without decoding it. It checks each
-//! length against the remaining bytes, and charges each array to a memory budget.
+//! kafka-protocol allocates memory for the element counts that a message announces, so a few
+//! malicious bytes could exhaust the memory. A [`Walk`] therefore first follows the field
+//! definitions of the message through the body without decoding it. It checks each length against
+//! the remaining bytes, and charges the estimated size of each decoded array to a memory budget.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -43,8 +45,9 @@ const TEXT_BYTES_MAX: usize = i16::MAX as usize;
 /// any cluster has.
 const ELEMENTS_BYTES_MAX: usize = 64 << 20;
 
-/// Minimum memory counted per element of a primitive array in a request. Most of these arrays
-/// contain partition indexes, and the response has an entry for each.
+/// Minimum memory counted per element of a primitive array (`Kind::List`) in a request. Most of
+/// these arrays contain partition indexes. An index has only 4 bytes, but the handler builds an
+/// entry of the response for each.
 const LISTED_BYTES_MIN: usize = 32;
 
 // Upper bounds for the memory of the parts of a decoded message.
@@ -61,6 +64,9 @@ const UNKNOWN_TAG_BYTES: usize = 96;
 /// Returns the maximum memory that a body of this size may occupy when decoded. The size of
 /// elements is overestimated, so the actual allocations are smaller.
 pub fn memory_limit_bytes(body_bytes: usize) -> usize {
+    // A decoded element is much larger than its encoding, so a body may take 16 times its size,
+    // plus 1 MiB for small requests. From about 4 MiB on, the second limit is lower: the size of
+    // the body plus a fixed amount.
     let proportional = 16 * body_bytes + (1 << 20);
     proportional.min(body_bytes + ELEMENTS_BYTES_MAX)
 }
@@ -76,6 +82,7 @@ pub fn check(key: i16, version: i16, body: &[u8]) -> Result<usize, WireError> {
 
 /// Like [`check`], for the response to a request of this node.
 pub fn check_response(key: i16, version: i16, body: &[u8]) -> Result<usize, WireError> {
+    // No response is built from this message, so `LISTED_BYTES_MIN` does not apply.
     check_shape(response_message(key), key, version, body, 0)
 }
 
@@ -213,6 +220,7 @@ impl<'a> Walk<'a> {
                 len @ ..=TEXT_BYTES_MAX => self.skip(len),
                 len => Err(Problem::LongText(len)),
             },
+            // Bytes or records (`Kind::Blob`).
             _ => {
                 let len = self.count(nullable)?;
                 self.skip(len)
@@ -257,6 +265,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Reads the byte before a nullable structure, and returns whether the structure is present.
+    /// Kafka writes 1 for a structure and -1 for null.
     pub fn presence(&mut self) -> Result<bool, Problem> {
         let marker = i8::from_be_bytes(self.array()?);
         Ok(marker >= 0)
@@ -273,6 +282,7 @@ impl<'a> Walk<'a> {
     /// Reads the length of an array or byte field. Null counts as empty.
     pub fn count(&mut self, nullable: bool) -> Result<usize, Problem> {
         let announced = if self.flexible {
+            // A compact length is stored plus 1, so null becomes -1 as in the other encoding.
             i64::from(self.uvarint()?) - 1
         } else {
             i32::from_be_bytes(self.array()?).into()
@@ -281,7 +291,7 @@ impl<'a> Walk<'a> {
     }
 
     /// Validates a length. An element takes at least one byte, so a length or count above the
-    /// number of remaining bytes is invalid.
+    /// number of remaining bytes is invalid. -1 is null, which counts as empty where it is allowed.
     pub fn bounded(&self, announced: i64, nullable: bool) -> Result<usize, Problem> {
         match usize::try_from(announced) {
             Ok(len) if len <= self.rest.len() => Ok(len),
@@ -351,6 +361,7 @@ fn memory_of(kind: &Kind) -> usize {
 fn memory_of_field(field: &Field) -> usize {
     match field.kind {
         Kind::Rows(_) => VEC_BYTES,
+        // Rounded up to the alignment of a pointer, as an upper bound for the padding.
         kind => memory_of(&kind).next_multiple_of(8),
     }
 }

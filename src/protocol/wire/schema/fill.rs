@@ -1,5 +1,5 @@
-//! Generates requests from the tables for tests, with values that the caller chooses for each
-//! field.
+//! Generates requests for tests from the field definitions of Kafka's messages, with values that
+//! the caller chooses for each field.
 
 use super::{Field, Kind, Message};
 
@@ -88,6 +88,7 @@ impl Writer<'_> {
         };
 
         match kind {
+            // An error code is always NONE.
             Kind::Code => self.out.extend([0, 0]),
             Kind::Fixed(len) => {
                 let bytes = self.values.number(&place).to_be_bytes();

@@ -24,7 +24,8 @@ mod tests;
 pub use check::{Problem, check, check_response, contains_error, error_codes, memory_limit_bytes};
 pub use rows::{retain_rows, visit_request};
 
-/// No last version: the field exists in all versions since its first.
+/// A version that is never reached. As a last version, it means "all later versions", and as the
+/// first nullable version, it means "never null".
 const MAX: i16 = i16::MAX;
 
 /// Structure of a request or response.

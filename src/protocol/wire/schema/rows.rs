@@ -2,7 +2,8 @@
 //!
 //! `visit_request` reports the values of a request. `retain_rows` copies a response without some of
 //! its *rows*, which are the elements of its arrays, such as the topics of a Metadata response.
-//! Both use the same walk: a visit keeps every row and makes no copy.
+//! Both use a `Walk`, which is a cursor over the body that validates each length as it follows the
+//! field definitions of the message. A visit keeps every row and makes no copy.
 
 #![deny(clippy::indexing_slicing)]
 
@@ -129,6 +130,7 @@ impl<'a> Rows<'a, '_, '_> {
                 let len = self.text_length(nullable)?;
                 self.visit(name, len)
             }
+            // Error codes, bytes and records are copied without being passed to the visitor.
             Kind::Code | Kind::Blob => {
                 self.copied(|walk| walk.scalar(kind, nullable))?;
                 Ok(true)
@@ -202,6 +204,7 @@ fn encode_count(count: u32, is_flexible: bool) -> Vec<u8> {
         return count.to_be_bytes().into();
     }
 
+    // A compact count is the count plus 1 as an unsigned varint.
     let mut rest = count + 1;
     let mut bytes = Vec::new();
     while rest >= 0x80 {

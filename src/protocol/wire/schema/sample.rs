@@ -142,7 +142,8 @@ impl Writer {
 
     fn tagged_fields(&mut self, mut tagged: Vec<&Field>) {
         if let Contents::ManyElements { unknown, .. } = self.contents {
-            // Either one field of size 0, or no field.
+            // The number of tagged fields, followed by the tag and the size of the unknown one,
+            // which is empty.
             let fields: &[u8] = if unknown { &[1, UNKNOWN_TAG, 0] } else { &[0] };
             self.out.body.extend_from_slice(fields);
             return;
@@ -183,6 +184,7 @@ impl Writer {
         let null = nullable && self.contents.nulls();
 
         match field.kind {
+            // A nullable structure starts with a byte: -1 for null, and 1 if it is present.
             Kind::Struct(_) if null => self.out.body.push(0xff),
             Kind::Struct(fields) => {
                 if nullable {
@@ -211,6 +213,7 @@ impl Writer {
         self.depth -= 1;
     }
 
+    /// Writes the length that means null: 0 in the compact encoding, otherwise -1 in 16 or 32 bits.
     fn null(&mut self, kind: Kind) {
         let bytes: &[u8] = match kind {
             _ if self.flexible => &[0],
@@ -220,6 +223,8 @@ impl Writer {
         self.out.body.extend_from_slice(bytes);
     }
 
+    /// Writes a value that is neither an array nor a structure. Numbers and error codes get
+    /// arbitrary values other than 0.
     fn scalar(&mut self, kind: Kind, nullable: bool) {
         match kind {
             Kind::Fixed(len) => self.out.body.extend(std::iter::repeat_n(1, len)),
