@@ -1,5 +1,9 @@
 //! Mapping rules with Java's regular expressions, for `ssl.principal.mapping.rules` and
 //! `sasl.kerberos.principal.to.local.rules`.
+//!
+//! Both settings are lists of rules that turn the name of an authenticated client into a user name
+//! for ACLs. A rule has a pattern, a replacement and an optional change of case. This module has
+//! these common parts; the syntax around them differs between the settings.
 
 pub use ottla_pattern::MissingGroup;
 use ottla_pattern::{JavaPattern, Limits, MatchError, PatternError, Template};
@@ -88,7 +92,9 @@ impl Replacement {
     }
 
     /// Behaves like Java's `replaceAll`, which also matches the empty string after a match, so `.*`
-    /// is replaced twice. With a limit of one it behaves like `replaceFirst`.
+    /// is replaced twice. With `replacements_max` of one it behaves like `replaceFirst`.
+    ///
+    /// Fails if the match is aborted, because it exceeds the limit for backtracking.
     pub fn replace(&self, name: &str, replacements_max: usize) -> Result<String, MatchError> {
         let mut replaced = String::with_capacity(name.len());
         let mut previous_end = 0;

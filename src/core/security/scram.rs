@@ -1,6 +1,13 @@
 //! SCRAM credentials (RFC 5802) and their text form for `format --add-scram`.
 //!
-//! Only keys derived from the password are stored. The password cannot be computed from them.
+//! Only keys derived from the password are stored. The password cannot be computed from them:
+//!
+//! ```text
+//! salted password = Hi(password, salt, iterations)
+//! client key      = HMAC(salted password, "Client Key")
+//! stored key      = H(client key)                          stored
+//! server key      = HMAC(salted password, "Server Key")    stored
+//! ```
 
 use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
 use base64::{Engine as _, alphabet};
@@ -97,7 +104,7 @@ impl Mechanism {
         }
     }
 
-    /// `Hi` of RFC 5802: hashes the salted password `iterations` times.
+    /// `Hi` of RFC 5802, which is PBKDF2: derives the salted password in `iterations` rounds.
     pub fn salted_password(self, password: &[u8], salt: &[u8], iterations: u32) -> Vec<u8> {
         match self {
             Self::Sha256 => {

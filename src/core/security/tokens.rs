@@ -32,7 +32,8 @@ impl TokenKey {
         self.secret(token_id).ct_eq(secret).into()
     }
 
-    /// Returns the SCRAM credential of a token. Hashing takes several milliseconds.
+    /// Returns the SCRAM credential of a token. Its user is `owner`, so a client that proves the
+    /// secret is authenticated as the owner. Hashing takes several milliseconds.
     pub fn credential(
         &self,
         token_id: &str,
@@ -40,6 +41,7 @@ impl TokenKey {
         mechanism: Mechanism,
         salt: Vec<u8>,
     ) -> Credential {
+        // The secret is binary, so clients use its Base64 form as the password.
         let password = BASE64.encode(self.secret(token_id));
         let salted = mechanism.salted_password(password.as_bytes(), &salt, ITERATIONS_MIN);
         Credential::derive(owner, mechanism, &salted, salt, ITERATIONS_MIN)

@@ -1,7 +1,12 @@
 //! HTTP probes on `ottla.probe.listeners`, which need no authentication, and the endpoint of
 //! Strimzi's Kafka Agent.
 //!
-//! They run for the whole life of the process, also during log recovery and without a quorum.
+//! An orchestrator such as Kubernetes polls the *probes* `/live`, `/started` and `/ready`. Strimzi,
+//! a Kubernetes operator for Kafka, also asks each broker for its state before a restart. In Apache
+//! Kafka, a Java agent of Strimzi answers that request.
+//!
+//! The servers run for the whole life of the process, also during log recovery and without a
+//! quorum.
 
 use std::io;
 use std::sync::Arc;
@@ -44,7 +49,7 @@ impl NodeStatus {
         *self.0.lock() = state;
     }
 
-    /// Reports log recovery while `load` runs.
+    /// Reports log recovery while `load` runs, and then `Fenced`, the next phase of a start.
     pub async fn during_recovery<T>(&self, load: impl Future<Output = T>) -> T {
         self.set(NodeState::LoadingLogs);
         let loaded = load.await;

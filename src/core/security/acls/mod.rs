@@ -83,7 +83,7 @@ pub enum Operation {
     TwoPhaseCommit = 15,
 }
 
-/// A set of operations, one bit each.
+/// A set of operations. The code of an operation is the position of its bit.
 type Operations = u16;
 
 const fn bit(operation: Operation) -> Operations {
@@ -111,6 +111,7 @@ fn allowed(operation: i8) -> Operations {
         | bit(Operation::Delete)
         | bit(Operation::Alter);
 
+    // A DENY implies nothing, so `denied` returns just the operations that the ACL names.
     let mut operations = denied(operation);
     if operations & IMPLY_DESCRIBE != 0 {
         operations |= bit(Operation::Describe);
@@ -175,6 +176,7 @@ pub enum Decision {
     /// `allow.everyone.if.no.acl.found`.
     AllowedWithoutAcl,
     DeniedByAcl,
+    /// No ACL allows or denies the operation for this client.
     NotAllowed,
 }
 
@@ -290,6 +292,8 @@ impl Acls {
             return Decision::AllowedByAcl;
         }
 
+        // `allow.everyone.if.no.acl.found` opens only resources without any ACL. An ACL for another
+        // principal or operation is enough to close the resource.
         let has_acls = |patterns: &Patterns| patterns.matching(resource, name).next().is_some();
         match &self.all_patterns {
             Some(patterns) if !has_acls(patterns) => Decision::AllowedWithoutAcl,
@@ -331,6 +335,7 @@ impl Acls {
             return false;
         }
 
+        // An ALLOW for `*` needs no further check: only a DENY for `*` could cover all its names.
         rules()
             .filter(|(_, rule)| rule.allows_any(requested))
             .any(|(name, rule)| {

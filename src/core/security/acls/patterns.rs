@@ -1,5 +1,8 @@
 //! Resource patterns, ordered so that all patterns matching a name are found quickly.
 //!
+//! The pattern of an ACL is either *literal*, and matches one name or with `*` all names, or a
+//! *prefix*. A `Pattern` here is one such name with the `Rule`s that its ACLs result in.
+//!
 //! The patterns are sorted by name. Each pattern links to its *parent*: the longest prefix pattern
 //! with which its own name starts. A lookup finds the last pattern that does not sort after the
 //! resource name, and follows the parents from there. For example, with these prefix patterns:
@@ -116,6 +119,7 @@ impl Pattern {
 
 impl Patterns {
     pub fn new(mut entries: Vec<Entry<'_>>) -> Self {
+        // Sorting also by pattern type and host puts the rules that `merged` combines side by side.
         entries.sort_by_key(|entry| {
             (
                 entry.resource,

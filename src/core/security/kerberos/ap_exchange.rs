@@ -1,6 +1,17 @@
 //! AP exchange (RFC 4120, section 3.2): the client presents the ticket, encrypted with the key of
 //! the service, and an authenticator, encrypted with the session key inside the ticket. The checks
 //! and their order match RFC 4120 and Java.
+//!
+//! The terms are those of Kerberos:
+//!
+//! - The *AP-REQ* is the message of the client. The optional *AP-REP* proves the identity of the
+//!   service in return, which is called mutual authentication.
+//! - The *keytab* contains the keys of the service, which the key distribution center also has.
+//! - The *session key* is chosen by that center for one ticket. Either side may replace it with a
+//!   *subkey* for further messages.
+//! - The *authenticator* contains the name of the client and its current time.
+//! - A *key usage number* enters the encryption, so that one kind of message cannot pass as
+//!   another.
 
 use std::ops::Range;
 
@@ -64,8 +75,12 @@ pub struct Login {
 
 /// Random values for the AP-REP that the service sends.
 pub struct ApReplyRandom {
+    /// The subkey of the service. Encryption types with shorter keys use the first bytes.
     pub key: [u8; 32],
+    /// The block that is put before the plaintext, so that equal plaintexts are encrypted
+    /// differently.
     pub confounder: [u8; BLOCK_BYTES],
+    /// Initial sequence number of the service.
     pub sequence: u32,
 }
 
@@ -112,6 +127,8 @@ impl Login {
         let client_time_ms =
             unix_ms(&authenticator.time) + i64::from(authenticator.microseconds / 1000);
         check_times(&client, &ticket_part, client_time_ms, now_ms, skew_ms)?;
+        // A ticket can be restricted to certain client addresses. They are not compared with the
+        // address of the connection, so accepting the ticket would ignore the restriction.
         if ticket_part.addresses.is_some() {
             return Err(AcceptError::Addresses(client));
         }
@@ -235,6 +252,7 @@ fn check_times(
         });
     }
 
+    // A ticket without a start time is valid from the time at which the client authenticated.
     let starts_ms = unix_ms(part.start_time.as_ref().unwrap_or(&part.auth_time));
     let awaits_validation = has_bit(part.flags.raw_bytes(), FLAG_INVALID);
     if starts_ms > now_ms.saturating_add(skew_ms) || awaits_validation {
@@ -267,7 +285,8 @@ fn check_ciphers(
     }
 }
 
-/// Returns whether the client requests mutual authentication. Channel bindings are ignored.
+/// Returns whether the client requests mutual authentication. GSS-API uses the checksum field of
+/// the authenticator to carry its flags. The channel bindings in that field are ignored.
 fn requires_reply(checksum: Option<&Typed<'_>>) -> Result<bool, AcceptError> {
     if let Some(checksum) = checksum
         && checksum.kind == GSS_CHECKSUM_TYPE

@@ -132,6 +132,7 @@ impl Key {
     pub fn decrypt(&self, usage: u32, message: &[u8]) -> Option<Vec<u8>> {
         let encrypted_bytes = message.len().checked_sub(self.cipher.mac_bytes())?;
         let (encrypted, mac) = message.split_at_checked(encrypted_bytes)?;
+        // Even an empty message has one block, the confounder.
         if encrypted.len() < BLOCK_BYTES {
             return None;
         }
@@ -204,9 +205,11 @@ impl Key {
         }
     }
 
-    /// RFC 3961, section 5.1: encrypts the folded constant repeatedly.
+    /// RFC 3961, section 5.1: stretches the label to one block with `fold`, and encrypts that block
+    /// repeatedly. The successive results form the key.
     fn derive_by_aes(&self, label: &Label) -> Vec<u8> {
         let mut derived = Vec::with_capacity(self.bytes.len());
+        // Cannot fail: `Key::new` has checked the length.
         let Some(aes) = Aes::new(&self.bytes) else {
             return derived;
         };
@@ -228,6 +231,7 @@ impl Key {
 
         let counter = 1u32.to_be_bytes();
         let derived_bits = u32::try_from(derived_bytes * 8).unwrap_or(0).to_be_bytes();
+        // The zero byte separates the label from the context, which is empty here.
         let input = [&counter[..], label, &[0], &derived_bits].concat();
 
         let key = hmac::Key::new(self.cipher.algorithm(), &self.bytes);
@@ -320,6 +324,7 @@ impl Aes {
 
     fn decrypt(&self, encrypted: &[u8]) -> Vec<u8> {
         let mut blocks: Vec<Block> = encrypted.chunks(BLOCK_BYTES).map(zero_padded).collect();
+        // Length of the last block before its padding, from 1 to 16.
         let short_bytes = encrypted.len() - blocks.len().saturating_sub(1) * BLOCK_BYTES;
 
         // Undo the ciphertext stealing. `encrypt` swapped the last two CBC blocks and truncated the

@@ -1,6 +1,18 @@
 //! Tickets for connections of this node to other services. They are requested directly from the key
 //! distribution center with the keytab (RFC 4120, section 3.1), without a ticket-granting ticket.
 //! Only services in the same realm are supported.
+//!
+//! A connection takes these steps:
+//!
+//! 1. `TicketRequest` asks the key distribution center for a ticket (*AS-REQ*). The response
+//!    (*AS-REP*) has the ticket and its *session key*, which is encrypted with a key from the
+//!    *keytab*, the file with the keys of this node.
+//! 2. `ClientTicket` presents the ticket to the service (*AP-REQ*), with an *authenticator*: the
+//!    name of this node and the time, encrypted with the session key.
+//! 3. `PendingAuthentication` checks the response (*AP-REP*), which proves the identity of the
+//!    service.
+//!
+//! Each encryption needs a *confounder*, a random block that is put before the plaintext.
 
 use std::time::Duration;
 
@@ -73,6 +85,7 @@ pub struct ClientTicket {
     /// The encoded ticket, which only the service can decrypt.
     ticket: Vec<u8>,
     session_key: Key,
+    /// Expiry of the ticket in milliseconds since 1970.
     pub ends_ms: i64,
 }
 
@@ -145,7 +158,9 @@ impl TicketRequest {
             .find_map(|key| key.decrypt(KEY_USAGE_AS_REP, encrypted.message.as_bytes()))
             .ok_or(TicketError::Key)?;
 
-        // The nonce shows that the response is not a replay of an earlier one.
+        // The nonce shows that the response is not a replay of an earlier one. Only its 32 bits are
+        // compared, so that it does not matter whether the response encodes them as a signed
+        // number.
         let part = decode_reply_part(&plaintext)?;
         if part.nonce as u32 != self.nonce {
             return Err(TicketError::Message);
@@ -164,8 +179,8 @@ impl TicketRequest {
     }
 }
 
-/// Decodes the decrypted part of an AS-REP. Some key distribution centers give it the tag of TGS
-/// responses.
+/// Decodes the decrypted part of an AS-REP. Some key distribution centers give it the tag that
+/// belongs to responses of the ticket-granting service (TGS), which have the same fields.
 fn decode_reply_part(plaintext: &[u8]) -> der::Result<EncKdcRepPart<'_>> {
     if let Ok(Application(part)) = TaggedEncAsRepPart::from_der(plaintext) {
         return Ok(part);
@@ -185,7 +200,9 @@ impl ClientTicket {
     ) -> Result<(PendingAuthentication, Vec<u8>), TicketError> {
         let (time, microseconds) = split_time(now_ms)?;
 
-        // The channel bindings stay zero, which means that there are none.
+        // GSS-API uses the checksum field for data: the length of the channel bindings (4 bytes),
+        // the bindings (16), and the flags (4). The numbers are little-endian and fit into their
+        // first byte. The bindings stay zero, which means that there are none.
         let mut checksum = [0; GSS_CHECKSUM_FLAGS.end];
         checksum[0] = CHANNEL_BINDINGS_BYTES;
         checksum[GSS_CHECKSUM_FLAGS.start] = GSS_C_MUTUAL_FLAG | GSS_C_INTEG_FLAG;

@@ -1,6 +1,9 @@
-//! Keytab files, version 2, as written by `ktadd` and `ktutil`: the bytes `05 02`, then entries
-//! that start with their length. A negative length marks a deleted entry. All numbers are
-//! big-endian.
+//! Keytab files, which contain the secret keys of Kerberos principals. A principal has one key for
+//! each encryption type, and each change of its keys increases their *key version*.
+//!
+//! Only version 2 of the format is read, as written by `ktadd` and `ktutil`: the bytes `05 02`,
+//! then entries that start with their length. A negative length marks a deleted entry. All numbers
+//! are big-endian.
 //!
 //! ```text
 //! principal:  u16 number of components | realm | components... | u32 name type

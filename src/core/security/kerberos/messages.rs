@@ -1,5 +1,12 @@
-//! Messages of RFC 4120 and the tokens of RFC 2743 that contain them. Fields without a use here,
-//! such as addresses, transited realms and authorization data, are not decoded.
+//! Kerberos messages (RFC 4120) in ASN.1, and the GSS-API tokens (RFC 2743) that contain them.
+//!
+//! The AS messages request a ticket from the key distribution center (KDC), and the AP messages
+//! present it to a service. A *token* consists of the identifier of Kerberos, two bytes for its
+//! type, and one AP message.
+//!
+//! In `sequence!`, `[3]` is the ASN.1 tag of a field, and `[3?]` that of an optional one. Fields
+//! without a use here, such as addresses, transited realms and authorization data, stay undecoded
+//! as `AnyRef`.
 
 use der::asn1::{AnyRef, BitStringRef, GeneralizedTime, ObjectIdentifier, OctetStringRef};
 use der::{
@@ -280,6 +287,7 @@ impl<'a> PrincipalName<'a> {
 impl KdcError<'_> {
     /// Returns a description of the error for the log.
     pub fn describe(&self) -> String {
+        // The error codes of RFC 4120, section 7.5.9.
         let text = match self.code {
             6 => "unknown client principal",
             7 => "unknown service principal",

@@ -1,5 +1,9 @@
 //! Replay cache: rejects authenticators that were already used. Otherwise an eavesdropper could
 //! send a captured authenticator again before it expires.
+//!
+//! A Kerberos client sends its ticket with an *authenticator*: its name and the current time,
+//! encrypted anew for each connection. It expires when that time is older than the permitted clock
+//! skew. The cache keeps its *fingerprint*, a hash of the encrypted bytes, until then.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::{Mutex, PoisonError};
@@ -57,6 +61,8 @@ impl Authenticators {
             return false;
         }
 
+        // A full cache does not refuse new clients. In return, the evicted authenticator could be
+        // replayed until it expires.
         if self.by_age.len() >= REMEMBERED_MAX {
             self.remove_oldest();
         }

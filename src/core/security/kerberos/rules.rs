@@ -5,6 +5,9 @@
 //! DEFAULT
 //! ```
 //!
+//! The principal `kafka-a/host@PROD` has the *components* `kafka-a` and `host`, and the *realm*
+//! `PROD`. The first rule above formats it as `kafka-a@PROD`, and returns `kafka-a`.
+//!
 //! A `RULE` has the number of components to which it applies, a format (`$0` is the realm), a
 //! pattern that the formatted name must match, and a substitution. `DEFAULT` returns the first
 //! component of principals in the default realm of `krb5.conf`.
@@ -88,8 +91,10 @@ impl Rules {
         }
     }
 
-    /// Returns the result of the first rule that applies, and the case to convert it to. An aborted
-    /// match ends the search, because a later rule could grant other permissions.
+    /// Returns the result of the first rule that applies, and the case to convert it to.
+    ///
+    /// A match is aborted if it needs too much backtracking. That ends the search, because a later
+    /// rule could map the principal to another user, with other permissions.
     fn first_match(
         &self,
         principal: &Principal,

@@ -4,8 +4,16 @@
 use der::asn1::{ContextSpecific, ContextSpecificRef};
 use der::{Decode, Reader, TagMode, TagNumber};
 
-/// Defines sequences whose fields have the explicit tags in brackets. A question mark follows the
-/// tags of optional fields.
+/// Defines structs with their DER encoding as ASN.1 sequences. Each field has an *explicit tag*:
+/// its encoded value is wrapped in an element with the number in brackets. A question mark follows
+/// the tags of optional fields:
+///
+/// ```text
+/// pub struct EncryptedData<'a> {
+///     [0] cipher: i32,
+///     [1?] key_version: Option<i64>,
+/// }
+/// ```
 macro_rules! sequence {
     ($(
         $(#[$attribute:meta])*

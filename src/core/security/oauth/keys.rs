@@ -1,5 +1,8 @@
 //! JSON Web Key Sets (RFC 7517, RFC 7518) of token providers: public keys with supported
 //! algorithms. Invalid keys are skipped.
+//!
+//! The header of a token names its signature algorithm, and may select a key by its id or by a
+//! *thumbprint*, which is a hash of the certificate of the key.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -171,6 +174,9 @@ impl Jwk {
             }),
             "EC" => {
                 let name = self.crv.clone()?;
+                // ring requires coordinates of the full size of the curve. The only other supported
+                // curve is P-256; a key on any further curve matches no algorithm and is never
+                // used.
                 let coordinate_bytes = if name == "P-384" { 48 } else { 32 };
                 let x = padded(&decode(&self.x)?, coordinate_bytes)?;
                 let y = padded(&decode(&self.y)?, coordinate_bytes)?;
@@ -178,6 +184,7 @@ impl Jwk {
                 let point = [&[UNCOMPRESSED_POINT], x.as_slice(), &y].concat();
                 Some(Material::Curve { name, point })
             }
+            // "Octet key pair" (RFC 8037), the type of Ed25519 keys.
             "OKP" => Some(Material::Curve {
                 name: self.crv.clone()?,
                 point: decode(&self.x)?,

@@ -1,5 +1,8 @@
 //! OAUTHBEARER tokens (RFC 7519): principal and lifetime.
 //!
+//! A token is a JSON Web Token: a header, the *claims* and a signature, separated by dots. The
+//! claims are a JSON object with statements such as the user (`sub`) and the expiry (`exp`).
+//!
 //! [`signed`] tokens are verified with the [`keys`] of the issuer. [`unsigned`] tokens can claim
 //! any identity and are for development. Validation matches Apache Kafka. Supported algorithms: RSA
 //! with at least 2048 bits, EC with P-256 and P-384, Ed25519. Unlike in Kafka, HS256 (shared
@@ -25,6 +28,7 @@ const QUOTED_CHARS_MAX: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Bearer {
     pub principal: String,
+    /// Expiry in milliseconds since 1970.
     pub ends_ms: i64,
 }
 

@@ -1,4 +1,11 @@
-//! Signed tokens. Claims are only read after the signature has been verified.
+//! Validation of signed OAuth tokens (JSON Web Tokens, RFC 7519) with the rules of Apache Kafka.
+//!
+//! A token has the form `header.claims.signature`. The header selects the key, and the *claims* are
+//! the statements of the issuer. They are only read after the signature has been verified:
+//!
+//! - `exp`, `iat` and `nbf`: the times of expiry, of issue, and before which the token is invalid.
+//! - `iss` and `aud`: the issuer, and the audiences for which the token is meant.
+//! - `sub` and `jti`: the user, and the id of the token.
 
 use base64::Engine as _;
 use ottla_config::java_trim;
@@ -41,6 +48,7 @@ pub(super) fn header(token: &str) -> Result<Claims, BearerError> {
     let encoded = token.split('.').next().unwrap_or_default();
     let header: Claims = decode_part(encoded)?;
 
+    // `b64: false` announces claims that are not in base64url (RFC 7797).
     if header.get("b64").and_then(Value::as_bool) == Some(false) {
         return Err(BearerError::Malformed("unencoded claims are not supported"));
     }
@@ -147,6 +155,7 @@ fn check_times(claims: &Claims, clock_skew_s: i64, now_s: i64) -> Result<i64, Be
 
 /// Reads a time in whole seconds.
 fn claim_seconds(claims: &Claims, claim: &str) -> Result<Option<i64>, BearerError> {
+    // About 30 million years. It keeps the cast below within the range of `i64`.
     const PLAUSIBLE_MAX_S: f64 = 1e15;
 
     if let Some(time) = claims.get(claim).and_then(Value::as_i64) {
@@ -208,6 +217,7 @@ fn check_issuer(claims: &Claims, rules: &SignedRules) -> Result<(), BearerError>
 
 /// Checks the scopes. Kafka does not use them, but requires them to be non-empty and unique.
 fn check_scopes(claims: &Claims, claim: &str) -> Result<(), BearerError> {
+    // A claim of another type, such as a number, counts as no scopes and is not an error.
     let has_scopes = matches!(claims.get(claim), Some(Value::String(_) | Value::Array(_)));
     if !has_scopes {
         return Ok(());

@@ -1,5 +1,9 @@
-//! Signed tokens with the rules of Strimzi's OAuth library. Unlike Kafka's validator, it allows no
-//! clock skew, and ignores `iat` and `nbf`.
+//! Validation of signed OAuth tokens with the rules of Strimzi's OAuth library, for listeners that
+//! are configured with its callback handler.
+//!
+//! It checks these *claims* (fields) of a token: the expiry `exp` and, if configured, the issuer
+//! `iss`, the type `typ` and the audiences `aud`. Unlike Kafka's validator, it allows no clock
+//! skew, and ignores the issue time `iat` and the start of the validity `nbf`.
 
 use ottla_config::sasl::oauth::strimzi::{StrimziRules, UsernameClaim};
 use serde_json::Value;
@@ -43,6 +47,7 @@ pub fn check(
         return Err(Claims::invalid("aud", "does not contain oauth.client.id"));
     }
 
+    // The claims for the user name are in the order of preference; the first usable one applies.
     let principal = rules
         .usernames
         .iter()
@@ -55,8 +60,8 @@ pub fn check(
     Ok(Bearer { principal, ends_ms })
 }
 
-/// Returns `typ`, or `token_type` if there is no `typ`. Here a `typ` of null does not count as
-/// missing.
+/// Returns `typ`, or `token_type` if there is no `typ`. `Claims::get` treats null as missing, so
+/// `typ` is read from the map directly: a `typ` of null must not fall back to `token_type`.
 fn token_type(claims: &Claims) -> Option<&str> {
     let value = claims.0.get("typ").or(claims.get("token_type"))?;
     value.as_str()

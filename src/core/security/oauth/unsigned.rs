@@ -1,5 +1,9 @@
 //! Unsigned tokens (`alg` is `none`) for development: validation, and creation for connections of
 //! this node.
+//!
+//! A token consists of a header and the *claims*, a JSON object with the user, the scopes, the
+//! issue time `iat` and the expiry `exp`. Both times are in seconds since 1970, and may have
+//! fractions.
 
 use base64::Engine as _;
 use ottla_config::java_trim;
@@ -51,7 +55,8 @@ fn read_claims(token: &str) -> Result<Claims, BearerError> {
         return Err(BearerError::Algorithm(shortened(&alg)));
     }
 
-    // Unlike the deserializer of `Claims`, that of a plain map accepts repeated claims.
+    // This decodes a plain map, in which the last value of a repeated claim wins. Only signed
+    // tokens are rejected for a repeated claim, by the deserializer of `Claims`.
     Ok(Claims(decode_part(claims)?))
 }
 

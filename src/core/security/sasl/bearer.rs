@@ -5,6 +5,11 @@
 //! ```text
 //! n,a=alice,^Aauth=Bearer TOKEN^Aextension=value^A^A
 //! ```
+//!
+//! `^A` is the separator, the byte 1. The part before the first one is the *GS2 header* (RFC 5801):
+//! `n` for no channel binding, and optionally the *authorization id*, the user as which the client
+//! wants to act.
+//!
 //! The same characters are allowed as in Kafka. SASL extensions (KIP-342) are accepted and not
 //! used.
 

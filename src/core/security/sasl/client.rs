@@ -17,7 +17,8 @@ use crate::scram::{ITERATIONS_MIN, Mechanism, xor};
 /// Maximum number of iterations that this node accepts from a server: more than any Kafka server
 /// uses, and about one second of CPU time.
 const ITERATIONS_ACCEPTED_MAX: u32 = 1 << 20;
-/// GS2 header without channel binding and authorization id.
+/// The prefix of the first message (GS2 header, RFC 5801). It says that the client uses no channel
+/// binding, and does not act as another user.
 const GS2_HEADER: &str = "n,,";
 /// Maximum number of characters that an error quotes from the server.
 const QUOTED_CHARS_MAX: usize = 100;
@@ -81,6 +82,8 @@ impl Scram {
         nonce: &str,
         extension: &str,
     ) -> (Self, Vec<u8>) {
+        // Both characters are delimiters in a message. `=` comes first, because the escapes contain
+        // it.
         let user = user.replace('=', "=3D").replace(',', "=2C");
         let first_message_bare = format!("n={user},r={nonce}{extension}");
         let message = format!("{GS2_HEADER}{first_message_bare}").into_bytes();
@@ -107,10 +110,13 @@ impl Scram {
             iterations,
         } = Challenge::parse(challenge)?;
 
+        // The nonce must contain fresh parts of both sides, so that no earlier exchange can be
+        // replayed.
         let extends_client_nonce = nonce.len() > self.nonce.len() && nonce.starts_with(&self.nonce);
         if !extends_client_nonce {
             return Err(ServerError::Nonce);
         }
+        // With few iterations, a false server could cheaply guess the password from the proof.
         if !(ITERATIONS_MIN..=ITERATIONS_ACCEPTED_MAX).contains(&iterations) {
             return Err(ServerError::Iterations(iterations));
         }

@@ -7,6 +7,9 @@
 //! security layer  -> Context::finish -> principal of the client
 //! ```
 //!
+//! The *AP-REQ* is the Kerberos message with the ticket of the client, and the *AP-REP* proves the
+//! identity of the service in return. A *security layer* would sign or encrypt all later traffic.
+//!
 //! The client answers an AP-REP with an empty message. The last two messages, the *offer* of the
 //! service and the *choice* of the client, are *wrap tokens*: a header, an unencrypted text and a
 //! checksum (RFC 4121, section 4.2.6.2):
@@ -55,7 +58,8 @@ const OFFER: [u8; 4] = [NO_LAYER, 0, 0, 0];
 pub struct Context {
     client: Principal,
     key: Key,
-    /// Whether the service chose the key.
+    /// Whether the service chose the key and sent it in its AP-REP. Each wrap token has a flag for
+    /// this.
     is_acceptor_subkey: bool,
     /// Sequence number of the first signed message that this side sends.
     sequence: u32,
@@ -195,7 +199,8 @@ fn unwrap(key: &Key, usage: u32, flags: u8, token: &[u8]) -> Option<Vec<u8>> {
         return None;
     }
 
-    // The sender may have rotated the body to the right (RFC 4121, section 4.2.5).
+    // The sender may have rotated the body to the right (RFC 4121, section 4.2.5), also by more
+    // than its length. `max(1)` avoids a division by zero for an empty body.
     let mut body = body.to_vec();
     let rotation = usize::from(rotation) % body.len().max(1);
     body.rotate_left(rotation);

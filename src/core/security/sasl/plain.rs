@@ -1,5 +1,8 @@
 //! PLAIN (RFC 4616): user name and password in one message. Only password hashes are stored. They
 //! all have the same length, so comparing them does not reveal the length of a password.
+//!
+//! The message is `authorization id NUL user NUL password`. The optional *authorization id* is the
+//! user as which the client wants to act.
 
 use std::collections::HashMap;
 

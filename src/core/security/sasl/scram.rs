@@ -12,6 +12,10 @@
 //! password ([`Credential::unknown_user_credential`]). The authentication then fails at the end, as
 //! with a wrong password; in Kafka it fails at the first message.
 //!
+//! The first message looks like `n,,n=alice,r=NONCE`. Its first two fields are the *GS2 header*: a
+//! flag for channel binding, which would tie the exchange to the TLS connection, and an optional
+//! *authorization id*, the user as which the client wants to act.
+//!
 //! As in Kafka, names are ASCII and passwords are not normalized (no SASLprep).
 
 use std::collections::BTreeMap;
@@ -128,6 +132,7 @@ impl Exchange {
         } = &self.credential;
         let auth_message = format!("{}{without_proof}", self.auth_message_prefix);
         let client_signature = mechanism.hmac(stored_key, auth_message.as_bytes());
+        // `xor` stops at the shorter input, so extra bytes after a valid proof would go unnoticed.
         if proof.len() != client_signature.len() {
             return Err(Failure::Scram);
         }
@@ -171,7 +176,7 @@ impl Credential {
         let derive = |what: &str| mechanism.hmac(secret, format!("{what} of {user}").as_bytes());
 
         // Kafka's salt is a random number of 130 bits in base 36, which usually has 25 or 26
-        // digits.
+        // digits. The decoys have both lengths too, so that the length does not reveal them.
         let seed = derive("salt");
         let is_long = seed.last().is_some_and(|byte| byte % 2 == 0);
         let digit_count = if is_long { 26 } else { 25 };

@@ -1,5 +1,9 @@
-//! Reads DER without schemas. Java accepts certificates that strict decoders reject, for example
-//! for the types of their strings.
+//! Reads and writes DER, the binary encoding of certificates and keys, without schemas. Java
+//! accepts certificates that strict decoders reject, for example for the types of their strings.
+//!
+//! Each *element* consists of a tag for its type, a length and the content. An *object identifier*
+//! such as `2.5.4.3` names an algorithm or an attribute. Its numbers are called *arcs*, and are
+//! encoded with seven bits per byte.
 
 use std::fmt::Write;
 
@@ -85,6 +89,7 @@ fn split_length(der: &[u8]) -> Option<(usize, &[u8])> {
     }
 
     let len_bytes = usize::from(first & !LONG_LENGTH);
+    // A count of zero announces an indefinite length.
     if !(1..=4).contains(&len_bytes) {
         return None;
     }

@@ -2,6 +2,11 @@
 //!
 //! [`EncodedCertificate`] splits a certificate into its fields without decoding them.
 //! [`Certificate`] has the decoded fields that the broker logs and compares on a reload.
+//!
+//! Certificates are X.509 (RFC 5280) in DER, where each `Element` has a tag, a length and content.
+//! The *subject* and the *issuer* are *distinguished names*: lists of attributes, such as
+//! `CN=broker,O=Example`, where `CN` is the *common name*. The *alternative names* are an extension
+//! with the host names and addresses for which the certificate is valid.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -24,7 +29,8 @@ const UTC_TIME: u8 = 0x17;
 const VERSION: u8 = 0xa0;
 pub(super) const EXTENSIONS: u8 = 0xa3;
 
-/// The encoded field with version 3. Certificates of version 1 omit the field.
+/// The encoded field with version 3: its tag and length, then an integer (tag 2) of one byte. The
+/// value is 2, because versions count from zero. Certificates of version 1 omit the field.
 pub(super) const VERSION_3: &[u8] = &[VERSION, 3, 0x02, 1, 2];
 
 // Tags of alternative names.
@@ -87,6 +93,7 @@ pub struct Extension<'a> {
 
 impl<'a> Extension<'a> {
     fn read(extension: Element<'a>) -> Result<Self, InvalidDer> {
+        // DER omits the flag `critical` if it has its default value, false.
         let (id, is_critical, value) = match elements(extension.content)?[..] {
             [id, value] => (id, false, value),
             [id, flag, value] if flag.tag == BOOLEAN => (id, flag.content != [0], value),
@@ -286,6 +293,7 @@ fn utc_offset_s(zone: &str) -> Option<i64> {
 /// Returns whether the common name matches the host, for certificates without alternative names.
 /// Java still accepts them, and existing clusters depend on it.
 pub fn common_name_matches(der: &[u8], host: &ServerName<'_>) -> bool {
+    // An IP address is only ever matched against the alternative names.
     let ServerName::DnsName(host) = host else {
         return false;
     };
@@ -296,7 +304,8 @@ pub fn common_name_matches(der: &[u8], host: &ServerName<'_>) -> bool {
     }
 }
 
-/// Returns the last common name, or `None` if the certificate has host names as alternative names.
+/// Returns the last common name, which is the most specific one. Returns `None` if the certificate
+/// has host names as alternative names, because then only those count (RFC 6125).
 fn common_name(der: &[u8]) -> Result<Option<String>, InvalidDer> {
     let certificate = EncodedCertificate::read(der)?;
     let names = certificate.alternative_names()?;

@@ -8,7 +8,7 @@ use super::certificate::EncodedCertificate;
 
 /// Tag of the public key in an ECPrivateKey (RFC 5915).
 const PUBLIC_KEY: u8 = 0xa1;
-/// The integer 1.
+/// The version of an ECPrivateKey in DER: an integer (tag 2) of one byte, with the value 1.
 const VERSION: &[u8] = &[0x02, 1, 1];
 
 /// Returns the private key with the public key of its certificate added, or `None` if it is not a
@@ -31,6 +31,7 @@ pub fn with_public_key(
     let certificate = EncodedCertificate::read(certificate).ok()?;
     let [_algorithm, point] = fields(certificate.public_key.content).ok()?;
 
+    // The result is a bare ECPrivateKey, the format that rustls calls SEC 1.
     let public_key = encode(PUBLIC_KEY, &[point.encoded])?;
     let key = encode(SEQUENCE, &[VERSION, private_key.encoded, &public_key])?;
     Some(PrivateKeyDer::Sec1(PrivateSec1KeyDer::from(key)))

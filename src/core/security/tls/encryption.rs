@@ -1,5 +1,10 @@
 //! Password-based encryption of private keys and PKCS #12 stores: PBES2 (RFC 8018), and the older
 //! methods of RFC 7292.
+//!
+//! Encrypted data comes with a description of its algorithm in DER: an object identifier, such as
+//! the constants below, and parameters such as the salt. *PBES2* combines any key derivation
+//! function with any cipher. Each of the older methods has a fixed cipher, and derives its key with
+//! `derive_key`.
 
 use aes::{Aes128, Aes192, Aes256};
 use cbc::Decryptor;
@@ -88,6 +93,7 @@ pub fn decrypt(
 ) -> Result<Vec<u8>, StoreError> {
     let [kind, parameters] = fields(algorithm.content)?;
 
+    // The numbers are the key sizes in bytes.
     match object_identifier(kind.content)?.as_str() {
         PBES2 => decrypt_pbes2(parameters, data, password),
         PBE_SHA1_TDES_3KEY => decrypt_legacy::<TdesEde3>(24, parameters, data, password),
@@ -98,7 +104,8 @@ pub fn decrypt(
     }
 }
 
-/// Decrypts a private key. `info` contains the algorithm and the data.
+/// Decrypts a private key. `info` contains the algorithm and the data. A key can have another
+/// password than its store, so a wrong one is reported as `StoreError::KeyPassword`.
 pub fn decrypt_key(info: Element<'_>, password: &Password<'_>) -> Result<Vec<u8>, StoreError> {
     let [algorithm, data] = fields(info.content)?;
     decrypt(algorithm, data, password).map_err(|error| match error {
@@ -154,7 +161,8 @@ fn fill_with_pbkdf2(
 ) -> Result<(), StoreError> {
     let [salt, count] = fields(parameters.content)?;
 
-    // Two optional fields follow: the key length, which is an integer, and the function.
+    // Two optional fields follow: the key length, which is an integer, and the pseudorandom
+    // function, which is a sequence. The default function is HMAC-SHA-1.
     let function = match elements(parameters.content)?.last() {
         Some(function) if function.tag == SEQUENCE => {
             let [kind] = fields(function.content)?;
@@ -223,7 +231,8 @@ fn decrypt_cbc<C: KeyInit + BlockCipherDecrypt>(
         .decrypt_padded_vec::<Pkcs7>(data.content)
         .map_err(|_| StoreError::Password)?;
 
-    // One of 256 wrong passwords results in valid padding. Keys and safes are a single sequence.
+    // One of 256 wrong passwords results in valid padding. A correct result, whether a key or a
+    // group of PKCS #12 entries, is a single DER sequence.
     match elements(&decrypted).as_deref() {
         Ok([only]) if only.tag == SEQUENCE => Ok(decrypted),
         _ => Err(StoreError::Password),
@@ -258,6 +267,8 @@ pub fn derive_key<D: Digest + BlockSizeUser>(
     len: usize,
 ) -> Vec<u8> {
     let block_bytes = D::block_size();
+    // This block makes the key, the initialization vector and the authentication key differ,
+    // although they have the same password and salt.
     let diversifier = vec![purpose as u8; block_bytes];
     let whole_blocks = |text: &[u8]| repeated(text, text.len().next_multiple_of(block_bytes));
     let mut input = [whole_blocks(salt), whole_blocks(password)].concat();

@@ -249,8 +249,9 @@ impl Identity {
         lists.map(|lists| lists.warnings(now_s)).unwrap_or_default()
     }
 
-    /// Checks whether a broker with this identity and one with `other` can connect to each other.
-    /// The check is skipped for an identity without a trust store.
+    /// Checks whether a broker with this identity and one with `other` can connect to each other. A
+    /// direction is skipped if its client has no trust store; `check_default_trust` covers that
+    /// case.
     pub fn check_mutual_trust(&self, other: &Self, now: UnixTime) -> Result<(), TrustError> {
         self.check_connects_to(other, now)?;
         other.check_connects_to(self, now)
@@ -265,6 +266,7 @@ impl Identity {
             .check_chain(&server.chain, Side::Server, now)
             .map_err(TrustError::Server)?;
 
+        // The certificate of the client only matters with `ssl.client.auth=required`.
         if let Some(server_trust) = &server.trust
             && server_trust.needs_certificate()
         {
@@ -287,8 +289,9 @@ impl Identity {
             .map_err(TrustError::Server)
     }
 
-    /// Checks that a node without a trust store accepts this certificate, which
-    /// [`Self::check_mutual_trust`] skips. Blocks on file I/O.
+    /// Checks that the certificate authorities of the operating system accept this certificate,
+    /// because a node without a trust store relies on them. With a trust store,
+    /// `check_mutual_trust` applies instead. Blocks on file I/O.
     pub fn check_default_trust(&self, now: UnixTime) -> Result<(), rustls::Error> {
         if self.trust.is_some() {
             return Ok(());
@@ -298,8 +301,12 @@ impl Identity {
         Trust::of_system(needs_certificate).check_chain(&self.chain, Side::Server, now)
     }
 
-    /// Kafka's conditions for replacing a key store at runtime: same aliases and subjects, and no
-    /// alternative name removed.
+    /// Checks Kafka's conditions for replacing a key store at runtime: the same number of entries,
+    /// the same subjects, and no alternative name removed. Entries are compared by position, not by
+    /// alias.
+    ///
+    /// `ssl.allow.dn.changes` and `ssl.allow.san.changes` lift the last two conditions. With both,
+    /// the number of entries may change too. A trust store can never be added.
     pub fn check_replaces(
         &self,
         before: &Self,

@@ -51,6 +51,7 @@ pub fn read(
     }
     let entry_count = reader.number()?;
 
+    // A key without a password of its own is encrypted with that of the store.
     let key_password = key_password.or(password);
     let mut store = Store::default();
     for _ in 0..entry_count {
@@ -64,6 +65,7 @@ pub fn read(
                 let chain = reader.chain(version)?;
 
                 let key = match (access, key_password) {
+                    // The caller only needs the certificates of the entry, so the key stays empty.
                     (KeyAccess::CertificatesOnly, _) => Vec::new(),
                     (KeyAccess::Decrypt, Some(password)) => decrypt_key(encrypted_key, password)?,
                     // Without any password, the entry is skipped.
@@ -158,6 +160,7 @@ impl<'a> Reader<'a> {
     }
 
     fn certificate(&mut self, version: u32) -> Result<CertificateDer<'static>, StoreError> {
+        // Only version 2 of the format names the type, which is "X.509" in practice.
         if version == 2 {
             let _certificate_type = self.text()?;
         }

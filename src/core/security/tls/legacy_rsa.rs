@@ -1,5 +1,9 @@
 //! RSA signatures that Java accepts and rustls does not: those with keys of less than 2,048 bits,
 //! and those with SHA-1.
+//!
+//! Existing clusters may still have such certificates. rustls uses the library ring, which refuses
+//! *short keys* (1,024 to 2,047 bits) for these schemes, so the crate `rsa` signs and verifies with
+//! them. Public keys are passed as an *RSAPublicKey*: a DER sequence of modulus and exponent.
 
 use std::io;
 use std::sync::Arc;
@@ -47,6 +51,7 @@ pub fn is_valid(
     message: &[u8],
     signature: &[u8],
 ) -> bool {
+    // ring can verify SHA-1, even with short keys; rustls merely does not offer it.
     if scheme == SignatureScheme::RSA_PKCS1_SHA1 {
         return UnparsedPublicKey::new(&RSA_SHA1, public_key)
             .verify(message, signature)
@@ -95,6 +100,7 @@ fn read_public_key(encoded: &[u8]) -> Option<PublicKey> {
 /// Converts an unsigned DER integer.
 fn number(integer: Element<'_>) -> BoxedUint {
     match significant_digits(integer) {
+        // The number zero has no significant digits.
         [] => BoxedUint::from_be_slice_vartime(&[0]),
         digits => BoxedUint::from_be_slice_vartime(digits),
     }

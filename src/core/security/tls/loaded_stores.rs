@@ -1,4 +1,5 @@
-//! Opened stores and TLS parameters, shared by listeners and clients.
+//! Loads key stores, trust stores and revocation lists, and converts TLS settings for rustls. Both
+//! listeners and clients use it. Each error names the setting that the operator has to correct.
 
 use std::io;
 use std::path::Path;
@@ -28,7 +29,8 @@ const TRUST_STORE_LOCATION: &str = "ssl.truststore.location";
 /// Reads the content of a store file.
 pub type ReadFile<'a> = &'a dyn Fn(&Path) -> io::Result<Vec<u8>>;
 
-/// Returns the cryptography provider with the configured cipher suites.
+/// Returns the cryptography provider with the configured cipher suites, or with all if none is
+/// configured.
 pub(super) fn provider(cipher_suites: &[String]) -> CryptoProvider {
     let mut provider = cryptography();
     if !cipher_suites.is_empty() {
@@ -139,6 +141,7 @@ pub(super) fn load_key_store(
             let store = Store::from_java(&bytes, password.as_deref(), key_password);
             (store, KEY_STORE_LOCATION)
         }
+        // A directory has the certificate chain and the key in two files with fixed names.
         StoreLocation::Pem(path) if path.is_dir() => {
             let [chain, key] = PEM_DIRECTORY_FILES
                 .map(|name| read_text(KEY_STORE_LOCATION, &path.join(name), read));

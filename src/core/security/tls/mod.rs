@@ -3,8 +3,10 @@
 //! a listener, and the [`client`] side of connections to other nodes.
 //!
 //! The protocol is implemented by rustls with the cryptography of ring. Certificates are accepted
-//! by the rules of Java (decision 16): `profile` checks each one, and webpki validates the path of
-//! their copies from `normalize`.
+//! by the rules of Java, so that a migration from Apache Kafka needs no new ones (decision 16).
+//! webpki, the validator of rustls, is stricter in places. `profile` therefore checks each single
+//! certificate, `normalize` copies it into a form that webpki accepts, and webpki only validates
+//! the chain of these copies.
 
 mod asn1;
 pub mod certificate;

@@ -1,10 +1,11 @@
 //! Copies of certificates in the form that webpki requires, and the verification of their
 //! signatures.
 //!
-//! webpki builds the path and checks validity periods, path lengths and name constraints. It parses
-//! only certificates that follow the rules of the public web, so it receives copies: version 3,
-//! names in a canonical form, and only the extensions that it has to evaluate. [`super::profile`]
-//! checks the other extensions.
+//! webpki is the certificate validator of rustls. It builds the *path* from the certificate of a
+//! peer to a trusted one, and checks validity periods, path lengths and name constraints. It parses
+//! only certificates that follow the rules of the public web, while Java accepts more. It therefore
+//! receives copies: version 3, names in a canonical form, and only the extensions that it has to
+//! evaluate. [`super::profile`] checks the other extensions.
 //!
 //! A copy has other bytes than its original, so the signature of the issuer does not match it. The
 //! signature is verified as follows instead:
@@ -26,7 +27,7 @@ use super::asn1::{BIT_STRING, Element, InvalidDer, OCTET_STRING, SEQUENCE, bits,
 use super::certificate::{EXTENSIONS, EncodedCertificate, VERSION_3, distinguished_name};
 use super::{cryptography, legacy_rsa};
 
-/// The encoded object identifier of the extension with the alternative names.
+/// The object identifier of the extension with the alternative names, 2.5.29.17, in DER.
 const ALTERNATIVE_NAMES: &[u8] = &[0x06, 3, 0x55, 0x1d, 0x11];
 
 /// sha1WithRSAEncryption, with and without its empty parameters.
@@ -89,7 +90,8 @@ pub fn canonical_name(name: Element<'_>) -> Result<Vec<u8>, InvalidDer> {
 pub struct Algorithm {
     public_key: AlgorithmIdentifier,
     signature: AlgorithmIdentifier,
-    /// `None` if rustls lacks the algorithm.
+    /// The implementation in ring, the cryptography library of rustls. `None` for SHA-1, which
+    /// rustls does not offer.
     ring: Option<&'static dyn SignatureVerificationAlgorithm>,
 }
 
@@ -135,7 +137,8 @@ impl Algorithm {
             .map(|(_, scheme)| scheme)
     }
 
-    /// Verifies a signature with ring if possible, and otherwise with [`legacy_rsa`].
+    /// Verifies a signature with ring, or with `legacy_rsa` for SHA-1 and for RSA keys of less than
+    /// 2,048 bits.
     fn is_valid(&self, public_key: &[u8], message: &[u8], signature: &[u8]) -> bool {
         let needs_legacy_rsa = self.ring.is_none() || legacy_rsa::is_short(public_key);
         if needs_legacy_rsa && let Some(scheme) = self.rsa_scheme() {

@@ -16,6 +16,8 @@ pub fn sections(text: &str, label_suffix: &str) -> Option<Vec<Section>> {
     let mut sections = Vec::new();
     let mut rest = text;
 
+    // Only one dash of each marker is matched, and the others are trimmed, so that neither their
+    // number nor line breaks matter.
     while let Some((_, section)) = rest.split_once("-BEGIN ") {
         let (label, section) = section.split_once('-')?;
         let (body, after) = section.trim_start_matches('-').split_once("-END ")?;

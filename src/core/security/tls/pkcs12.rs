@@ -4,6 +4,14 @@
 //!
 //! A key and its certificate usually have the same key ID. Java marks trusted certificates with an
 //! attribute of its own.
+//!
+//! The file is nested DER. In the code, `tagged` is a wrapper that holds just one element:
+//!
+//! ```text
+//! store (pfx):  version, (type, tagged list of safes), optional message authentication code
+//! safe:         type, tagged list of entries, which may be encrypted
+//! entry:        type, tagged key or certificate, optional attributes
+//! ```
 
 use hmac::{KeyInit, Mac, SimpleHmac};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
@@ -56,6 +64,8 @@ pub fn read(
     );
 
     match first_attempt {
+        // The certificates are usually in an encrypted safe, which was skipped. An empty store
+        // would hide that the password is the problem.
         Ok(store) if password.is_none() && store.certificates().next().is_none() => {
             Err(StoreError::MissingPassword)
         }
@@ -181,6 +191,8 @@ impl Safes {
 
         match object_identifier(kind.content)?.as_str() {
             KEY => self.keys.push((attributes, value.encoded.to_vec())),
+            // An empty key stands in for the real one, so that `into_store` keeps the certificates
+            // of the entry.
             ENCRYPTED_KEY if access == KeyAccess::CertificatesOnly => {
                 self.keys.push((attributes, Vec::new()))
             }
@@ -308,6 +320,8 @@ impl Attributes {
 
         for attribute in elements(list.content)? {
             let [kind, values] = fields(attribute.content)?;
+            // An attribute has a set of values, of which only the first is used. The set may be
+            // empty.
             let Ok([value]) = fields(values.content) else {
                 continue;
             };
@@ -333,6 +347,7 @@ fn authenticate(
     let [digest, salt] = fields(mac.content)?;
     let [algorithm, expected] = fields(digest.content)?;
     let [algorithm] = fields(algorithm.content)?;
+    // The number of iterations is an optional third field, with a default of 1.
     let iterations = match elements(mac.content)?.get(2) {
         Some(count) => iterations(*count)?,
         None => 1,

@@ -4,7 +4,12 @@
 //! There are three roles. The [`end_entity`] is the certificate of the peer itself. The [`anchor`]
 //! is the trusted certificate at which the chain ends. Each certificate between the two is an
 //! [`intermediate`]. The function of each role checks a certificate, and returns it in the form
-//! that webpki needs to build the path (see `normalize`).
+//! that webpki, the validator of rustls, needs to link the certificates to a chain. For the first
+//! two that is a *copy* without the extensions that are checked here (see `normalize`).
+//!
+//! A certificate must be refused if it has an extension that is marked *critical* and is not
+//! understood (RFC 5280). The *key usage* limits what a key may sign. The *extended key usage* and
+//! its predecessor, the *Netscape type*, limit a certificate to clients or to servers.
 
 use std::fmt;
 use std::sync::Arc;
@@ -220,7 +225,11 @@ fn checked_extensions<'a>(
     Ok(extensions)
 }
 
-/// Refuses the certificates whose policies would have to be evaluated.
+/// Refuses the certificates whose policies would have to be evaluated, which is not implemented.
+///
+/// A policy identifies the terms under which a certificate was issued. It can be ignored, unless
+/// the certificate requires a policy for the chain, or a critical policy has additional terms
+/// (qualifiers).
 fn check_policies(extensions: &[Extension<'_>]) -> Result<(), Reason> {
     let constraints = list(extensions, POLICY_CONSTRAINTS)?.unwrap_or_default();
     let requires_explicit_policy = constraints
@@ -293,6 +302,7 @@ fn algorithm_name(algorithm: Element<'_>) -> Result<String, InvalidDer> {
 
     let name = match id.as_str() {
         "1.2.840.113549.1.1.4" => "MD5",
+        // RSA with SHA-1 is accepted with a trust store, so only this case gets here.
         "1.2.840.113549.1.1.5" => "SHA-1 for a certificate authority of the operating system",
         "1.2.840.10045.4.1" => "ECDSA and SHA-1",
         "1.2.840.10045.4.3.4" => "ECDSA and SHA-512",

@@ -7,8 +7,10 @@
 //! if it has no scope. A certificate's absence from a list proves nothing unless the list covers
 //! it.
 //!
-//! webpki parses the lists and builds the path. It cannot match lists and certificates itself,
-//! because it receives copies of the certificates with canonical names ([`super::normalize`]).
+//! webpki, the validator of rustls, parses the lists and builds the *path* from the certificate of
+//! the peer to a trusted one. It cannot match lists and certificates itself, because it only
+//! receives *copies* of the certificates (see `normalize`). They lack most extensions, and have
+//! *canonical* names: lower-case text instead of DER. Each copy contains its *original*.
 
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -68,7 +70,9 @@ struct List {
 
     /// `None` if the list covers all certificates of its issuer.
     scope: Option<Scope>,
+    /// Time at which the list was issued.
     this_update: UnixTime,
+    /// Time at which the list expires.
     next_update: UnixTime,
 
     /// The public key of the issuer, once it has verified the signature of the list. Later
@@ -83,7 +87,9 @@ struct List {
 #[derive(Debug)]
 struct Scope {
     names: Vec<PointName>,
+    /// The list covers no certificates of certificate authorities.
     only_users: bool,
+    /// The list covers only certificates of certificate authorities.
     only_authorities: bool,
 }
 
@@ -101,6 +107,7 @@ impl RevocationLists {
             vec![file.to_vec()]
         };
 
+        // True for an empty file, and for PEM without a list.
         if lists.iter().all(Vec::is_empty) {
             return Err(ListError::Missing);
         }
@@ -131,6 +138,7 @@ impl RevocationLists {
         // with the key of the next one, which is its issuer.
         let mut certificate: &Cert<'_> = path.end_entity();
         for issuer in path.intermediate_certificates() {
+            // No list of this issuer counts, so nothing shows that the certificate is not revoked.
             if may_sign_lists(issuer) != Ok(true) {
                 return Err(webpki::Error::UnknownRevocationStatus);
             }
@@ -212,7 +220,8 @@ impl List {
         })
     }
 
-    /// Returns whether the certificate is in the scope of this list.
+    /// Returns whether the certificate is in the scope of this list. A certificate with damaged
+    /// extensions is in no scope, so the error cannot get it accepted.
     fn covers(&self, certificate: &EncodedCertificate<'_>) -> bool {
         match &self.scope {
             Some(scope) => scope.covers(certificate).unwrap_or(false),
@@ -222,8 +231,8 @@ impl List {
 
     /// Returns a warning if the list has expired or expires soon.
     fn warning(&self, now_s: u64) -> Option<String> {
-        // Many lists are valid for only a few days, so a fixed notice period would warn about new
-        // ones.
+        // Warn in the last quarter of the period, but at most 30 days ahead. Many lists are valid
+        // for only a few days, so a fixed notice period would warn about new ones.
         let period_s = self
             .next_update
             .as_secs()

@@ -111,6 +111,7 @@ impl Store {
         let [key] = <[_; 1]>::try_from(keys)
             .map_err(|_| StoreError::Pem("the PEM has to hold one private key"))?;
 
+        // PEM has no aliases. This one is the alias that Apache Kafka gives the entry.
         let entry = KeyEntry {
             alias: "kafka".to_owned(),
             key: pem_key(key, key_password)?,
@@ -183,6 +184,7 @@ fn pem_key(
     }
 }
 
+/// Returns the key in the format that the label of its section announces.
 fn unencrypted_pem_key(key: pem::Section) -> PrivateKeyDer<'static> {
     match key.label.as_str() {
         "RSA PRIVATE KEY" => PrivateKeyDer::Pkcs1(PrivatePkcs1KeyDer::from(key.bytes)),

@@ -10,7 +10,8 @@
 //! 1. An end entity that is itself in the trust store is accepted if its key is usable.
 //! 2. Otherwise `profile` checks each certificate by the rules of Java, and makes a *copy* of it in
 //!    a form that webpki can parse (see `normalize`).
-//! 3. webpki builds a path from the copies.
+//! 3. webpki, the validator of rustls, builds a path from the copies. Their names are *canonical*:
+//!    lower-case text, so that they compare as in Java.
 //! 4. If there are revocation lists, they must accept a path.
 
 use std::sync::Arc;
@@ -96,6 +97,8 @@ impl Trust {
             return None;
         }
 
+        // Java accepts SHA-1 below the authorities of a trust store, and existing clusters may
+        // depend on it.
         let allows_sha1 = true;
         let algorithms = Algorithm::all(allows_sha1);
         let trust = Self::with_roots(&store_certificates, algorithms, needs_certificate);
@@ -227,6 +230,7 @@ impl Trust {
 
         let certificate = EncodedCertificate::read(end_entity).map_err(bad_encoding)?;
         let refuse = |reason| Error::from(UnusableCertificate::of(&certificate, reason));
+        // A certificate that is itself trusted needs no path. As in Java, it may even be expired.
         if self.store_certificates.contains(end_entity) {
             return profile::check_key(&certificate).map_err(refuse);
         }
@@ -370,6 +374,7 @@ fn check_size(
     others: &[CertificateDer<'_>],
     side: Side,
 ) -> Result<(), Error> {
+    // The end entity counts too, hence `>=`.
     if others.len() >= CHAIN_LENGTH_MAX {
         return Err(Error::General(format!(
             "the chain has more than {CHAIN_LENGTH_MAX} certificates"
@@ -416,6 +421,8 @@ fn partition_issuers<T>(
 
 /// Converts the subject of a built-in root, so that it equals the issuer in copies of certificates.
 fn with_canonical_name(root: &TrustAnchor<'static>) -> Option<TrustAnchor<'static>> {
+    // A built-in root has only the content of its subject, which is all that `canonical_name`
+    // reads.
     let name = Element {
         tag: SEQUENCE,
         content: &root.subject,
@@ -449,6 +456,8 @@ pub fn check_name(der: &CertificateDer<'_>, host: &ServerName<'_>) -> Result<(),
     let copy = normalize::copy(&certificate, &names.concat(), &[]).map_err(bad_encoding)?;
     let parsed = ParsedCertificate::try_from(&copy)?;
 
+    // webpki only matches alternative names. Java falls back to the common name of the subject if
+    // the certificate has no host name among them.
     match verify_server_name(&parsed, host) {
         Err(_) if common_name_matches(der, host) => Ok(()),
         checked => checked,

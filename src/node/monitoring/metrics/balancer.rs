@@ -1,4 +1,5 @@
-//! Metrics of the built-in balancer.
+//! Metrics of the built-in balancer, which moves replicas and leaders to even out the load of the
+//! brokers. The values are the result of its last round of planning.
 
 use ottla_api::Node;
 
@@ -9,6 +10,8 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
     let state = node.activity.balancer();
     page.one(&BALANCER_ACTIVE, u8::from(state.is_some()));
 
+    // There is no state unless the balancer has work and runs on this node. The metrics are then
+    // zero.
     let state = state.unwrap_or_default();
     page.one(&BALANCER_FAILING, u8::from(state.activity.error.is_some()));
 

@@ -41,6 +41,8 @@ impl Disks {
     }
 
     /// Returns the space of each directory that can be read, or nothing if a file system hangs.
+    ///
+    /// `client` is the sender of the scrape. Clients that wait for the permit take turns.
     pub(super) async fn read(&self, client: &Owner) -> Vec<Space> {
         let dirs = self.dirs.clone();
         let read_spaces = move || dirs.into_iter().filter_map(space).collect::<Vec<_>>();
@@ -51,6 +53,7 @@ impl Disks {
 
         match timeout(WAIT_MAX, read).await {
             Ok(Some(spaces)) => spaces,
+            // The thread panicked or could not be started, or the time is up.
             Ok(None) | Err(_) => Vec::new(),
         }
     }

@@ -1,4 +1,8 @@
 //! The path `/metrics` and its listeners.
+//!
+//! With `ottla.metrics.exporter.file`, the listeners replace Prometheus' JMX exporter, the Java
+//! agent that serves the metrics of Apache Kafka. They then also answer on its paths, so that
+//! existing scrape jobs and health checks continue to work.
 
 use std::sync::Arc;
 
@@ -45,9 +49,12 @@ impl Endpoint {
                 file = rule_file,
                 "serving metrics with the rules of the JMX exporter"
             );
+            // Load the file now, so that an error in it is logged at startup and not at the first
+            // scrape.
             ottla_tasks::spawn_blocking(move || scraper.load_rules());
 
-            // The path is arbitrary in version 0 of the exporter, and configurable in version 1.
+            // Serve the metrics on every other path: version 0 of the exporter does the same, and
+            // in version 1 the path is configurable.
             Router::new()
                 .route("/-/healthy", get("OK\n"))
                 .fallback(scrape_route)
@@ -85,6 +92,7 @@ impl Endpoint {
 
 /// Handles a request for the metrics.
 async fn scrape(scraper: Arc<Scraper>, client: Client, options: Options) -> Response {
+    // Scrapes have no login, so the limits on clients apply per IPv4 address or IPv6 network.
     let network = client.caller.network();
     let _running = client.connection.start_request();
 
@@ -93,7 +101,10 @@ async fn scrape(scraper: Arc<Scraper>, client: Client, options: Options) -> Resp
         return (StatusCode::INTERNAL_SERVER_ERROR, message).into_response();
     };
 
+    // 0.0.4 is the version of Prometheus' text format.
     let headers = [("content-type", "text/plain; version=0.0.4; charset=utf-8")];
+    // The scrape counts as running until the body is sent. A large page first waits for a free
+    // slot, which limits the memory of unsent pages.
     let body = client.connection.hold_page(network, page).await;
     (headers, body).into_response()
 }

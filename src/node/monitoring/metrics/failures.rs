@@ -53,6 +53,8 @@ fn authentications(page: &mut Page<'_>, sources: &Sources) {
     let mut listeners = Vec::new();
     for listener in &node.config.listeners.all {
         let mut counts = node.meters.events.logins(&listener.name);
+        // `logins` counts only SASL. Kafka also reports a failed TLS handshake as a failed
+        // authentication.
         counts.failed += sources.connections.stats(listener).failed_tls_handshakes;
         listeners.push((listener.name.as_str(), counts));
     }

@@ -1,9 +1,11 @@
 //! All metric families, with their help texts. `docs/operating/metrics.md` is generated from this
 //! table.
 //!
-//! A metric of Apache Kafka has the name of its MBean, from which the rules of the JMX exporter
-//! derive the name for Prometheus. Metrics of groups and topic offsets have the names of
-//! kafka-exporter.
+//! Apache Kafka publishes each metric as an *MBean*, a Java object with a structured name and one
+//! or more attributes. Many come from the *Yammer* metrics library. Such a metric has the name of
+//! its MBean here, from which the rules of Prometheus' JMX exporter derive the name for Prometheus.
+//! Metrics of groups and topic offsets have the names of *kafka-exporter*, a separate program that
+//! commonly provides them.
 
 /// Type of a metric. It determines the attributes of an MBean.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! Metrics of groups: committed offsets and lag.
+//! Metrics of the groups that this node coordinates: their states, committed offsets and lag.
 
 use ottla_api::Node;
 use ottla_api::groups::coordinated::{Committed, Coordinated};
@@ -56,6 +56,7 @@ struct Offset<'a> {
     topic: &'a str,
     partition: String,
     committed: i64,
+    /// `None` if the leader of the partition has not reported its high watermark in time.
     lag: Option<i64>,
 }
 
@@ -68,6 +69,7 @@ impl Offset<'_> {
 pub(super) fn write(page: &mut Page<'_>, node: &Node, coordinated: &Coordinated) {
     let groups = &coordinated.groups;
     states(page, coordinated);
+    // Kafka reports the number of offsets under two names, this one and `OFFSET_COUNT`.
     page.one(&GROUP_METADATA_OFFSETS, coordinated.offset_count);
     page.one(&GROUPS_LEFT_OUT, coordinated.left_out);
     page.one(&OFFSET_COUNT, coordinated.offset_count);
@@ -103,6 +105,7 @@ fn offsets_and_lag(page: &mut Page<'_>, offsets: &[Offset<'_>]) {
         samples.with(&offset.labels(), or_nan(offset.lag));
     }
 
+    // The offsets of one group and topic are adjacent, so each chunk yields one sum.
     let topics = || offsets.chunk_by(|a, b| (a.group, a.topic) == (b.group, b.topic));
     let mut samples = page.family(&GROUP_OFFSET_SUM);
     for topic in topics() {
@@ -130,6 +133,7 @@ fn states(page: &mut Page<'_>, coordinated: &Coordinated) {
         }
     }
 
+    // Kafka also reports the classic groups under older names, with one family for each state.
     for (family, state) in [
         (&GROUPS, None),
         (&EMPTY_GROUPS, Some("Empty")),

@@ -2,6 +2,10 @@
 //! them, so that existing dashboards and alerts continue to work. `docs/operating/metrics.md`
 //! contains the table.
 //!
+//! Apache Kafka publishes its metrics as Java MBeans. The *JMX exporter* is the Java agent that
+//! serves them to Prometheus, under names that it derives with configurable *rules*. A *scrape* is
+//! one request for all metrics.
+//!
 //! Nearly all values are calculated during the scrape, from offsets, logs and the cluster metadata.
 //! Request handling only updates a few counters. A scrape holds locks of requests only briefly.
 //!
@@ -63,6 +67,7 @@ const SCRAPES_MAX: usize = 2;
 /// The query parameters of a scrape.
 #[derive(Deserialize)]
 pub(crate) struct Options {
+    /// Selects a set of built-in rules instead of the configured ones.
     names: Option<Names>,
     /// Splits the metrics of each principal by client id.
     #[serde(default)]
@@ -104,6 +109,8 @@ impl Scraper {
     /// Returns all metrics in the text format, or `None` if the rules cannot be loaded or a part of
     /// the calculation panicked.
     pub async fn scrape(self: Arc<Self>, client: &Owner, options: Options) -> Option<String> {
+        // `client` identifies the address, so that one address cannot fill the queue for the
+        // permits.
         let permit = self.permits.acquire(client).await;
         let scrape_started = Instant::now();
 

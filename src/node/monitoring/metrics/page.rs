@@ -1,6 +1,12 @@
 //! One scrape in Prometheus' text format. The Prometheus client libraries are not used, because
 //! they store the values themselves, while the values here are calculated during the scrape.
 //!
+//! Apache Kafka publishes its metrics as *MBeans*: Java objects whose names contain *tags*, such as
+//! `topic=orders`, and whose *attributes*, such as `Count`, have the values. Its meters and
+//! histograms come from the Yammer library. Prometheus' *JMX exporter* converts the attributes with
+//! *rules*. The `Dialect` says whether the rules are built in, or come from a file for version 0 or
+//! 1 of that exporter.
+//!
 //! A `Family` is a metric as Kafka defines it, usually an MBean with several attributes. The rules
 //! of the `Exporter` give each attribute a name for Prometheus, and a `Metric` collects all samples
 //! with the same name. A family takes one of three paths:
@@ -91,6 +97,8 @@ impl<'a> Page<'a> {
 
     /// Returns a writer for the samples of a family.
     pub fn family(&mut self, family: &'static Family) -> Samples<'_, 'a> {
+        // A name has the form `MBEAN/ATTRIBUTE`, or omits the attribute if it is `Value`, as for
+        // Yammer's gauges. A plain Prometheus name has no colon, so `object` is `None` for it.
         let (name, attribute) = family
             .name
             .split_once('/')
@@ -178,6 +186,8 @@ impl Metric {
     /// Appends the declaration and the samples. Samples with equal labels are treated as the JMX
     /// exporter of this dialect does.
     fn write(self, text: &mut String, name: &str, dialect: Dialect) {
+        // The JMX exporter declares each counter with `_total`. Built-in rules return the final
+        // name.
         let needs_suffix = dialect != Dialect::BuiltIn
             && self.metric_type == Type::Counter
             && !name.ends_with("_total");
@@ -365,6 +375,8 @@ impl Samples<'_, '_> {
         let labels = self.format(labels);
 
         for (index, (name, value)) in attributes.into_iter().enumerate() {
+            // All samples have the same attributes in the same order, so the list only lacks this
+            // position during the first one.
             let is_first_sample = index == self.built_in_series.len();
             if is_first_sample {
                 let series = self.page.exporter.series(object, name, value);

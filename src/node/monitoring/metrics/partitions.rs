@@ -1,4 +1,7 @@
 //! Metrics of the replicas on this node: sizes, offsets, ISR and traffic.
+//!
+//! The names are those of Apache Kafka's metrics, as Prometheus' *JMX exporter* serves them, and
+//! those of *kafka-exporter*, a separate program that reports the metadata and offsets of topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +32,7 @@ pub struct PartitionMetrics {
     pub log_end: i64,
     pub high_watermark: i64,
     pub last_stable: i64,
+    /// Offsets by which the log end is behind the high watermark last received from the leader.
     pub follower_lag: i64,
     pub min_isr: usize,
     /// State in the metadata, or `None` if the metadata no longer contains the partition.
@@ -145,6 +149,8 @@ fn producers(page: &mut Page<'_>, node: &Node) {
     let mut producer_ids = 0;
     let mut late_partitions: usize = 0;
     for partition in node.replicas.all() {
+        // Once the limit is used up, only replicas whose lock is free are read. The others count as
+        // having no producers.
         let wait = LOCK_WAITS_MAX.saturating_sub(started.elapsed());
         let summary = partition.log().try_read_producers(wait, |state| {
             (state.count(), state.oldest_transaction_timestamp_ms())
@@ -274,6 +280,8 @@ fn leaders(page: &mut Page<'_>, rows: &[Row]) {
         u8::from(row.is_at_min_isr())
     });
 
+    // The two offsets are read one after the other, so the last stable offset may have passed the
+    // high watermark that was read first.
     each(page, &STABLE_LAG, led(), |row| {
         (row.high_watermark - row.last_stable).max(0)
     });
@@ -339,6 +347,8 @@ fn topics(page: &mut Page<'_>, image: &Image, node_id: i32) {
                 continue;
             }
 
+            // The number of partitions must also be reported only once, so it goes with partition
+            // 0.
             if *index == 0 {
                 samples.with(&[&topic.name], topic.partitions.len());
             }

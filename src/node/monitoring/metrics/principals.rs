@@ -1,4 +1,5 @@
-//! Traffic by principal, and on request by client id. The sampler updates it every 10 seconds.
+//! Metrics of the traffic of each principal. A scrape with the parameter `client_ids` splits them
+//! by client id. A background task updates the totals every 10 seconds, so they can be that old.
 
 use ottla_activity::Usage;
 use ottla_api::Node;

@@ -1,6 +1,10 @@
 //! Finds the queries of alert rules and dashboards for which Ottla has no series, for
 //! `ottla check`.
 //!
+//! Ottla lacks some metrics of Apache Kafka, and an alert on such a metric would silently never
+//! fire. Queries are in *PromQL*, the language of Prometheus. A *series* is a metric name with one
+//! set of labels, and a *recording rule* stores the result of a query as a new metric.
+//!
 //! The check needs no running cluster:
 //!
 //! 1. `example_page` renders each metric family with the configured rules, with the placeholder
@@ -131,6 +135,10 @@ impl Catalog {
     /// Collects the series of a page in the text format, whose samples have the syntax of
     /// selectors.
     pub(super) fn of_page(page: &str) -> Result<Self> {
+        // The braces of a selector end at the first `}` outside of a string and of a variable
+        // `${...}`. A selector has braces with an optional name, or only a name. `token` tries
+        // strings and the other tokens first, so that only the remaining words are taken for
+        // selectors.
         let braces = format!(r"\{{(?<in_braces>(?:{STRING}|\$\{{[^}}]*\}}|[^}}])*)\}}");
         let selector = format!(r"(?<name>[\w:$]+)?\s*{braces}|(?<bare_name>[\w:$]+)");
         let mut catalog = Self {
@@ -323,6 +331,7 @@ fn has_variable(value: &str) -> bool {
 /// In case of doubt the filter accepts a value, so that a working query is not reported.
 fn value_filter(operator: &str, value: &str) -> impl Fn(&str) -> bool {
     let pattern = if operator == "=~" {
+        // The value is still the text of a string literal, in which backslashes are doubled.
         let unescaped = value.replace("\\\\", "\\");
         Some(JavaPattern::whole(&unescaped, Limits::NAMES))
     } else {
@@ -359,6 +368,7 @@ fn find_queries(value: &Value, title: &str, queries: &mut Vec<Query>) -> Result<
     let own_title = title_of(value);
     let title = own_title.as_deref().unwrap_or(title);
     for (key, field) in value.as_object().into_iter().flatten() {
+        // A key can be a path with dots, of which only the last part counts.
         match (key.rsplit('.').next(), field.as_str()) {
             (Some("expr"), Some(expression)) => queries.push(Query {
                 title: title.to_owned(),
@@ -406,6 +416,7 @@ fn variable_expression(definition: &str) -> Option<&str> {
             let (expression, _label) = arguments.rsplit_once(',')?;
             Some(expression)
         }
+        // The parentheses remain, which is still a valid expression.
         None => definition.strip_prefix("query_result"),
     }
 }
@@ -417,6 +428,7 @@ pub(super) fn example_page(
     allowlist: &MetricsAllowlist,
 ) -> String {
     let mut rates = Rates::default();
+    // Only the names and labels of the page are used, so the uptime and all values are arbitrary.
     rates.start_scrape(Duration::from_secs(1));
     let mut page = Page::new(exporter, &mut rates);
     let distribution = Distribution {

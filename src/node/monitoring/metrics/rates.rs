@@ -1,12 +1,15 @@
 //! Moving averages of Kafka's meters. They are calculated from the counts in successive scrapes, so
 //! they cost nothing between scrapes.
+//!
+//! A *meter* is a count of events with their rates per second. A *scrape* is one request of
+//! Prometheus for all metrics.
 
 use std::collections::HashMap;
 use std::time::Duration;
 
 /// Time constants of `OneMinuteRate`, `FiveMinuteRate` and `FifteenMinuteRate`.
 const PERIODS_S: [f64; 3] = [60.0, 300.0, 900.0];
-/// Lower limit for the time between two scrapes, by which the counts are divided.
+/// Lower limit for the time between two scrapes. Counts are divided by it, so it must not be zero.
 const INTERVAL_MIN_S: f64 = 0.001;
 
 /// The meters of the current and of the previous scrape, by family and labels.
@@ -48,7 +51,8 @@ impl Rates {
             averages: [initial; 3],
         });
 
-        // The count of a topic decreases when one of its replicas leaves this node.
+        // The count of a topic decreases when one of its replicas leaves this node. That must not
+        // result in a negative rate.
         let rate = (count - meter.count).max(0.0) / self.interval_s;
         // Exponential moving average, which assumes that the rate was constant between the two
         // scrapes.

@@ -46,6 +46,8 @@ pub(super) fn write(page: &mut Page<'_>, node: &Node) {
         }
     }
 
+    // With a rule file, the page replaces the JMX exporter of an Apache Kafka broker. Kafka also
+    // has a total without a topic label for each family, but only if tiered storage is enabled.
     let has_totals =
         page.has_rule_file() && node.config.get(keys::REMOTE_LOG_STORAGE_SYSTEM_ENABLE);
     for (family, value) in COLUMNS {

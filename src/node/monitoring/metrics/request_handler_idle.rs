@@ -1,5 +1,8 @@
 //! Idle time of the threads that handle requests. Kafka has separate network and request threads,
 //! with a metric for each; here the same threads do both.
+//!
+//! `HANDLER_IDLE` is the total idle time, from which the rates are derived. `NETWORK_IDLE` is the
+//! recent idle share, from 0 to 1. Both are updated only when the metrics are requested.
 
 use std::time::{Duration, Instant};
 
@@ -62,6 +65,8 @@ impl Idle {
         let now = Instant::now();
         let busy = busy_time(&self.runtime);
 
+        // Tokio publishes busy time in batches, so an interval can show more busy time than has
+        // elapsed. It then adds no idle time.
         let elapsed = now - readings.at;
         let newly_busy = busy.saturating_sub(readings.busy);
         readings.idle += elapsed.saturating_sub(newly_busy);

@@ -1,5 +1,8 @@
-//! The loaded rules of a node. Like the JMX exporter, it reloads the file after a change, and keeps
-//! the previous rules if that fails.
+//! The loaded sets of rules that give the metrics their names for Prometheus.
+//!
+//! The configured set is either built in, or comes from a file for Prometheus' JMX exporter. Like
+//! that exporter, the node reloads the file after a change, and keeps the previous rules if that
+//! fails. A request can also select one of the built-in sets by its name.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -30,6 +33,8 @@ impl RuleSets {
     /// metrics under other names would then expose them without the protection that the operator
     /// expects.
     pub fn get(&mut self, config: &BrokerConfig, names: Option<Names>) -> Result<&mut Exporter> {
+        // `None` if no file is configured or it cannot be read. The contents are remembered even if
+        // they are invalid, so that each version of the file is parsed and reported only once.
         let contents = std::fs::read(config.get(keys::OTTLA_METRICS_EXPORTER_FILE)).ok();
         let exporter = match self.configured.take() {
             None => Exporter::configured(config)?,

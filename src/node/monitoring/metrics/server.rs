@@ -14,7 +14,8 @@ use super::families::*;
 use super::page::{PERCENTILES, Page};
 use super::sources::Sources;
 
-/// Kafka's averages and maxima cover two samples of 30 seconds.
+/// Period over which the load times of coordinator partitions are reported. Kafka's averages and
+/// maxima cover two samples of 30 seconds.
 const LOAD_WINDOW: Duration = Duration::from_secs(60);
 
 /// Values of Kafka's BrokerState.
@@ -138,6 +139,8 @@ fn metadata(page: &mut Page<'_>, node: &Node, families: &MetadataFamilies) {
     page.one(families.errors, metrics.errors);
 }
 
+/// Writes the metrics of damaged logs, of their repair from other replicas, and of the scrubber,
+/// which reads the logs in the background to find damage.
 fn repairs(page: &mut Page<'_>, node: &Node) {
     let logs = node.replicas.log_dirs().logs();
     let damaged = logs
@@ -226,6 +229,7 @@ fn cluster(page: &mut Page<'_>, node: &Node) {
     let active_brokers = image.brokers.values().filter(|broker| broker.is_active());
     page.one(&BROKERS, active_brokers.count());
 
+    // A dedicated controller, or a broker that has not registered yet, has no state and address.
     let Some(registration) = image.brokers.get(&id) else {
         return;
     };
@@ -255,12 +259,15 @@ fn controller(page: &mut Page<'_>, node: &Node) {
 
     let quorum = node.controller.quorum();
     let is_active = quorum.leader_id == node.config.node_id;
+    // The high watermark is the offset after the last committed record. It is read separately from
+    // the image, whose records are all committed, so the larger value is the more recent one.
     let committed_offset = image.offset.max(quorum.high_watermark - 1);
     page.one(&ACTIVE_CONTROLLERS, u8::from(is_active));
     page.one(&COMMITTED_OFFSET, committed_offset);
 
     let leaderless = partitions().filter(|state| state.leader == NO_LEADER);
     page.one(&OFFLINE_PARTITIONS, leaderless.count());
+    // The first replica is the preferred leader.
     let imbalanced = partitions().filter(|state| state.replicas.first() != Some(&state.leader));
     page.one(&IMBALANCE, imbalanced.count());
 

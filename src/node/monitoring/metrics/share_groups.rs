@@ -1,4 +1,6 @@
 //! Metrics of the acknowledgements and the dead-letter queues of share groups.
+//!
+//! A *dead-letter queue* is a topic that receives the records that a share group has given up on.
 
 use ottla_api::Node;
 use ottla_replica::share::Acknowledgement;

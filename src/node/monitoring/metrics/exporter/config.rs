@@ -1,5 +1,9 @@
-//! The configuration file of the JMX exporter. Unknown keys are ignored, as they are by the
+//! The configuration file of Prometheus' JMX exporter. Unknown keys are ignored, as they are by the
 //! exporter.
+//!
+//! Apache Kafka publishes its metrics as *MBeans*, Java objects with an *object name* and
+//! *attributes*. The file selects attributes, and has *rules* that name them for Prometheus. The
+//! pattern of a rule is matched against `domain<key=value, key=value><>attribute: value`.
 
 use std::collections::BTreeMap;
 
@@ -47,9 +51,12 @@ pub fn yaml_options() -> Options {
 impl Config {
     /// Parses YAML or JSON. A syntax error has the line.
     pub fn parse(text: &str, dialect: Dialect) -> Result<Self> {
+        // An empty file is the YAML value null, and has the default settings.
         let config: Option<Self> = serde_saphyr::from_str_with_options(text, yaml_options())?;
         let mut config = config.unwrap_or_default();
 
+        // Ignoring these keys would serve the metrics without the protection that the operator
+        // expects.
         for key in ["authentication", "ssl"] {
             let is_set = config.http_server.iter().any(|keys| keys.contains_key(key));
             ensure!(
@@ -62,6 +69,7 @@ impl Config {
             "metricCustomizers is not supported"
         );
 
+        // The exporter before version 1.0 does not know this key, and therefore ignores it.
         if dialect == Dialect::Version0 {
             config.include_object_name_attributes.clear();
         }
@@ -139,7 +147,7 @@ struct RuleText {
 #[serde(try_from = "RuleText")]
 pub struct Rule {
     pub pattern: JavaPattern,
-    /// `None` selects the default format.
+    /// `None` selects the default format, which derives the name from the MBean and the attribute.
     pub name: Option<Template>,
     pub labels: Vec<(Template, Template)>,
     pub value: Option<Template>,
@@ -189,6 +197,9 @@ impl TryFrom<RuleText> for Rule {
             _ => Type::Untyped,
         };
 
+        // The result can depend on the value in two ways: the pattern matches the text after the
+        // colon, or the rule computes its value from a captured group such as `$1`. With
+        // `cache: true`, the pattern never sees the value.
         let value_uses_groups = value_text.is_some_and(|value| value.contains('$'));
         let reads_value =
             !rule.cache && (continues_after_colon(&rule.pattern) || value_uses_groups);

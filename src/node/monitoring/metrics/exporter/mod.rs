@@ -1,5 +1,9 @@
-//! The rules of Prometheus' JMX exporter, which turn the attributes of MBeans into series (decision
-//! 47).
+//! The rules of Prometheus' JMX exporter, which give the metrics their names and labels.
+//!
+//! Apache Kafka publishes its metrics as *MBeans*: Java objects with a domain, `key=value`
+//! properties and *attributes* that have the values. The exporter turns each attribute into a
+//! *series*, a Prometheus name with labels. Ottla applies the same rules, so that existing alerts
+//! and dashboards continue to work (decision 47).
 //!
 //! A rule matches the text `domain<key=value, key=value><>attribute: value`, and the first matching
 //! rule applies.
@@ -217,6 +221,8 @@ impl Exporter {
 impl Attribute<'_> {
     /// Applies the first matching rule among those that do not read the value.
     fn cacheable_result(self, config: &Config, dialect: Dialect) -> Cached {
+        // An attribute that the file excludes gets no rules, so that no value rule can export it
+        // either.
         let rules = if config.includes(self.object, self.name) {
             config.rules()
         } else {
@@ -241,8 +247,11 @@ impl Attribute<'_> {
     /// Returns the text that the pattern of the rule is matched against.
     fn text(self, rule: &Rule) -> String {
         let value = match (self.value, self.name) {
+            // The exporter shows this placeholder to rules with `cache: true`.
             _ if rule.hides_value => "<cache>",
             (Value::Text(text), _) => text,
+            // These attributes are usually integers in Kafka, which Java prints without a decimal
+            // point.
             (Value::Number(number), "Count" | "Value") => &number.to_string(),
             // Java prints a double with a decimal point.
             (Value::Number(number), _) => &format!("{number:?}"),
@@ -289,6 +298,8 @@ impl Attribute<'_> {
 
         let mut name = safe_name(&name, config.lowercase_output_name);
         let mut metric_type = rule.metric_type;
+        // Version 1 of the exporter has no summaries, and removes suffixes such as `_total`. The
+        // type must be inferred from that suffix before it is removed.
         if dialect == Dialect::Version1 {
             if config.infer_counter_type_from_name && name.ends_with("_total") {
                 metric_type = Type::Counter;
@@ -374,7 +385,8 @@ fn label_name(text: &str, config: &Config) -> String {
     safe_name(&text.replace(':', "_"), config.lowercase_output_label_names)
 }
 
-/// Replaces each run of underscores and invalid characters by one underscore.
+/// Returns a valid name for Prometheus. Each run of underscores and invalid characters becomes one
+/// underscore, and an underscore is put before a leading digit.
 fn safe_name(text: &str, is_lowercase: bool) -> String {
     let mut name = String::with_capacity(text.len());
     if text.starts_with(|c: char| c.is_ascii_digit()) {

@@ -1,4 +1,9 @@
 //! Names of MBeans and patterns for them, as in `javax.management.ObjectName`.
+//!
+//! Apache Kafka publishes each metric as an *MBean*, a Java object with a name such as
+//! `kafka.log:type=Log,name=Size,topic=orders`: a *domain*, followed by *properties*. Properties
+//! like the topic are the *tags* of the metric. The configuration of Prometheus' JMX exporter
+//! selects and renames metrics by these names, so they must be spelled exactly as in Kafka.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -90,6 +95,8 @@ impl ObjectNamePattern {
             return true;
         };
 
+        // `ObjectName::parse` drops the property `*`, which has no `=`, so look for it in the text
+        // after the domain.
         let permits_others = self
             .0
             .split([':', ','])
