@@ -9,6 +9,8 @@
 //! 4. Check the rules that involve several keys.
 //!
 //! Each value keeps its location, so that an error can name the file and the line.
+//!
+//! A problem prevents the start. A notice is a warning that the node logs when it starts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -107,6 +109,8 @@ pub struct BrokerConfig {
     /// `controller.quorum.bootstrap.servers` as host and port.
     pub bootstrap_controllers: Vec<(String, u16)>,
 
+    /// JVM options from variables such as `KAFKA_OPTS`, which can name a JAAS file or a trust
+    /// store.
     pub(super) java: JavaOptions,
     /// Whether these are the settings of a client, converted to the keys of a node. Errors then
     /// name no listener, because the user has configured none.
@@ -465,6 +469,7 @@ fn read_sources(
     if originals.contains_key("log.dir") && is_built_in(&originals, "log.dirs") {
         originals.remove("log.dirs");
     }
+    // The user may have overridden some of the single-node defaults. Adapt the remaining ones.
     if uses_single_node_defaults {
         add_controller_listener(&mut originals);
         remove_default_bootstrap_server(&mut originals);
@@ -533,6 +538,7 @@ pub(super) fn read_file(path: &Path) -> Result<Originals, StartError> {
 /// a file, `--override listeners=PLAINTEXT://:9092` is a common way to start a node, and the
 /// controller in the same process still needs a listener.
 fn add_controller_listener(originals: &mut Originals) {
+    // If the user names the controller listeners, the built-in name `CONTROLLER` does not apply.
     if !is_built_in(originals, "controller.listener.names") {
         return;
     }
@@ -616,6 +622,8 @@ fn copy_node_id(originals: &mut Originals) {
 /// Validates each value on its own, and checks that the required keys are set. Returns one sentence
 /// for each problem.
 pub(super) fn check_values(originals: &Originals, file: Option<&Path>) -> Vec<String> {
+    // The file of a ZooKeeper-based broker lacks the required KRaft keys. Report the cause
+    // instead of each missing key.
     if originals.contains_key("zookeeper.connect") && !originals.contains_key("process.roles") {
         let why = "this is the configuration of a broker that uses ZooKeeper, which neither Apache \
                    Kafka 4 nor Ottla supports. Migrate the cluster to KRaft with \
@@ -625,6 +633,7 @@ pub(super) fn check_values(originals: &Originals, file: Option<&Path>) -> Vec<St
 
     let mut problems = Vec::new();
     for (key, original) in originals {
+        // An unknown key only causes a startup warning.
         let Some(def) = definition(key) else { continue };
         if let Err(error) = parse_value(def, &original.value) {
             let why = format!("{error} (allowed: {})", allowed_values(def));
@@ -676,7 +685,8 @@ fn missing_settings_problem(originals: &Originals, file: Option<&Path>) -> Optio
 }
 
 /// Returns the definition of a key. The key can have a listener prefix, optionally followed by a
-/// SASL mechanism.
+/// SASL mechanism. It can also belong to a service that the web console connects to, as
+/// `ottla.console.connect.east.url` does.
 pub(super) fn definition(key: &str) -> Option<&'static ConfigDef> {
     static_definition(key)
         .or_else(|| listener_definition(key))

@@ -67,6 +67,7 @@ fn check_log(config: &impl Settings, problems: &mut Vec<SettingError>) {
         problems.push(SettingError::new("log.retention.ms", why));
     }
 
+    // The cleaner threads share the buffer. The minimum of 1 avoids a division by zero.
     let cleaner_threads = i64::from(config.get(keys::LOG_CLEANER_THREADS).max(1));
     if config.get(keys::LOG_CLEANER_DEDUPE_BUFFER_SIZE) / cleaner_threads <= MIB {
         let why = "log.cleaner.dedupe.buffer.size must be at least 1MB per cleaner thread.";
@@ -121,6 +122,7 @@ fn check_quorum(config: &BrokerConfig, problems: &mut Vec<SettingError>) {
         problems.push(SettingError::new(VOTERS, why));
     }
 
+    // With a dynamic quorum, the list is empty and the voters are stored in the metadata log.
     let is_voter = config.voters.iter().any(|voter| voter.id == config.node_id);
     if config.is_controller && !config.voters.is_empty() && !is_voter {
         let why = format!(
@@ -266,7 +268,8 @@ fn dotted_listener_problems(config: &BrokerConfig) -> Vec<SettingError> {
     problems
 }
 
-/// Rejects a delegation token secret that is an unresolved reference to a config provider.
+/// Rejects a delegation token secret that is an unresolved reference to a config provider. The
+/// guessable text of the reference, such as `${env:SECRET}`, would otherwise be the secret.
 fn token_secret_problem(config: &BrokerConfig) -> Option<SettingError> {
     const KEY: Key<Option<String>> = keys::DELEGATION_TOKEN_SECRET_KEY;
 

@@ -50,6 +50,8 @@ impl ClientConfig {
         environment: Environment<'_>,
     ) -> Result<Self, StartError> {
         let mut originals = file.map(broker::read_file).transpose()?.unwrap_or_default();
+        // librdkafka also spells the key in the plural. If a file has both, the Java spelling
+        // applies.
         if let Some(mechanism) = originals.remove(MECHANISMS) {
             originals.entry(MECHANISM.to_owned()).or_insert(mechanism);
         }
@@ -126,6 +128,8 @@ impl ClientConfig {
                 continue;
             };
 
+            // The unknown key may be a stray line of a password or a private key, which must stay
+            // hidden.
             let mut error = self.locate(SettingError::new(key, problem));
             error.key = super::secrets::shown_key(key, &original.value).to_owned();
             errors.push(error);
@@ -153,6 +157,7 @@ impl ClientConfig {
             broker::insert(&mut originals, &key, &module, ValueLocation::BuiltIn);
         }
 
+        // The user wrote the keys without the listener prefix, so errors must name them that way.
         let problems: Vec<_> = broker::check_values(&originals, None)
             .into_iter()
             .map(|problem| problem.replace(LISTENER_PREFIX, ""))
@@ -189,6 +194,8 @@ impl ClientConfig {
             return Ok(None);
         }
 
+        // Parse the keys as those of a TLS connection to a broker. Errors get the prefix back, so
+        // that they name the key in the user's file.
         config.set(PROTOCOL, "SSL");
         let connection = config.connection().map_err(|mut error| {
             for problem in &mut error.problems {
@@ -209,7 +216,7 @@ impl ClientConfig {
         })
     }
 
-    /// Returns the SASL mechanism in lower case.
+    /// Returns the SASL mechanism in lower case. The default is that of the Java clients.
     fn mechanism(&self) -> String {
         self.get(MECHANISM)
             .unwrap_or("GSSAPI")
@@ -260,6 +267,8 @@ impl ClientConfig {
         for (key, entry) in &self.originals {
             let key = match key.as_str() {
                 MECHANISM => NODE_MECHANISM.into(),
+                // Nodes have no such keys. `login_module` converts the first two, and the CA file
+                // follows below.
                 USERNAME | PASSWORD | CA_LOCATION => continue,
                 // Nodes read these keys only with the listener and the mechanism.
                 JAAS | "sasl.login.callback.handler.class" => {

@@ -175,6 +175,7 @@ pub(super) fn problem(key: &str) -> Option<String> {
         return None;
     }
 
+    // This setting of librdkafka is not a misspelling. Ottla has a command line option for it.
     if key == "partitioner" {
         return Some(
             "unknown setting, which is ignored; use ottla produce --partitioner".to_owned(),

@@ -41,11 +41,13 @@ pub struct ConsoleSettings {
     pub metrics_listeners: Vec<Address>,
     pub metrics_allowlist: MetricsAllowlist,
 
+    /// Additional host names that requests can use, such as that of a reverse proxy.
     pub allowed_hosts: Vec<String>,
     /// URL of the page, without a trailing slash.
     pub url: Option<String>,
     /// The listener whose TLS settings apply. `None` if the console serves HTTP.
     pub tls_listener: Option<Listener>,
+    /// Reverse proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<AddressRange>,
 
     /// Principal of requests without a login. If `None`, a login is required.
@@ -64,6 +66,7 @@ pub struct ConsoleSettings {
     pub memory_bytes: usize,
 
     pub shows_records: bool,
+    /// Whether records can be downloaded.
     pub allows_export: bool,
 
     pub schema_registry: Option<WebService>,
@@ -97,9 +100,12 @@ impl fmt::Debug for WebService {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectCluster {
     pub service: WebService,
+    /// Whether the console can create and edit connectors, whose settings can run code on the
+    /// workers.
     pub allows_editing: bool,
 }
 
+/// Settings of the login with OpenID Connect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OidcSettings {
     /// The issuer URL, with the client id as the user name.
@@ -123,6 +129,7 @@ impl MetricsAllowlist {
             return true;
         }
 
+        // A pattern can name a metric with or without the suffix of its Prometheus type.
         let stem = name.trim_end_matches("_total").trim_end_matches("_info");
         self.patterns
             .iter()
@@ -131,12 +138,14 @@ impl MetricsAllowlist {
 }
 
 impl BrokerConfig {
-    /// Returns the addresses in `ottla.probe.listeners`.
+    /// Returns the addresses in `ottla.probe.listeners`, which serve health checks such as
+    /// `/ready`.
     pub fn probe_listeners(&self) -> Vec<Address> {
         addresses(self, keys::OTTLA_PROBE_LISTENERS)
     }
 }
 
+/// Parses a list of `host:port` entries. Invalid ones were rejected when the file was loaded.
 fn addresses(config: &BrokerConfig, key: Key<Vec<String>>) -> Vec<Address> {
     config
         .get(key)
@@ -363,7 +372,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Removes the listeners that also require a client certificate, unless the login listeners are
-    /// configured explicitly.
+    /// configured explicitly. The console would otherwise admit their users with the password
+    /// alone.
     fn password_listeners(&self, mut names: Vec<String>) -> Vec<String> {
         let config = self.config;
         if !config.get(keys::OTTLA_CONSOLE_LOGIN_LISTENERS).is_empty() {
@@ -475,6 +485,7 @@ impl<'a> Reader<'a> {
                         "cannot be combined with a login listener that has oauth.username.prefix",
                     ),
                 },
+                // Unsigned tokens do not come from an identity provider.
                 TokenRules::Unsigned(_) => {}
             }
         }
@@ -580,6 +591,7 @@ fn is_plain_http_url(url: &str) -> bool {
         return false;
     };
 
+    // These characters mark credentials, a query, a fragment and path parameters.
     let is_plain = |byte: u8| byte.is_ascii_graphic() && !b"@?#;".contains(&byte);
     !rest.is_empty() && rest.bytes().all(is_plain)
 }

@@ -1,4 +1,8 @@
 //! Results of DescribeConfigs: each key with its value, the source of the value, and its synonyms.
+//!
+//! Ottla's balancer, which moves replicas between brokers, stores its settings and state in dynamic
+//! broker configs. They are described separately and only on request, because a tool that manages
+//! configs would delete keys that it does not know.
 
 use std::collections::BTreeMap;
 
@@ -77,6 +81,7 @@ pub fn broker(effective: &EffectiveConfig) -> Vec<Entry> {
         broker_entry(effective, def.name, value)
     });
 
+    // The other keys are internal, listener-specific, dynamic-only, Ottla's own, or unknown.
     let is_shown = |name: &str| defs::broker().any(|def| def.name == name && !def.internal);
     let others = effective
         .merged()

@@ -1,9 +1,12 @@
 //! Effective configuration of a node: `server.properties` with the two layers of dynamic values,
 //! and the topic and group settings that inherit from it.
 //!
-//! The dynamic values come from the metadata image. An [`EffectiveConfig`] is immutable: when the
-//! dynamic values change, a new one is created and passed to the modules. It does not contain the
-//! dynamic keys of the balancer, which are numerous and change often.
+//! The layers are the cluster-wide default and, above it, the values of this broker. Both come from
+//! the metadata image. An [`EffectiveConfig`] is immutable: when the dynamic values change, a new
+//! one is created and passed to the modules. It omits the keys in which Ottla's replica balancer
+//! stores its settings and state, because they are numerous and change often.
+//!
+//! Synonyms are keys for the same setting, such as `log.retention.ms` and `log.retention.hours`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -74,6 +77,7 @@ impl EffectiveConfig {
     }
 
     /// Returns whether the values pass cross-key validation, and no dynamic connection limit is 0.
+    /// With such a limit, no client could connect to revert it.
     fn is_valid(&self) -> bool {
         let mut dynamic_values = self.cluster_pairs().chain(self.broker_pairs());
 
@@ -389,10 +393,12 @@ fn is_applicable(layer: Layer, key: &str, value: &str) -> bool {
 
     let is_per_broker = layer == Layer::Broker;
     match (base, def.update_mode) {
-        // A key with a listener prefix.
+        // With a listener prefix, only connection limits and the number of network threads can be
+        // set for the whole cluster.
         (Some(base), _) => is_per_broker || super::alter::is_cluster_listener_key(base),
         // The remaining keys have no prefix.
         (None, UpdateMode::ReadOnly) => false,
+        // Key stores and trust stores can be changed only with a listener prefix.
         (None, _) if super::alter::is_security_key(key) => false,
         (None, UpdateMode::PerBroker) => is_per_broker,
         (None, UpdateMode::ClusterWide) => true,

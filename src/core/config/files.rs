@@ -4,7 +4,8 @@ use std::fs::{self, File};
 use std::io::{self, Read as _};
 use std::path::Path;
 
-/// Enough for a revocation list with 300,000 entries.
+/// Keeps a client from exhausting the memory by naming a huge file. Enough for a certificate
+/// revocation list with 300,000 entries.
 pub(super) const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Reads a regular file of at most 16 MiB. Blocks on disk I/O.
@@ -19,7 +20,7 @@ pub fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
         return Err(io::Error::other(why));
     }
 
-    // Some files in /proc have the size 0, and no end.
+    // Read no more than the reported size. Some files in /proc report 0, but never end.
     let mut bytes = Vec::new();
     File::open(path)?
         .take(metadata.len())

@@ -1,6 +1,7 @@
 //! Parser for JAAS login modules and their options. It uses the same grammar as Kafka (that of
 //! Java's `StreamTokenizer`). Only Kafka's modules for PLAIN, SCRAM and OAUTHBEARER and Java's
-//! Kerberos module are supported; classes are never loaded by name.
+//! Kerberos module are supported, and in a file also ZooKeeper's digest module. Classes are never
+//! loaded by name.
 //!
 //! `sasl.jaas.config` contains one module ([`parse`]). A file that
 //! `java.security.auth.login.config` names contains sections of modules ([`Sections`]). A module
@@ -25,7 +26,7 @@ pub(super) enum LoginModule {
     Scram,
     OAuthBearer,
     Kerberos,
-    /// Only for ZooKeeper.
+    /// The password login to ZooKeeper. It is not in `MODULES`, because no listener can use it.
     Digest,
 }
 
@@ -118,6 +119,7 @@ impl Options {
 
     /// Replaces the references to system properties, as Java does for the options in a file.
     fn expand(mut self, properties: &BTreeMap<String, String>) -> Result<Self, JaasError> {
+        // An option may be written as empty, but must not become empty through a property.
         for (option, value) in self.0.iter_mut().filter(|(_, value)| !value.is_empty()) {
             *value = expand(value, properties).map_err(|property| JaasError::Undefined {
                 option: option.clone(),
@@ -460,6 +462,8 @@ impl<'a> Tokens<'a> {
     }
 }
 
+/// Returns whether an unquoted word can start with `c`. `StreamTokenizer` treats all characters
+/// from U+00A0 as letters.
 fn starts_word(c: char) -> bool {
     c.is_ascii_alphabetic() || matches!(c, '_' | '$') || c >= '\u{a0}'
 }

@@ -133,6 +133,8 @@ impl JavaOptions {
             .get(LOGIN_FILE)
             .map(|path| Arc::new(LoginFile::read(path, &properties)));
 
+        // Strimzi's library accepts `oauth.client.id` as the variable `OAUTH_CLIENT_ID`, or else
+        // under its own name.
         let mut oauth_variables = BTreeMap::new();
         for name in strimzi::option_names() {
             let upper_case_name = name.to_uppercase().replace('.', "_");

@@ -133,12 +133,14 @@ fn property_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<St
     match name {
         SECURITY_FILE => security_file_problem(config, value),
         ALLOWED_MODULES => module_problem(config, value, ModuleList::Allowed),
+        // The list of allowed modules takes precedence if both are set.
         DISALLOWED_MODULES if config.java.property(ALLOWED_MODULES).is_none() => {
             module_problem(config, value, ModuleList::Disallowed)
         }
         _ if REVOCATION.contains(&name) && !value.eq_ignore_ascii_case("false") => {
             revocation_problem(config)
         }
+        // Java ignores these as `-D` options, so they restrict nothing in Apache Kafka either.
         _ if starts_with_any(name, &ONLY_IN_FILE) => None,
         _ if starts_with_any(name, &FAMILIES) && !is_satisfied(config, name, value) => {
             Some(NOT_APPLIED.to_owned())
@@ -170,6 +172,7 @@ fn is_satisfied(config: &BrokerConfig, name: &str, value: &str) -> bool {
         | "jdk.tls.server.enableSessionTicketExtension" => true,
         "com.redhat.fips" | "ocsp.enable" => value.eq_ignore_ascii_case("false"),
         "crypto.policy" => value == "unlimited",
+        // These two values install no security manager.
         "java.security.manager" => matches!(value, "allow" | "disallow"),
         "jdk.tls.client.protocols" => has_version("TLSv1.2"),
         "jdk.tls.server.protocols" => {
@@ -197,6 +200,7 @@ fn revocation_problem(config: &BrokerConfig) -> Option<String> {
 
 /// Returns the first entry of a security properties file that Ottla cannot apply.
 fn security_file_problem(config: &BrokerConfig, location: &str) -> Option<String> {
+    // With `-Dname==path`, the value starts with `=`. It can also be a file URL.
     let path = location.trim_start_matches('=');
     let path = path.strip_prefix("file:").unwrap_or(path);
 

@@ -1,5 +1,8 @@
-//! JMX options in the environment of Apache Kafka. The `-javaagent` of Prometheus' JMX exporter
-//! configures the metrics (decision 47).
+//! JMX options in the environment of Apache Kafka.
+//!
+//! Many installations load Prometheus' JMX exporter into the broker with `-javaagent`. Ottla has no
+//! JVM, but reads that option and serves its metrics at the same address and by the same rules, so
+//! existing dashboards continue to work (decision 47). JMX ports and other agents cause a warning.
 
 use super::broker::{Originals, ValueLocation, insert};
 use super::java_options::JavaOption;
@@ -9,7 +12,9 @@ use super::providers::Environment;
 /// The option `-javaagent:JAR=[HOST:]PORT:FILE`.
 struct Exporter<'a> {
     jar: &'a str,
+    /// `host:port`. The host is empty if the option has none.
     address: String,
+    /// The exporter's configuration file, with the rules that name the metrics.
     file: &'a str,
 }
 
@@ -31,11 +36,13 @@ impl<'a> Exporter<'a> {
         Some(Self { jar, address, file })
     }
 
-    /// Returns whether the version is before 1.0, according to the file names in the jar, or else
-    /// to the name of the jar.
+    /// Returns whether the exporter is older than 1.0, which changed the `_total` suffixes of
+    /// metrics.
     fn is_version_0(&self) -> bool {
         const PACKAGE_OF_VERSION_1: &str = "io/prometheus/metrics/";
 
+        // A jar stores the names of its files uncompressed, so a text search finds the package. If
+        // the jar cannot be read, its name decides, as in `jmx_prometheus_javaagent-0.20.0.jar`.
         match std::fs::read(self.jar) {
             Ok(jar) => !String::from_utf8_lossy(&jar).contains(PACKAGE_OF_VERSION_1),
             Err(_) => {

@@ -183,6 +183,7 @@ fn add_controller_protocols(
     settings: &ListenerSettings,
     controller_names: &[String],
 ) {
+    // The default map contains only the names of the protocols, so a name identifies its protocol.
     let is_secure = |name: &str| {
         SecurityProtocol::from_name(name)
             .is_some_and(|protocol| protocol != SecurityProtocol::Plaintext)
@@ -282,6 +283,7 @@ fn ports_conflict(one: &Address, other: &Address) -> bool {
 
     match (one.host.parse::<IpAddr>(), other.host.parse::<IpAddr>()) {
         (Ok(one), Ok(other)) => one.is_ipv4() == other.is_ipv4(),
+        // A host name or an empty host can stand for either address family.
         _ => true,
     }
 }
@@ -302,6 +304,7 @@ fn check_advertised(
             return Err(SettingError::new(KEY, why));
         }
 
+        // A broker can advertise only the listeners that it binds. Controller listeners are exempt.
         let is_bound = bound.iter().any(|endpoint| endpoint.name == *name);
         if is_broker && !is_bound && !controller_names.contains(name) {
             let names: Vec<&str> = bound

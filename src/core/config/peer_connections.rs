@@ -1,6 +1,10 @@
 //! Client settings for connections to other nodes of the cluster. Controllers are reached through
 //! the first listener in `controller.listener.names`, brokers through the inter-broker listener.
-//! Protocol, key stores and login come from the respective listener.
+//! Protocol, key stores and login come from the respective listener. Function names call such a set
+//! of settings a link.
+//!
+//! The settings of Ottla's own clients are converted to the keys of a node and parsed here too.
+//! `is_client` is then set, so that errors mention no listener.
 //!
 //! On a node with the controller role, missing client settings do not prevent the start, because
 //! the cluster may have no other nodes.
@@ -63,6 +67,7 @@ impl BrokerConfig {
     /// which also apply to connections to other nodes (KAFKA-8336). If a secret refers to a config
     /// provider, the call blocks, and returns the provider's error.
     pub fn with_dynamic_tls(&self, dynamic: &EffectiveConfig) -> Result<Self, SettingError> {
+        // `dynamic_tls` selects keys by prefix, and every key starts with the empty one.
         const ALL_LISTENERS: &str = "";
 
         let values: Vec<_> = dynamic

@@ -112,8 +112,9 @@ impl<'a> Providers<'a> {
         })
     }
 
-    /// Replaces all references to configured providers. References that cannot be resolved remain
-    /// unchanged.
+    /// Replaces all references to configured providers. A reference remains unchanged if its
+    /// provider is unknown, or if its target has no value or is not allowed. A failed read is an
+    /// error.
     pub fn resolve(&self, value: &str) -> Result<String, ReferenceError> {
         let mut out = String::with_capacity(value.len());
         let mut rest = value;
@@ -124,6 +125,7 @@ impl<'a> Providers<'a> {
                 Some(text) => out.push_str(&text),
                 None => out.push_str(&format!("${{{reference}}}")),
             }
+            // Repeated references to one file would otherwise multiply the size limit of a file.
             if out.len() as u64 > FILE_BYTES_MAX {
                 return Err(ReferenceError::TooLarge);
             }

@@ -78,6 +78,7 @@ pub enum Replacement {
 impl Replacement {
     /// Returns `None` unless `key` is a removed setting of a broker or a topic.
     pub fn of(key: &str, value: &str) -> Option<Self> {
+        // Releases before 0.11 wrote the message formats v0 and v1.
         let is_old_format = ["0.8", "0.9", "0.10"]
             .iter()
             .any(|release| value.trim().starts_with(release));
@@ -107,6 +108,7 @@ impl Replacement {
             "quota.consumer.default" => {
                 Self::Advice("Set consumer_byte_rate with kafka-configs.sh --client-defaults")
             }
+            // -1 means all in-sync replicas, so with that value the removal changes nothing.
             "offsets.commit.required.acks" if value.trim() != "-1" => {
                 Self::Advice("Offset commits wait for all in-sync replicas")
             }

@@ -107,6 +107,7 @@ pub fn is_secret_name(key: &str) -> bool {
 /// Returns the value of a dynamic broker setting, or a placeholder. As in DescribeConfigs, an
 /// unknown setting counts as a secret.
 pub fn shown_broker_value(key: &str, value: &str) -> String {
+    // Ottla's replica balancer has no definitions for its keys, but they never hold secrets.
     if balancer::is_key(key) {
         return value.to_owned();
     }
@@ -144,6 +145,7 @@ fn value_starts_after_space(text: &str) -> Vec<usize> {
 
         let value = after.trim_start();
         let word = value.split_whitespace().next()?;
+        // In `name = value`, `value_starts` finds the value. A sentence about the setting has none.
         let is_value = !word.starts_with(['=', ':']) && !SENTENCE_WORDS.contains(&word);
         is_value.then_some(text.len() - value.len())
     };

@@ -21,7 +21,8 @@ pub trait Settings<R = Broker> {
 
 /// The Rust type of a key's values.
 pub trait FromValue {
-    /// Converts a value that was parsed with the definition of a key of this type.
+    /// Converts a value that was parsed with the definition of a key of this type. A missing value
+    /// becomes `None`, or the type's default if the type is not an `Option`, such as an empty list.
     fn from_value(value: Option<Value>) -> Self;
 }
 

@@ -65,6 +65,7 @@ pub(super) fn of(originals: &Originals) -> StartupWarnings {
             }
             continue;
         };
+        // A setting that only repeats the default is not worth a warning.
         if is_default(def, value) {
             continue;
         }
@@ -130,8 +131,8 @@ fn reporter_warning(key: &str, entry: &OriginalValue, originals: &Originals) -> 
     ))
 }
 
-/// Warns about the settings of other balancers, and about those of Ottla's balancer, which are only
-/// dynamic.
+/// Warns about the settings of other tools that move replicas between brokers, and about those of
+/// Ottla's own balancer, which take effect only as dynamic configs.
 fn balancer_warning(key: &str, value: &str) -> Option<String> {
     const REPLACEMENT: &str = "Ottla has its own balancer: see 'ottla balance --help'";
 
@@ -181,7 +182,9 @@ fn is_default(def: &ConfigDef, text: &str) -> bool {
     parse_value(def, text).ok() == default
 }
 
-/// Returns whether Kafka reads the key although it does not define it.
+/// Returns whether Kafka reads the key although it does not define it: the settings of config
+/// providers, of the two plugins for tiered storage, and of the authorizer. They are not reported
+/// as unknown.
 pub(super) fn is_undefined_but_read(key: &str, originals: &Originals) -> bool {
     let without_prefix = |prefix_key: Key<String>, default: &str| {
         let prefix = originals.get(prefix_key.name());

@@ -34,8 +34,9 @@ pub fn listener_base(name: &str) -> Option<&str> {
     rest.split_once('.').map(|(_, base)| base)
 }
 
-/// Returns the key of a key store or trust store that follows the prefix of a listener, whose name
-/// can contain dots.
+/// Returns the key of a key store or trust store that follows the prefix of a listener, or `None`
+/// for other keys. The name of the listener can contain dots, so words are dropped until such a key
+/// remains: `listener.name.my.net.ssl.keystore.type` yields `ssl.keystore.type`.
 pub(super) fn store_key(name: &str) -> Option<&str> {
     let mut base = listener_base(name)?;
     while !is_security_key(base) {

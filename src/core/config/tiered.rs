@@ -3,6 +3,10 @@
 //! Ottla reads the settings of Aiven's `RemoteStorageManager` (prefix `rsm.config.`) and of Kafka's
 //! topic-based metadata manager (prefix `rlmm.config.`). `ottla.tiered.url` replaces the keys that
 //! select the plugin, the backend and the bucket.
+//!
+//! The plugin splits a segment into chunks, which it compresses and encrypts separately. It
+//! encrypts a segment with a data key, and stores that key encrypted with an RSA key pair. Custom
+//! metadata is data that the plugin adds to Kafka's record of a remote segment.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -94,10 +98,20 @@ pub(crate) fn is_plugin_key(key: &str) -> bool {
 /// The object store that holds the remote segments.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Backend {
-    S3 { bucket: String },
-    Gcs { bucket: String },
-    Azure { container: String },
-    FileSystem { root: PathBuf, creates_root: bool },
+    S3 {
+        bucket: String,
+    },
+    Gcs {
+        bucket: String,
+    },
+    Azure {
+        container: String,
+    },
+    /// A directory. It is created if `ottla.tiered.url` names it, but not if `storage.root` does.
+    FileSystem {
+        root: PathBuf,
+        creates_root: bool,
+    },
 }
 
 /// The PEM files of an RSA key pair that encrypts data keys.
@@ -143,6 +157,7 @@ pub struct TieredSettings {
     pub key_pairs: Vec<KeyPairFiles>,
 
     pub custom_fields: Vec<CustomField>,
+    /// `i64::MAX` if uploads are not limited.
     pub upload_bytes_per_second: i64,
     pub metadata_topic: MetadataTopicSettings,
 }
@@ -354,6 +369,7 @@ fn backend_of_url(
         ));
     }
 
+    // `file:///path` has no host. Its whole path is the root, so it has no key prefix.
     let backend = match (scheme, name.is_empty()) {
         ("file", true) if !path.is_empty() => {
             let backend = Backend::FileSystem {
@@ -433,6 +449,7 @@ fn encryption_key_id(
     }
 
     let id = storage.required(KEY)?;
+    // An encrypted data key is stored as `id:key`, and split at the first colon.
     if id.contains(':') || pairs.iter().all(|pair| pair.id != id) {
         let why = "must be one of encryption.key.pairs, and must not contain a colon";
         return Err(storage.error(KEY, why));
@@ -488,6 +505,7 @@ fn metadata_topic(config: &BrokerConfig) -> Result<MetadataTopicSettings, Settin
     Ok(MetadataTopicSettings {
         partitions: partitions.unwrap_or(DEFAULT_PARTITIONS) as i32,
         replication_factor,
+        // The default must not exceed the replication factor, which can be 1.
         min_insync_replicas: min_isr.unwrap_or(replication_factor.min(DEFAULT_MIN_ISR).into()),
         retention_ms: retention_ms.unwrap_or(UNLIMITED),
     })
@@ -498,7 +516,9 @@ fn metadata_topic(config: &BrokerConfig) -> Result<MetadataTopicSettings, Settin
 #[derive(Clone, Copy, Debug)]
 pub struct TierLimits {
     pub retention: i64,
+    /// How much of the log the broker keeps on its own disks.
     pub local_retention: i64,
+    /// How far the copy to remote storage is delayed (KIP-1241).
     pub copy_lag: i64,
 }
 
@@ -519,7 +539,8 @@ impl TierLimits {
         )
     }
 
-    /// Replaces the special values that refer to another limit.
+    /// Replaces the special values. Any negative retention means no limit, and becomes -1. A local
+    /// retention of -2 means the total retention. A copy lag of -1 means the local retention.
     fn resolve(retention: i64, local: i64, lag: i64) -> Self {
         let retention = retention.max(-1);
         let local_retention = if local == SAME_AS_TOTAL_RETENTION {

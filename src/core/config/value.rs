@@ -166,6 +166,7 @@ fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
         (Valid::SomeOf(names), Value::List(items)) => check_list(def.name, items, names, false),
 
         (Valid::NonEmpty, Value::Text(text)) if text.is_empty() => fail("String must be non-empty"),
+        // -1 selects the default level.
         (Valid::GzipLevel, Value::Int(level)) if *level != -1 && !(1..=9).contains(level) => {
             fail("Value must be between 1 and 9 or equal to -1")
         }
@@ -191,6 +192,7 @@ fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
         (Valid::HostPorts, Value::List(items)) => {
             compound_values::check_host_ports(def.name, items)
         }
+        // The key has no constraint, or the value satisfies one of the guarded arms above.
         _ => Ok(()),
     }
 }
@@ -251,7 +253,8 @@ fn check_list(
 }
 
 /// Java's `String.trim`: removes all characters up to and including the space character (U+0020).
-/// Rust's `trim` also removes Unicode spaces, which would give two users the same principal.
+/// Rust's `trim` also removes Unicode spaces, so two user names that differ only in a trailing
+/// no-break space would become the same principal.
 pub fn java_trim(text: &str) -> &str {
     text.trim_matches(|c: char| c <= ' ')
 }

@@ -1,8 +1,12 @@
 //! Settings of other distributions of Apache Kafka that hold data or enforce a rule. Ottla refuses
 //! them, and ignores their other settings.
 //!
-//! A rule matches words of a key, so that it covers the variants for brokers, listeners and topics,
-//! and those of other vendors.
+//! Ignoring such a setting would lose records, as with a vendor's tiered storage, or accept
+//! requests that the vendor's broker rejects, as with schema validation.
+//!
+//! An entry of `RULES` matches whole words anywhere in a key, so that it covers the variants for
+//! brokers, listeners and topics, and those of other vendors. For example, `tier` matches
+//! `confluent.tier.enable`.
 
 use super::defs::{self, Scope};
 
@@ -16,7 +20,8 @@ const ENFORCES_RULE: &str = "Ottla would not enforce its rule. Keep this distrib
 #[derive(Clone, Copy)]
 enum Active {
     IfTrue,
-    /// All values except the empty one, and those that end with one of these texts.
+    /// All values except the empty one, and those that end with one of these texts. The texts are
+    /// values that restrict nothing, such as the name of a class that does nothing.
     Unless(&'static [&'static str]),
 }
 

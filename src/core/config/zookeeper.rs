@@ -1,5 +1,8 @@
 //! The connection of a ZooKeeper-based broker to ZooKeeper, from its `server.properties` and
-//! `KAFKA_OPTS`.
+//! `KAFKA_OPTS`. `ottla zookeeper` uses it to migrate the cluster to KRaft.
+//!
+//! The TLS and login settings are translated to those of a Kafka client, so that the same code
+//! parses both.
 
 use super::client::ClientConfig;
 use super::compound_values::split_host_port;

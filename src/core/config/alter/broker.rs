@@ -297,6 +297,7 @@ fn check_local_retention(after: &EffectiveConfig) -> Option<String> {
             continue;
         }
 
+        // -1 means unlimited, which exceeds any limited total.
         let why = if local == -1 {
             format!("Value must not be -1 as {total_key} value is set as {total}.")
         } else if local > total {
@@ -395,8 +396,8 @@ fn check_listeners(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<
 /// Rejects SASL settings that prevent all logins. They take effect at the next restart, after which
 /// no client could log in to revert the change.
 fn check_logins(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<String> {
-    // A problem that existed before the change must not block the change. This applies to both
-    // checks.
+    // `of_logins` validates the security settings with which the node would restart. In both
+    // checks, a problem that existed before the change must not block the change.
     if before.of_logins().is_err() {
         return None;
     }
@@ -404,6 +405,8 @@ fn check_logins(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<Str
         return Some(error.to_string());
     }
 
+    // `of_logins` tolerates an unusable dynamic `sasl.mechanism.inter.broker.protocol` by ignoring
+    // it, so that the node can start. A request must not introduce one.
     if before.ignored_inter_broker_mechanism().is_some() {
         return None;
     }

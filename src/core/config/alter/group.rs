@@ -34,6 +34,7 @@ pub fn validate_group(
     }
 
     let group = effective.group(overrides.iter().map(|(name, text)| (*name, *text)));
+    // Inherited values are validated with the broker configuration.
     for bound in BOUNDS {
         if overrides.contains_key(bound.key.name()) {
             bound.check(group.get(bound.key), effective)?;
@@ -44,13 +45,15 @@ pub fn validate_group(
         return Err(ConfigError::invalid(message));
     }
 
+    // The prefix is reserved for internal topics.
     if group.get(QUEUE_KEY).starts_with("__") {
         return Err(ConfigError::invalid(format!(
             "{QUEUE_KEY}: DLQ topic name must not start with '__'"
         )));
     }
 
-    // These also compare a value of the group with one that it inherits from the broker.
+    // Unlike the bounds, this includes inherited values: a group may set only its heartbeat
+    // interval, and exceed the session timeout of the broker.
     for [session, heartbeat] in SESSIONS {
         if group.get(session) <= group.get(heartbeat) {
             return Err(ConfigError::invalid(format!(

@@ -90,8 +90,9 @@ fn tiering_conflict(topic: &impl Settings<keys::Topic>) -> Option<String> {
         .or_else(|| limits_conflict(topic, time, keys::topic::LOCAL_RETENTION_MS, "ms"))
 }
 
-/// Checks that copy lag ≤ local retention ≤ total retention. `key` is that of the local retention,
-/// and `unit` is its suffix.
+/// Checks that copy lag ≤ local retention ≤ total retention. The copy lag is the delay before a
+/// segment is copied to remote storage, which must happen before the local segment is deleted.
+/// `key` is that of the local retention, and `unit` is its suffix.
 fn limits_conflict(
     topic: &impl Settings<keys::Topic>,
     limits: TierLimits,

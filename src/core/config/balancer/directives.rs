@@ -3,6 +3,10 @@
 //! A directive is either a request to the balancer, such as draining a broker, or a record that the
 //! balancer owns a change. It owns the reassignments, throttles and cordons that it has made
 //! itself, as opposed to those of an operator or another tool.
+//!
+//! A move is the reassignment of one partition. A cordon is an entry of `cordoned.log.dirs`, which
+//! keeps new replicas out of a log directory. Paths are written in hexadecimal, because a dot
+//! separates the parts of a name.
 
 use std::fmt::{self, Write};
 
@@ -19,8 +23,8 @@ use super::PREFIX;
 pub enum Directive {
     /// `paused`: no move starts.
     Paused,
-    /// `unconfirmed`: Apache Kafka's controller may have stored requests without authorization, so
-    /// no broker executes any.
+    /// `unconfirmed`: Apache Kafka's controller, which does not check for Alter on the cluster, may
+    /// have stored the requests. No broker executes them until an operator deletes this directive.
     Unconfirmed,
     /// `rebalance`: even out replicas and leaders.
     Balance,
@@ -116,6 +120,7 @@ impl Directive {
             _ => return None,
         };
 
+        // Rejects other spellings of the same numbers, such as `drain.03` and `drain.+3`.
         (directive.to_string() == name).then_some(directive)
     }
 }

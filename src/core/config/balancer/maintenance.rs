@@ -1,4 +1,8 @@
-//! Value of a maintenance directive (decision 32).
+//! Value of the dynamic config `ottla.balancer.maintenance.<node>`.
+//!
+//! The config is a lock that permits stopping the node. The controller grants it only if the
+//! cluster stays available without all nodes that hold one, so two scripts cannot stop too many
+//! nodes at once. The lock expires, because a forgotten one would block other nodes (decision 32).
 
 use std::fmt;
 
@@ -9,8 +13,8 @@ const ALLOW_UNAVAILABLE: &str = ",allow-unavailable";
 pub struct Maintenance {
     /// Milliseconds since the epoch.
     pub expiry_ms: i64,
-    /// Accepts the interruption of partitions, and of a quorum, that have too few members to
-    /// survive any restart.
+    /// Whether the lock is granted although some partitions, or the controller quorum, have too few
+    /// members to survive any restart. They are unavailable while the node is stopped.
     pub allows_unavailable: bool,
 }
 

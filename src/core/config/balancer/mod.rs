@@ -1,8 +1,11 @@
-//! Settings and state of the balancer. Both are dynamic broker configs with the prefix [`PREFIX`],
-//! which Apache Kafka stores without knowing them (decision 30).
+//! Settings and state of the balancer, which moves replicas and leaders between brokers.
 //!
-//! Tools that manage configs must not touch them. DescribeConfigs therefore lists them only on
-//! request, and only IncrementalAlterConfigs changes them (decision 42).
+//! Both are dynamic broker configs with the prefix [`PREFIX`]. Apache Kafka stores such configs
+//! without knowing them, so a cluster can return to it (decision 30). A config that holds state,
+//! such as a request to drain a broker, is called a directive.
+//!
+//! A tool that manages configs deletes those that it does not know. DescribeConfigs therefore lists
+//! these configs only on request, and only IncrementalAlterConfigs changes them (decision 42).
 
 mod directives;
 mod maintenance;
@@ -21,9 +24,12 @@ pub fn is_key(name: &str) -> bool {
     name.starts_with(PREFIX)
 }
 
-/// Returns whether the cluster-wide default with this name influences which moves start or are
-/// cancelled. See [`Directive::Unconfirmed`].
+/// Returns whether an operator must confirm the cluster-wide default with this name if Apache
+/// Kafka's controller may have stored it. That controller does not check for Alter on the cluster,
+/// so an unauthorized user could otherwise influence which reassignments start or are cancelled.
 pub fn needs_confirmation(name: &str) -> bool {
+    // A pause starts nothing. `Unconfirmed` is the marker that a confirmation deletes. An inherited
+    // maintenance is ended when Ottla's controller takes over.
     let needs_none = matches!(
         Directive::parse(name),
         Some(Directive::Paused | Directive::Unconfirmed | Directive::Maintenance(_))

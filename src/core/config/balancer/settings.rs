@@ -1,4 +1,7 @@
-//! Settings of the balancer, which are cluster-wide defaults.
+//! Settings of the balancer, which are dynamic cluster-wide defaults.
+//!
+//! The balancer moves replicas and leaders between brokers. A repair replaces the replicas of an
+//! offline broker or log directory. A drain empties one at the request of an operator.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -10,11 +13,17 @@ const MIB: u64 = 1 << 20;
 /// A kind of work that the balancer starts without a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Automation {
+    /// Moves replicas to a broker that is almost empty.
     NewBrokers,
+    /// Repairs a broker or log directory that stays offline.
     DeadBrokers,
+    /// Moves replicas off a disk that is nearly full.
     Disks,
+    /// Spreads the replicas of each partition over the racks.
     Racks,
+    /// Evens out the leaders.
     Leaders,
+    /// Evens out the replicas if a broker stays far from its share.
     Load,
 }
 
@@ -45,13 +54,13 @@ impl Automation {
 /// [`PREFIX`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BalancerSettings {
-    /// `auto`
+    /// `auto`: the kinds of work that start without a command.
     pub auto: BTreeSet<Automation>,
     /// `repair.delay.ms`: how long a broker or log directory is offline before its replicas are
     /// replaced.
     pub repair_delay_ms: u64,
-    /// `disk.max.percent`: usage at which a log directory sheds replicas. The other disk thresholds
-    /// follow it.
+    /// `disk.max.percent`: usage at which replicas move off a log directory. The balancer derives
+    /// its other disk thresholds from this one.
     pub disk_max_percent: u64,
     /// `rate`: bytes per second of all moves, for each broker and direction.
     pub rate: u64,

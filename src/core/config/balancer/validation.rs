@@ -1,4 +1,8 @@
 //! Validation of new values of the balancer's keys.
+//!
+//! A key is either a setting or a directive. A directive holds state, such as a request to drain a
+//! broker. Its data is in its name, so its value is only `true`. The directive that permits
+//! stopping a node for maintenance has its expiry time as the value.
 
 use ottla_pattern::{JavaPattern, Limits};
 
@@ -22,6 +26,8 @@ pub fn validate(name: &str, value: &str, is_per_broker: bool) -> Result<(), Conf
     };
     checked.map_err(|why| ConfigError::invalid_value(name, value, &why))?;
 
+    // These directives record a throttle or a cordoned log directory that the balancer has set on
+    // one broker, and are stored with that broker. All other keys apply to the whole cluster.
     let belongs_to_broker = matches!(
         directive,
         Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_))

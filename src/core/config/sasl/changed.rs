@@ -1,4 +1,5 @@
-//! Dynamic settings for TLS and SASL other than the stores. They follow the rules of Apache Kafka:
+//! Dynamic settings for TLS and SASL, other than key stores and trust stores. They follow the rules
+//! of Apache Kafka:
 //!
 //! - Values without a listener prefix take effect at the next start, and only on broker listeners.
 //! - Values with a listener prefix, including login modules, are stored and described, but never
@@ -67,6 +68,7 @@ impl EffectiveConfig {
             .broker_pairs()
             .filter(|(key, _)| applies(key))
             .collect();
+        // A dedicated controller has no broker listener to which the values could apply.
         if values.is_empty() || !self.node().is_broker {
             return self.node().clone();
         }
@@ -89,8 +91,8 @@ impl EffectiveConfig {
 }
 
 /// Returns whether a dynamic key of a listener or of the authorizer has no effect. The only dynamic
-/// listener keys that take effect are key stores, trust stores and the limits in
-/// `is_cluster_listener_key`.
+/// listener keys that take effect are key stores, trust stores, connection limits and the number of
+/// network threads.
 fn never_takes_effect(key: &str) -> bool {
     let Some(rest) = key.strip_prefix("listener.name.") else {
         return key == SUPER_USERS || key == ALLOW_EVERYONE;

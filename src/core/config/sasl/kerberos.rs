@@ -1,7 +1,7 @@
 //! GSSAPI settings of a listener: service principal and keytab, configured as for Java's
 //! `Krb5LoginModule`, and the rules that map client principals to names. A server does not contact
-//! a KDC, so it only uses a few settings of `krb5.conf`, and the file is optional. The KDC
-//! addresses in it are only needed for logging in to other nodes.
+//! a key distribution center (KDC), so it only uses a few settings of `krb5.conf`, and the file is
+//! optional. The KDC addresses in it are only needed for logging in to other nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -28,7 +28,7 @@ const KDC_PORT: u16 = 88;
 /// Service principal, keytab and name mapping of a GSSAPI listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KerberosSettings {
-    /// Key that sets keytab and principal.
+    /// Name of the setting with the keytab and the principal, for error messages.
     pub key: String,
     pub keytab: PathBuf,
     /// Including the realm.
@@ -220,6 +220,7 @@ impl Krb5Conf {
 
     /// As in Java, `path` may be missing, but the files that it includes must exist.
     fn read(path: &Path) -> Result<Self, SettingError> {
+        // `/dev/null` stands for an empty file, but `read_bounded` accepts only regular files.
         if path == Path::new("/dev/null") || matches!(path.try_exists(), Ok(false)) {
             return Ok(Self::default());
         }
@@ -228,8 +229,8 @@ impl Krb5Conf {
         files.add_file(path)?;
         let mut settings = Self::parse(&files.text);
 
-        // Java ignores an invalid configuration and uses its defaults. The clock skew must
-        // therefore not exceed Java's default.
+        // Java ignores an invalid configuration and uses its defaults. A larger clock skew from
+        // such a file would accept tickets that Apache Kafka refuses.
         if files.is_invalid {
             settings.clock_skew_s = settings
                 .clock_skew_s
@@ -239,6 +240,8 @@ impl Krb5Conf {
         Ok(settings)
     }
 
+    /// Extracts the top-level keys of `[libdefaults]`, and the `kdc` lines of `[realms]`. There,
+    /// each realm is a block that starts with `EXAMPLE.COM = {`.
     fn parse(text: &str) -> Self {
         let mut defaults = BTreeMap::new();
         let mut kdcs = Vec::new();
@@ -307,6 +310,7 @@ struct Krb5Files {
 
 impl Krb5Files {
     fn add_file(&mut self, path: &Path) -> Result<(), SettingError> {
+        // Reading each file only once also ends a cycle of includes.
         if !self.visited.insert(path.to_owned()) {
             self.is_invalid = true;
             return Ok(());
@@ -377,8 +381,8 @@ fn is_included(name: &str) -> bool {
     is_plain || (name.ends_with(".conf") && !name.starts_with('.'))
 }
 
-/// Returns the numbers of the AES types in a list. Like Java, it skips other names, including
-/// families such as `aes`.
+/// Returns the Kerberos numbers (RFC 3962, RFC 8009) of the AES encryption types in a list. An
+/// entry can also be a number. Like Java, it skips other names, including families such as `aes`.
 fn cipher_numbers(list: &str) -> Vec<i32> {
     let number = |name: &str| match name.to_lowercase().as_str() {
         "aes128-cts" | "aes128-sha1" | "aes128-cts-hmac-sha1-96" => Some(17),

@@ -84,7 +84,7 @@ pub struct ListenerMechanisms {
     pub session_ms_max: u64,
 }
 
-/// Problems and warnings for listener settings.
+/// Results of a startup check. `problems` prevent the start, and `notices` are logged as warnings.
 #[derive(Default)]
 pub(super) struct Findings {
     pub problems: Vec<SettingError>,
@@ -135,6 +135,7 @@ fn is_default_handler(mechanism: SaslMechanism, class: &str) -> bool {
             "scram.internals.ScramServerCallbackHandler"
         }
         SaslMechanism::Gssapi => "authenticator.SaslServerCallbackHandler",
+        // It has several supported handlers, which `oauth` checks.
         SaslMechanism::OAuthBearer => return false,
     };
     class.strip_prefix("org.apache.kafka.common.security.") == Some(default)
@@ -196,6 +197,8 @@ impl Reader<'_> {
         let users: Vec<_> = options.into_iter().flat_map(Options::users).collect();
 
         let key = self.key(Some(SaslMechanism::Plain), keys::SASL_JAAS_CONFIG);
+        // An unresolved reference such as `${env:PASSWORD}` would itself be accepted as the
+        // password.
         for (_, password) in &users {
             if let Err(problem) = check_resolved(self.config, &key, password) {
                 findings.problems.push(problem);

@@ -4,6 +4,9 @@
 //! (`listener.name.<listener>.<key>`). This module only validates the settings and returns the
 //! location of the stores; it does not open them. The settings for connections to other nodes are
 //! in [`client`].
+//!
+//! Revocation lists are Ottla's own addition: the file in `ottla.ssl.crl.location` lists the
+//! certificates of clients and nodes that are no longer accepted.
 
 pub mod client;
 
@@ -73,6 +76,7 @@ impl StoreLocation {
             return file_stamp(path);
         }
 
+        // Combine both files, so that replacing either one changes the result.
         let [chain, key] = PEM_DIRECTORY_FILES.map(|name| file_stamp(&path.join(name)));
         let (chain_modified, chain_bytes) = chain?;
         let (key_modified, key_bytes) = key?;
@@ -104,7 +108,9 @@ pub struct TlsSettings {
     pub cipher_suites: Vec<String>,
     /// `ssl.principal.mapping.rules`
     pub principal_rules: String,
+    /// Whether a reloaded key store can have another distinguished name.
     pub allows_dn_changes: bool,
+    /// Whether a reloaded key store can have other subject alternative names.
     pub allows_san_changes: bool,
 }
 
@@ -280,6 +286,7 @@ impl EffectiveConfig {
     /// Returns the TLS settings with which a listener starts. Blocks if they refer to a config
     /// provider.
     pub fn tls(&self, listener: &Listener) -> Result<TlsSettings, SettingError> {
+        // `at_start` is the file with the dynamic values that take effect only at a restart.
         self.tls_of(self.at_start().for_listener(listener), listener)
     }
 
@@ -343,6 +350,9 @@ impl Reader<'_> {
 
         let client_auth = self.client_auth();
         let truststore = self.truststore()?;
+        // An empty location, as from an undefined template variable, would otherwise fall back to
+        // the default certificate authorities and admit every client that has a certificate from
+        // them.
         let has_empty_location = truststore.is_none() && self.get(TRUSTSTORE.location).is_some();
         if client_auth != ClientAuth::None && has_empty_location {
             let why =

@@ -103,8 +103,13 @@ impl Reader<'_> {
         key: &str,
         options: &Options,
     ) -> Result<OauthClientSettings, SettingError> {
-        // Kafka starts with a module without options, which suffices for the only broker of a
-        // cluster. A combined node also starts after an error, and then refuses other brokers.
+        // Kafka starts with a login module that has no options, because the only broker of a
+        // cluster never logs in to another one. An error here would prevent the start of a node
+        // without the controller role, so it gets tokens without claims and a warning (see
+        // `lacks_identity`).
+        //
+        // The other cases keep the error. A broker cannot work without a login to the controllers.
+        // A node with the controller role starts despite the error, and then refuses other brokers.
         let is_between_brokers = !self.listener.is_controller && !self.config.is_controller;
         if options.is_empty() && is_between_brokers {
             return Ok(OauthClientSettings {
@@ -202,6 +207,7 @@ fn unsigned_source(key: &str, options: &Options) -> Result<TokenSource, SettingE
     const DEFAULT_LIFETIME_S: i64 = 3600;
 
     let claims = unsigned_claims(key, options)?;
+    // The times of issue and expiry are set when a token is created.
     for (name, _) in &claims {
         if name == "iat" || name == "exp" {
             let why = format!("claim {name} cannot be set by the login module");

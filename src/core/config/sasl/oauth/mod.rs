@@ -70,6 +70,7 @@ pub struct KeySource {
     pub refresh_ms: u64,
     /// Age after which keys that cannot be refreshed are discarded. If `None`, they stay valid.
     pub expiry_ms: Option<u64>,
+    /// Initial and maximum backoff after a failure to load the keys.
     pub retry_ms: u64,
     pub retry_ms_max: u64,
 }
@@ -152,6 +153,7 @@ impl Reader<'_> {
         let listener = &self.listener.name;
         let rules = match rules {
             TokenRules::Signed(rules, _) => rules,
+            // The settings in these warnings belong to Kafka's validator, not to Strimzi's.
             TokenRules::Strimzi(..) => return Vec::new(),
             TokenRules::Unsigned(_) => {
                 let why = format!(
@@ -278,6 +280,7 @@ impl Reader<'_> {
 
         let audiences = self.get(OAUTH, keys::SASL_OAUTHBEARER_EXPECTED_AUDIENCE);
         let allows_unverified = self.get(OAUTH, keys::SASL_OAUTHBEARER_ALLOW_UNVERIFIED_AUDIENCE);
+        // Without expected audiences, tokens must have none, unless the operator waives the check.
         let checks_audience = !audiences.is_empty() || !allows_unverified;
         let clock_skew_s = self.get(OAUTH, keys::SASL_OAUTHBEARER_CLOCK_SKEW_SECONDS);
 
@@ -348,6 +351,7 @@ impl Reader<'_> {
         }
 
         let tls = self.trust_of(&|key| options?.get(key))?;
+        // A timeout that is 0 or negative counts as not set.
         let limit = |key: Key<Option<i32>>| {
             u64::try_from(self.get(OAUTH, key)?)
                 .ok()
@@ -361,9 +365,9 @@ impl Reader<'_> {
         }))
     }
 
-    /// Returns the TLS settings for a provider, or `None` if there is no trust store. `option`
-    /// returns an option of the login module. As in Java, its trust store takes precedence over the
-    /// JVM-wide one.
+    /// Returns the TLS settings for connections to the identity provider, or `None` if there is no
+    /// trust store. `option` returns an option of the login module. As in Java, the module's trust
+    /// store takes precedence over the JVM-wide one.
     fn trust_of<'a>(
         &'a self,
         option: &dyn Fn(&str) -> Option<&'a str>,
@@ -383,6 +387,7 @@ impl Reader<'_> {
             return Ok(None);
         }
 
+        // The path and password of the JVM's store must not be mixed with a store of the module.
         let lookup = |key: &str| match option(key) {
             None if !module_has_store => of_jvm(key),
             value => value,

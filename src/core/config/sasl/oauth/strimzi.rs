@@ -1,7 +1,8 @@
 //! The options of Strimzi's OAuth library (strimzi-kafka-oauth 0.18) for signed tokens.
 //!
-//! As in that library, a system property takes precedence over an environment variable, and both
-//! over the option of the login module.
+//! Ottla implements the library's local validation: it verifies a token with the public keys from
+//! the identity provider's JWKS endpoint. As in the library, a system property takes precedence
+//! over an environment variable, and both over the option of the login module.
 
 use super::{KeyLocation, KeySource, OAUTH, TokenRules, WebLocation};
 use crate::error::SettingError;
@@ -36,8 +37,8 @@ const IMPLEMENTED: &[&str] = &[
     "oauth.valid.issuer.uri",
 ];
 
-/// Options without an effect. Only custom authorizers use the groups. Ottla always uses the keys
-/// whose `use` is `sig` or missing.
+/// Options that are accepted and have no effect. `oauth.groups.*` serves only custom authorizers.
+/// Regardless of `oauth.jwks.ignore.key.use`, Ottla uses the keys whose `use` is `sig` or missing.
 const IGNORED: &[&str] = &[
     "oauth.access.token.is.jwt",
     "oauth.config.id",
@@ -53,8 +54,8 @@ const IGNORED: &[&str] = &[
     "oauth.token.endpoint.uri",
 ];
 
-/// Unsupported options that are also looked up in variables and system properties. The login module
-/// must have no unknown option.
+/// Unsupported options that change which tokens are accepted. In the login module, any unknown
+/// option is an error. Variables and system properties are looked up by name, and need this list.
 const REFUSED: &[&str] = &[
     "oauth.custom.claim.check",
     "oauth.force.jsonpath.username.extraction",
@@ -241,6 +242,7 @@ impl OptionReader<'_> {
             return Err(self.error(URI, "must be an http or https URL"));
         }
 
+        // Keys expire unless they are refreshed, so the refresh must come first.
         let refresh_ms = self.duration_ms("oauth.jwks.refresh.seconds", 300)?;
         let expiry_ms = self.duration_ms(EXPIRY, 360)?;
         if expiry_ms <= refresh_ms {
@@ -248,6 +250,8 @@ impl OptionReader<'_> {
         }
 
         // The library reads certificates in the options as PEM, whichever store and type are set.
+        // Ottla's TLS settings reject such text with a location, and PEM with a password, so the
+        // lookup hides those options.
         let has_text = self.get("oauth.ssl.truststore.certificates").is_some();
         let is_pem = self.get("oauth.ssl.truststore.type") == Some("PEM");
         let tls = self.reader.trust_of(&|key| match key {
