@@ -94,6 +94,7 @@ impl CommitResults {
         let mut committed = committed.into_iter().flat_map(|topic| topic.partitions);
         self.set_valid(|| match committed.next() {
             Some((_, error)) => error,
+            // The coordinator has returned fewer results than it received partitions.
             None => ErrorCode::UnknownServerError,
         })
     }

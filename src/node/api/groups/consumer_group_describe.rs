@@ -84,6 +84,7 @@ fn group_response(
 }
 
 fn group(mut group: DescribedConsumerGroup, version: i16, operations: i32) -> DescribedGroup {
+    // List the members in the order of Apache Kafka's hash table.
     group
         .members
         .sort_by_cached_key(|member| listing_order(&member.member_id));
@@ -129,6 +130,8 @@ fn member(member: DescribedConsumerMember, version: i16) -> Member {
     const CONSUMER: i8 = 1;
     const UNKNOWN: i8 = -1;
 
+    // A consumer group can have members that still use the classic protocol. Version 0 has no field
+    // for the type, which must then keep its default.
     let member_type = match version {
         0 => UNKNOWN,
         _ if member.is_classic => CLASSIC,

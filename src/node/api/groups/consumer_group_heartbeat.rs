@@ -55,6 +55,8 @@ pub fn handle(
 
     let result = ctx.node.groups.submit(&request.group_id, heartbeat);
     MaybeReady::later(async move {
+        // The outer error means that the coordinator is unavailable, the inner one that the group
+        // has rejected the heartbeat.
         match result.await {
             Ok(Ok(accepted)) => response(accepted),
             Ok(Err(rejected)) => failed(rejected.error, Some(rejected.message)),
@@ -64,6 +66,8 @@ pub fn handle(
 }
 
 fn command(ctx: &Ctx, request: &ConsumerGroupHeartbeatRequest) -> ConsumerHeartbeat {
+    // Only a version 0 heartbeat with one of these epochs gets a generated id. In all other cases
+    // an empty id stays empty, and the validation rejects it.
     let may_omit_id =
         ctx.api_version == 0 && matches!(request.member_epoch, JOIN_EPOCH | STATIC_LEAVE_EPOCH);
     let member_id = if request.member_id.is_empty() && may_omit_id {

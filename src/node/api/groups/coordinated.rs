@@ -14,7 +14,8 @@ use ottla_coordinator::request::{
 use super::group_lag::{self, GroupOffset, is_share};
 use crate::ctx::Node;
 
-/// Maximum number of committed offsets for which metrics are reported.
+/// Number of committed offsets after which further groups are left out of the metrics. A group is
+/// reported completely or not at all, so the last one may exceed the limit.
 const OFFSETS_MAX: usize = 100_000;
 
 /// Committed offsets of a group.
@@ -87,6 +88,8 @@ pub async fn coordinated(node: &Node) -> Coordinated {
             }
 
             let fetch = all_offsets(&group.group_id);
+            // The partition may have moved since it listed the group. The group is then not
+            // reported.
             let Ok(topics) = node.groups.submit_to(partition, fetch).await else {
                 continue;
             };
@@ -126,6 +129,7 @@ pub(crate) fn all_offsets(group_id: &str) -> FetchOffsets {
         group_id: group_id.to_owned(),
         topics: None,
         require_stable: false,
+        // A negative epoch marks a caller that is not a member of the group.
         member_id: None,
         member_epoch: -1,
     }

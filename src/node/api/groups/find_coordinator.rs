@@ -26,7 +26,9 @@ const SHARE: i8 = 2;
 pub fn handle(ctx: &Ctx, request: FindCoordinatorRequest) -> MaybeReady<FindCoordinatorResponse> {
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        // If a broker has just exited, wait for the new leaders. Any broker may be the coordinator.
+        // If a broker has just exited, wait until the controller has fenced it and elected new
+        // leaders, so that the response does not name that broker. The filter selects every broker,
+        // because any of them may be the coordinator.
         if let Some(fencing) = client_failover::fencing(&ctx, &|_, _| true) {
             fencing.await;
         }
@@ -59,6 +61,7 @@ async fn find(ctx: &Ctx, key_type: i8, key: &str) -> Result<Endpoint, ErrorCode>
         GROUP => InternalTopic::ConsumerOffsets,
         TRANSACTION => InternalTopic::TransactionState,
         SHARE if ctx.api_version >= 6 && is_share_key(key) => InternalTopic::ShareGroupState,
+        // An unknown key type, a malformed share key, or a share key before version 6.
         _ => return Err(ErrorCode::InvalidRequest),
     };
 

@@ -1,4 +1,8 @@
 //! Group offsets and lag, for the metrics.
+//!
+//! The offset of a share group is its start offset: all records before it are processed. Share
+//! coordinators store it, possibly on other brokers. For all other groups, the offset is the
+//! committed offset.
 
 use std::sync::Arc;
 
@@ -28,6 +32,7 @@ impl GroupOffset {
     /// Returns the number of records that remain to be processed; `None` if it is unknown.
     pub fn lag(&self) -> Option<i64> {
         let done = self.offset.saturating_add(self.done_ahead?);
+        // The offset can be beyond the high watermark, because clients may commit any offset.
         Some(self.log_end?.saturating_sub(done).max(0))
     }
 
@@ -113,6 +118,7 @@ fn share_offset(image: &Image, id: TopicIdPartition, summary: StateSummary) -> O
         return None;
     }
 
+    // The count is -1 if the share coordinator does not know it.
     let done = i64::from(summary.delivery_complete_count);
     Some(GroupOffset {
         topic: topic.name.clone(),

@@ -56,8 +56,8 @@ fn command(ctx: &Ctx, request: &JoinGroupRequest) -> JoinGroup {
         _ => request.rebalance_timeout_ms,
     };
 
-    // Generate an id only for new members, because random numbers from the operating system are
-    // expensive.
+    // The coordinator is deterministic, so the command carries the random part of a new member id.
+    // Known members need none, and random numbers from the operating system are expensive.
     let fresh_id = if request.member_id.is_empty() {
         Uuid::new_v4()
     } else {

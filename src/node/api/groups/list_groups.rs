@@ -57,6 +57,7 @@ fn list_visible(
         for result in by_partition.await {
             match result {
                 Ok(mut groups) => {
+                    // List the groups in the order of Apache Kafka's hash table.
                     groups.sort_by_cached_key(|group| listing_order(&group.group_id));
                     listed.extend(groups.into_iter().filter(is_visible));
                 }

@@ -23,6 +23,7 @@ pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> MaybeReady<OffsetCommi
         return MaybeReady::Now(response(results.into_errors()));
     }
 
+    // -1 selects the retention time of the broker.
     let retention_ms = if ctx.api_version <= 4 {
         request.retention_time_ms
     } else {
@@ -33,6 +34,8 @@ pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> MaybeReady<OffsetCommi
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         generation_id: request.generation_id_or_member_epoch,
+        // These clients get GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH instead of
+        // ILLEGAL_GENERATION.
         supports_epoch_errors: ctx.api_version >= 9,
         retention_ms,
         is_transactional: false,

@@ -33,8 +33,8 @@ pub fn handle(ctx: &Ctx, request: OffsetFetchRequest) -> MaybeReady<EncodedRespo
         return MaybeReady::later(respond(ctx, groups, request.require_stable));
     }
 
-    // All offsets of a group can make a large response, so the coordinator is queried only when a
-    // permit is available.
+    // All offsets of a group can make a large response. The node limits how many such responses it
+    // builds at once: each needs a CPU permit before the coordinator is queried.
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         // `respond` sends the commands as soon as it is called. The async block delays that call
@@ -44,7 +44,8 @@ pub fn handle(ctx: &Ctx, request: OffsetFetchRequest) -> MaybeReady<EncodedRespo
     })
 }
 
-/// Sends the commands to the coordinators at once. The returned future builds the response.
+/// Sends the commands to the coordinators before it returns. The future counts the errors for the
+/// metrics and encodes the response.
 fn respond(
     ctx: &Ctx,
     groups: Vec<RequestedGroup>,
@@ -65,6 +66,8 @@ fn respond(
         let codes = groups.iter().flat_map(|group| group.error_codes(version));
         node.meters.failures.record_codes(api_key, codes);
 
+        // Before version 8, `requested_groups` returns exactly one group, so the last branch is not
+        // reached.
         let response = if version >= 8 {
             let groups = groups.into_iter().map(group_response).collect();
             OffsetFetchResponse::default().with_groups(groups)
@@ -84,6 +87,7 @@ struct RequestedGroup {
     topics: Option<Vec<FetchTopic>>,
     /// Members of consumer groups send their id and epoch from version 9 on.
     member_id: Option<String>,
+    /// -1 if the client is not such a member.
     member_epoch: i32,
 }
 
@@ -217,7 +221,8 @@ fn fetch(
     };
 
     // Topics with an unknown id or without permission are not sent to the coordinator. If the group
-    // itself is denied, its error is the whole result, so the topics are not authorized.
+    // itself is denied, its error is the whole result, so the permissions for the topics are not
+    // checked.
     let mut rejected = Vec::new();
     let topics = topics.map(|mut topics| {
         if version >= 10 {
@@ -257,7 +262,8 @@ fn fetch(
             }
         };
 
-        // The request named no topics, so they can only be authorized now.
+        // The request named no topics, so their permissions can only be checked now. Denied topics
+        // are left out without an error, which would reveal their names.
         if is_all_topics {
             topics.retain(|topic| ctx.audit(Operation::Describe, Resource::Topic, &topic.name));
             if version >= 10 {
@@ -392,6 +398,7 @@ fn single_group_response(group: FetchedGroup, version: i16) -> OffsetFetchRespon
             .with_partitions(topic.partitions.into_iter().map(partition).collect())
     };
 
+    // Version 1 has no field for group errors; `fetch` has put the error into each partition.
     let error_code = if version >= 2 { group.error.code() } else { 0 };
     OffsetFetchResponse::default()
         .with_error_code(error_code)

@@ -137,6 +137,7 @@ fn group(
     authorized_operations: i32,
     description_status: i8,
 ) -> DescribedGroup {
+    // List the members in the order of Apache Kafka's hash table.
     group
         .members
         .sort_by_cached_key(|member| listing_order(&member.member_id));

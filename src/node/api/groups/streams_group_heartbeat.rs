@@ -30,7 +30,8 @@ use crate::conversions::shortened;
 use crate::topics::auto_create::create_for_client;
 use crate::{Ctx, MaybeReady};
 
-/// Longer than a normal topic creation, and much shorter than the session timeout of a member.
+/// Maximum time that a response waits for the creation of internal topics. Longer than a normal
+/// creation, and much shorter than the session timeout of a member.
 const CREATION_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Error code and message of a request that does not reach the group.
@@ -55,6 +56,8 @@ pub fn handle(
 
     let ctx = ctx.clone();
     MaybeReady::later(async move {
+        // The outer error means that the coordinator is unavailable, the inner one that the group
+        // has rejected the heartbeat.
         let mut accepted = match result.await {
             Ok(Ok(accepted)) => accepted,
             Ok(Err(refusal)) => return failed(refusal.error, Some(refusal.message)),
@@ -93,6 +96,8 @@ fn admit(ctx: &Ctx, request: &StreamsGroupHeartbeatRequest) -> Result<(), Reject
         }
     }
 
+    // Null lists mean that the member's tasks are unchanged. The three lists describe one
+    // assignment, so a member cannot report only some of them.
     let task_lists = [
         &request.active_tasks,
         &request.standby_tasks,
@@ -122,6 +127,8 @@ fn admit_topics(ctx: &Ctx, topology: &Topology) -> Result<(), Rejection> {
         .flat_map(topic_names)
         .collect();
 
+    // These are Kafka's own topics, such as `__consumer_offsets`, not the changelog and repartition
+    // topics of the application.
     if let Some(topic) = topics.iter().find(|topic| is_internal_topic(topic)) {
         let message = format!("Internal topic {topic} cannot be part of a topology.");
         return Err((ErrorCode::StreamsInvalidTopology, Some(message)));
@@ -278,6 +285,8 @@ async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Option<String>
         Err(_) => return None,
     };
 
+    // TOPIC_ALREADY_EXISTS is no failure: the heartbeat of another member may have created the
+    // topic first.
     let mut problems = Vec::new();
     for (name, result) in results {
         if let Err(problem) = result

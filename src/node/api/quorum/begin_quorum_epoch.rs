@@ -30,6 +30,7 @@ async fn begin(
     request: BeginQuorumEpochRequest,
     partition: RequestPartition,
 ) -> Result<PartitionResponse, ErrorCode> {
+    // If this node is the only voter, the sender leads another quorum and must be ignored.
     if let Some(refused) = reject_other_leader(controller, partition.leader_epoch) {
         return Ok(refused);
     }

@@ -33,6 +33,8 @@ pub fn handle(
 }
 
 fn validate(image: &Image, own_id: i32, id: i32) -> Result<(), Problem> {
+    // The active controller registers itself when it is elected, without a request. A request with
+    // its id therefore comes from another process.
     if id == own_id {
         let message = "The active controller itself has that id.";
         return Err(Problem::new(ErrorCode::InvalidRegistration, message));

@@ -31,6 +31,7 @@ async fn end(
     request: EndQuorumEpochRequest,
     partition: RequestPartition,
 ) -> Result<PartitionResponse, ErrorCode> {
+    // If this node is the only voter, the sender has led another quorum and must be ignored.
     if let Some(refused) = reject_other_leader(controller, partition.leader_epoch) {
         return Ok(refused);
     }
@@ -47,7 +48,8 @@ async fn end(
 
 /// Returns the preferred successors in the order in which they should start an election.
 fn preferred_successors(partition: RequestPartition) -> Vec<ReplicaKey> {
-    // Version 0 has the first list, and version 1 the second.
+    // One of the two lists is empty: version 0 has `preferred_successors`, without directory ids,
+    // and version 1 has `preferred_candidates`.
     let successors = partition
         .preferred_successors
         .into_iter()

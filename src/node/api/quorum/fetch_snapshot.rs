@@ -17,6 +17,7 @@ use super::{Leader, check_replica, is_metadata, leader_log, only, with_endpoint}
 use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: FetchSnapshotRequest) -> MaybeReady<FetchSnapshotResponse> {
+    // Return at least one byte, so that the replica makes progress whatever limit it sends.
     let max_bytes = usize::try_from(request.max_bytes).unwrap_or(0).max(1);
     let replica_id = request.replica_id;
     let (topic, requested) = match parse_request(ctx, request) {
@@ -51,6 +52,8 @@ fn parse_request(
     Ok((topic.name, partition))
 }
 
+/// Reads the requested chunk of the snapshot, if this node is the leader in the epoch of the
+/// request.
 async fn read_piece(
     ctx: &Ctx,
     replica_id: BrokerId,

@@ -28,6 +28,7 @@ use crate::{Ctx, MaybeReady, Response};
 
 /// First version with the last fetched epoch in the request and the current leader in the response.
 const EPOCHS_FROM: i16 = 12;
+/// First version whose responses contain the endpoint of the leader.
 const ENDPOINTS_FROM: i16 = 16;
 
 pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
@@ -90,6 +91,7 @@ fn to_raft_fetch(
     wait_ms: i32,
     max_bytes: usize,
 ) -> Option<FollowerFetch> {
+    // The last record of the replica cannot be from a later epoch than the current leader's.
     let is_valid_position = requested.fetch_offset >= 0
         && requested.last_fetched_epoch >= 0
         && requested.last_fetched_epoch <= requested.current_leader_epoch;
@@ -105,10 +107,12 @@ fn to_raft_fetch(
         high_watermark: requested.high_watermark,
         max_bytes,
         wait_max: Duration::from_millis(wait_ms),
+        // Clients that only read the log have a negative replica id.
         replica: (key.id >= 0).then_some(key),
     })
 }
 
+/// Records the progress of the replica, and waits for its next records.
 async fn fetch(
     ctx: &Ctx,
     key: ReplicaKey,
@@ -129,6 +133,8 @@ fn partition_response(
     leader: &Leader,
     fetched: Result<BatchRange, ErrorCode>,
 ) -> PartitionData {
+    // -1 means that an offset is unknown. The metadata log has no transactional producers, and
+    // therefore no last stable offset.
     let mut partition = PartitionData::default()
         .with_last_stable_offset(-1)
         .with_records(Some(bytes::Bytes::new()));

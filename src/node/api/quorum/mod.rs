@@ -130,7 +130,7 @@ fn address_for_listener(ctx: &Ctx, id: i32, first_address: Option<Address>) -> O
     })
 }
 
-/// Returns the log if this node is the leader in `epoch`.
+/// Returns the metadata log, from which followers fetch, if this node is the leader in `epoch`.
 fn leader_log(ctx: &Ctx, epoch: i32) -> Result<Arc<LeaderLog>, ErrorCode> {
     let controller = ctx
         .node
@@ -139,6 +139,7 @@ fn leader_log(ctx: &Ctx, epoch: i32) -> Result<Arc<LeaderLog>, ErrorCode> {
         .map_err(|problem| problem.code)?;
     let known_leader = controller.known_leader();
 
+    // `led` is set only while this node is the leader.
     match (epoch.cmp(&known_leader.epoch), known_leader.led) {
         (Ordering::Less, _) => Err(ErrorCode::FencedLeaderEpoch),
         (Ordering::Greater, _) => Err(ErrorCode::UnknownLeaderEpoch),
@@ -169,7 +170,8 @@ fn reject_other_leader(controller: &ControllerHandle, epoch: i32) -> Option<Part
     })
 }
 
-/// Returns the replica to which the request is addressed, if it is specified.
+/// Returns the replica to which the request is addressed; `None` if the id is -1, as in version 0,
+/// which lacks the field.
 fn addressed_voter(id: BrokerId, directory_id: ottla_base::Uuid) -> Option<ReplicaKey> {
     let id = id.0;
     (id >= 0).then_some(ReplicaKey { id, directory_id })
@@ -272,6 +274,7 @@ fn check_replica(ctx: &Ctx, cluster_id: Option<&StrBytes>) -> Result<(), ErrorCo
         // Apache Kafka's nodes terminate on an authorization error. Until this node has loaded the
         // ACLs from the metadata log, it therefore returns BROKER_NOT_AVAILABLE, which can be
         // retried.
+        // The offset of the image is negative until the first metadata has been applied.
         let has_loaded_acls = ctx.image().offset >= 0;
         return Err(if has_loaded_acls {
             ErrorCode::ClusterAuthorizationFailed

@@ -25,6 +25,7 @@ async fn vote(
     request: VoteRequest,
     partition: RequestPartition,
 ) -> Result<PartitionResponse, ErrorCode> {
+    // If this node is the only voter, the candidate belongs to another quorum and gets no vote.
     if let Some(refused) = reject_other_leader(controller, partition.replica_epoch) {
         // A rejected vote is not an error unless the epoch is outdated.
         let error = match refused.error {

@@ -82,6 +82,7 @@ async fn unknown_hosts(changes: &[QuotaChange]) -> BTreeSet<String> {
 
     let mut unknown = BTreeSet::new();
     for host in hosts {
+        // The lookup requires a port, but its value does not matter.
         let is_known = match lookup_host((host, 0)).await {
             Ok(mut addresses) => addresses.next().is_some(),
             Err(_) => false,

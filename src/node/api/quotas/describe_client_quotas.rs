@@ -92,7 +92,7 @@ fn in_kafka_order(mut values: Vec<ValueData>) -> Vec<ValueData> {
         "request_percentage",
         "producer_byte_rate",
     ];
-    // Kafka's hash map is resized at the fourth key, which changes the order.
+    // Kafka's hash map is resized at the fourth key, which moves `producer_byte_rate` to the front.
     if values.len() == order.len() {
         order.rotate_right(1);
     }

@@ -24,6 +24,8 @@ pub fn limits(quotas: &ClientQuotas) -> AllLimits {
     all
 }
 
+/// Converts an entity that consists of a user, a client id, or both; `None` for an IP address. A
+/// part without a name is the default entity of its type.
 fn client_entity(entity: &QuotaEntity) -> Option<Entity<'_>> {
     match entity.parts() {
         [(kind, user)] if kind == "user" => Some(Entity::User(user.as_deref())),

@@ -3,9 +3,11 @@
 //! and keytabs for GSSAPI.
 //!
 //! Each client message is handled in two calls. `Exchange::verification_data` starts any slow work,
-//! such as checking a signature or a ticket, away from the reactor thread. `Exchange::step` then
-//! takes the result and advances the exchange without blocking. If the slow work of OAUTHBEARER or
-//! GSSAPI has no result, the login fails with `Failure::Undecided`, which the client may retry.
+//! such as checking a signature or a ticket, away from the reactor threads, which serve the
+//! connections. `Exchange::step` then takes the result and advances the exchange without blocking.
+//! If the slow work of OAUTHBEARER or GSSAPI has no result, for example because the keys of the
+//! identity provider are not loaded yet, the login fails with `Failure::Undecided`, which the
+//! client may retry.
 
 use std::sync::Arc;
 
@@ -111,6 +113,8 @@ impl Exchange {
                 Some(data.boxed())
             }
             Self::Bearer => {
+                // A malformed message needs no slow work: `step` parses it again and reports the
+                // error.
                 let token = bearer::ClientFirst::read(message).ok()?.token.to_owned();
                 let oauth = node.logins.for_listener(listener)?.oauth.clone()?;
                 let now_ms = node.clock.now_ms();
@@ -256,6 +260,7 @@ fn delegation_token(
     let token = image.delegation_tokens.get(first.user())?.clone();
 
     Some(move || {
+        // The client logs in as the owner of the token, which is stored as `User:name`.
         let owner = token.owner.split_once(':').map_or("", |(_, name)| name);
         let salt = Uuid::new_v4().simple().to_string().into_bytes();
         Token {
@@ -273,6 +278,7 @@ fn bearer_step(
 ) -> Result<Step, Failure> {
     match result {
         Ok(bearer) => {
+            // If the client has sent an authorization id, it must be the principal of the token.
             first.check_is(&bearer.principal)?;
             let user = User {
                 token_end_ms: Some(bearer.ends_ms),

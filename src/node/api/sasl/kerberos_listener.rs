@@ -75,12 +75,14 @@ impl KerberosListener {
     }
 }
 
-/// Generates the random values of an AP-REP message.
+/// Generates the random values of an AP-REP message, with which the server proves its identity to
+/// the client.
 fn reply_random() -> Option<ApReplyRandom> {
     Some(ApReplyRandom {
         key: random()?,
         confounder: random()?,
-        // Some clients use signed sequence numbers and reject large initial values.
+        // Some clients use signed sequence numbers and reject large initial values. The shift keeps
+        // the value below 2^30.
         sequence: u32::from_be_bytes(random()?) >> 2,
     })
 }

@@ -100,7 +100,8 @@ pub struct FailedLogin {
 }
 
 impl Login {
-    /// Determines the type of a frame that starts with this API key.
+    /// Determines the type of a frame that starts with this API key. `api_key` is `None` if the
+    /// frame is too short to have one.
     pub fn admit(&self, api_key: Option<i16>) -> Admission {
         let is_api_versions = api_key == Some(ApiKey::ApiVersions as i16);
         let is_handshake = api_key == Some(ApiKey::SaslHandshake as i16);
@@ -111,6 +112,8 @@ impl Login {
             Stage::New => Admission::Rejected("request before authentication"),
 
             Stage::Tokens { are_bare: true, .. } => Admission::Token,
+            // Only SaslAuthenticate is valid here. The other two are admitted so that their
+            // handlers can respond with ILLEGAL_SASL_STATE before the connection closes.
             Stage::Tokens { .. } if is_handshake || is_authenticate || is_api_versions => {
                 Admission::Request
             }
@@ -163,7 +166,9 @@ impl Login {
         Handshake::Started
     }
 
-    /// See [`Exchange::verification_data`].
+    /// Starts the slow part of verifying a token, such as checking a signature. Returns `None` if
+    /// there is no such part, or if no token is expected. The caller passes the result of the
+    /// future to `process`.
     pub fn verification_data(
         &self,
         message: &[u8],
@@ -222,6 +227,7 @@ impl Login {
             ));
         };
 
+        // The connection has a principal only after a successful login.
         let is_renewal = connection.principal.is_known();
         let step = exchange
             .step(message, verification_data, node, &connection.listener)
@@ -261,6 +267,7 @@ impl Login {
         connection: &ConnectionInfo,
     ) -> Result<u64, FailedLogin> {
         let principal = format!("User:{}", user.name);
+        // The first login sets the principal. A reauthentication must have the same one.
         if !connection.principal.prove(&principal) {
             return Err(FailedLogin::other_principal(
                 &connection.principal,
@@ -277,6 +284,7 @@ impl Login {
             .map(|end_ms| u64::try_from(end_ms - node.clock.now_ms()).unwrap_or(0));
         let session_ms = [listener_ms, token_ms].into_iter().flatten().min();
 
+        // A lifetime that is too long for `Instant` counts as unlimited.
         self.session_end =
             session_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
         self.is_by_token = user.is_by_delegation;
@@ -331,9 +339,13 @@ impl FailedLogin {
         };
 
         let (message, details) = match failure {
+            // The credentials could not be checked. Clients treat an authentication error as fatal,
+            // but retry after a closed connection.
             Failure::Undecided => {
                 return Self::silent("OAUTHBEARER signature keys are not loaded yet");
             }
+            // The ticket is valid, but no rule maps its principal to a user name. Kafka maps names
+            // after the authentication, and therefore sends no error response.
             Failure::Kerberos(refusal) if refusal.is_silent() => {
                 return Self {
                     details: Some(refusal.to_string()),
@@ -355,6 +367,7 @@ impl FailedLogin {
 
     /// A reauthentication has proved another principal than the first login.
     pub fn other_principal(before: &str, now: &str) -> Self {
+        // Kafka's message writes `User:alice` as `User.alice`.
         let dotted = |principal: &str| principal.replacen(':', ".", 1);
         Self {
             message: Some(format!(

@@ -6,6 +6,10 @@
 //! the state of the connection. `exchange` runs the mechanisms of `ottla_security`, with
 //! `oauth_listener` for OAUTHBEARER tokens and `kerberos_listener` for Kerberos tickets.
 //!
+//! A *token* is a SASL message of the client, and a *bare* token is one without a request header.
+//! Delegation tokens and OAUTHBEARER tokens are credentials, and are always named in full. A
+//! *login* is one authentication of a connection.
+//!
 //! Failed logins get their response after `connection.failed.authentication.delay.ms`, which slows
 //! down guessing. Then the connection is closed.
 
@@ -102,6 +106,7 @@ impl Logins {
     /// runtime.
     pub fn open(config: &BrokerConfig) -> Result<Self, SettingError> {
         let delay_ms = config.get(keys::CONNECTION_FAILED_AUTHENTICATION_DELAY_MS);
+        // Two random UUIDs of 16 bytes each fill the secret.
         let mut decoy_secret = [0; 32];
         for half in decoy_secret.chunks_exact_mut(16) {
             half.copy_from_slice(Uuid::new_v4().as_bytes());
@@ -181,6 +186,8 @@ pub fn admit(
     connection: &Arc<ConnectionInfo>,
     frame: &Bytes,
 ) -> Option<MaybeReady<Response>> {
+    // A request starts with its API key. For a bare token, these two bytes have no meaning, and
+    // `Login::admit` ignores them.
     let api_key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
     let close = |reason: &'static str| {
         let cause = Cause::Sasl {
@@ -239,6 +246,8 @@ pub(crate) fn refuse<R: Send + 'static>(
 /// Handles a token without a request header. The response has no header either.
 async fn respond_bare(node: Arc<Node>, connection: Arc<ConnectionInfo>, token: Bytes) -> Response {
     let state = &connection.state;
+    // Slow work, such as checking a signature, runs between the two accesses to the login, so that
+    // the connection state is not locked meanwhile.
     let pending = state
         .with(|login: &mut Login| login.verification_data(&token, &node, &connection.listener));
     let verification_data = OptionFuture::from(pending).await.flatten();
@@ -247,6 +256,7 @@ async fn respond_bare(node: Arc<Node>, connection: Arc<ConnectionInfo>, token: B
         .with(|login: &mut Login| login.process(&token, verification_data, &node, &connection));
     match result {
         Ok(step) => Body::from(Bytes::from(step.response)).into(),
+        // A bare response has no field for an error, so the connection is just closed.
         Err(refusal) => {
             sleep(node.logins.failure_delay).await;
             Response::close(refusal.reason())

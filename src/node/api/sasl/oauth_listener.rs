@@ -16,7 +16,10 @@ type Validator = Arc<dyn Fn(&str, &KeySet, i64) -> Result<Bearer, BearerError> +
 
 /// Validates the OAUTHBEARER tokens of one listener.
 pub enum OauthListener {
+    /// Tokens without a signature, for development.
     Unsigned(UnsignedRules),
+    /// Tokens that are signed with a key of the identity provider. The validator applies either
+    /// Kafka's rules or those of Strimzi's OAuth library.
     Signed(Validator, OauthKeys),
 }
 
@@ -52,7 +55,8 @@ impl OauthListener {
         let task = spawn_blocking(move || validate(&token, &keys, now_ms));
         let result = task.await.ok()?;
 
-        // The identity provider may have rotated its keys.
+        // The identity provider may have rotated its keys. This login still fails, but a later one
+        // can use the new keys.
         if let Err(BearerError::UnknownKey(_)) = result {
             provider.refresh();
         }

@@ -78,6 +78,8 @@ impl Logins {
         user: &str,
         password: &str,
     ) -> Option<MatchedCredential> {
+        // A PLAIN message (RFC 4616): an empty authorization id, the user and the password,
+        // separated by NUL.
         let message = format!("\0{user}\0{password}");
         let is_plain_user = self.named_listeners(listeners).any(|sasl| {
             sasl.enables(SaslMechanism::Plain) && sasl.plain_users.check(message.as_bytes()).is_ok()
@@ -91,7 +93,8 @@ impl Logins {
                 continue;
             }
 
-            // The password is hashed even if the user does not exist.
+            // An unknown user gets a decoy, a made-up credential, so that the password is hashed in
+            // either case.
             let stored = image.scram.get(mechanism, user);
             let credential = stored.and_then(|stored| usable(user, hash, stored));
             let decoy = Credential::unknown_user_credential(user, hash, &self.decoy_secret);
@@ -119,7 +122,8 @@ impl Logins {
     }
 }
 
-/// Converts a credential of the metadata log. Returns `None` if it has too few iterations.
+/// Converts a credential of the metadata log. Returns `None` if it has fewer iterations than
+/// Kafka's minimum, which would make the password easy to guess from a stolen credential.
 pub(super) fn usable(
     user: &str,
     mechanism: Mechanism,

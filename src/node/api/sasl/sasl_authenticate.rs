@@ -28,7 +28,9 @@ pub fn handle(
         return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState, text).into());
     }
 
-    // Most messages are verified at once.
+    // Most messages are verified at once. For the others, `verification_data` is a future that does
+    // the slow work, such as checking a signature. An `exclusive` response makes later requests of
+    // the connection wait, because they depend on the result of the login.
     let Some(verification_data) = verification_data else {
         return match process_token(ctx, &message, None) {
             Ok(response) => MaybeReady::Now(response.into()),

@@ -127,6 +127,7 @@ impl Acknowledger<'_> {
         else {
             // The group has no share partition on this node, so no records are acquired here. This
             // is `Applied` and not `Refused`, because the request itself is valid.
+            // `Unwritten` carries the error code of acknowledgements that were not persisted.
             let error = AcknowledgeError::Unwritten(ErrorCode::UnknownTopicOrPartition);
             return Outcome::Applied(ready(Err(error)).boxed());
         };
@@ -143,6 +144,7 @@ impl Acknowledger<'_> {
         let mut previous_last_offset = -1;
 
         for batch in batches {
+            // As in Kafka, a batch may start at the last offset of the previous one.
             if batch.first_offset < previous_last_offset {
                 return None;
             }
@@ -181,6 +183,8 @@ impl Acknowledger<'_> {
         })
     }
 
+    /// Returns `None` for an unknown type, and for a renewal in a request that is not marked as one
+    /// or whose version is too old.
     fn parse_type(&self, code: i8) -> Option<Acknowledgement> {
         let may_renew = self.is_renewal && self.ctx.api_version >= RENEWAL_FROM;
         match Acknowledgement::from_code(code)? {

@@ -1,5 +1,8 @@
 //! AlterShareGroupOffsets, version 0: sets the start offsets of an empty group, which is created if
-//! it does not exist. Error messages are left empty, so clients use their own.
+//! it does not exist.
+//!
+//! The group coordinator validates the change first. The share coordinators, which store the start
+//! offsets, then initialize the state of each partition again with its new offset.
 
 use std::collections::BTreeMap;
 

@@ -2,6 +2,10 @@
 //! coordinator first writes the pending operation to its log, then the share coordinators apply it,
 //! and then the group coordinator writes the completion. If a step fails, the operation is retried
 //! later.
+//!
+//! The *share-partition state* is the progress of a group in one partition: its start offset, and
+//! the delivery state of the records after it. A share coordinator stores it, possibly on another
+//! broker.
 
 use std::collections::BTreeMap;
 
@@ -63,6 +67,8 @@ pub async fn initialize_states(node: &Node, group_id: &str, states: NewStates) -
     errors
 }
 
+/// Reports the outcome of an initialization. A failure is only logged, because the initialization
+/// then stays pending and is retried.
 async fn report_or_log(node: &Node, group_id: &str, step: ShareStatesStep) {
     if let Err(error) = report_step(node, group_id, step).await {
         tracing::info!(

@@ -1,4 +1,8 @@
 //! DeleteShareGroupOffsets, version 0: deletes the offsets of an empty group for some topics.
+//!
+//! The group coordinator first records that the deletion has begun, and returns the partitions. The
+//! share coordinators then delete the state of these partitions, which contains the offsets.
+//! Finally, the group coordinator records the topics whose deletion is complete.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -71,6 +75,7 @@ async fn delete(
 ) -> Result<Vec<TopicResponse>, ErrorCode> {
     let topic_ids: BTreeSet<Uuid> = partitions.keys().copied().collect();
     let partition_errors = delete_states(node, group_id, partitions).await;
+    // The response has one error per topic. If several partitions have failed, the last one counts.
     let topic_errors: BTreeMap<Uuid, ErrorCode> = partition_errors
         .iter()
         .map(|(partition, error)| (partition.topic_id, *error))
@@ -86,12 +91,15 @@ async fn delete(
 
     let image = node.image.load_full();
     let topics = deleted.into_iter().chain(remaining).map(|id| {
+        // The name is empty if the topic no longer exists.
         let name = image.topics.by_id(id).map(|topic| &*topic.name);
         topic_response(name.unwrap_or_default(), id, topic_error(id))
     });
     Ok(topics.collect())
 }
 
+/// Returns the result of a topic that does not exist, or for which the group has no offsets. Only
+/// the message distinguishes the two cases.
 fn nothing_to_delete(nothing: NothingToDelete) -> TopicResponse {
     let response = topic_response(
         &nothing.topic,

@@ -182,6 +182,7 @@ async fn describe_topics(
         .map(|(name, partitions)| describe_topic(ctx, image, group_id, name, partitions));
     let mut described = join_all(descriptions).await;
 
+    // Unknown topics have the nil id, and `false` sorts before `true`.
     described.sort_by_key(|topic| topic.topic_id.is_nil());
     described
 }
@@ -244,6 +245,7 @@ async fn describe_partition(
             lag,
             ..DescribedPartition::default()
         },
+        // The end offset of the partition could not be read, so the lag is unknown.
         Err(error) => DescribedPartition {
             start_offset: 0,
             ..failed(index, error)
@@ -251,7 +253,11 @@ async fn describe_partition(
     }
 }
 
-/// Returns the number of records from the start offset on that the group has not processed yet.
+/// Returns the number of records from the start offset on that the group has not processed yet, or
+/// `UNKNOWN` if the share coordinator lacks one of the two inputs.
+///
+/// Members acknowledge records in any order, so some records after the start offset may already be
+/// processed. `delivery_complete_count` is their number.
 async fn lag(
     ctx: &Ctx,
     partition: &TopicPartition,

@@ -28,6 +28,7 @@ pub fn member(
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
 
+    // Kafka measures the length of a Java string, which counts UTF-16 code units.
     let is_valid = |id: &String| !id.is_empty() && id.encode_utf16().count() <= MEMBER_ID_LEN_MAX;
     let member_id = member_id
         .filter(is_valid)

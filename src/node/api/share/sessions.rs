@@ -97,6 +97,8 @@ impl ShareFetchState {
         request: SessionRequest,
     ) -> Result<Vec<TopicIdPartition>, ErrorCode> {
         match request.epoch {
+            // Acknowledgements refer to records of earlier responses, which a new session does not
+            // have.
             INITIAL_EPOCH if request.has_acknowledgements => Err(ErrorCode::InvalidRequest),
             INITIAL_EPOCH => self.open(connection, member, request.added),
             FINAL_EPOCH => {
@@ -107,6 +109,7 @@ impl ShareFetchState {
                 let mut sessions = self.sessions.lock();
                 let session = sessions.advance(member, epoch)?;
 
+                // `true`: the next response must include a partition that is new in the session.
                 for partition in request.added {
                     session.partitions.entry(partition).or_insert(true);
                 }
@@ -124,6 +127,7 @@ impl ShareFetchState {
     pub fn check(&self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
         let mut sessions = self.sessions.lock();
         match epoch {
+            // Only ShareFetch can open a session, and `fetch` does not call this function for that.
             INITIAL_EPOCH => return Err(ErrorCode::InvalidShareSessionEpoch),
             FINAL_EPOCH => sessions.get_mut(member)?.epoch = FINAL_EPOCH,
             epoch => {
@@ -234,7 +238,8 @@ impl ShareFetchState {
     }
 
     /// Releases the records that the member has acquired. If the group then has no session left on
-    /// this node, its share partitions are ended.
+    /// this node, its share partitions are removed from memory. A *share partition* is the delivery
+    /// state of one group in one partition.
     ///
     /// The records are released before this function returns; the spawned task only waits for the
     /// completion. If the task released them, the member could open a new session first and would

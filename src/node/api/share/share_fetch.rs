@@ -55,6 +55,7 @@ struct Fetch {
     member: Member,
     epoch: i32,
     settings: ShareSettings,
+    /// The partitions to read, and the limits of the request.
     plan: Arc<Plan>,
     /// Completes when the acknowledgements of the request are persisted; `None` if it has none.
     acknowledged: Option<BoxFuture<'static, Vec<Acknowledged>>>,
@@ -64,6 +65,7 @@ impl Fetch {
     /// Validates the request, updates the session, and applies the acknowledgements.
     fn begin(ctx: &Ctx, mut request: ShareFetchRequest) -> Result<Self, ErrorCode> {
         let member = member(ctx, request.group_id.take(), request.member_id.take())?;
+        // A request that renews acquisition locks cannot also fetch records (KIP-1222).
         if request.is_renew_ack && wants_records(&request) {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -133,7 +135,8 @@ impl Fetch {
         })
     }
 
-    /// Acquires the records if that needs neither disk I/O nor waiting for more data.
+    /// Acquires the records if that needs neither disk I/O nor waiting for more data. If `wait` is
+    /// zero, any amount of data is enough.
     fn acquire_now(&self, wait: Duration) -> Option<Vec<(TopicIdPartition, FetchedShare)>> {
         let pass = self.plan.read(&self.settings, Blocking::Forbidden)?;
 
@@ -143,6 +146,7 @@ impl Fetch {
             .acquire(pass, &self.settings, now_ms, wait.is_zero())
         {
             Acquisition::Done(fetched) => Some(fetched),
+            // There is less than `min_bytes`, or other members have acquired the records first.
             Acquisition::TooLittle | Acquisition::TooLate => None,
         }
     }
@@ -210,6 +214,8 @@ impl Fetch {
             );
         }
 
+        // If this broker is not the leader, name the current one, so that the client needs no
+        // Metadata request.
         if let Some(hint) =
             partition_lookup::hint_after(&self.ctx, partition.error, &key, id.partition)
         {

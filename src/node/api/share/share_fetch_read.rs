@@ -11,6 +11,9 @@
 //! The steps are separate so that a request holds no acquisition locks while it waits for
 //! `min_bytes`. Another member can therefore acquire the records between the two steps. The attempt
 //! is then repeated.
+//!
+//! A *share partition* is the delivery state of one group in one partition. It determines which
+//! records are available.
 
 use std::sync::Arc;
 
@@ -44,7 +47,9 @@ pub struct Limits {
     min_bytes: usize,
     max_bytes: usize,
     max_records: i64,
+    /// Number of records that the member prefers in one acquired range.
     batch_size: i64,
+    /// Whether `max_records` is a strict limit, even within a batch.
     counts_records: bool,
     /// Session epoch. It determines with which partition the fetch starts, so that no partition is
     /// always the last one.
@@ -54,11 +59,13 @@ pub struct Limits {
 impl Limits {
     pub fn of(ctx: &Ctx, request: &ShareFetchRequest) -> Self {
         let bytes = |number| usize::try_from(number).unwrap_or(0);
+        // The broker's `fetch.max.bytes` and the client's quota also limit the response.
         let max_bytes = bytes(request.max_bytes)
             .min(ctx.node.fetch.bytes_max())
             .min(ctx.fetched_bytes_max());
 
         Self {
+            // A minimum above the maximum could never be reached.
             min_bytes: bytes(request.min_bytes).min(max_bytes),
             max_bytes,
             max_records: request.max_records.into(),
@@ -126,6 +133,7 @@ impl Plan {
     ) -> Self {
         // The first partitions can use up the limits, so each request of a session starts with a
         // different one.
+        // The conversion fails for epoch -1, which closes the session and fetches nothing.
         if let Ok(epoch) = usize::try_from(limits.epoch)
             && !partitions.is_empty()
         {
@@ -159,6 +167,7 @@ impl Plan {
     pub fn read(&self, settings: &ShareSettings, blocking: Blocking) -> Option<ReadPass> {
         // Find all read offsets first, because the size limit of each read depends on the number of
         // readable partitions.
+        // `Ok(None)` means that no records of the partition can be acquired at the moment.
         let positions: Vec<Result<Option<_>, ErrorCode>> = self
             .targets
             .iter()
@@ -191,6 +200,8 @@ impl Plan {
 
             let read = ShareRead {
                 max_bytes: self.limits.max_bytes / readable_count.max(1),
+                // The first batch of the response may exceed the limit. Otherwise a large batch
+                // would never be delivered.
                 min_one_batch: total_bytes == 0,
                 records_max: self.limits.max_records,
                 response_bytes: total_bytes,
@@ -208,6 +219,9 @@ impl Plan {
             }
         }
 
+        // Without a readable partition the request waits even if `min_bytes` is 0, because the
+        // member would otherwise poll in a tight loop. `has_more` means that a read has stopped at
+        // the end of a segment although later segments have data, so waiting would not add any.
         let has_min_bytes = readable_count > 0 && total_bytes >= self.limits.min_bytes;
         let is_enough = has_more || has_min_bytes || self.needs_immediate_response(&reads);
         Some(ReadPass { reads, is_enough })
@@ -280,6 +294,8 @@ impl Plan {
             fetched.push((target.id, partition));
         }
 
+        // The pass has found records, but none could be acquired, and there is no error to report.
+        // Try again while there is time, instead of sending an empty response.
         if has_found_records && !has_results && !is_last {
             Acquisition::TooLate
         } else {
@@ -308,6 +324,8 @@ impl Plan {
             let pass = self.read_or_offload(*settings).await;
             match self.acquire(pass, settings, clock.monotonic_ms(), is_last) {
                 Acquisition::Done(fetched) => return fetched,
+                // More records may already be available, so read again without waiting for a
+                // change.
                 Acquisition::TooLate => yield_now().await,
                 Acquisition::TooLittle => {
                     // After the timeout, the next attempt is the last one.

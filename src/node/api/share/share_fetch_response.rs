@@ -1,5 +1,8 @@
 //! Encoder for ShareFetch responses. Hand-written, because the records stay in the segment files
 //! until they are sent. Both versions have the same format.
+//!
+//! The format is flexible (KIP-482): each structure ends with its number of tagged fields, which
+//! `out.tags(0)` writes.
 
 use std::collections::BTreeMap;
 
@@ -29,9 +32,12 @@ pub struct FetchedShare {
     /// Result of the acknowledgements for the partition.
     acknowledge_error: ErrorCode,
     acknowledge_message: Option<String>,
-    /// Leader id and leader epoch, if the request was sent to the wrong broker.
+    /// Leader id and leader epoch, if the request was sent to the wrong broker. Otherwise both are
+    /// 0, and the client ignores them.
     pub current_leader: (i32, i32),
     records: Option<Batches>,
+    /// Offset ranges within `records` that the member has acquired. The batches may contain other
+    /// records too.
     acquired: Vec<AcquiredRecords>,
 }
 
@@ -150,6 +156,7 @@ fn write_partition(out: &mut ResponseWriter, partition: FetchedShare) {
 
     match partition.records {
         Some(Batches::File(slice)) => write_records(out, Some(slice), None),
+        // Batches from remote storage are in memory.
         Some(Batches::Downloaded(batches)) => write_downloaded(out, batches),
         None => write_records(out, None, None),
     }

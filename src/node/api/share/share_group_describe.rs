@@ -99,6 +99,7 @@ fn may_describe_topics(ctx: &Ctx, group: &DescribedShareGroup) -> bool {
 }
 
 fn group(mut group: DescribedShareGroup) -> DescribedGroup {
+    // List the members in the order of Apache Kafka's hash table.
     group
         .members
         .sort_by_cached_key(|member| listing_order(&member.member_id));

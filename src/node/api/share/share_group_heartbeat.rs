@@ -37,6 +37,8 @@ pub fn handle(
 
     let node = ctx.node.clone();
     MaybeReady::later(async move {
+        // The outer error means that the coordinator is unavailable, the inner one that the group
+        // has rejected the heartbeat.
         let mut accepted = match result.await {
             Ok(Ok(accepted)) => accepted,
             Ok(Err(rejected)) => return failed(rejected.error, Some(rejected.message)),
@@ -59,6 +61,7 @@ fn admit(ctx: &Ctx, request: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCod
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
 
+    // Kafka measures the length of a Java string, which counts UTF-16 code units.
     let id_chars = request.member_id.encode_utf16().count();
     if !(1..=MEMBER_ID_CHARS_MAX).contains(&id_chars) {
         return Err(ErrorCode::InvalidRequest);

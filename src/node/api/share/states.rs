@@ -1,5 +1,9 @@
-//! Shared implementation of the five share-partition state APIs. Each request contains partitions
-//! of one group, and the local share coordinator shard of each partition handles it.
+//! Shared implementation of the five APIs that initialize, read, summarize, write and delete
+//! share-partition state: the progress of a share group in one partition.
+//!
+//! Each request contains partitions of one group. The state of each belongs to one partition of
+//! `__share_group_state`, and the *shard* of the local share coordinator for that partition handles
+//! it.
 
 use std::sync::Arc;
 
@@ -79,6 +83,8 @@ pub fn submit_commands<Q: Request<StateOperation, Response>>(
     }
 
     let coordinator = &ctx.node.share_persister.local;
+    // The hash of the group id is part of the key's hash, which selects the shard. It is computed
+    // once for all partitions.
     let group_hash = java_hash_code(&group_id);
     let group_id: Arc<str> = group_id.into();
 

@@ -1,5 +1,8 @@
 //! WriteShareGroupState, versions 0-1: a partition leader stores its share-partition state. Version
 //! 1 adds the number of processed records.
+//!
+//! The state is the progress of a share group in the partition: the start offset, and the delivery
+//! state of the records after it.
 
 use ottla_coordinator::share_state::command::StateChange;
 use ottla_wire::messages::share_group_state::write::{self, Partition};

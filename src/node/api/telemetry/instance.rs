@@ -14,6 +14,8 @@ pub struct TelemetryState {
     subscription_id: i32,
     interval_ms: i64,
 
+    /// Times of the last GetTelemetrySubscriptions and PushTelemetry requests that started an
+    /// interval.
     last_get_ms: Option<i64>,
     last_push_ms: Option<i64>,
     last_error: Option<ErrorCode>,
@@ -73,12 +75,15 @@ impl TelemetryState {
             self.last_error,
             Some(ErrorCode::UnknownSubscriptionId | ErrorCode::UnsupportedCompressionType)
         );
+        // The later of the two; `None` is less than any time.
         let last_request_ms = self.last_get_ms.max(self.last_push_ms);
 
         let result = if self.is_due(last_request_ms, now_ms) {
             self.last_get_ms = Some(now_ms);
             Ok(())
         } else if must_resubscribe {
+            // The error has forced this request, so it is accepted early and starts no new
+            // interval.
             Ok(())
         } else {
             Err(ErrorCode::ThrottlingQuotaExceeded)
@@ -107,6 +112,7 @@ impl TelemetryState {
     }
 
     fn admit_push(&mut self, now_ms: i64, terminating: bool) -> Result<(), ErrorCode> {
+        // The client has already sent its last push.
         if self.terminating {
             return Err(ErrorCode::InvalidRequest);
         }

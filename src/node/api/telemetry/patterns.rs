@@ -39,6 +39,8 @@ impl PatternCache {
         // Compile without the lock, so that other requests need not wait.
         let compiled = pattern_of(pattern);
 
+        // A full cache evicts nothing. Further patterns are compiled for each request, until the
+        // cache is cleared.
         let mut patterns = self.patterns.lock();
         if patterns.len() < PATTERNS_MAX {
             patterns.insert(pattern.to_owned(), compiled.clone());

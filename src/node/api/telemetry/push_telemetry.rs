@@ -1,6 +1,9 @@
 //! PushTelemetry (72), version 0: validates the metrics as Kafka does. With
 //! `ottla.client.telemetry.enable`, it stores them for the application of the connection; otherwise
 //! it discards them.
+//!
+//! An *application* is the set of client connections that Ottla's activity statistics report
+//! together.
 
 use kafka_protocol::messages::{PushTelemetryRequest, PushTelemetryResponse};
 use ottla_base::ErrorCode;
@@ -55,6 +58,7 @@ fn process_metrics(
     }
 
     let metrics = decompress(codec, &request.metrics, bytes_max)?;
+    // Only the connections of clients have counters.
     if config.get(keys::OTTLA_CLIENT_TELEMETRY_ENABLE)
         && let Some(counters) = ctx.counters()
         && !metrics.is_empty()

@@ -125,6 +125,7 @@ impl Client {
 fn subscription_id(metrics: &[String], interval_ms: i32, instance: Uuid) -> i32 {
     let content = format!("[{}]{interval_ms}", metrics.join(", "));
 
+    // This is `java.util.UUID.hashCode`: the XOR of the four 32-bit words.
     let (most, least) = instance.as_u64_pair();
     let folded = most ^ least;
     let instance_hash = (folded >> 32) as u32 ^ folded as u32;

@@ -23,6 +23,7 @@ pub fn handle(
 
     let ctx = ctx.clone();
     MaybeReady::later(async move {
+        // `controllers` returns `None` if the request is for the controller of this process.
         if let Some(controllers) = ctx.controllers() {
             let response = forwarding::call_controller(&ctx, controllers, &request).await;
             return response.unwrap_or_else(|code| refused(blank, code));
@@ -35,6 +36,7 @@ pub fn handle(
                 .with_max_timestamp_ms(token.max_timestamp)
                 .with_token_id(text(token.token_id))
                 .with_hmac(secret.into()),
+            // Errors of the controller have 0 in the timestamps, unlike those of `refused`.
             Err(code) => blank.with_error_code(code.code()),
         }
     })
@@ -42,6 +44,7 @@ pub fn handle(
 
 fn token_to_create(ctx: &Ctx, request: &CreateDelegationTokenRequest) -> CreateToken {
     let requester = ctx.connection.principal.to_string();
+    // A request without an owner creates the token for the client itself.
     let owner = match request.owner_principal_name.as_deref() {
         Some(name) if !name.is_empty() => {
             let kind = request.owner_principal_type.as_deref().unwrap_or_default();
@@ -127,6 +130,7 @@ fn blank_response(ctx: &Ctx, new_token: &CreateToken) -> CreateDelegationTokenRe
         .with_token_requester_principal_name(name)
 }
 
+/// Returns the response for an error of the broker, with -1 in the timestamps.
 fn refused(blank: CreateDelegationTokenResponse, code: ErrorCode) -> CreateDelegationTokenResponse {
     blank
         .with_error_code(code.code())

@@ -51,6 +51,7 @@ pub fn handle(
 
         match described.await {
             Some(tokens) => DescribeDelegationTokenResponse::default().with_tokens(tokens),
+            // The task has panicked.
             None => failed(ErrorCode::UnknownServerError),
         }
     })

@@ -35,6 +35,9 @@ fn check_requester(ctx: &Ctx) -> Result<(), ErrorCode> {
 
 /// Returns whether the client is authenticated, and not with a delegation token.
 pub(super) fn may_manage_tokens(connection: &ConnectionInfo) -> bool {
+    // A SASL listener admits requests only after a login. On a TLS listener, a client without a
+    // certificate is anonymous. The client of a forwarded request was checked by the forwarding
+    // broker.
     let protocol = connection.listener.protocol;
     let has_certificate = || protocol.has_tls() && **connection.principal != *ANONYMOUS;
     let is_authenticated = protocol.has_sasl() || has_certificate() || connection.is_forwarded;
@@ -65,6 +68,7 @@ where
 
     let ctx = ctx.clone();
     MaybeReady::later(async move {
+        // `controllers` returns `None` if the request is for the controller of this process.
         if let Some(controllers) = ctx.controllers() {
             let forwarded = forwarding::call_controller(&ctx, controllers, &request).await;
             return forwarded.unwrap_or_else(|code| response(code, NO_TIME_MS));
@@ -90,7 +94,8 @@ async fn change_token(
     };
 
     // The request identifies the token by its secret. Secrets are not stored but derived from the
-    // token id, so the search computes the secret of each token. That needs a CPU permit.
+    // token id, so the search computes the secret of each token. That can take long, so it runs in
+    // another task, with a CPU permit that limits how many such tasks run at once.
     let find_token = move |ctx: &Ctx| {
         ctx.image()
             .delegation_tokens

@@ -2,8 +2,11 @@
 //! reassignment if the replicas are null.
 //!
 //! From version 1 on, the request can disallow changes of the replication factor (KIP-860). Each
-//! partition succeeds or fails independently. With a [private field](ottla_wire::private_fields),
-//! its change is a compare-and-set.
+//! partition succeeds or fails independently.
+//!
+//! As an extension of Ottla, a partition of the request can list its expected replicas in a tagged
+//! field (`ottla_wire::private_fields`). The change is then a compare-and-set: it fails unless the
+//! partition has exactly these replicas.
 
 use std::sync::Arc;
 

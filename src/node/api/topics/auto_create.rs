@@ -82,6 +82,7 @@ impl AutoCreations {
 
         async move {
             for mut receiver in receivers {
+                // No message is ever sent, so `changed` returns when `end` closes the channel.
                 let _ = timeout_at(deadline, receiver.changed()).await;
             }
         }
@@ -90,6 +91,7 @@ impl AutoCreations {
 
 /// Creates the topics in the background, except those whose creation is already in flight.
 pub fn start(ctx: &Ctx, mut names: Vec<String>) {
+    // Topics with invalid names cannot be created. The Metadata response reports their error.
     names.retain(|name| topic_name::problem(name).is_none());
     if names.is_empty() {
         return;
@@ -154,6 +156,8 @@ pub async fn create_for_client(
     };
 
     let quota = ctx.clone();
+    // The controller calls `permit` with the number of new partitions, which count toward the
+    // client's partition mutation quota.
     let permit = move |partitions| {
         quota.change_partitions(partitions).map_err(|_| {
             Problem::new(

@@ -41,6 +41,8 @@ pub fn handle(ctx: &Ctx, request: CreateTopicsRequest) -> MaybeReady<EncodedResp
     MaybeReady::later(async move {
         let results = create(&ctx, accepted.clone(), request.validate_only).await;
 
+        // The broker configuration, from which a topic inherits the settings that it does not
+        // override.
         let defaults = effective(&ctx, &ctx.image());
         let results = accepted
             .iter()

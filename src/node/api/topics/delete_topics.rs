@@ -114,6 +114,7 @@ fn resolve(
     requested: &[DeleteTopicState],
 ) -> Vec<Resolved> {
     let mut resolved: Vec<Resolved> = Vec::with_capacity(requested.len());
+    // For each topic, the index of its result in `resolved`, and its first entry in the request.
     let mut positions = HashMap::new();
 
     for topic in requested {
@@ -149,6 +150,8 @@ fn duplicate(
     earlier: &DeleteTopicState,
     resolved: Resolved,
 ) -> DeletableTopicResult {
+    // Both entries refer to the same topic but differ in the name, so one has the name and the
+    // other the id.
     if let Ok((name, id)) = resolved
         && requested.name != earlier.name
     {
@@ -207,6 +210,7 @@ fn resolve_id(permissions: &Permissions<'_>, image: &Image, id: Uuid) -> Resolve
 
     let permissions = permissions.for_topic(&topic.name);
     if !permissions.may_delete {
+        // The error reveals the name of the topic only to clients that may describe it.
         let visible_name = permissions.may_describe.then(|| topic_name(&topic.name));
         return Err(failed(visible_name, id, &unauthorized()));
     }

@@ -49,6 +49,7 @@ pub fn handle(
     let mut page = Page {
         ctx,
         image: &image,
+        // A page has room for at least one partition. Otherwise the cursor would never advance.
         partitions_left: usize::try_from(limit).unwrap_or(0).max(1),
         response: Default::default(),
     };
@@ -139,6 +140,7 @@ impl Page<'_> {
 
     /// Adds a topic, starting at partition `from`. Returns false if the page is full.
     fn add(&mut self, name: &str, from: i32) -> bool {
+        // The previous topic has filled the page exactly, so the next page starts with this one.
         if self.partitions_left == 0 {
             self.response.next_cursor = Some(cursor(name, from));
             return false;

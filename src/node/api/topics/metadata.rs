@@ -12,6 +12,10 @@
 //!   by name, they return TOPIC_AUTHORIZATION_FAILED, whether they exist or not.
 //! - Authorized operations (KIP-430) are returned for the cluster in versions 8-10, and for topics
 //!   from version 8 on.
+//!
+//! A *reactor thread* of the async runtime serves many connections, so long work on it delays them
+//! all. Large responses are therefore built in another task, with a *CPU permit* that limits how
+//! many are built at once.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -39,8 +43,8 @@ use crate::{Ctx, MaybeReady, client_failover, endpoints, operations};
 /// Maximum number of partitions in a response that is built on a reactor thread. Building it takes
 /// about a quarter of a millisecond.
 const QUICK_PARTITIONS_MAX: usize = 500;
-/// Maximum number of topics in a request that waits for their creation. A reactor thread authorizes
-/// them.
+/// Maximum number of topics in a request that waits for their creation. The limit exists because
+/// their permissions are checked on a reactor thread. Larger requests do not wait.
 const AWAITED_TOPICS_MAX: usize = 500;
 
 /// Whether building the response starts the creation of missing topics.
@@ -52,8 +56,9 @@ enum AutoCreation {
 }
 
 pub fn handle(ctx: &Ctx, request: MetadataRequest) -> MaybeReady<Response<EncodedResponse>> {
-    // If the response would name a broker that has just exited as a leader, wait for the new
-    // leaders.
+    // If the response would name a broker that has just exited as a leader, wait until the
+    // controller has fenced it and elected new leaders. That usually takes milliseconds, whereas
+    // librdkafka would take up to a second to repeat the request.
     let is_relevant = |image: &Image, broker| leads_requested_partition(image, &request, broker);
     let Some(fencing) = client_failover::fencing(ctx, &is_relevant) else {
         return respond(ctx, request);
@@ -90,6 +95,7 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
         return MaybeReady::Now(encoded(ctx, refused(&request, ErrorCode::InvalidRequest)));
     }
 
+    // In version 0, an empty list selects all topics.
     if ctx.api_version == 0 {
         request.topics = request.topics.filter(|topics| !topics.is_empty());
     }
@@ -235,6 +241,7 @@ fn remove_unauthorized(
             return true;
         }
 
+        // The error must not reveal the name that belongs to an id.
         let response_name = if by_id { None } else { requested.name.clone() };
         let error = ErrorCode::TopicAuthorizationFailed;
         hidden.push(topic_error(response_name, requested.topic_id, error).with_is_internal(false));
@@ -248,6 +255,8 @@ fn requested_name(topic: &MetadataRequestTopic) -> &str {
     topic.name.as_ref().map_or("", |name| name.as_str())
 }
 
+/// Returns whether a request of version 10 or 11 has a topic id or a null name. The schema of these
+/// versions allows both, but Kafka rejects them.
 fn has_unsupported_ids(ctx: &Ctx, request: &MetadataRequest) -> bool {
     let uses_id = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_nil();
     (10..=11).contains(&ctx.api_version) && request.topics.iter().flatten().any(uses_id)
@@ -319,6 +328,8 @@ fn response(
     }
 
     let brokers = endpoints::listed(ctx, &image, &request);
+    // Clients send admin requests to the "controller" of the response. That is a broker, which
+    // forwards them (KIP-590).
     let controller_id = endpoints::admin_target(ctx, &brokers);
     let brokers = brokers.into_iter().map(|broker| {
         MetadataResponseBroker::default()
@@ -426,9 +437,11 @@ fn partition_response(
     }
 
     let error = match view.error {
+        // Version 0 only: unreachable replicas were removed above.
         ErrorCode::None if replicas.len() < partition.replicas.len() => {
             ErrorCode::ReplicaNotAvailable
         }
+        // Clients know LISTENER_NOT_FOUND from version 6 on.
         ErrorCode::ListenerNotFound if ctx.api_version < 6 => ErrorCode::LeaderNotAvailable,
         error => error,
     };

@@ -26,6 +26,7 @@ pub fn view(ctx: &Ctx, image: &Image, partition: &Partition) -> PartitionView {
     let (error, leader) = match endpoints::broker(ctx, image, partition.leader) {
         Some(broker) if !broker.fenced => (ErrorCode::None, partition.leader),
         Some(_) => (ErrorCode::LeaderNotAvailable, NO_LEADER),
+        // The leader is running, but does not have the listener on which the client is connected.
         None if is_alive(image, partition.leader) => (ErrorCode::ListenerNotFound, NO_LEADER),
         None => (ErrorCode::LeaderNotAvailable, NO_LEADER),
     };
@@ -70,6 +71,8 @@ fn offline_replicas(image: &Image, partition: &Partition, listener: &str) -> Vec
     offline
 }
 
+/// Returns whether the replica's directory is missing from the online directories in the broker's
+/// registration. A replica without a recorded directory counts as online.
 fn is_directory_offline(image: &Image, broker: i32, directory: Option<Uuid>) -> bool {
     let (Some(directory), Some(broker)) = (directory, image.brokers.get(&broker)) else {
         return false;

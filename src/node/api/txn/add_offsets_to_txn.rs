@@ -31,6 +31,7 @@ pub fn handle(ctx: &Ctx, request: AddOffsetsToTxnRequest) -> MaybeReady<AddOffse
         producer_id: request.producer_id.0,
         producer_epoch: request.producer_epoch,
         partitions,
+        // The `transaction.version` of the client; clients with version 2 do not send this request.
         client_version: 0,
     };
     let result = ctx.node.transactions.submit(id, add);

@@ -145,6 +145,7 @@ fn admit(
         ));
     }
 
+    // Partitions are added all or none, so the valid ones get OPERATION_NOT_ATTEMPTED.
     let refused = refused_partitions(ctx, image, &transaction.topics);
     if !refused.is_empty() {
         return Err(Outcome {
@@ -188,7 +189,9 @@ fn refused_partitions(ctx: &Ctx, image: &Image, topics: &[AddPartitionsToTxnTopi
 }
 
 fn command(transaction: &AddPartitionsToTxnTransaction, version: i16) -> AddOrVerifyPartitions {
-    // Brokers add partitions only for clients with `transaction.version` 2.
+    // `client_version` is the `transaction.version` of the producer. Brokers add partitions only
+    // for producers with version 2 (`EPOCH_BUMP_VERSION`); older producers send this request
+    // themselves.
     let client_version = if version >= BATCHED_FROM {
         EPOCH_BUMP_VERSION
     } else {
@@ -228,6 +231,7 @@ fn verification_outcome(verified: Vec<(Arc<str>, i32, ErrorCode)>) -> Outcome {
 
     Outcome {
         by_partition,
+        // The coordinator returns a result for every partition, so this is not expected to apply.
         default: ErrorCode::UnknownServerError,
     }
 }

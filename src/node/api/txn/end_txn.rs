@@ -26,6 +26,7 @@ pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> MaybeReady<EndTxnResponse> {
         return MaybeReady::Now(failed(ErrorCode::TransactionalIdAuthorizationFailed));
     }
 
+    // The `transaction.version` of the client: 2 or 0.
     let client_version = if version >= EPOCH_BUMP_FROM {
         EPOCH_BUMP_VERSION
     } else {
@@ -37,6 +38,7 @@ pub fn handle(ctx: &Ctx, request: EndTxnRequest) -> MaybeReady<EndTxnResponse> {
         producer_epoch: request.producer_epoch,
         committed: request.committed,
         client_version,
+        // The coordinator allocates a new producer id only if it needs one.
         fresh_producer_id: None,
     };
 

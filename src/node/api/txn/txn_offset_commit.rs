@@ -98,13 +98,18 @@ fn authorization_error(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Option<Er
 
 /// Verifies that the group's partition is part of the transaction, and returns the transaction for
 /// the append.
+///
+/// If this commit opens the transaction in the partition, the result contains a *guard*. A
+/// transaction marker invalidates the guard, so the append fails if the transaction ends between
+/// the verification and the append.
 async fn verify(ctx: &Ctx, request: &TxnOffsetCommitRequest) -> Result<InTransaction, ErrorCode> {
     let index = ctx.node.groups.partition_for(&request.group_id);
     let support = Support::of_txn_offset_commit(ctx.api_version);
     let Some(partition) = ctx.node.replicas.by_name(CONSUMER_OFFSETS, index) else {
-        // This broker has no replica of the partition, so it is not the coordinator. Kafka returns
-        // a different error if the partition does not exist at all, but only if the verification
-        // runs, because no other step notices that.
+        // This broker has no replica of the partition, so it is not the coordinator. If the
+        // partition does not exist at all, Kafka returns COORDINATOR_NOT_AVAILABLE instead. Only
+        // its verification detects that case, so the error applies only if the verification is
+        // enabled for this client.
         let is_unknown = support.is_verified(&ctx.node)
             && ctx.image().partition(CONSUMER_OFFSETS, index).is_none();
         return Err(if is_unknown {

@@ -129,6 +129,7 @@ impl LocalCheck {
     async fn results(self) -> Vec<Verified> {
         let mut results = Vec::with_capacity(self.jobs.len());
         for job in self.jobs {
+            // A check that has panicked or got no thread counts as an offline partition.
             let result = job.done().await.unwrap_or(Err(ReplicaError::Offline));
             results.push(result.map_err(|error| error.code()));
         }
@@ -234,6 +235,7 @@ impl Verification {
         let mut responses = responses.await.into_iter();
 
         for result in results.iter_mut().filter(|result| has_guard(result)) {
+            // There is one response for each partition that was sent, in the same order.
             let error = responses.next().unwrap_or(ErrorCode::UnknownServerError);
             if error != ErrorCode::None {
                 let events = &self.node.meters.events;
@@ -247,6 +249,8 @@ impl Verification {
     /// Converts an error to one that the producer supports.
     fn producer_error(&self, error: ErrorCode) -> ErrorCode {
         match error {
+            // Produce and TxnOffsetCommit report a fenced producer with the older code in all
+            // versions.
             ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,
             ErrorCode::TransactionAbortable if self.support == Support::Old => {
                 ErrorCode::InvalidTxnState
@@ -294,6 +298,8 @@ impl Retries {
                 .get_or_insert(now + TAKEOVER_WAIT_MAX);
             let delay = self.takeover_delay;
             self.takeover_delay = (delay * 2).min(TAKEOVER_DELAY_MAX);
+            // Each kind of retry ends at its own deadline or at the overall one, whichever is
+            // earlier.
             return (now < deadline.min(self.deadline)).then_some(delay);
         }
 
