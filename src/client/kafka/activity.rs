@@ -1,4 +1,7 @@
-//! Clients, refusals and history of a broker. Only Ottla's brokers have this request.
+//! Reads the *activity* of a broker: which applications write and read, which requests the broker
+//! has refused, and its history of the last day.
+//!
+//! Only Ottla's brokers have this request, and announce it in their ApiVersions response.
 
 use std::time::Duration;
 
@@ -25,6 +28,7 @@ impl Client {
                 check(response.error_code, None)?;
                 Ok(Some(response.report))
             }
+            // The broker has not announced the request, so the connection has not sent it.
             Err(ClientError::Peer(PeerError::UnsupportedVersion { key: KEY, .. })) => Ok(None),
             Err(error) => Err(error),
         }

@@ -4,6 +4,9 @@
 //! [`Client::broker`] and [`Client::controller`] send a request without retrying it. The other
 //! modules of this crate add their operations to [`Client`], and wrap these calls in
 //! [`Client::retry`].
+//!
+//! A `Peer` is the connection to one node, and `BrokerPeers` keeps one of them for each node id. A
+//! *pinned* client uses one fixed broker for all requests that are not for a particular node.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -28,7 +31,8 @@ use crate::settings::Endpoints;
 use crate::versions::AtLeast;
 use crate::{ClientError, ClientSettings, check, millis, non_negative, text};
 
-/// Initial and maximum time between two attempts. `retry.backoff.ms`, `retry.backoff.max.ms`
+/// Initial and maximum time between two attempts, like the defaults of `retry.backoff.ms` and
+/// `retry.backoff.max.ms`.
 const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Timeout of the request that shows whether a broker is running.
@@ -72,6 +76,7 @@ pub enum CoordinatorKind {
 pub struct Client {
     settings: ClientSettings,
 
+    /// Connections for all requests that do not use `controller_peers`.
     peers: Arc<BrokerPeers>,
     /// Separate connections for controller requests. While there is no active controller, a broker
     /// cannot answer a forwarded request, which blocks all later requests on the same connection.
@@ -79,6 +84,8 @@ pub struct Client {
     /// Node that answered the last call of [`Self::any`]. The next call tries this node first.
     responsive: Arc<Mutex<Option<Arc<Peer>>>>,
 
+    /// Cached metadata. Clients from `without_retries` share it. A refresh replaces the inner
+    /// `Arc`, so that callers can keep a snapshot without holding the lock.
     cluster: Arc<Mutex<Arc<Cluster>>>,
     /// Time of the last refresh of `cluster`. `None` if a node has been unreachable since then.
     refreshed_at: Mutex<Option<Instant>>,
@@ -110,6 +117,7 @@ impl Client {
         Ok(client)
     }
 
+    /// Creates a client that has no connections and no metadata yet.
     pub(crate) fn new(settings: ClientSettings) -> Self {
         Self {
             peers: Arc::new(BrokerPeers::new(settings.peer.clone())),
@@ -231,6 +239,8 @@ impl Client {
             let has_controller_moved = error.code() == Some(ErrorCode::NotController);
             retries.wait(error).await?;
             if has_controller_moved {
+                // If the refresh fails, the next attempt goes to the old controller and leads back
+                // here.
                 let _ = self.refresh().await;
             }
         }
@@ -278,6 +288,8 @@ impl Client {
         for peer in self.all_peers() {
             match peer.call(request, self.settings.request_timeout).await {
                 Err(error) if error.is_unreachable() => last_error = Some(error),
+                // Any other error, such as a rejected login, ends the search, because the node was
+                // reached.
                 response => {
                     *self.responsive.lock() = Some(peer);
                     return Ok(response?);
@@ -285,6 +297,7 @@ impl Client {
             }
         }
 
+        // `last_error` is only `None` if the client knows no address at all.
         Err(last_error.map_or(ClientError::NoController, ClientError::from))
     }
 
@@ -324,6 +337,7 @@ impl Client {
             return Ok(node.clone());
         }
 
+        // The cached metadata may be recent and still predate the start of the node.
         let cluster = self.refresh().await?;
         let node = cluster.nodes.get(&id).ok_or(ClientError::NoBroker(id))?;
         Ok(node.clone())
@@ -543,8 +557,9 @@ impl Retries {
         }
     }
 
-    /// Sleeps for the backoff before the next attempt. Fails if `error` is not retriable or the
-    /// timeout expires.
+    /// Sleeps for the backoff before the next attempt. Fails if `error` is not retriable, or if the
+    /// timeout would expire during the backoff. A zero timeout disables retries, so `error` is then
+    /// returned unchanged instead of being wrapped in `TimedOut`.
     pub async fn wait(&mut self, error: ClientError) -> Result<(), ClientError> {
         if !error.is_temporary() || self.limit.is_zero() {
             return Err(error);

@@ -1,4 +1,10 @@
 //! Configs of topics, brokers, loggers, groups and client metrics subscriptions.
+//!
+//! A client is connected either to brokers or directly to controllers (KIP-919), which determines
+//! the node that receives a request.
+//!
+//! The *balancer* is the part of Ottla that moves replicas and leaders between brokers. It has
+//! config keys that Apache Kafka lacks.
 
 use std::collections::BTreeMap;
 
@@ -129,6 +135,7 @@ impl ConfigResource {
     /// broker can serve them.
     fn broker(&self) -> Option<i32> {
         match self.kind {
+            // The empty name of the cluster-wide default does not parse, which yields `None`.
             ResourceKind::Broker | ResourceKind::BrokerLogger => self.name.parse().ok(),
             _ => None,
         }
@@ -142,6 +149,8 @@ impl ConfigResource {
             ResourceKind::ClientMetrics => ("client metrics", "3.7"),
             _ => return error,
         };
+        // A message other than the default one describes a real problem of the request, and is
+        // kept.
         let is_generic =
             error.code == ErrorCode::InvalidRequest && error.message == error.code.message();
         if !is_generic {
@@ -275,8 +284,10 @@ impl Client {
             request.resources.push(altered);
         }
 
-        // Only the node itself can change its loggers. A client that is connected to controllers
-        // sends all other changes to the active controller.
+        // Through brokers, a change of one broker's configs or loggers goes to that broker. Through
+        // controllers, only a logger change goes to the named node, because no other node can apply
+        // it; all other changes go to the active controller. The first resource decides, because a
+        // request for a particular node has no other resource.
         let is_connected_to_brokers = self.settings().endpoints == Endpoints::Brokers;
         let broker = match resources.first() {
             Some((resource, _))
@@ -340,6 +351,7 @@ impl Client {
     }
 }
 
+/// Returns the error for a response that omits the only resource of its request.
 fn no_result() -> ApiError {
     let message = "The response contains no result for the resource.";
     ApiError::new(ErrorCode::UnknownServerError, Some(message))

@@ -29,13 +29,14 @@ pub struct Principal {
     pub name: String,
 }
 
-/// A token as the brokers describe it. All times are timestamps.
+/// A token as the brokers describe it. All times are milliseconds since the Unix epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DelegationToken {
     pub id: String,
     /// The token's secret, which is the password for SCRAM authentication.
     pub hmac: Bytes,
     pub owner: Principal,
+    /// User that has created the token, possibly for another owner (KIP-373).
     pub requester: Principal,
     pub renewers: Vec<Principal>,
     pub issued_ms: i64,
@@ -86,6 +87,8 @@ impl Client {
         renewers: &[Principal],
         lifetime_ms: i64,
     ) -> Result<DelegationToken, ClientError> {
+        // An older version would drop the owner and create the token for the user of this client.
+        // `AtLeast` makes the request fail instead.
         let request = AtLeast {
             version: if owner.is_some() { OWNERS_SINCE } else { 0 },
             request: CreateToken {

@@ -97,6 +97,7 @@ const IRREGULAR_EXCEPTIONS: &[(ErrorCode, &str)] = &[
 ];
 
 impl ApiError {
+    /// Creates an error. A missing or empty `message` selects Kafka's default message for the code.
     pub fn new(code: ErrorCode, message: Option<&str>) -> Self {
         let message = message.filter(|message| !message.is_empty());
         let message = message.unwrap_or(code.message()).to_owned();
@@ -183,6 +184,7 @@ impl ClientError {
     /// Returns whether the error shows that the client has connected to a controller instead of a
     /// broker.
     pub fn is_from_controller(&self) -> bool {
+        // Every broker serves Metadata requests, but a controller does not.
         const METADATA: i16 = <MetadataRequest as PeerRequest>::KEY;
         matches!(
             self,
@@ -198,10 +200,14 @@ impl ClientError {
     /// Returns whether the same request may succeed later.
     pub fn is_temporary(&self) -> bool {
         match self {
+            // An unsupported request, or a message that cannot be encoded or decoded, fails again.
             Self::Peer(PeerError::UnsupportedVersion { .. } | PeerError::Wire { .. }) => false,
+            // So does a refusal, such as a rejected TLS handshake or login. Connection failures and
+            // timeouts can end.
             Self::Peer(error) => !error.is_refusal(),
             Self::Api(error) => error.is_temporary(),
             Self::NoBroker(_) | Self::NoController | Self::NotForwarded(_) => true,
+            // `TimedOut` is final, because the operation has already used up its retries.
             Self::Settings(_)
             | Self::Address(_)
             | Self::TimedOut { .. }

@@ -19,8 +19,8 @@
 //! - [`time`]: the current time
 //! - [`signals`]: SIGINT and SIGTERM in commands and tools
 //! - [`terminal`]: control characters in the output of commands and tools
-//! - `activity`: clients, refusals and history of Ottla's brokers
-//! - [`repairs`]: damage and scrubs of Ottla's brokers
+//! - `activity`: the applications that use an Ottla broker, and the requests that it has refused
+//! - [`repairs`]: damaged log ranges of an Ottla broker, and checks that search for them
 //! - `versions`: requests that old brokers do not support
 
 pub mod acls;
@@ -74,7 +74,7 @@ pub fn text(text: impl Into<String>) -> StrBytes {
     StrBytes::from_string(text.into())
 }
 
-/// Converts a duration to milliseconds for a request.
+/// Converts a duration to milliseconds for a request. Saturates at `i32::MAX`, about 24 days.
 pub(crate) fn millis(duration: Duration) -> i32 {
     i32::try_from(duration.as_millis()).unwrap_or(i32::MAX)
 }

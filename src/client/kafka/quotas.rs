@@ -76,6 +76,8 @@ impl Client {
                 .with_match_type(match_type)
                 .with_match(name)
         };
+        // A strict filter excludes entities with further components. An empty filter must therefore
+        // not be strict, or it would match nothing.
         let request = DescribeClientQuotasRequest::default()
             .with_components(filter.iter().map(component).collect())
             .with_strict(!filter.is_empty());
@@ -107,6 +109,7 @@ impl Client {
         let operation = |(name, value): &(String, Option<f64>)| {
             OpData::default()
                 .with_key(text(name))
+                // The broker ignores the value of a removal.
                 .with_value(value.unwrap_or_default())
                 .with_remove(value.is_none())
         };

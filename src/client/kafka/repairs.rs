@@ -1,4 +1,10 @@
-//! Damage, repairs and scrubs of a broker. Only Ottla's brokers have these requests.
+//! Reads and controls the repair of damaged logs on a broker.
+//!
+//! *Damage* is a range of offsets whose data on the broker's disk is corrupt. A *scrub* reads the
+//! logs to find such ranges. If a range cannot be repaired, it is *lost*, and an operator can
+//! *accept the loss*, which drops its records.
+//!
+//! Only Ottla's brokers have these requests, and announce them in their ApiVersions response.
 
 use ottla_peers::PeerError;
 use ottla_wire::PeerRequest;

@@ -1,4 +1,9 @@
 //! Recognizes config changes that make the brokers delete records.
+//!
+//! A config can be set at several *levels*. In order of precedence, these are the topic, one
+//! broker, the cluster-wide default, the broker's configuration file and the built-in default. The
+//! *synonyms* of a config list its values at these levels. A *reset* removes the value of one
+//! level.
 
 use crate::configs::{ConfigEntry, ConfigSource};
 
@@ -33,11 +38,13 @@ pub fn describe_loss(
         (Some(value), _) => value.to_owned(),
         // The resource does not set the config, so a reset changes nothing.
         (None, Some(config)) if config.source != own_source => return None,
+        // The value of the next level applies, or Kafka's default if the synonyms list no other
+        // level.
         (None, Some(config)) if own_source != ConfigSource::BrokerDefault => {
             inherited(config, own_source).unwrap_or_else(|| (*default).to_owned())
         }
-        // The synonyms of a cluster-wide default do not include the configuration files of the
-        // brokers, so they do not show which value applies next.
+        // The next value is unknown in two cases: there is no current entry, or a cluster-wide
+        // default is reset, whose synonyms do not include the configuration files of the brokers.
         (None, _) => {
             return Some(format!(
                 "resetting {key} can delete records, because the value that then applies is unknown"
@@ -63,12 +70,16 @@ pub fn describe_loss(
 /// Compares two values of a config in [`RETENTION`]. `old` is empty if it is unknown.
 fn keeps_fewer_records(name: &str, old: &str, new: &str) -> bool {
     match name {
+        // Each of the two policies removes records that the other one keeps, so adding either is a
+        // loss.
         "cleanup.policy" => ["compact", "delete"]
             .iter()
             .any(|policy| new.contains(policy) && !old.contains(policy)),
+        // Disabling tiered storage drops the records that only the remote storage has.
         "remote.storage.enable" => new.trim().eq_ignore_ascii_case("false") && old != "false",
         _ => {
-            // Neither -1 nor an unknown value parses, so both count as unlimited.
+            // `retention.ms` or `retention.bytes`. Neither -1 nor an unknown value parses, so both
+            // count as unlimited.
             let limit = |text: &str| text.trim().parse::<u64>().unwrap_or(u64::MAX);
             limit(new) < limit(old)
         }

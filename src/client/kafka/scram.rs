@@ -41,6 +41,7 @@ impl Client {
             .iter()
             .map(|name| UserName::default().with_name(text(*name)))
             .collect();
+        // A null list selects all users.
         let users = if users.is_empty() { None } else { Some(users) };
         let request = DescribeUserScramCredentialsRequest::default().with_users(users);
 
@@ -123,6 +124,7 @@ async fn upsertion(
         ));
     }
 
+    // The UUID only serves as a source of random bytes.
     let salt = Uuid::new_v4().into_bytes();
     let salted = salted_password(mechanism, password.to_owned(), salt, iterations).await?;
 

@@ -81,8 +81,9 @@ impl ClientSettings {
     }
 
     /// Settings for a client inside a broker, which sends all requests through `connector`.
-    /// Requests for the controller and those that any broker can serve go only to this broker, even
-    /// if it fails: other brokers would see another principal.
+    /// Requests for the controller and those that any broker can serve go only to this broker. They
+    /// do not fall back to another broker after a failure, because that broker would authorize them
+    /// for a different principal than this one does.
     pub fn inside_broker(
         broker_id: i32,
         address: Address,

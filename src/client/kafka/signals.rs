@@ -8,7 +8,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-/// Exit codes after SIGINT and SIGTERM.
+/// Exit codes after SIGINT and SIGTERM: 128 plus the signal number, as shells report them.
 const INTERRUPTED: u8 = 130;
 const TERMINATED: u8 = 143;
 /// Signals within this interval count as one, because `timeout(1)` signals both the process and its

@@ -59,6 +59,8 @@ pub fn for_stderr(text: fmt::Arguments<'_>) -> String {
 /// Returns whether a character is a control character, separates lines, or overrides the direction
 /// of the text.
 fn is_special(c: char) -> bool {
+    // U+2028 and U+2029 separate lines and paragraphs. U+202A to U+202E and U+2066 to U+2069 are
+    // the bidirectional embeddings, overrides and isolates.
     c.is_control() || matches!(c, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
 }
 

@@ -1,5 +1,9 @@
 //! Transactions and the producers of partitions: list, describe and abort them, and find
 //! transactions that hang.
+//!
+//! A transaction ends in a partition when its coordinator writes a commit or abort *marker* there.
+//! It *hangs* if it is open in a partition that the coordinator does not count as part of it, so
+//! that no marker will be written (KIP-664).
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -257,6 +261,7 @@ impl Client {
         let topic = WritableTxnMarkerTopic::default()
             .with_name(TopicName(text(&*target.partition.topic)))
             .with_partition_indexes(vec![target.partition.partition]);
+        // The transaction result keeps its default, `false`, which means abort.
         let marker = WritableTxnMarker::default()
             .with_producer_id(ProducerId(target.producer_id))
             .with_producer_epoch(target.producer_epoch)
@@ -277,9 +282,9 @@ impl Client {
         Ok(())
     }
 
-    /// Returns the hanging transactions in these topics: transactions that have been open for
-    /// longer than `min_age` and that no coordinator will end. They block `read_committed`
-    /// consumers. If `broker` is given, only its replicas are searched.
+    /// Returns the hanging transactions in these topics: open transactions that no coordinator will
+    /// end, and whose producer has not written for longer than `min_age`. They block
+    /// `read_committed` consumers. If `broker` is given, only its replicas are searched.
     pub async fn hanging_transactions(
         &self,
         topics: &[Topic],
@@ -295,6 +300,7 @@ impl Client {
         &self,
         mut candidates: Vec<OpenTransaction>,
     ) -> Result<Vec<OpenTransaction>, ClientError> {
+        // A filter without producer ids would select all transactions of the cluster.
         if candidates.is_empty() {
             return Ok(candidates);
         }
@@ -310,6 +316,8 @@ impl Client {
         for listed in self.list_transactions(&filter).await? {
             let awaiting_marker = match self.describe_transaction(&listed.transactional_id).await {
                 Ok(transaction) => transaction.partitions,
+                // The id has expired since it was listed, so its coordinator will write no more
+                // markers.
                 Err(error) if error.code() == Some(ErrorCode::TransactionalIdNotFound) => {
                     Vec::new()
                 }

@@ -54,6 +54,8 @@ impl<R: PeerRequest> PeerRequest for AtLeast<R> {
 
     fn write_body(&self, version: i16, frame: &mut BytesMut) -> Result<(), WireError> {
         if version < self.version {
+            // The error names the required version, not the node's, because that is the key in
+            // `RELEASES`.
             return Err(WireError::UnsupportedVersion {
                 key: Self::KEY,
                 version: self.version,
@@ -75,11 +77,14 @@ impl<'a> MissingVersion<'a> {
     /// Returns `None` if the error has another cause.
     fn from_error(error: &'a PeerError) -> Option<Self> {
         match error {
+            // The node lacks the whole API.
             PeerError::UnsupportedVersion { address, key } => Some(Self {
                 address,
                 key: *key,
                 version: 0,
             }),
+            // The node has the API, but its version is too old to encode the request, as with
+            // `AtLeast`.
             PeerError::Wire {
                 address,
                 source: WireError::UnsupportedVersion { key, version },

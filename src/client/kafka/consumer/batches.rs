@@ -1,5 +1,9 @@
 //! Single Fetch requests, for callers that choose the offsets of each request and need the outcome
 //! of transactions.
+//!
+//! A transaction ends with a *marker*, a control batch that commits or aborts it. With
+//! `read_committed`, the leader returns only ended transactions and lists the aborted ones. With
+//! `read_uncommitted`, the outcome has to be read from the markers in the same response.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -124,9 +128,9 @@ impl FetchedBatches {
             match markers.range(later).next() {
                 Some((_, EndTxn::Commit)) => TransactionOutcome::Committed,
                 Some((_, EndTxn::Abort)) => TransactionOutcome::Aborted,
-                // The last stable offset is the first offset of the oldest open transaction. A
-                // response that reaches the high watermark would contain the marker if there was
-                // one.
+                // Without a marker, the transaction is known to be open in two cases. A response
+                // that reaches the high watermark would contain the marker if there was one. And a
+                // batch at the last stable offset begins the oldest open transaction.
                 None if is_at_end || batch.base_offset == last_stable_offset => {
                     TransactionOutcome::Open
                 }
@@ -173,6 +177,8 @@ impl Client {
         let response = response.map_err(|error| self.node_failed(error))?;
         check(response.error_code, None)?;
 
+        // Without this pause, a caller that fetches in a loop would repeat the throttled request at
+        // once.
         if let Ok(throttle_ms @ 1..) = u64::try_from(response.throttle_time_ms)
             && response.responses.is_empty()
         {
@@ -187,6 +193,7 @@ impl Client {
         let mut results = BTreeMap::new();
         for data in partitions {
             let index = data.partition_index;
+            // Ignore a partition that was not requested.
             let Some(&offset) = offsets.get(&index) else {
                 continue;
             };

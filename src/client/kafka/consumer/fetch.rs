@@ -1,4 +1,8 @@
 //! Fetch requests of consumers, and the records in their responses.
+//!
+//! `Fetch` builds and sends a request. `FetchedRecords` iterates over the records of one partition
+//! in the response. It *opens* one batch at a time, that is, verifies its checksum and starts to
+//! decode it. `TransactionFilter` selects the batches that a consumer must not see.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -62,6 +66,8 @@ impl Fetch {
     pub async fn send(&self, leader: &Peer, limit: Duration) -> Result<FetchResponse, PeerError> {
         let response = leader.call_up_to(self.version_max(), self, limit).await?;
 
+        // If a broker keeps answering that it leads none of the partitions, the connection may go
+        // to the wrong node, for example after a stale DNS record. The peer then reconnects.
         let partitions = response
             .responses
             .iter()
@@ -112,7 +118,7 @@ pub(super) struct FetchedRecords {
     pub position: i64,
     /// Leader epoch of the last batch that was opened or skipped, or -1.
     leader_epoch: i32,
-    /// Records from this offset on are not returned.
+    /// Records from this offset on are not returned. `i64::MAX` if there is no limit.
     stop: i64,
 
     /// Batches that have not been opened yet.
@@ -180,6 +186,7 @@ impl FetchedRecords {
         let mut rest = &self.batches[..];
         let mut next = self.consumed();
         while let Some(header) = complete_batch(rest)? {
+            // The fetch offset never moves back, even if a batch ends before it.
             let offset = next.offset.max(header.next_offset());
             next = OffsetAndEpoch::new(offset, header.leader_epoch());
             rest = rest.get(header.size_bytes()..).unwrap_or_default();
@@ -201,6 +208,7 @@ impl FetchedRecords {
                 // Brokers return whole batches, so the first batch can begin before the fetch
                 // offset.
                 Some(record) if record.offset < self.position => {}
+                // Offsets only increase, so all remaining records are past the stop offset too.
                 Some(record) if record.offset >= self.stop => {
                     self.batch = None;
                     self.batches.clear();
@@ -234,6 +242,7 @@ impl FetchedRecords {
                 self.batch = Some(OpenBatch { header, records });
                 return Ok(true);
             }
+            // The position also moves past a skipped control batch or aborted batch.
             self.position = self.position.max(header.next_offset());
         }
 
@@ -276,6 +285,7 @@ impl TransactionFilter {
     /// Returns whether a consumer receives the records of this batch. The caller must pass all
     /// batches of the response in order.
     pub fn allows(&mut self, header: &AnyBatch, batch: &Bytes) -> Result<bool, BatchError> {
+        // Messages in the formats before Kafka 0.11 cannot be transactional.
         let AnyBatch::Current(header) = header else {
             return Ok(true);
         };

@@ -89,6 +89,8 @@ fn partition_data(mut response: FetchResponse) -> Result<PartitionData, ApiError
 
 /// Searches the batches of one response for a record from `offset` on and before `end`.
 fn scan(data: PartitionData, mut offset: i64, end: i64) -> Result<FirstRecord, BatchError> {
+    // With `read_uncommitted`, the response lists no aborted transactions, so the filter only skips
+    // transaction markers.
     let mut filter = TransactionFilter::new(data.aborted_transactions.unwrap_or_default());
     let mut batches = data.records.unwrap_or_default();
 
@@ -110,6 +112,7 @@ fn scan(data: PartitionData, mut offset: i64, end: i64) -> Result<FirstRecord, B
             });
         }
 
+        // The batch has no wanted record, so the search continues after it.
         offset = offset.max(header.next_offset());
         if offset >= end {
             return Ok(FirstRecord::Absent);

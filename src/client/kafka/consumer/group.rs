@@ -2,6 +2,9 @@
 //!
 //! [`GroupConsumer`] applies the assignment changes of a [`Membership`] to a [`Consumer`], and
 //! commits the offsets. Auto-commits run inside the calls that return records.
+//!
+//! Without a group, the membership assigns all partitions of the subscription, and nothing is
+//! committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -81,6 +84,8 @@ impl GroupConsumer {
 
     /// Returns the next record, or a change of the assignment. This method is cancel safe.
     pub async fn next(&mut self) -> Result<ConsumerEvent, ClientError> {
+        // Without end offsets and stop offsets, `next_until` has no reason to return `None`. The
+        // loop only removes the `Option`.
         loop {
             if let Some(event) = self.next_until(&BTreeMap::new()).await? {
                 return Ok(event);
@@ -99,6 +104,8 @@ impl GroupConsumer {
             return Ok(Some(ConsumerEvent::Record(record)));
         }
 
+        // The branches are polled in order, so an assignment change takes precedence over records.
+        // The timer keeps the auto-commits going while no records arrive.
         loop {
             let commit_at = self.commit_at;
             let change = tokio::select! {
@@ -169,9 +176,12 @@ impl GroupConsumer {
                     offsets.retain(|partition, _| partitions.contains(partition));
                 }
 
+                // The membership's background task waits for these offsets, and commits them before
+                // it gives up the partitions. Sending only fails if that task has ended.
                 let _ = release.send(offsets);
                 Ok(self.forget(partitions))
             }
+            // The member was removed from the group, so the coordinator would reject a commit.
             Change::Lost(partitions) => Ok(self.forget(partitions)),
         }
     }

@@ -13,7 +13,8 @@
 //! and the *position* up to which the caller has read. Only the position is committed.
 //!
 //! A *seek* is a start position that is not an offset yet, such as "earliest". A partition is not
-//! fetched until a *search* has found its leader and has resolved its seek.
+//! fetched until a *search*, or leader lookup, has found its leader and has resolved its seek. An
+//! optional *stop offset* ends the reading of a partition.
 //!
 //! While the caller reads, the next requests are in flight, until `READ_AHEAD_BYTES` are waiting.
 //! The consumer has its own connections, because a broker answers in request order and a long poll
@@ -67,7 +68,7 @@ const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 const RETRY_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Errors with which a leader reports that it cannot read its log. The consumer does not retry
-/// them, although CORRUPT_MESSAGE is retriable.
+/// them, although CORRUPT_MESSAGE is retriable, because a retry would read the same data again.
 const READ_FAILURES: [ErrorCode; 2] = [ErrorCode::CorruptMessage, ErrorCode::UnknownServerError];
 
 /// A record with its partition and the header of its batch.
@@ -157,9 +158,11 @@ impl Assigned {
     }
 
     /// Sets the topic id. A changed id means that the topic was recreated and the offsets are
-    /// invalid, so the consumer restarts at the earliest offset. Fails instead if the partition has
-    /// a stop offset that it has not reached.
+    /// invalid, so the consumer restarts at the earliest offset. A partition with a stop offset
+    /// does not restart, because that offset belongs to the deleted topic: it is finished if it has
+    /// been fetched up to that offset, and fails otherwise.
     fn set_topic_id(&mut self, name: &str, id: Uuid) -> Result<(), ApiError> {
+        // A nil id is unknown, so it is no evidence of a new topic.
         let is_recreated = !self.topic_id.is_nil() && !id.is_nil() && self.topic_id != id;
         if is_recreated && !self.is_at_stop() {
             if self.stop.is_some() {
@@ -197,6 +200,9 @@ impl Assigned {
         settings: &ConsumerSettings,
     ) -> Result<(), ApiError> {
         let offset = self.fetch_offset;
+
+        // The leader reports where the last common epoch ends in its own log. That can be after the
+        // fetch offset, and moving forward would skip records.
         let end = diverging.end_offset.min(offset);
         if settings.reset.is_none() {
             let why =
@@ -321,6 +327,8 @@ impl Consumer {
         self.outage.subscribe()
     }
 
+    /// Publishes the first unavailable partition that still has records to fetch. Wakes the
+    /// receivers only if that partition has changed.
     fn update_outage(&self) {
         let unavailable = self
             .partitions
@@ -426,6 +434,8 @@ impl Consumer {
                     }));
                 }
 
+                // `current` is exhausted, so its position moves to the partition before it is
+                // replaced.
                 if let Some(assigned) = self.partitions.get_mut(&current.partition) {
                     assigned.position = current.consumed();
                 }
@@ -483,6 +493,8 @@ impl Consumer {
         };
         let topics = match describe_topics.await {
             Ok(topics) => topics,
+            // The cluster is unreachable. Marking the partitions reports the outage, and the lookup
+            // is repeated at `search_at`.
             Err(error) if error.is_temporary() => {
                 self.lose_leaders(Assigned::needs_search);
                 return Ok(());
@@ -493,6 +505,8 @@ impl Consumer {
         for (name, topic) in topics {
             match topic {
                 Ok(topic) => self.update_leaders(name.into(), topic)?,
+                // The partitions of this topic still need a search, so the next lookup includes
+                // them.
                 Err(error) if error.is_temporary() => {}
                 Err(error) => return Err(error.into()),
             }
@@ -511,6 +525,8 @@ impl Consumer {
                 assigned.leader = metadata
                     .leader
                     .map(|leader| (leader, metadata.leader_epoch));
+                // Finding a leader does not clear the flag. Only a successful fetch shows that the
+                // leader responds.
                 assigned.is_unavailable |= metadata.leader.is_none();
                 assigned.set_topic_id(&name, topic.id)?;
             }
@@ -548,6 +564,7 @@ impl Consumer {
                     }
                 }
             }
+            // The seeks stay pending for the next lookup.
             Err(error) if error.is_temporary() => tracing::debug!(%error, "offsets not found"),
             Err(error) => return Err(error),
         }
@@ -557,7 +574,9 @@ impl Consumer {
         Ok(())
     }
 
-    /// Sends a request to each leader that has none in flight.
+    /// Sends a request to each leader that has none in flight. While the read-ahead limit is
+    /// reached, `is_fetch_due` stays set, so that `next_ready` sends the requests once the caller
+    /// has made room.
     fn start_fetches(&mut self) {
         if !self.is_fetch_due || self.buffered_bytes() >= READ_AHEAD_BYTES {
             return;
@@ -606,6 +625,8 @@ impl Consumer {
             }
 
             let peer = self.peers.at(leader, node.address.clone());
+            // The leader may hold the request for `fetch.max.wait.ms`, which must not count as a
+            // timeout.
             let max_wait =
                 Duration::from_millis(u64::try_from(self.settings.max_wait_ms).unwrap_or(0));
             let limit = self.client.settings().request_timeout + max_wait;
@@ -695,6 +716,7 @@ impl Consumer {
             self.settings.isolation,
             data,
         );
+        // The partition has no new records, so it keeps its priority in `last_data_request`.
         if records.size_bytes() == 0 {
             return Ok(());
         }

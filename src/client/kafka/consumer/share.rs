@@ -37,7 +37,8 @@ use crate::partitions::api_error;
 use crate::{ApiError, Client, ClientError, Isolation, check, millis, text};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// Longest heartbeat interval while the member waits for its first assignment.
+/// Longest heartbeat interval while the member has no partitions. Assignments only arrive in
+/// heartbeat responses, so the broker's interval would delay the first records.
 const UNASSIGNED_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Default limit for the size of a response.
 const RESPONSE_BYTES_DEFAULT: i32 = 50 << 20;
@@ -53,7 +54,7 @@ const CLOSE_SESSION: i32 = -1;
 /// How a consumer acknowledges a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acknowledgement {
-    /// The offset has no record.
+    /// The offset has no record for a consumer, for example because it is a transaction marker.
     Gap = 0,
     Accept = 1,
     /// The broker delivers the record again.
@@ -365,6 +366,7 @@ impl ShareConsumer {
         }
 
         self.leaders = new_leaders;
+        // Forget the sessions with brokers that no longer lead an assigned partition.
         let leaders: BTreeSet<i32> = self.leaders.values().copied().collect();
         self.sessions.retain(|leader, _| leaders.contains(leader));
         Ok(())
@@ -403,6 +405,8 @@ impl ShareConsumer {
     /// Sends a request to each leader, and waits for all responses.
     async fn fetch(&mut self, wait: Duration) -> Result<(), ClientError> {
         let leaders: BTreeSet<i32> = self.leaders.values().copied().collect();
+        // There is nothing to fetch yet. The pause keeps a caller that polls in a loop from
+        // spinning.
         if leaders.is_empty() {
             sleep(wait.min(RETRY_BACKOFF)).await;
             return Ok(());
@@ -413,6 +417,7 @@ impl ShareConsumer {
             requests.push((leader, self.next_request(leader, wait)));
         }
 
+        // A leader may hold the request for `wait`, which must not count as a timeout.
         let limit = self.client.settings().request_timeout + wait;
         let mut calls = Vec::new();
         for (leader, request) in &requests {
@@ -461,6 +466,8 @@ impl ShareConsumer {
     ) -> Result<(), ClientError> {
         self.sessions.remove(&leader);
 
+        // `next_request` has removed these acknowledgements from the queue, and a new session
+        // cannot send them again.
         for partition in request.topics.iter().flat_map(|topic| &topic.partitions) {
             if !partition.acknowledgement_batches.is_empty() {
                 self.fail_acknowledgements(partition.partition_index, api_error(&error));
@@ -486,6 +493,7 @@ impl ShareConsumer {
 
         let session = self.sessions.entry(leader).or_default();
         let epoch = session.epoch;
+        // The broker keeps a partition in the session until a request lists it as forgotten.
         let forgotten: Vec<i32> = session.partitions.difference(&indexes).copied().collect();
         session.partitions.clone_from(&indexes);
 
@@ -543,6 +551,7 @@ impl ShareConsumer {
         }
         check(data.error_code, data.error_message.as_ref())?;
 
+        // No record was acquired for this member, so there is nothing to deliver or acknowledge.
         let Some(first_range) = data.acquired_records.first() else {
             return Ok(());
         };
@@ -609,6 +618,8 @@ impl ShareConsumer {
 /// was acknowledged twice, the first acknowledgement applies.
 fn sort_and_merge(ranges: &mut Vec<AcknowledgedRange>) {
     ranges.sort_by_key(|range| range.first_offset);
+    // `dedup_by` passes each range with the last one that was kept, and removes it on `true`. For
+    // example, Accept 1..=3, Accept 4..=5 and Release 5..=6 become Accept 1..=5 and Release 6..=6.
     ranges.dedup_by(|range, previous| {
         // Cut off the offsets that the previous range already covers.
         let after_previous = previous.last_offset + 1;

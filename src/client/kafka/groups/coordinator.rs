@@ -1,4 +1,7 @@
-//! Reads all groups of one coordinator with one request per API.
+//! Reads all groups of one coordinator with their members and offsets.
+//!
+//! The groups are listed, then described, and then their offsets are fetched. Each step sends one
+//! request for all groups that use the same API, instead of one for each group.
 
 use std::collections::BTreeMap;
 
@@ -79,6 +82,8 @@ impl Client {
             self.committed_offsets_on(node.id, &other_ids),
         )?;
 
+        // In `??`, the first `?` handles a group that the response omits, and the second one the
+        // error that the coordinator has returned for the group.
         let mut details = |id: &str| -> Result<(Group, GroupOffsets), ApiError> {
             let missing = || ApiError::new(ErrorCode::GroupIdNotFound, None);
             let group = described.remove(id).ok_or_else(missing)??;

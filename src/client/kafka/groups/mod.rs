@@ -201,6 +201,8 @@ impl Client {
     ) -> Result<GroupResults<Group>, ClientError> {
         let mut described = self.describe_consumer_groups(node, ids).await?;
 
+        // A group has no entry if the broker lacks ConsumerGroupDescribe, and so has only classic
+        // groups.
         let may_be_classic = |id: &&String| match described.get(*id) {
             Some(Ok(_)) => false,
             Some(Err(error)) => is_other_type(error),
@@ -266,7 +268,8 @@ impl Client {
     /// Deletes groups of any type with their offsets. Returns the result for each group.
     pub async fn delete_groups(&self, ids: &[&str]) -> Result<GroupResults<()>, ClientError> {
         // A retry omits the groups that have a result, because a second deletion would fail with
-        // GROUP_ID_NOT_FOUND.
+        // GROUP_ID_NOT_FOUND. The mutex only lets the futures of the attempts share the map and
+        // stay `Send`.
         let results = Mutex::new(GroupResults::new());
 
         self.retry(|| async {

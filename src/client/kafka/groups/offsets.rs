@@ -86,7 +86,8 @@ impl Client {
         let mut fetched = Vec::new();
         match self.broker(coordinator, &FetchOffsets::all(ids)).await {
             Ok(response) => fetched.extend(fetched_offsets(response, ids)?),
-            // A request for several groups cannot be encoded for a broker that is too old.
+            // Before version 8, a request for several groups cannot be encoded. Send one for each
+            // group.
             Err(ClientError::Peer(PeerError::Wire { .. })) if ids.len() > 1 => {
                 for id in ids {
                     let group = std::slice::from_ref(id);

@@ -71,7 +71,8 @@ impl Client {
             }
         };
 
-        // All other partitions move to the end of the log.
+        // The remaining partitions move to the end of the log: all of them for `Latest`, those
+        // without a committed offset for `Current`, and those with only older records for `Time`.
         let unresolved: Vec<TopicPartition> = partitions
             .iter()
             .filter(|partition| !resolved.contains_key(partition))

@@ -1,4 +1,8 @@
 //! Streams groups (KIP-1071): their topology, members and tasks.
+//!
+//! The coordinator always keeps the *subtopologies*, which list the topics that each part of the
+//! application uses. The *topology description* is the full graph of sources, processors and sinks.
+//! Only brokers with a plugin for it store it (KIP-1331).
 
 use std::collections::BTreeSet;
 
@@ -151,7 +155,9 @@ impl StreamsGroup {
         topics.map(|topic| topic.name.as_str()).collect()
     }
 
-    /// Returns the partitions that the active tasks of an assignment read.
+    /// Returns the partitions that the active tasks of an assignment read. A task reads the
+    /// partition with its own number in each input topic of its subtopology. Tasks of a subtopology
+    /// that the coordinator has not reported are omitted, because their topics are unknown.
     pub fn partitions(&self, assignment: &Assignment) -> Vec<TopicPartition> {
         let mut partitions = Vec::new();
         for tasks in &assignment.active_tasks {

@@ -1,4 +1,7 @@
 //! Log directories of the brokers, the replicas in them, and moves of replicas between them.
+//!
+//! During a move, the broker builds a copy of the replica in the target directory. This *future
+//! replica* replaces the current one once it has caught up (KIP-113).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +39,8 @@ impl Client {
         .await
     }
 
-    /// Returns the log directory of each replica on the given brokers.
+    /// Returns the log directory of each replica on the given brokers. Failed directories are
+    /// skipped.
     pub async fn replica_dirs(
         &self,
         brokers: &BTreeSet<i32>,
@@ -115,7 +119,8 @@ fn move_request(by_dir: BTreeMap<&str, Vec<&TopicPartition>>) -> AlterReplicaLog
     AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect())
 }
 
-/// DescribeLogDirs for all topics. Version 5 adds to the response whether a directory is cordoned.
+/// DescribeLogDirs for all topics, up to version 5. That version also reports whether a directory
+/// is cordoned, that is, closed to new replicas.
 struct AllLogDirs;
 
 impl PeerRequest for AllLogDirs {

@@ -120,8 +120,9 @@ impl Client {
                 Err(error) => Some(error),
             };
 
-            // This is also the exit after a success: `pending` is then empty, and the error is not
-            // used. It only applies to a partition that the leader has omitted from its response.
+            // Without a retriable error, the loop ends. Usually `pending` is then empty, and the
+            // error below is not used. It is the result of any partition that a leader has omitted
+            // from its response.
             let Some(error) = round_error else {
                 break ApiError::new(ErrorCode::UnknownServerError, None);
             };
@@ -238,8 +239,9 @@ fn check_leader(code: i16) -> Result<(), ApiError> {
     })
 }
 
-/// Returns whether the error is retriable. A topic that is missing from the metadata is treated as
-/// a permanent error.
+/// Returns whether the error is retriable. UNKNOWN_TOPIC_OR_PARTITION can only come from the
+/// metadata here, because `check_leader` replaces a leader's. It is treated as permanent, so that a
+/// misspelled topic fails at once and not after the API timeout.
 fn is_temporary(error: &ApiError) -> bool {
     error.code != ErrorCode::UnknownTopicOrPartition && error.is_temporary()
 }
@@ -250,6 +252,7 @@ pub(crate) fn api_error(error: &ClientError) -> ApiError {
     match error {
         ClientError::Api(error) => error.clone(),
         ClientError::TimedOut { last, .. } => api_error(last),
+        // Connection failures have no error code. NETWORK_EXCEPTION keeps them retriable.
         error if error.is_temporary() => {
             ApiError::new(ErrorCode::NetworkException, Some(&error.to_string()))
         }

@@ -164,6 +164,8 @@ impl Client {
         partition: &TopicPartition,
         spec: OffsetSpec,
     ) -> Result<i64, ClientError> {
+        // A follower rejects the request of a consumer, but answers one with Kafka's debugging
+        // replica id.
         let mut request = self.list_offsets_request(vec![(partition, spec)], Isolation::default());
         request.request.replica_id = DEBUGGING;
         let response = self.broker(broker, &request).await?;
@@ -230,6 +232,8 @@ impl Client {
             specs.insert(partition.clone(), spec);
         }
 
+        // This normally takes at most two rounds, because a lookup of `Latest` always finds an
+        // offset.
         while !specs.is_empty() {
             for (partition, found) in self.lookup_offsets(&specs, isolation).await {
                 match found?.offset {

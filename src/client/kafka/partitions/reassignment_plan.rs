@@ -179,6 +179,7 @@ fn alternate_racks(brokers: &[Node]) -> Vec<&Node> {
         *rank += 1;
     }
 
+    // Take the first broker of each rack, then the second of each, and so on: a1, b1, a2, b2.
     ordered.sort_by_key(|(rank, broker)| (*rank, broker.rack.clone(), broker.id));
     ordered.into_iter().map(|(_, broker)| broker).collect()
 }
@@ -195,6 +196,7 @@ fn alternate_racks(brokers: &[Node]) -> Vec<&Node> {
 /// replicas   [1,2]  [2,3]  [3,1]  [1,3]  [2,1]  [3,2]
 /// ```
 fn place(ring: &[&Node], turn: usize, factor: usize) -> Vec<i32> {
+    // The first candidate becomes the leader. `max(1)` avoids a division by zero without brokers.
     let mut candidates: Vec<&Node> = ring.to_vec();
     candidates.rotate_left(turn % ring.len().max(1));
     if let Some((_, followers)) = candidates.split_first_mut()

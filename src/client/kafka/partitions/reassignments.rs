@@ -28,7 +28,8 @@ pub struct Reassignment {
     pub removing: Vec<i32>,
 }
 
-/// A partition, its expected replicas, and its target.
+/// A partition, the replicas that it must currently have, and its target replicas. A target of
+/// `None` cancels its reassignment.
 pub type ConditionalReassignment = (TopicPartition, Vec<i32>, Option<Vec<i32>>);
 
 /// Returns the entry of a request for one partition. `None` cancels its reassignment.
@@ -93,6 +94,7 @@ impl Client {
         changes: &[ConditionalReassignment],
     ) -> Result<PartitionResults<()>, ClientError> {
         let targets = changes.iter().map(|(partition, expected, replicas)| {
+            // The expected replicas are sent in a tagged field that only Ottla's controller reads.
             let target = reassignable(partition, replicas.as_deref())
                 .with_unknown_tagged_field(TAG, encode_replicas(expected));
             (partition, target)
@@ -116,6 +118,9 @@ impl Client {
             .with_topics(topics.collect())
             .with_allow_replication_factor_change(allow_replication_factor_change)
             .with_timeout_ms(self.request_timeout_ms());
+
+        // Version 0 always allows a change of the replication factor. If the caller forbids it,
+        // `AtLeast` makes the request fail on a broker that only has that version.
         let version = if allow_replication_factor_change {
             0
         } else {

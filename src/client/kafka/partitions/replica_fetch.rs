@@ -14,7 +14,8 @@ use crate::{ApiError, Client, ClientError, Topic, check, millis};
 
 /// Session epoch of a Fetch request that does not use a fetch session (KIP-227).
 const SESSIONLESS_EPOCH: i32 = -1;
-/// Replica id of tools that read from any replica.
+/// Kafka's replica id for debugging tools. Followers also serve requests with this id, and the
+/// broker does not treat the sender as a replica.
 pub(super) const DEBUGGING: BrokerId = BrokerId(-2);
 /// First Fetch version that identifies topics by id.
 const TOPIC_IDS_SINCE: i16 = 13;
@@ -103,6 +104,7 @@ impl Client {
             max_wait_ms: millis(limits.max_wait),
         };
 
+        // The broker may hold the request for `max_wait`, which must not count as a timeout.
         let time_limit = self.settings().request_timeout + limits.max_wait;
         let response = self.broker_within(broker, &request, time_limit).await?;
         check(response.error_code, None)?;

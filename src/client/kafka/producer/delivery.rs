@@ -14,6 +14,10 @@
 //! sequence number, so that the leader can detect a duplicate. To *rebuild* a batch is to decode
 //! its records and queue them again as new batches, which get their producer id and sequence number
 //! when they are sent. A batch is rebuilt if the leader has rejected its size or its sequence.
+//!
+//! The task's `Progress` holds the producer id, the epoch and the sequence number after the last
+//! acknowledged record. To *complete* a batch is to report its result to the caller, together with
+//! its *contexts*: the values that the caller has passed, one for each record.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -40,8 +44,11 @@ struct Built<T> {
     records: Bytes,
     /// Size before compression.
     size_bytes: usize,
+    /// One for each record, so the length is also the record count.
     contexts: Vec<T>,
+    /// Start of the delivery timeout.
     created: Instant,
+    /// Part of `buffer.memory` that is freed when the batch is completed.
     memory_bytes: usize,
 }
 
@@ -79,6 +86,8 @@ impl<T: Send + 'static> Delivery<T> {
             let mut woken = std::pin::pin!(self.core.linger_ended.notified());
             woken.as_mut().enable();
 
+            // The queue is empty or its first batch is full, so waiting would add no records to the
+            // batch.
             let Some(since) = self.partition.open_since() else {
                 return;
             };
@@ -132,6 +141,8 @@ impl<T: Send + 'static> Delivery<T> {
             let Some((batch, response)) = in_flight.pop_front() else {
                 return;
             };
+            // The error is dropped, because `recover` resends the batch and handles the result of
+            // that attempt.
             let Ok(next_offset) = response.offset().await else {
                 return self.recover(batch, in_flight, progress).await;
             };
@@ -152,6 +163,7 @@ impl<T: Send + 'static> Delivery<T> {
         if !may_retry {
             return;
         }
+        // The batches stay queued for `deliver`, which looks up the leader.
         let Some(leader) = self.partition.leader() else {
             return;
         };
@@ -194,6 +206,7 @@ impl<T: Send + 'static> Delivery<T> {
     /// a leader without state for the producer accepts a gap. As with the Java producer, records
     /// may therefore be written twice after OUT_OF_ORDER_SEQUENCE_NUMBER.
     async fn recover(&self, failed: Built<T>, in_flight: InFlight<T>, progress: &mut Progress) {
+        // The failure may be due to a leader change, so the next attempt looks up the leader.
         self.partition.set_leader(None);
 
         // Wait for all responses first, so that no batch is in flight during the retries. The
@@ -254,11 +267,14 @@ impl<T: Send + 'static> Delivery<T> {
         let may_retry_whole =
             is_gap_safe && batch.created.elapsed() < core.settings.delivery_timeout;
 
+        // A split needs no such check: the leader has not written the oversized batch, and
+        // `check_sendable` fails the parts if they have expired.
         if let Some(parts) = parts_for_retry(error.code(), batch.contexts.len())
             && (parts > 1 || may_retry_whole)
             && let Some(records) = decode(&batch.records)
         {
             if parts > 1 {
+                // Keep later batches from being rejected for the same reason.
                 self.partition.limit_batches(batch.size_bytes / parts);
             }
             requeued.extend(self.rebuild(batch, &records, parts));
@@ -286,13 +302,15 @@ impl<T: Send + 'static> Delivery<T> {
     fn check_sendable(&self, created: Instant) -> Result<(), ClientError> {
         let limit = self.core.settings.delivery_timeout;
         // Without this check, all batches in the queue would wait for an unreachable leader, one
-        // after another.
+        // after another. A zero limit only disables retries, and does not expire batches.
         if !limit.is_zero() && created.elapsed() >= limit {
             let why = "The records were not sent within delivery.timeout.ms.";
             return Err(ApiError::new(ErrorCode::RequestTimedOut, Some(why)).into());
         }
 
         if self.core.is_transactional() {
+            // Only the error is of interest. The call also records that the transaction has sent a
+            // batch.
             self.core.transactions.identity_for_batch()?;
         }
         Ok(())
@@ -319,7 +337,8 @@ impl<T: Send + 'static> Delivery<T> {
             builder.build()
         } else {
             // Compress on a blocking thread, so that the other tasks of this worker thread are not
-            // delayed.
+            // delayed. If the thread fails, the result is empty, which `submit` reports as an
+            // error.
             spawn_blocking(move || builder.build())
                 .await
                 .unwrap_or_default()
@@ -350,6 +369,8 @@ impl<T: Send + 'static> Delivery<T> {
         loop {
             let result = self.attempt(records, progress).await;
 
+            // Keep the broker's error, so that `Producer::retry_reason` can tell why records are
+            // delayed.
             let retry_reason = match &result {
                 Err(ClientError::Api(error)) => Some(error.clone()),
                 _ => None,
@@ -414,6 +435,7 @@ impl<T: Send + 'static> Delivery<T> {
 
         let response = self.submit(leader, records).await;
         let result = response.offset().await;
+        // Any error may be due to a leader change, so the next attempt looks up the leader.
         if result.is_err() {
             self.partition.set_leader(None);
         }
@@ -454,6 +476,8 @@ impl<T: Send + 'static> Delivery<T> {
         records: &[batch::Record],
         parts: usize,
     ) -> Vec<Batch<T>> {
+        // A batch is never empty. Both `max(1)` only rule out a panic in `chunks` and in the
+        // division.
         let records_per_part = records.len().div_ceil(parts).max(1);
         // Each part accounts for its share of the buffer memory, so that a flush waits for all
         // parts even if one fails early.
@@ -497,6 +521,8 @@ fn append_decoded(builder: &mut BatchBuilder, record: &batch::Record) {
 /// retry cannot succeed.
 fn parts_for_retry(code: Option<ErrorCode>, records: usize) -> Option<usize> {
     match code? {
+        // Halve the batch. A half that is still too large is split again; a single record cannot
+        // be.
         ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if records > 1 => Some(2),
         // The leader has lost the previous batches. The records are written with a new producer id.
         ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => Some(1),
@@ -506,6 +532,7 @@ fn parts_for_retry(code: Option<ErrorCode>, records: usize) -> Option<usize> {
 
 /// Decodes the records of a batch that this producer has built.
 fn decode(encoded: &Bytes) -> Option<Vec<batch::Record>> {
+    // The batch is the producer's own, so its decompressed size needs no limit.
     let records = batch::records(encoded, usize::MAX).ok()?;
     records.collect::<Result<_, _>>().ok()
 }

@@ -62,11 +62,14 @@ impl<T> Destination<T> {
 
     /// Applies the leaders and the number of partitions in a Metadata response.
     pub fn update(&self, core: &Core<T>, topic: &Topic) {
+        // A new queue starts at sequence number 0 with the current producer id and epoch.
         let progress = Progress::new(core.transactions.identity());
         let mut state = self.state.write();
 
         // Ignore a lower partition count for the same topic id: topics never shrink, so that
-        // metadata is stale.
+        // metadata is stale. A new id means that the topic was recreated, possibly with fewer
+        // partitions. A count of zero is never applied, because it would leave no partition for the
+        // records.
         let count = topic.partitions.len();
         let is_recreated = count > 0 && topic.id != state.topic_id;
         if count > state.count || is_recreated {
@@ -97,7 +100,9 @@ impl<T> Destination<T> {
     }
 }
 
-/// Refreshes the metadata every `age`, until the producer or the destination is dropped.
+/// Refreshes the metadata every `age`, until the producer or the destination is dropped. A failed
+/// refresh is repeated after `RETRY_BACKOFF` if that is sooner. `REFRESH_INTERVAL_MIN` keeps an
+/// `age` of zero from causing a busy loop.
 pub(super) async fn keep_current<T>(
     core: Weak<Core<T>>,
     destination: Weak<Destination<T>>,

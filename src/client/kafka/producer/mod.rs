@@ -13,6 +13,10 @@
 //! sent again, with the same sequence, until the leader acknowledges it or `delivery.timeout.ms` is
 //! over.
 //!
+//! The first batch of a queue is *open* while more records fit into it. If `linger.ms` is set, an
+//! open batch *lingers* for that long before it is sent. Records with neither a partition nor a key
+//! go to the *sticky partition*, which changes after about one batch.
+//!
 //! Background tasks send the batches. On a single-threaded runtime, these tasks only run while the
 //! caller awaits, so a caller that blocks or computes for long needs a runtime with a worker
 //! thread.
@@ -101,7 +105,9 @@ pub struct Producer<T> {
 struct Core<T> {
     client: Arc<Client>,
     settings: ProducerSettings,
+    /// Producer id and epoch, and the state of the current transaction.
     transactions: Transactions,
+    /// Channels to the task of each broker.
     senders: Senders,
     on_completed: Box<OnCompleted<T>>,
 
@@ -277,6 +283,8 @@ impl<T: Send + 'static> TopicWriter<T> {
         let options = self.core.batch_options();
         let idle_progress = partition.push(options, &record, bytes, context);
 
+        // `push` returns the partition's saved producer id and sequence number only if the
+        // partition has no running task. This call must then start one.
         if let Some(progress) = idle_progress {
             let delivery = Delivery {
                 core: self.core.clone(),

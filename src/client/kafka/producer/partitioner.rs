@@ -15,6 +15,7 @@ pub(super) struct StickyPartition {
 impl StickyPartition {
     /// Starts with a random partition, so that many short-lived producers use all partitions.
     pub fn new(partitions: usize) -> Self {
+        // Each `RandomState` has random keys, so hashing a constant yields a random number.
         let random = RandomState::new().hash_one(0) as usize;
         Self {
             current: random % partitions.max(1),
@@ -22,7 +23,8 @@ impl StickyPartition {
         }
     }
 
-    /// Returns the partition for a record of `bytes`.
+    /// Returns the partition for a record of `bytes`. Moves on to the next partition once the
+    /// current one has received `batch_bytes`.
     pub fn next(&mut self, bytes: usize, batch_bytes: usize, partitions: usize) -> usize {
         if self.bytes >= batch_bytes {
             self.current = (self.current + 1) % partitions.max(1);
@@ -30,6 +32,8 @@ impl StickyPartition {
         }
 
         self.bytes += bytes;
+
+        // The topic may have been recreated with fewer partitions since `current` was chosen.
         self.current % partitions.max(1)
     }
 }

@@ -1,6 +1,9 @@
 //! Queue of the batches for one partition.
 //!
-//! The queue also decides when a delivery task runs. [`Partition::push`] hands the saved
+//! A *delivery task* takes the batches from the queue and sends them to the leader. It ends when
+//! the queue is empty, and its producer id and sequence number, the `Progress`, must outlive it.
+//!
+//! The queue therefore also decides when a delivery task runs. [`Partition::push`] hands the saved
 //! [`Progress`] to a new task, and [`Partition::pop_or_idle`] takes it back. Both hold the lock of
 //! the queue, so a partition with queued batches has exactly one task.
 
@@ -116,7 +119,8 @@ impl<T> Partition<T> {
             .store(id.unwrap_or(NO_LEADER), Ordering::Relaxed);
     }
 
-    /// Appends a record to the last batch, or to a new batch if the record does not fit.
+    /// Appends a record to the last batch, or to a new batch if the record does not fit. `bytes` is
+    /// the maximum size of the encoded record. A new batch accepts a record of any size.
     ///
     /// Returns the saved progress if no delivery task is running. The caller must then start a task
     /// with that progress.

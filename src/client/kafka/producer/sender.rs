@@ -1,4 +1,8 @@
 //! Task per broker that combines the batches of all its partitions into Produce requests.
+//!
+//! Each partition has a *delivery task*, which *submits* encoded batches to the sender of its
+//! leader and waits for a `Response` for each. The sender does not retry; the delivery task submits
+//! a failed batch again. `Core` is the state that all tasks of a producer share.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -63,6 +67,7 @@ impl Response {
     /// Waits for the base offset of the batch.
     pub async fn offset(self) -> Result<i64, ClientError> {
         match self {
+            // The channel closes without a result if `complete_batches` drops the batch.
             Self::Pending(receiver) => receiver.await.unwrap_or_else(|_| {
                 let why = "the response does not contain the partition";
                 Err(ApiError::new(ErrorCode::UnknownServerError, Some(why)).into())
@@ -155,10 +160,14 @@ impl Sender {
 
     /// Sends one request, and passes the result for each batch to its delivery task.
     async fn send(&self, batches: Vec<Submitted>) {
+        // `next_request` takes at least one batch, and keeps the order of submission.
         let Some(oldest) = batches.first() else {
             return;
         };
         let peer = oldest.peer.clone();
+
+        // The time in the queue counts toward the timeout. Otherwise the requests that wait for an
+        // unresponsive broker would use up one full timeout after another.
         let limit = self.timeout.saturating_sub(oldest.since.elapsed());
         let request = self.request(&batches);
 
@@ -233,6 +242,8 @@ fn complete_batches(peer: &Peer, batches: Vec<Submitted>, response: &ProduceResp
         }
     }
 
+    // If a broker keeps answering that it leads none of the partitions, the connection may go to
+    // the wrong node, for example after a stale DNS record. The peer then reconnects.
     let error_codes = results
         .values()
         .filter_map(|result| ErrorCode::from_code(result.error_code));

@@ -81,6 +81,8 @@ impl ProducerSettings {
 
         let linger = duration("linger.ms", 0)?;
         let delivery_timeout = duration("delivery.timeout.ms", 120_000)?;
+        // The timeout includes the time that a batch lingers, so such a batch would expire before
+        // it is sent.
         if !linger.is_zero() && delivery_timeout <= linger {
             let problem = "the timeout must be longer than linger.ms";
             return Err(SettingError::new("delivery.timeout.ms", problem));
@@ -91,6 +93,7 @@ impl ProducerSettings {
             compression: compression(config)?,
             batch_bytes: config.number("batch.size", BATCH_BYTES)?,
             linger,
+            // With a limit of 0, no request could ever be sent.
             in_flight_max: config
                 .number("max.in.flight.requests.per.connection", 5usize)?
                 .max(1),
@@ -127,6 +130,7 @@ fn compression(config: &ClientConfig) -> Result<Compression, SettingError> {
 
     let level_key = format!("compression.{}.level", codec.name());
     let level = match config.get(&level_key) {
+        // The key is set, so the default of 0 is never used.
         Some(_) => Some(config.number(&level_key, 0)?),
         None => None,
     };

@@ -1,7 +1,12 @@
 //! Producer ids and transactions.
 //!
-//! [`Transactions`] holds the state of the current transaction. The methods of [`Core`] in this
-//! file send the requests to the transaction coordinator.
+//! [`Transactions`] holds the state of the current transaction. [`Core`] is the state that all
+//! tasks of a producer share; its methods in this file send the requests to the transaction
+//! coordinator.
+//!
+//! There are two protocols. In the *explicit* one, the producer sends AddPartitionsToTxn before it
+//! writes to a partition. In the *implicit* one (KIP-890), the leader adds the partition, and the
+//! coordinator bumps the producer epoch after each transaction.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -39,6 +44,7 @@ pub(super) struct ProducerIdentity {
 }
 
 impl ProducerIdentity {
+    /// The protocol's values for a producer that has no id.
     pub const NONE: Self = Self { id: -1, epoch: -1 };
 }
 
@@ -112,13 +118,16 @@ impl Transactions {
     pub fn fail(&self, error: &ClientError) {
         let mut state = self.state.lock();
         if state.error.is_none() {
+            // Errors without a code, such as connection failures, only require an abort.
             let code = error.code().unwrap_or(ErrorCode::TransactionAbortable);
             state.error = Some(ApiError::new(code, Some(&error.to_string())));
         }
     }
 
     /// Returns whether the error means that the coordinator has aborted the transaction because of
-    /// its timeout.
+    /// its timeout. Such an abort bumps the epoch, as a new producer with the same transactional id
+    /// does. The errors are the same, so only the age of the transaction distinguishes the two
+    /// cases.
     fn has_timed_out(&self, error: &ClientError) -> bool {
         let is_fenced = matches!(
             error.code(),
@@ -302,12 +311,14 @@ impl<T> Core<T> {
             .await?;
 
         if is_implicit && response.producer_id.0 >= 0 {
-            // With KIP-890, the coordinator has already bumped the epoch.
+            // With KIP-890, the coordinator has already bumped the epoch. The id is -1 in a
+            // response before version 5, which is handled like the explicit protocol.
             Ok(ProducerIdentity {
                 id: response.producer_id.0,
                 epoch: response.producer_epoch,
             })
         } else if is_commit {
+            // In the explicit protocol, the next transaction continues with the same epoch.
             Ok(producer)
         } else {
             // Bump the producer epoch, so that the leaders reject in-flight batches of the

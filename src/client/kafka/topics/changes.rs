@@ -68,6 +68,8 @@ impl Client {
             result?;
         }
 
+        // Only UNKNOWN_TOPIC_OR_PARTITION prolongs the wait. Other errors, such as a missing
+        // Describe permission, do not show that the broker lags behind.
         if !validate_only {
             self.await_metadata(&[&topic.name], |metadata| !is_unknown(metadata))
                 .await;
@@ -142,8 +144,10 @@ impl Client {
         }
     }
 
-    /// Sends a request to the controller. Of the per-topic errors, only NOT_CONTROLLER is retried;
-    /// all others are returned as the result of their topic.
+    /// Sends a request to the controller. Of the per-topic errors, only NOT_CONTROLLER is retried,
+    /// because the node has then changed nothing. After other errors, a retry could repeat the
+    /// change for the topics that have succeeded, so they are returned as the result of their
+    /// topic.
     async fn change_topics<R: PeerRequest>(
         &self,
         request: &R,

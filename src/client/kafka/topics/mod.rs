@@ -51,6 +51,7 @@ pub struct Partition {
     /// Eligible leader replicas (KIP-966). `None` if they were not requested, or the brokers do not
     /// support them.
     pub elr: Option<Vec<i32>>,
+    /// Former eligible leader replicas that have had an unclean shutdown. `None` like `elr`.
     pub last_known_elr: Option<Vec<i32>>,
 }
 
@@ -179,6 +180,8 @@ impl Client {
         let mut topics: TopicResults<Topic> = Vec::new();
         loop {
             let response = match self.any(&request).await {
+                // The broker lacks DescribeTopicPartitions. Metadata has all fields except for the
+                // eligible leader replicas.
                 Err(ClientError::Peer(PeerError::UnsupportedVersion { .. })) => {
                     return self.topics(names).await;
                 }

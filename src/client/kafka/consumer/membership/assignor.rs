@@ -1,4 +1,8 @@
 //! Assignors of the classic group protocol, which the leader of the group runs.
+//!
+//! They have the names of the Java consumer's assignors. A member *owns* the partitions that it
+//! reports from the previous generation of the group. The sticky assignors move as few of them as
+//! an even distribution allows.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -149,6 +153,8 @@ fn sticky(
     topics: &BTreeMap<String, i32>,
     assignments: &mut Assignments,
 ) {
+    // For example, 7 partitions and 3 members give a share of 2, and one member may keep 3.
+    // `max(1)` avoids a division by zero for a group without members.
     let total: usize = topics.values().map(|count| *count as usize).sum();
     let share = total / members.len().max(1);
     // Number of members that may still keep one partition more than `share`.
@@ -170,6 +176,8 @@ fn sticky(
             let takes_larger_share = assigned.len() == share && larger_shares > 0;
             let has_room = assigned.len() < share || takes_larger_share;
             let may_keep = has_room && member.topics.contains(&*partition.topic);
+            // The removal fails if the partition no longer exists, or if an earlier member has kept
+            // it.
             if may_keep && unassigned.remove(partition) {
                 larger_shares -= usize::from(takes_larger_share);
                 assigned.insert(partition.clone());

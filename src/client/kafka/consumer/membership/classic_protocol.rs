@@ -1,8 +1,11 @@
 //! Classic group protocol: JoinGroup, SyncGroup, Heartbeat.
 //!
 //! If all assignors are cooperative, the member keeps its partitions during a rebalance, and joins
-//! again after it has revoked those that move (KIP-429). Otherwise it revokes all partitions before
-//! each rebalance.
+//! again after it has revoked those that move (KIP-429). Otherwise the rebalance is *eager*: the
+//! member revokes all partitions before it joins.
+//!
+//! This code runs in a background task. It reports assigned, revoked and lost partitions to the
+//! consumer through the channel `Changes`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -43,6 +46,7 @@ struct ClassicMember<'a> {
 
     /// Partitions that the consumer has been assigned and has not given up.
     owned: BTreeSet<TopicPartition>,
+    /// Detects new topics and partitions, which require a rebalance.
     watch: TopicWatch,
 }
 
@@ -54,6 +58,7 @@ pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), Client
         heartbeat_interval,
     } = &member.settings.protocol
     else {
+        // Not reached: the caller selects this function by the protocol.
         return Ok(());
     };
 
@@ -75,6 +80,8 @@ pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), Client
         match error.code() {
             // Both errors mean that the member must send JoinGroup again.
             Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress) => {}
+            // The group has rebalanced without this member, so others may already own its
+            // partitions.
             Some(code @ (ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)) => {
                 classic.drop_partitions(code).await
             }
@@ -139,6 +146,8 @@ impl ClassicMember<'_> {
         Ok(())
     }
 
+    /// Waits until the consumer has given up the partitions, and commits their offsets. Meanwhile,
+    /// heartbeats only keep the session alive, so their errors are ignored.
     async fn revoke(&self, partitions: BTreeSet<TopicPartition>) {
         let heartbeat = || async {
             let _ = self.send_heartbeat().await;
@@ -240,6 +249,9 @@ impl ClassicMember<'_> {
         joined: JoinGroupResponse,
     ) -> Result<BTreeSet<TopicPartition>, ClientError> {
         let is_leader = joined.leader == joined.member_id;
+
+        // The coordinator sets `skip_assignment` when a static leader rejoins a stable group, whose
+        // assignment stays in place (KIP-814).
         let assignments = if is_leader && !joined.skip_assignment {
             self.assign_all(&joined).await?
         } else {
@@ -282,6 +294,8 @@ impl ClassicMember<'_> {
             members.insert(member.member_id.to_string(), subscriber(member)?);
         }
 
+        // Other members may subscribe to other topics than this one, so the leader looks up all of
+        // them.
         let names: BTreeSet<String> = members
             .values()
             .flat_map(|member| member.topics.clone())

@@ -51,6 +51,7 @@ struct ConsumerMember<'a> {
     /// whose response was not applied. The coordinator then sends the assignment again.
     needs_full_heartbeat: bool,
 
+    /// Detects changes of the subscribed topics, and schedules their next lookup.
     watch: TopicWatch,
     /// Ids of the subscribed topics by name. Heartbeats identify partitions by topic id.
     topic_ids: BTreeMap<String, Uuid>,
@@ -79,6 +80,7 @@ pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), Client
             continue;
         };
         match error.code() {
+            // The coordinator has removed the member, so others may already own its partitions.
             Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
                 member_state.drop_partitions().await
             }
@@ -181,9 +183,10 @@ impl ConsumerMember<'_> {
         let response = self.member.call(&request, Duration::ZERO).await?;
         self.member.check(response.error_code)?;
 
-        // An assignment in the response to a minimal heartbeat is followed by a full heartbeat.
-        // The response to a full heartbeat repeats the assignment, so applying the same rule to it
-        // would make every later heartbeat a full one.
+        // A new assignment must be acknowledged, which takes a full heartbeat. Only the response to
+        // a minimal heartbeat shows that an assignment is new: the response to a full one always
+        // contains the assignment, so reacting to it would make every later heartbeat a full one.
+        // If that assignment changes the owned partitions, `apply_assignment` sets the flag.
         self.needs_full_heartbeat = !is_full && response.assignment.is_some();
 
         {
@@ -213,6 +216,8 @@ impl ConsumerMember<'_> {
             request.server_assignor = assignor.as_deref().map(text);
         }
 
+        // A pattern is a Java regular expression, which the client matches itself. The coordinator
+        // only receives the matching names.
         let names: Vec<&String> = match &self.member.subscription {
             Subscription::Topics { names, .. } => names.iter().collect(),
             Subscription::Pattern(_) => self.topic_ids.keys().collect(),
@@ -220,6 +225,8 @@ impl ConsumerMember<'_> {
         let names = names.into_iter().map(|name| TopicName(text(name)));
         request.subscribed_topic_names = Some(names.collect());
 
+        // A topic that the last lookup has not found, such as a deleted one, has no id and is
+        // omitted.
         let owned = indexes_by_topic(&self.owned).filter_map(|(topic, partitions)| {
             let topic_id = *self.topic_ids.get(&**topic)?;
             Some(

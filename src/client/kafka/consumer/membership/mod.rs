@@ -4,6 +4,10 @@
 //! - [`classic_protocol`]: the leader of the group assigns the partitions with an [`assignor`].
 //! - [`consumer_protocol`]: the broker assigns the partitions (KIP-848, `group.protocol=consumer`).
 //! - [`standalone`]: without a group, the consumer reads all partitions.
+//!
+//! `Membership` is the handle that the consumer holds, and receives each `Change` over a channel.
+//! `Member` has the requests that both protocols share. A failed send on the channel is ignored: it
+//! means that the handle was dropped, which also stops the task.
 
 mod assignor;
 mod classic_protocol;
@@ -242,7 +246,7 @@ impl Membership {
 
     /// Waits until the group is stable and has assigned no partitions to this member. Receiving an
     /// empty assignment is not enough: in an incremental rebalance, partitions arrive only after
-    /// other members have revoked them.
+    /// other members have revoked them. Without a group, the future never completes.
     pub fn unassigned(&self) -> impl Future<Output = ()> + use<> {
         let member = self.member.clone();
         async move {
@@ -310,7 +314,7 @@ impl Member {
     }
 
     /// Returns whether the coordinator describes the group as stable and this member as having no
-    /// partitions.
+    /// partitions. A failed request counts as false, because the caller asks again.
     async fn is_unassigned(&self) -> bool {
         let group_id = &self.settings.id;
         let Ok(mut groups) = self.client.describe_groups(&[group_id]).await else {
@@ -379,6 +383,8 @@ impl Member {
     /// looks it up again.
     fn check(&self, code: i16) -> Result<(), ClientError> {
         let error_code = ErrorCode::from_code(code);
+        // If a broker keeps denying that it is the coordinator, the connection may go to the wrong
+        // node, for example after a stale DNS record. The peer then reconnects.
         if let Some(node) = self.cached_coordinator() {
             let peer = self.peers.at(node.id, node.address);
             peer.reconnect_if_misrouted(error_code);
@@ -397,6 +403,8 @@ impl Member {
         }
 
         let commit = || async {
+            // Each attempt reads the identity again, because a rebalance may have changed the
+            // epoch.
             let Identity { member_id, epoch } = self.identity();
             let offsets = offsets
                 .iter()
@@ -436,6 +444,8 @@ impl Member {
             let response = self.call(&request, Duration::ZERO).await?;
 
             let committed = committed_offsets(response, groups);
+            // This response does not pass through `Self::check`, so any error is treated as a
+            // possible move of the coordinator.
             if committed.is_err() {
                 self.forget_coordinator();
             }
@@ -485,6 +495,8 @@ impl Member {
             }
         };
 
+        // The rebalance continues even if the commit fails. The next owner then reads the
+        // uncommitted records again.
         let limit = self.client.settings().api_timeout;
         if let Err(error) = self.commit(&offsets, limit).await {
             tracing::debug!(%error, "failed to commit the offsets of revoked partitions");
