@@ -1,5 +1,9 @@
 //! `ottla format`: formats the log directories of a new node, with the options and output of
 //! `kafka-storage.sh format`.
+//!
+//! A *static* quorum has its voters in `controller.quorum.voters` (`config.voters`). A *dynamic*
+//! quorum leaves that setting empty, and stores its voters in the metadata log (KIP-853).
+//! Formatting writes the first of them, the *initial voters*.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -122,6 +126,8 @@ pub fn format_missing(
     cluster_id: String,
     release_version: String,
 ) -> Result<()> {
+    // Each directory has a backup of its `meta.properties`. If the file is damaged, fail with the
+    // command that restores it.
     meta_copy::check_against_copies(config).map_err(explain)?;
 
     let options = FormatOptions {
@@ -171,6 +177,8 @@ fn try_run(command: &Format) -> Result<Vec<String>> {
     }
     let formatted = format(&options).map_err(explain)?;
 
+    // Credentials are a part of the initial metadata, which only the controllers that found a
+    // cluster write to the metadata log. Other nodes fetch that log from the quorum.
     let joins_dynamic_quorum = config.voters.is_empty() && arguments.no_initial_controllers;
     let joins_quorum = !config.is_controller || joins_dynamic_quorum;
     if joins_quorum && !arguments.add_scram.is_empty() {

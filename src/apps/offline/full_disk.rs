@@ -153,7 +153,8 @@ fn segments(partition_dir: &Path) -> Vec<SegmentFile> {
     segments
 }
 
-/// Returns device and mount point of a directory's file system, as shown by `df`.
+/// Returns device and mount point of a directory's file system, as shown by `df`. The result is
+/// empty if the mount table is unavailable.
 fn mount_of(dir: &Path) -> String {
     let dir = dir.canonicalize().unwrap_or_else(|_| dir.to_path_buf());
     let mount_table = fs::read_to_string("/proc/self/mounts").unwrap_or_default();
@@ -164,7 +165,9 @@ fn mount_of(dir: &Path) -> String {
         Some((device, mount_point))
     });
 
-    // If several file systems are mounted on the same directory, the last one is visible.
+    // The longest mount point that contains the directory is its file system. If several are
+    // mounted on the same directory, the last one is visible, and `max_by_key` returns the last of
+    // equals.
     let innermost = mounts
         .filter(|(_, mount_point)| dir.starts_with(mount_point))
         .max_by_key(|(_, mount_point)| mount_point.len());

@@ -1,5 +1,9 @@
 //! `ottla repair-metadata`: repairs of a stopped node's KRaft files that need information or
 //! consent from the operator (decision 27).
+//!
+//! Each run makes one repair. `--cluster-id` and `--after-restore` apply to any node. The other
+//! repairs concern the vote and the metadata log of a controller; a broker repairs these files by
+//! itself when it starts.
 
 use std::io::{IsTerminal as _, stdin};
 use std::path::PathBuf;

@@ -1,5 +1,11 @@
-//! `ottla zookeeper check`: runs the steps of the export, the import and the start that change
-//! nothing.
+//! `ottla zookeeper check`: the first step of converting a cluster from ZooKeeper to KRaft. It runs
+//! on each node while the old cluster is still up, and creates the node's new configuration.
+//!
+//! Three steps follow it: the *export* saves the metadata of ZooKeeper in a file, the *import*
+//! writes that file into the log directories, and the node starts. The check rehearses all three
+//! without changing the cluster. For the start, it uses the *preflight*, the checks that a node
+//! runs before it serves. The results are `Findings`: *problems* fail the command, and *notes* only
+//! inform.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -167,6 +173,8 @@ impl Check {
             Some(output) => output.clone(),
             None => scratch_dir.join("kraft.properties"),
         };
+        // Overwrite only the output of an earlier check, which contains `MARKER`. A mistaken
+        // `--output` must not destroy `server.properties`.
         if path.exists() {
             let existing = fs::read(&path)?;
             ensure!(
@@ -230,8 +238,9 @@ fn registrations(znodes: &Znodes) -> Result<BTreeMap<i32, Registration>> {
         .context(BROKERS)
 }
 
-/// Chooses the brokers with the lowest ids, in different racks if possible. Two voters would
-/// tolerate no more failures than one.
+/// Chooses the brokers with the lowest ids as voters, in different racks if possible. A cluster
+/// with fewer than three brokers gets one voter, because two would tolerate no more failures than
+/// one.
 fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> Result<Vec<Voter>> {
     ensure!(
         !brokers.is_empty(),
@@ -294,6 +303,8 @@ pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
             login.mechanism,
             SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512
         );
+        // SCRAM credentials are stored in the metadata log. Several voters must authenticate to
+        // each other before they have a quorum that serves this log.
         if is_scram && config.voters.len() > 1 {
             return Some(format!(
                 "the controllers cannot log in to each other with SCRAM. {GUIDE}"
@@ -302,6 +313,8 @@ pub fn check_controller_login(config: &BrokerConfig) -> Option<String> {
         return None;
     }
 
+    // Without a SASL login or a client certificate, the broker is `User:ANONYMOUS`. That works only
+    // if there is no authorizer, or if this principal is a super user.
     let authorizer = AuthorizerSettings::of(config)?;
     let client_auth = config.tls_client_auth(&link.listener);
     let has_certificate = link.tls.is_some() && client_auth != ClientAuth::None;

@@ -1,5 +1,12 @@
 //! `ottla zookeeper export`: converts the znodes of a stopped cluster, and saves the result in a
 //! file that each node imports.
+//!
+//! This is the second step of converting a cluster from ZooKeeper to KRaft. The *check* before it
+//! has created the new configuration, and the *import* after it writes the file into the log
+//! directories.
+//!
+//! ZooKeeper stores the dynamic passwords of a broker encrypted. A *secret* is a value of
+//! `password.encoder.secret` that decrypts them, and each broker can have its own.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -53,6 +60,7 @@ impl ExportOptions {
 
     pub async fn run(&self) -> Result<()> {
         let output = &self.output;
+        // Overwrite only an earlier export, so that a mistaken `--output` destroys nothing.
         ensure!(
             !output.exists() || Export::read(output).is_ok(),
             "{} exists, and is not an export. Choose another --output",
@@ -115,7 +123,7 @@ fn check_brokers_stopped(znodes: &Znodes, findings: &mut Findings) {
 }
 
 /// Reports the brokers whose passwords none of the secrets decodes. That is a problem only if the
-/// broker has replicas.
+/// broker has replicas. Otherwise, the settings may be left from a broker that no longer exists.
 fn report_undecoded_passwords(undecoded: &BTreeSet<i32>, image: &Image, findings: &mut Findings) {
     let with_replicas = brokers_with_replicas(image);
     for id in undecoded {
@@ -145,10 +153,12 @@ fn report_undecoded_passwords(undecoded: &BTreeSet<i32>, image: &Image, findings
 /// give the second export a higher offset. Raft does not elect a voter whose log is behind, so the
 /// controller of step 1 cannot become the leader.
 fn metadata_offset(znodes: &Znodes) -> i64 {
+    // The counter is a signed 32-bit number, which is negative after an overflow.
     let registrations = match znodes.all.get(BROKERS) {
         Some(brokers) => i64::from(brokers.children_version.max(0)),
         None => 0,
     };
+    // Even without registrations, the log must be ahead of an empty one, which ends at 0.
     1 + registrations * OFFSETS_PER_REGISTRATION
 }
 

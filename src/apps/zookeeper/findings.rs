@@ -25,8 +25,8 @@ impl Findings {
         self.notes.push(format!("{text:#}"));
     }
 
-    /// Adds a problem for each unsupported setting of another Kafka distribution. The check reports
-    /// them too, but the operator may have skipped it.
+    /// Adds a problem for each unsupported setting of another Kafka distribution.
+    /// `ottla zookeeper check` reports them too, but the operator may have skipped that command.
     pub fn add_vendor_refusals(&mut self, config: &BrokerConfig) {
         for refusal in config.vendor_refusals() {
             self.problem(config.locate(refusal));

@@ -1,4 +1,8 @@
-//! `ottla zookeeper import`: converts the log directories of one node.
+//! `ottla zookeeper import`: converts the log directories of one node from ZooKeeper to KRaft.
+//!
+//! Its input is an *export*: the file in which `ottla zookeeper export` has saved the metadata of
+//! the stopped cluster. The *check* (`ottla zookeeper check`) runs earlier, while the cluster is
+//! still up. It has no export, and uses only `Import::plan`.
 //!
 //! Each step is complete and synced in all directories before the next one starts:
 //!
@@ -41,6 +45,8 @@ use crate::records::{OriginalEpochs, VERSION};
 
 const META_PROPERTIES: &str = "meta.properties";
 const METADATA_LOG: &str = "__cluster_metadata-0";
+/// Leader epoch of the imported snapshot. It is the same in all imports, so an election compares
+/// the logs of two imported voters by their end offsets alone.
 const SNAPSHOT_EPOCH: i32 = 1;
 
 #[derive(clap::Args)]
@@ -236,6 +242,8 @@ impl Import {
 
         let is_kraft = Owner::read(dir)?.is_some_and(|owner| !owner.is_of_zookeeper);
         let journal = Journal::resume_or_start(dir, is_kraft, export)?;
+        // If the old broker has run after the export, the exported metadata may be outdated. A
+        // directory in the KRaft format needs no such test: the old broker refuses it.
         if !is_kraft && let Some(export) = export {
             ensure!(
                 !has_run_since(dir, export.time),
@@ -399,6 +407,8 @@ fn undo_locked(config: &BrokerConfig, open: OpenDisk<'_>) -> Result<()> {
 
     // Each loop reverts one of the steps in the module documentation, starting with the last.
     for (disk, journal) in &journals {
+        // A start of Ottla may have saved a backup of the KRaft `meta.properties`, which must not
+        // outlive the original.
         disk.remove(&disk.root().join(meta_copy::COPY_NAME))?;
         let path = disk.root().join(META_PROPERTIES);
         match &journal.meta_properties {
@@ -500,6 +510,8 @@ fn check_not_started(dir: &Path, journal: &Journal) -> Result<()> {
     for entry in fs::read_dir(&log)? {
         let path = entry?.path();
         let name = file_name(&path);
+        // The import itself writes one snapshot, which ends at `metadata_offset`. A later snapshot
+        // or a segment with data can only come from a running quorum.
         let has_records = match SnapshotId::parse(name) {
             Some(snapshot) => snapshot.end_offset > journal.metadata_offset,
             None => name.ends_with(".log") && fs::metadata(&path)?.len() > 0,

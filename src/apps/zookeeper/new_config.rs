@@ -1,5 +1,9 @@
 //! Converts the `server.properties` of a broker to KRaft. Unchanged lines, comments and references
 //! to config providers stay.
+//!
+//! `ottla zookeeper check` calls `add_dynamic`, `replace_old_settings` and `add_kraft` in this
+//! order, and writes the result of `to_bytes`. The node later starts with that file, after the
+//! *import* has written the metadata from ZooKeeper into its log directories.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -116,6 +120,8 @@ impl NewConfig {
         self.replace_host_and_port();
         self.replace_removed_settings(findings);
 
+        // Imported partitions start without a leader. With unclean elections, the first broker to
+        // start would lead them even if it is not in the ISR.
         if self.resolved.flag(UNCLEAN_ELECTION, false) == Ok(true) {
             self.set(UNCLEAN_ELECTION, "false");
             findings.note(format!(
@@ -176,6 +182,7 @@ impl NewConfig {
                 continue;
             };
 
+            // `|_| false` says that no successor is set, because that branch has none.
             if let Replacement::Keys(successors) = replacement {
                 for successor in successors {
                     self.set_default(successor, &value);
@@ -190,6 +197,9 @@ impl NewConfig {
     /// Sets the defaults that the old cluster had and that later releases have changed.
     fn keep_old_defaults(&mut self) {
         for old in OLD_DEFAULTS {
+            // `until` is the last release with the old default, and `VERSION` is that of Kafka 3.9,
+            // the last release with ZooKeeper. A default that changed earlier is skipped: the old
+            // cluster may already have had the new value.
             if MetadataVersion::parse(old.until) >= Some(VERSION) {
                 self.set_default(old.key, old.value);
             }
@@ -216,7 +226,9 @@ impl NewConfig {
         let listener = self.add_controller_security()?;
 
         if let Some(voter) = voter {
-            // Voters without the import must not start a new metadata log (decision 14).
+            // Two of three voters may start with empty logs because their import was forgotten.
+            // They are a majority, and would create an empty cluster. With this setting, a voter
+            // with an empty log needs the consent of all voters (decision 14).
             self.set("ottla.first.election.requires.all.voters", "true");
             self.add_controller_listener(&listener, voter, is_broker);
         }
@@ -265,6 +277,8 @@ impl NewConfig {
             .get(PROTOCOL_MAP)
             .unwrap_or(DEFAULT_PROTOCOL_MAP)
             .to_uppercase();
+        // The old broker may already have a listener named `CONTROLLER`, which must keep its
+        // purpose.
         let unused_name = if protocol_of(&map, "CONTROLLER").is_some() {
             "KRAFT"
         } else {

@@ -1,6 +1,11 @@
 //! Compares the partition directories of a broker with the metadata from ZooKeeper, and finds those
 //! that need a topic id.
 //!
+//! This is a part of converting a cluster from ZooKeeper to KRaft. The *export* saves the metadata
+//! of the stopped cluster, and the *import* writes it into the log directories. The *check*
+//! rehearses both while the cluster runs. The option `--min-leader-epoch` of the export raises all
+//! lower leader epochs to a given value.
+//!
 //! Each partition continues in the leader epoch after its epoch in ZooKeeper. A log must not
 //! contain that epoch or a later one, which can happen in two ways:
 //!
@@ -32,6 +37,7 @@ use crate::records::OriginalEpochs;
 pub struct PartitionDirs<'a> {
     pub node_id: i32,
     pub image: &'a Image,
+    /// The epochs before `--min-leader-epoch` was applied, for the partitions that it has raised.
     pub original_epochs: &'a OriginalEpochs,
     /// Whether the cluster has stopped, so that the image must be current.
     pub is_stopped: bool,
@@ -42,8 +48,8 @@ pub struct PartitionDirs<'a> {
 impl PartitionDirs<'_> {
     /// Returns the topic ids to write, by the name of the partition directory.
     ///
-    /// `attempted` names the directories in the journal of an earlier import. A crash may have left
-    /// their `partition.metadata` incomplete, so it is written again without being read.
+    /// `attempted` names the directories that an earlier import had planned to change. A crash may
+    /// have left their `partition.metadata` incomplete, so it is written again without being read.
     pub fn missing_ids(
         &mut self,
         log_dir: &Path,
@@ -91,6 +97,8 @@ impl PartitionDirs<'_> {
             // The target of a move between log directories needs the id too, but is not the replica
             // yet.
             PartitionDirName::Future(partition) => partition,
+            // The metadata log, stray or deleted partitions, and `lost+found` and the like are not
+            // replicas.
             _ => return Ok(None),
         };
 
@@ -120,6 +128,7 @@ impl PartitionDirs<'_> {
             note_epoch_reset(path, start_offset, state.leader_epoch, findings);
         }
 
+        // A crash can leave the file empty. It then has no id to compare, and is written again.
         let is_empty = fs::metadata(path.join(partition_metadata::FILE_NAME))
             .is_ok_and(|file| file.len() == 0);
         if was_attempted || is_empty {
@@ -171,6 +180,8 @@ impl PartitionDirs<'_> {
         for topic in self.image.topics.iter() {
             for (index, state) in &topic.partitions {
                 let partition = TopicPartition::new(&*topic.name, *index);
+                // Epoch 0 means that ZooKeeper has no state for the partition. It has never had a
+                // leader, so it has neither records nor directories.
                 let has_had_leader = self.original_epoch(&partition, state.leader_epoch) > 0;
                 let is_in_isr = state.isr.contains(&self.node_id);
 

@@ -73,6 +73,8 @@ pub fn decode(value: &str, secrets: &[String]) -> Result<Option<String>> {
     Ok(secrets.iter().find_map(try_secret))
 }
 
+/// Decrypts AES-CBC. Returns `None` if the padding is invalid, as it usually is with a wrong key.
+/// Java calls the PKCS #7 padding `PKCS5Padding`.
 fn cbc<C: KeyInit + BlockCipherDecrypt>(
     key: &[u8],
     iv: &[u8],
@@ -82,6 +84,7 @@ fn cbc<C: KeyInit + BlockCipherDecrypt>(
     decryptor.decrypt_padded_vec::<Pkcs7>(encrypted).ok()
 }
 
+/// Decrypts AES-GCM. Returns `None` if the authentication fails, as it does with a wrong key.
 fn gcm(key: &[u8], iv: &[u8], encrypted: &[u8]) -> Option<Vec<u8>> {
     // Each algorithm accepts only keys of its own length.
     let key = UnboundKey::new(&AES_128_GCM, key)

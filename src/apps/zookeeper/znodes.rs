@@ -91,6 +91,8 @@ impl Znodes {
             let znodes = session.data(&level).await?;
             let mut parents = Vec::new();
             for (znode, path) in znodes.into_iter().zip(level.drain(..)) {
+                // A root may never have been created, and a child may have been deleted since it
+                // was listed.
                 let Some(znode) = znode else { continue };
                 if znode.has_children {
                     parents.push(path.clone());

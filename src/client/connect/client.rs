@@ -1,4 +1,10 @@
 //! Calls that read and operate connectors. The calls that change settings are in `edit`.
+//!
+//! Connect returns passwords as plain text, and its error messages can quote them. Each result is
+//! therefore *masked*: the `Secrets` found in the settings of the connector are replaced by `MASK`.
+//! This is why several calls first read these settings. `Secrets::default()` serves requests for
+//! which no settings are known, and masks only text that looks like a secret, such as the password
+//! in a URL.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -162,6 +168,8 @@ impl Connect {
         let read_topics = |name: String| async move {
             match self.topics(&name).await {
                 Ok(topics) => Ok((name, topics)),
+                // The name cannot be used in a path, or the connector has been deleted since it was
+                // listed. Neither should hide the topics of the other connectors.
                 Err(ConnectError::InvalidName(_) | ConnectError::Refused { status: 404, .. }) => {
                     Ok((name, Vec::new()))
                 }
@@ -199,6 +207,8 @@ impl Connect {
     pub async fn alter_offsets(&self, name: &str, offsets: &[Offset]) -> Result<(), ConnectError> {
         let path = offsets_path(name)?;
         let request = json!({ "offsets": offsets });
+        // The caller may have edited the masked result of `offsets`. Saving it would replace the
+        // real value by the mask.
         if request.to_string().contains(MASK) {
             return Err(ConnectError::ContainsMask("an offset".to_owned()));
         }

@@ -1,4 +1,7 @@
 //! State, settings and offsets of a connector, and their conversion from Connect's JSON.
+//!
+//! The `Raw` types mirror that JSON, which has passwords as plain text. Their `mask` methods
+//! convert them to the public types, and replace each secret by asterisks.
 
 use std::collections::BTreeMap;
 use std::iter::once;
@@ -254,6 +257,7 @@ impl RawConnector {
         let mut consumer_group = None;
         let mut dead_letter_topic = None;
         if kind == ConnectorType::Sink {
+            // Unless it is overridden, Connect names the group of a sink after the connector.
             let group =
                 non_empty_setting(&settings, GROUP).unwrap_or_else(|| format!("connect-{name}"));
             consumer_group = Some(group);

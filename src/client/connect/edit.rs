@@ -2,6 +2,9 @@
 //!
 //! Each call first plans an `Edit`, which has the unmasked settings for the worker and the masked
 //! changes for the caller. The edit is then either validated or saved.
+//!
+//! In a *masked* value, each secret is replaced by `MASK`. A *reference* is a placeholder such as
+//! `${file:/path:key}`, which the worker resolves with a config provider.
 
 use hyper::Method;
 use serde::{Deserialize, Serialize};
@@ -164,6 +167,8 @@ impl Connect {
             }
 
             match new {
+                // The user has edited a masked value, such as the host of a URL with a password.
+                // Saving it would replace the password by the mask.
                 Some(new) if new.contains(MASK) => {
                     return Err(ConnectError::ContainsMask(key.clone()));
                 }
@@ -198,6 +203,7 @@ impl Connect {
     }
 
     async fn validate(&self, edit: Edit) -> Result<Validation, ConnectError> {
+        // Without a class, the name is empty, which `plugin_config_path` rejects.
         let class = edit.settings.get(CLASS).map_or("", |class| class.trim());
         let path = format!("{}/validate", plugin_config_path(class)?);
         let request = json!(edit.settings);
@@ -241,6 +247,7 @@ impl RawField {
         let raw = self.value?;
         let errors = raw.errors.iter().map(|error| secrets.mask(error)).collect();
 
+        // The values that a plugin recommends for a password may be passwords themselves.
         let is_password = self
             .definition
             .as_ref()

@@ -14,7 +14,8 @@ use tokio::time::sleep;
 use crate::ConnectError;
 use crate::secrets::Secrets;
 
-/// The list of connectors contains a stack trace of several kilobytes for each failed task.
+/// Maximum size of a response. The list of connectors contains a stack trace of several kilobytes
+/// for each failed task.
 pub(crate) const RESPONSE_BYTES_MAX: usize = 8 << 20;
 /// Delays before the retries of a request that a rebalance has prevented.
 pub(crate) const BACKOFFS_MS: [u64; 5] = [100, 200, 400, 800, 1600];
@@ -76,7 +77,8 @@ impl Rest {
                 return Ok(body);
             }
 
-            // Connect also returns 409 if the name of a new connector is in use.
+            // Connect returns 409 during a rebalance, which is worth a retry. It also returns 409
+            // if the name of a new connector is in use, and only the message tells the two apart.
             let message = error_message(status, &body);
             let is_rebalancing =
                 status == StatusCode::CONFLICT && !message.ends_with("already exists");

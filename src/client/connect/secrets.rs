@@ -91,12 +91,17 @@ static INVALID_VALUE: LazyLock<Regex> =
 /// Secrets inside a text. Each capture group is a secret.
 static EMBEDDED: LazyLock<[Regex; 5]> = LazyLock::new(|| {
     [
-        // The password of a URL may contain a comma or an @, and a comma may also separate URLs.
+        // `scheme://user:PASSWORD@host`. The password may contain a comma or an @, and a comma may
+        // also separate URLs. The first pattern allows commas, and the second one allows @.
         r"://[^\s:/@]*:([^\s@]+)@",
         r"://[^\s:/@]*:([^\s,]+)@",
+        // `jdbc:oracle:thin:user/PASSWORD@host`
         r"(?i)jdbc:oracle:\w+:[^\s/@]+/(\S+)@",
+        // `Authorization: Bearer TOKEN`
         r#"(?i)authorization\W{1,5}(?:basic|bearer) ([^\s"',]+)"#,
-        // Options in JAAS text, query strings, connection strings and JSON.
+        // Options in JAAS text, query strings, connection strings and JSON: a name that suggests a
+        // secret, then `=` or `":`, then a value in quotes, in braces or bare. The last alternative
+        // is `user_NAME="PASSWORD"` of the PLAIN login module.
         r#"(?ix)
             (?: pass(?:word|wd|phrase) | pwd | secret | token
                 | (?:access|account|api|private|secret)[._-]?key | [?&]sig )
@@ -168,6 +173,7 @@ impl Secrets {
     /// Adds a setting whose whole value is secret.
     fn add_secret_setting(&mut self, key: &str, value: &str) {
         self.keys.insert(key.to_owned());
+        // A value that consists only of references reveals nothing, and stays readable.
         if !has_literal_secret(value) {
             return;
         }
@@ -260,6 +266,7 @@ impl Secrets {
 
     /// Replaces each secret in a text by [`MASK`]. Adjacent or overlapping secrets share one mask.
     pub(crate) fn mask(&self, text: &str) -> String {
+        // Some secrets were not recorded, so no part of the text is known to be safe.
         if self.has_too_many_values() && !text.is_empty() {
             return MASK.to_owned();
         }
@@ -382,6 +389,8 @@ fn has_secret_name(key: &str) -> bool {
     let words: Vec<&str> = key.split(['.', '_', '-']).collect();
 
     let last_word = words.last().copied().unwrap_or_default();
+    // `pass` counts only as the last word. As a part of a name, it would also match `bypass` and
+    // `passthrough`.
     if last_word == "pass" {
         return true;
     }
@@ -397,6 +406,8 @@ fn has_secret_name(key: &str) -> bool {
 /// providers supply the whole value, or all passwords of a JAAS text.
 fn has_literal_secret(value: &str) -> bool {
     let blanked = blank_references(value);
+    // A JAAS text also has a class and options that are not secret, so it is never blank. If it
+    // uses references, it is secret only if a literal password remains.
     if value.contains("LoginModule") && REFERENCE.is_match(value) {
         embedded(&blanked).next().is_some()
     } else {

@@ -66,6 +66,7 @@ enum Subject {
 struct Entry {
     /// `None` for a topic.
     instance: Option<InstanceStatus>,
+    /// Number of the rebalance after which the worker wrote the record; 0 for a topic.
     generation: i32,
     size_bytes: usize,
 }

@@ -1,5 +1,7 @@
 //! Evaluates a syntax tree for a record.
 //!
+//! The expressions are a subset of the Common Expression Language (CEL).
+//!
 //! `None` is CEL's error value, which results from a missing field or a type mismatch. It
 //! propagates through all operators, also through `!`, unless another operand of `&&` or `||`
 //! decides the result.

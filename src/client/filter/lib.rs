@@ -57,6 +57,8 @@ static EXPRESSION_SIGNS: LazyLock<RegexSet> = LazyLock::new(|| {
         r#"^[^{"]*\s(&&|\|\|)(\s|$)"#,
     ];
 
+    // `(?-u)` restricts classes such as `\w` and `\s` to ASCII. The patterns are constants, so the
+    // empty set is never used.
     RegexSet::new(signs.map(|sign| format!("(?-u){sign}"))).unwrap_or_default()
 });
 
@@ -226,6 +228,7 @@ fn unquoted(text: &str) -> &str {
     };
 
     let is_json_fragment = inner.contains("\":");
+    // `""` searches for the two quotes, because an empty text would match everywhere.
     if inner.is_empty() || is_json_fragment {
         text
     } else {

@@ -135,6 +135,8 @@ fn positions(tree: &Hir) -> usize {
     match tree.kind() {
         HirKind::Literal(literal) => String::from_utf8_lossy(&literal.0).chars().count(),
         HirKind::Repetition(repetition) => {
+            // `a{2,5}` expands to five copies. An unbounded repetition loops on its last copy, so
+            // `a{3,}` needs three, and `a*` still needs one.
             let copies = repetition.max.unwrap_or(repetition.min).max(1);
             positions(&repetition.sub).saturating_mul(copies as usize)
         }
@@ -283,6 +285,9 @@ impl<'a> Parser<'a> {
 
         let right_at = self.position();
         let right = self.unary(depth)?;
+
+        // `x in "abc"` would fail for every record and silently match nothing, so it is rejected
+        // here.
         let is_scalar = matches!(right, Node::Number(_) | Node::String(_));
         if matches!(operator, Operator::In) && is_scalar {
             return Err(self.error_at(right_at, "expected a list, such as [1, 2]"));

@@ -5,8 +5,8 @@ use regex::bytes::{Regex, RegexBuilder};
 
 use crate::{DecodeHeader, FILTER_BYTES_MAX, FilterError, check_size};
 
-/// Limit of the lazy DFA, which grows on demand. The states of the longest text fit, so the search
-/// never falls back to a slower engine.
+/// Memory limit of the regex engine's lazy DFA, an automaton whose states are built on demand. The
+/// states of the longest text fit, so the search never falls back to a slower engine.
 const DFA_BYTES_MAX: usize = 32 << 20;
 
 /// Finds a text in the key, the value, and the names and values of headers, ignoring case.
@@ -32,8 +32,11 @@ impl TextSearch {
         Ok(Self { regex })
     }
 
-    /// Returns the share of the DFA's limit that a pattern of this length can reach.
+    /// Estimates the memory that the DFA can reach. It is taken to grow in proportion to the
+    /// pattern, up to `DFA_BYTES_MAX` for `FILTER_BYTES_MAX` bytes.
     pub(crate) fn memory_bytes(&self) -> usize {
+        // The escape sequences can make the pattern longer than the longest text, but the DFA
+        // cannot exceed its limit.
         let pattern_bytes = self.regex.as_str().len().min(FILTER_BYTES_MAX);
         pattern_bytes * (DFA_BYTES_MAX / FILTER_BYTES_MAX)
     }
@@ -67,6 +70,7 @@ impl TextSearch {
 fn spellings(character: char) -> String {
     let literal = regex::escape(character.encode_utf8(&mut [0; 4]));
     match character {
+        // JSON writes these with a backslash in front, which is optional for the slash.
         '"' | '\\' | '/' => format!(r"\\?{literal}"),
         // Go and Gson escape the characters that are special in HTML.
         '<' | '>' | '&' | '=' | '\'' | '\u{80}'.. => {

@@ -78,6 +78,7 @@ impl<'a> Value<'a> {
             Self::Decoded(_, text) => Some(text.as_bytes().into()),
             Self::Data(data @ [b'"', .., b'"']) => match Self::parse(data) {
                 Some(Self::String(text)) => Some(Cow::Owned(text.into_owned().into_bytes())),
+                // Text such as `"a" or "b"` has quotes at both ends, but is not a JSON string.
                 _ => Some(Cow::Borrowed(data)),
             },
             Self::Data(data) => Some(Cow::Borrowed(data)),
@@ -264,6 +265,7 @@ impl<'a> Value<'a> {
                 self.compare(&Self::parse(data)?)
             }
 
+            // A binary header value can be compared with a number if its text is one.
             (Self::Decoded(_, left), Self::Number(right)) => {
                 if !number::is_valid(left) {
                     return None;
@@ -281,7 +283,8 @@ impl<'a> Value<'a> {
     }
 }
 
-/// Logical or, as in CEL: true if any condition is true, and otherwise `None` if any is `None`.
+/// Logical or, as in the Common Expression Language: true if any condition is true, and otherwise
+/// `None` if any is `None`.
 pub fn any(conditions: impl Iterator<Item = Option<bool>>) -> Option<bool> {
     let mut result = Some(false);
     for condition in conditions {

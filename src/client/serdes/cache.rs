@@ -21,7 +21,8 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum length of the reason of a failure in characters. The reason can quote the schema.
 const REASON_LENGTH_MAX: usize = 1000;
 
-/// A schema, or `None` if the registry does not have its id.
+/// Result of a lookup: a schema, `None` if the registry does not have its id, or the reason why the
+/// schema is invalid. The last two cases are called *failures*.
 pub(crate) type Lookup = Result<Option<Arc<Schema>>, Invalid>;
 
 /// Caches the results of lookups by schema id, including those that found no usable schema.
@@ -76,6 +77,7 @@ impl SchemaCache {
         let (lookup, text_bytes) = match read(registry, id).await {
             Ok((schema, text_bytes)) => (Ok(Some(Arc::new(schema))), text_bytes),
             Err(RegistryError::NotFound(_)) => (Ok(None), 0),
+            // An outage says nothing about the schema, so it is not cached.
             Err(RegistryError::Unavailable(error)) => return Err(error),
             Err(error) => {
                 let reason = error.to_string().chars().take(REASON_LENGTH_MAX).collect();

@@ -1,4 +1,8 @@
 //! Encodes JSON text with a schema of the registry, in the wire format of Confluent's serializers.
+//!
+//! The output consists of a magic byte, the schema id in four bytes, and the payload. A Protobuf
+//! schema can define many messages, so its payload is preceded by *message indexes* that select
+//! one: `[1, 0]` is the first nested message of the second top-level message.
 
 use std::borrow::Cow;
 
@@ -141,6 +145,8 @@ pub fn as_json(text: &str) -> Cow<'_, str> {
 /// Writes the indexes that select a Protobuf message in its schema, preceded by their number.
 fn write_message_indexes(message: &MessageDescriptor, out: &mut Vec<u8>) {
     // The path alternates between field numbers of the descriptor and positions in these fields.
+    // `[4, 1, 3, 0]` means position 1 in `message_type` (field 4), then position 0 in `nested_type`
+    // (field 3). Only the positions are written.
     let mut indexes: Vec<i32> = message.path().iter().copied().skip(1).step_by(2).collect();
 
     // The wire format abbreviates the first message of a schema to an empty list.

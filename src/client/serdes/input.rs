@@ -53,6 +53,7 @@ impl<'a> Input<'a> {
 
     /// Like `take`, but for a `u64` length decoded from the input.
     pub fn take_long(&mut self, length: u64) -> Result<&'a [u8], Invalid> {
+        // A length that does not fit `usize` exceeds any input, so `take` reports the error.
         self.take(usize::try_from(length).unwrap_or(usize::MAX))
     }
 
@@ -134,5 +135,7 @@ pub fn write_varint(mut value: u64, out: &mut Vec<u8>) {
 
 /// Writes a signed variable-length integer. It is the inverse of [`Input::zigzag`].
 pub fn write_zigzag(value: i64, out: &mut Vec<u8>) {
+    // The sign moves to the lowest bit. `value >> 63` is all ones for a negative number, and
+    // inverts its other bits, so that a small negative number is short too.
     write_varint(((value << 1) ^ (value >> 63)) as u64, out);
 }

@@ -12,7 +12,8 @@ use serde::Serialize;
 use super::input::{Budget, Invalid, text};
 
 /// The size limit of the JSON text is `GROWTH_MAX` times the input size, clamped to
-/// `TEXT_BYTES_MIN..=TEXT_BYTES_MAX`.
+/// `TEXT_BYTES_MIN..=TEXT_BYTES_MAX`. The minimum leaves room for the field names of a tiny value,
+/// which come from the schema and not from the input.
 const GROWTH_MAX: usize = 1000;
 const TEXT_BYTES_MIN: usize = 1 << 20;
 const TEXT_BYTES_MAX: usize = 64 << 20;
@@ -22,6 +23,7 @@ pub const DEPTH_MAX: usize = 128;
 
 /// Maximum size of a decimal, because formatting it takes quadratic time.
 pub const DECIMAL_BYTES_MAX: usize = 1 << 10;
+/// Maximum number of decimal places. Each takes a character, however small the number is.
 pub const DECIMAL_SCALE_MAX: usize = 1 << 10;
 
 pub const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
@@ -31,7 +33,7 @@ pub struct JsonWriter {
     text: Vec<u8>,
     text_bytes_max: usize,
     depth: usize,
-    /// Limits the work that produces no text.
+    /// Limits the work that produces no text, such as trying the branches of an Avro union.
     pub budget: Budget,
 }
 

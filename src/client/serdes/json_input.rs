@@ -45,6 +45,8 @@ impl EncodeError {
 
     /// Puts the name of a field or the key of a map in front of the path.
     pub(crate) fn in_field(self, name: &str) -> Self {
+        // A dot separates two names, as in `line.price`. There is none before an index, as in
+        // `lines[1]`, or before an empty path.
         let is_nested = !self.path.is_empty() && !self.path.starts_with('[');
         let dot = if is_nested { "." } else { "" };
         let path = format!("{name}{dot}{}", self.path);

@@ -19,7 +19,7 @@ struct JsonRecord<'a> {
     headers: Vec<KeyAndValue>,
 }
 
-/// Key and value of a record or of a header.
+/// Key and value of a record or of a header. Each is in one of two fields: as JSON, or in base64.
 #[derive(Serialize)]
 struct KeyAndValue {
     #[serde(skip_serializing_if = "Option::is_none")]

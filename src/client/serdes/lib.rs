@@ -73,6 +73,8 @@ const GUID_MAGIC: u8 = 1;
 const INDEXES_MAX: i64 = 100;
 
 /// Which keys or values are decoded.
+///
+/// Data without a schema id stays unchanged in every mode. `Always` reports it as a failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mode {
     #[default]
@@ -357,6 +359,8 @@ impl SchemaDecoder {
         }
     }
 
+    /// Looks up a schema. The outer error means that the registry is unavailable. The `Lookup` is
+    /// an error if the schema is invalid, and `Ok(None)` if the registry does not have the id.
     async fn schema(&self, id: &SchemaId) -> Result<Lookup, RegistryUnavailable> {
         match &self.registry {
             Some(registry) => self.schemas.load(registry, id).await,

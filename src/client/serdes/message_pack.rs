@@ -83,6 +83,8 @@ fn read_collection(data: &mut &[u8]) -> Result<Option<Collection>, Invalid> {
         return Ok(None);
     };
     let is_map = matches!(marker, FIXMAP..=FIXMAP_LAST | MAP_16 | MAP_32);
+
+    // The count is either in the marker itself, or in the `count_bytes` big-endian bytes after it.
     let (mut count, count_bytes) = match marker {
         FIXMAP..=FIXMAP_LAST | FIXARRAY..=FIXARRAY_LAST => (usize::from(marker & 0x0f), 0),
         ARRAY_16 | MAP_16 => (0, 2),

@@ -2,6 +2,13 @@
 //!
 //! This module configures a [`Registry`], sends its requests, and resolves the references of a
 //! schema. The requests about subjects are in `subjects` and `subject_changes`.
+//!
+//! Terms:
+//!
+//! - A *subject* is a name, such as `orders-value`, under which the registry keeps the versions of
+//!   a schema.
+//! - A *reference* names a version of another subject whose types a schema uses.
+//! - A *node* is one server of the registry, not a Kafka node.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -320,6 +327,8 @@ impl Registry {
         };
 
         let segment = path_segment(subject).map_err(invalid)?;
+        // A schema can still refer to a version that has been soft-deleted, which the registry
+        // returns only with `deleted=true`.
         let path = format!("subjects/{segment}/versions/{version}?deleted=true");
         let what = format!("version {version} of {subject}, to which schema {id} refers");
         self.get(&path, &what).await.map_err(invalid)
@@ -388,6 +397,8 @@ impl Node {
 
     /// Returns the body of the response, `None` for status 404, or a description of the failure.
     async fn get(&self, path: &str) -> Result<Option<Bytes>, String> {
+        // After a recent outage, fail at once. Otherwise, each request would wait for the same
+        // timeout.
         let outage = self.outage.lock().clone();
         if let Some(outage) = outage
             && outage.since.elapsed() < RETRY_BACKOFF
@@ -498,6 +509,8 @@ fn authorization(
             .map(str::to_owned)
             .or(url_user),
         Some("SASL_INHERIT") => {
+            // The registry gets the user and the password of the client's SASL login to the
+            // brokers.
             let credentials = config.connection()?.login.map(|login| login.credentials);
             let Some(Credentials::Password { user, password }) = credentials else {
                 let source = "SASL_INHERIT without a password";

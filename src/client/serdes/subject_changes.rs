@@ -1,5 +1,9 @@
 //! Changes the subjects of a schema registry: registers and deletes versions, and sets
 //! compatibility levels.
+//!
+//! A *subject* is a name, such as `orders-value`, under which the registry keeps the versions of a
+//! schema. Its *compatibility level*, such as `BACKWARD`, decides which new versions are accepted.
+//! A *transitive* level compares a new version with all earlier ones, not only with the latest.
 
 use bytes::Bytes;
 use hyper::{Method, StatusCode};
@@ -84,6 +88,7 @@ fn request_body(schema: &StoredSchema) -> Result<String, RegistryError> {
         )));
     }
 
+    // Avro schemas and JSON Schemas are JSON documents. Protobuf has a syntax of its own.
     if schema.kind != "PROTOBUF" {
         let document: Value = serde_json::from_str(&schema.text)
             .map_err(|error| invalid(format!("the schema is not valid JSON: {error}")))?;
@@ -183,7 +188,9 @@ impl Registry {
         schema: &StoredSchema,
     ) -> Result<Vec<String>, RegistryError> {
         let versions = format!("compatibility/subjects/{}/versions", path_segment(subject)?);
-        // Older registries can only compare with one version, which ignores transitive levels.
+        // The first path compares with all versions that the level requires. Older registries lack
+        // it, so the second one is the fallback. It compares only with the latest version, even if
+        // the level is transitive. If neither path exists, the subject is missing.
         let paths = [
             format!("{versions}?verbose=true"),
             format!("{versions}/latest?verbose=true"),
@@ -225,7 +232,8 @@ impl Registry {
         }
     }
 
-    /// Returns the body of the response, or `None` if the registry has nothing at this path.
+    /// Returns the body of the response, or `None` if the registry has nothing at this path (404)
+    /// or does not support the method there (405).
     async fn send(
         &self,
         method: Method,

@@ -1,4 +1,7 @@
 //! Lists the subjects of a schema registry, with their versions and compatibility levels.
+//!
+//! A *subject* is a name, such as `orders-value`, under which the registry keeps the versions of a
+//! schema. A *node* is one server of the registry.
 
 use serde::{Deserialize, Serialize};
 

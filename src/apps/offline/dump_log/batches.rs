@@ -73,7 +73,9 @@ impl Dump<'_> {
         )
     }
 
-    /// Prints the records of a batch and returns the offset of the last one.
+    /// Prints the records of a batch and returns the offset of the last one. `previous_offset` is
+    /// that of the preceding record in the file, if any. A gap between two offsets is reported at
+    /// the end of the run.
     fn records(
         &mut self,
         path: &Path,
@@ -188,7 +190,7 @@ fn nullable_size(bytes: Option<&Bytes>) -> i64 {
 }
 
 /// Returns the sequence of a record: the base sequence plus its index, with wraparound after 31
-/// bits.
+/// bits. Returns -1 for a batch without sequences, whose producer is not idempotent.
 fn sequence_of(header: &BatchHeader, offset: i64) -> i64 {
     if header.base_sequence < 0 {
         return -1;
@@ -232,6 +234,7 @@ fn control_fields(record: &Record) -> String {
 }
 
 fn leader_change(change: &LeaderChange) -> String {
+    // Version 1 of the record added the directory ids (KIP-853).
     let voter = |&(id, directory_id): &(i32, Uuid)| match change.version {
         0 => format!("{{\"voterId\":{id}}}"),
         _ => format!(

@@ -27,6 +27,8 @@ fn replace_field<T: Schema + Json>(json: String, name: &str, bytes: &Bytes) -> S
         return json;
     };
 
+    // The JSON of the group is already text, so the field is found by serializing its bytes in the
+    // same way. The version has no effect on bytes.
     let encoded = format!("\"{name}\":{}", to_json(bytes, 0));
     let decoded = format!("\"{name}\":{}", to_json(&message, version));
     json.replacen(&encoded, &decoded, 1)

@@ -78,6 +78,7 @@ impl Dump<'_> {
         }
 
         let format = |decoder: Option<Option<Decoder>>, bytes: &Option<Bytes>| {
+            // Text is the default both without the option, and if the option names no class.
             let decoder = decoder.flatten().unwrap_or_default();
             bytes.as_deref().map(|bytes| decoder.format(bytes))
         };
@@ -98,6 +99,7 @@ fn coordinator_record(
         let value = record.value.as_deref();
         let version = match value {
             Some(value) => group_records::value_version(value)?,
+            // A tombstone has no value, so its version is not used.
             None => 0,
         };
         to_json(key, value, version)

@@ -17,6 +17,7 @@ use super::Dump;
 
 /// Shown in place of the offset of a batch that the log does not contain.
 const NO_OFFSET: i64 = -1;
+/// Kafka's value for a missing timestamp, which is lower than all real ones.
 const NO_TIMESTAMP: i64 = -1;
 
 /// Maps the last offset of a batch to the position of the batch in the log.
@@ -40,6 +41,8 @@ impl Dump<'_> {
             return writeln!(self.out, "{} is empty.", path.display());
         };
         if self.options.index_sanity_check {
+            // The first batch of a segment is never indexed, so each real entry is above the base
+            // offset.
             let is_last_plausible = last.offset > base_offset;
             return self.sanity_check(path, offset_index::ENTRY_BYTES, is_last_plausible);
         }
@@ -52,6 +55,8 @@ impl Dump<'_> {
                 break;
             }
 
+            // As in Kafka's tool, the batch must end within `--max-message-size` bytes of the
+            // indexed position. A larger or unreadable batch counts as a mismatch.
             let end = position
                 .saturating_add(self.options.max_message_size)
                 .min(log_bytes);
@@ -78,6 +83,8 @@ impl Dump<'_> {
             return writeln!(self.out, "{} is empty.", path.display());
         };
         if self.options.index_sanity_check {
+            // Timestamps only increase in this index. Unlike the offset index, it can have an entry
+            // for the first batch of the segment.
             let is_last_plausible =
                 last.offset >= base_offset && last.timestamp >= entries[0].timestamp;
             return self.sanity_check(path, time_index::ENTRY_BYTES, is_last_plausible);
@@ -106,7 +113,9 @@ impl Dump<'_> {
         Ok(())
     }
 
-    /// Checks that the log contains the batch of a time index entry and that the timestamps match.
+    /// Checks that the log contains the batch of a time index entry, that the timestamps match, and
+    /// that the entry is later than the previous one. The search in the log begins at the byte
+    /// position `start`.
     fn check_time_entry(
         &mut self,
         path: &Path,

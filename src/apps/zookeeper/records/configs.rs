@@ -1,4 +1,9 @@
-//! Dynamic configs of topics and brokers, and client quotas.
+//! Converts the dynamic configs of topics and brokers, and the client quotas, from znodes to
+//! metadata records.
+//!
+//! Some settings of old releases have been removed. The *successors* of such a setting are the
+//! current settings that take its value. An obstacle is reported as a *problem*, which fails the
+//! command, or as a *note*, which only informs.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +29,7 @@ pub const LISTENER_KEYS: [&str; 3] = [
     "listener.security.protocol.map",
 ];
 pub const UNCLEAN_ELECTION: &str = "unclean.leader.election.enable";
+/// Why unclean elections must be off at first: all imported partitions start without a leader.
 pub const UNCLEAN_ELECTION_RISK: &str =
     "the broker that starts first would become the leader, even if it lacks records";
 /// Name of the znode with the defaults for all entities of a type.
@@ -73,6 +79,7 @@ impl Conversion<'_> {
             ["topics", name] if self.image.topics.by_name(name).is_some() => {
                 self.add_settings(path, ConfigKind::Topic, name, &values()?)
             }
+            // In the metadata log, the empty name stands for the defaults of all brokers.
             ["brokers", DEFAULT] => self.add_settings(path, ConfigKind::Broker, "", &values()?),
             ["brokers", id] => {
                 let id = id.parse().context("invalid broker id")?;
@@ -102,6 +109,8 @@ impl Conversion<'_> {
             if let Some(password) = password {
                 values.insert(key, password);
             } else {
+                // The broker has another `password.encoder.secret`. The caller decides whether the
+                // missing password is a problem.
                 self.undecoded.insert(id);
             }
         }
@@ -152,6 +161,8 @@ impl Conversion<'_> {
                  {UNCLEAN_ELECTION_RISK}"
             ));
         }
+        // Some settings of other Kafka distributions hold data or enforce a rule, so they cannot be
+        // dropped.
         if let Some(why) = vendors::refusal(key, value) {
             self.findings
                 .problem(format!("/config/{path}: {key}: {why}"));
@@ -173,6 +184,8 @@ impl Conversion<'_> {
                 }
                 return Vec::new();
             }
+            // Only topics have a fixed set of keys. An unknown key of a broker is kept, because it
+            // can have a listener prefix or belong to a plugin.
             None if kind == ConfigKind::Topic && definition.is_none() => {
                 self.note_unknown(path, key);
                 return Vec::new();
@@ -209,7 +222,7 @@ impl Conversion<'_> {
                 self.add_scram_credential(url_decode(user), key, value)
                     .with_context(|| key.clone())?;
             } else if QUOTAS.contains(&key.as_str()) {
-                // Java accepts a suffix for the type of a number.
+                // Java accepts a suffix for the type of a number, as in `1024.0d`.
                 let number = value.trim().trim_end_matches(['d', 'D', 'f', 'F']);
                 let value = number.parse().with_context(|| key.clone())?;
                 self.add(ClientQuotaRecord {

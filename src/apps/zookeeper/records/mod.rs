@@ -1,5 +1,10 @@
 //! Converts znodes to metadata records. The same znodes always give the same records, including the
 //! generated ids.
+//!
+//! This is the core of converting a cluster from ZooKeeper to KRaft. The *export* saves the
+//! resulting `Image` in a file, and the *import* writes that file into the log directories of each
+//! node. Obstacles are collected in `Findings`, so that one run reports all of them: a *problem*
+//! fails the command, and a *note* only informs.
 
 mod configs;
 mod security;
@@ -86,6 +91,8 @@ impl<'a> Conversion<'a> {
         Ok(conversion)
     }
 
+    /// Reports a started migration of Apache Kafka (KIP-866), during which a KRaft quorum owns the
+    /// metadata.
     fn check_migration(&mut self) {
         if self.znodes.get("/migration").is_some() {
             self.findings.problem(
@@ -110,6 +117,8 @@ impl<'a> Conversion<'a> {
         }
     }
 
+    /// Reports a pending reassignment that was requested through ZooKeeper. No KRaft controller
+    /// reads that request.
     fn check_reassignment(&mut self) {
         const PATH: &str = "/admin/reassign_partitions";
         #[derive(Deserialize)]
@@ -186,8 +195,8 @@ impl<'a> Conversion<'a> {
         let seed = format!("{} {} {name}", self.cluster_id, znode.creation_zxid);
         let mut hash = Sha256::digest(seed);
 
-        // An id is rejected if its text contains a dash. Hashing again yields the next candidate,
-        // which is also the same on all nodes.
+        // An id is rejected if its text contains a dash, because tools would parse a leading one as
+        // an option. Hashing again yields the next candidate, which is also the same on all nodes.
         id_without_dash(|| {
             hash = Sha256::digest(hash);
             Uuid::from_bytes(std::array::from_fn(|index| hash[index]))

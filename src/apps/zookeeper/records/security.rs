@@ -1,4 +1,4 @@
-//! Converts ACLs, SCRAM credentials and delegation tokens.
+//! Converts ACLs, SCRAM credentials and delegation tokens from znodes to metadata records.
 //!
 //! An entry that cannot be converted is an error instead of being skipped. It could be an ACL that
 //! denies access, and without it the imported cluster would allow more than the old one.
@@ -20,7 +20,8 @@ use crate::znodes::{parse, parse_deletable};
 
 /// An enumeration of the Kafka protocol: the names of consecutive codes.
 struct Codes {
-    /// Code of the first name.
+    /// Code of the first name. The lower codes are not valid in a stored entry: they mean
+    /// `UNKNOWN`, or the filters `ANY` and `MATCH`.
     first: i8,
     names: &'static [&'static str],
 }
@@ -165,6 +166,8 @@ impl Conversion<'_> {
             );
 
             self.add(AccessControlEntryRecord {
+                // ZooKeeper has no ids for ACLs. The set is sorted, so each run derives the same id
+                // from the index.
                 id: self.derive_id(&format!("{index} {path}"), znode),
                 resource_type: RESOURCES.code_of(resource)?,
                 resource_name: name.to_owned(),
@@ -204,6 +207,7 @@ impl Conversion<'_> {
 
     pub(super) fn add_token(&mut self, _path: &str, znode: &Znode) -> Result<()> {
         let token: TokenZnode = parse(znode)?;
+        // Before release 3.3, only the owner could request a token.
         let requester = token.token_requester.as_ref().unwrap_or(&token.owner);
 
         self.add(DelegationTokenRecord {

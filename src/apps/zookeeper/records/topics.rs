@@ -1,4 +1,5 @@
-//! Topics, with the assignments and states of their partitions.
+//! Converts topics, with the assignments and states of their partitions, from znodes to metadata
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -116,7 +117,9 @@ impl Conversion<'_> {
 
             // The partition starts without a leader (-1). The controller elects a member of the ISR
             // once its broker has registered. The ISR and the epochs here are those of a partition
-            // that has never had a leader; otherwise, `add_partition` replaces them.
+            // that has never had a leader; otherwise, `add_partition` replaces them. ZooKeeper does
+            // not know the log directory of a replica, which `DIRECTORY_MIGRATING` expresses
+            // (KIP-858).
             let record = PartitionRecord {
                 partition_id,
                 topic_id,
@@ -157,9 +160,14 @@ impl Conversion<'_> {
 
             record.leader_recovery_state = state.leader_recovery_state;
             record.leader_epoch = state.leader_epoch.saturating_add(1);
+            // With ZooKeeper, the version of the state znode serves as the partition epoch.
             record.partition_epoch = znode.version.saturating_add(1);
         }
 
+        // If the znodes were once rebuilt, the epochs have started again at 0, and a log can
+        // contain higher ones. The operator then raises the epochs with `--min-leader-epoch`. The
+        // original epoch is kept, so that the import can still detect a log that is newer than the
+        // exported metadata.
         if record.leader_epoch < self.min_leader_epoch {
             self.original_epochs
                 .insert(format!("{name}-{partition_id}"), record.leader_epoch);

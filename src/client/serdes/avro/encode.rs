@@ -1,4 +1,12 @@
 //! Converts JSON to Avro values. It is the inverse of the conversion in `value.rs`.
+//!
+//! A missing field is encoded from the *default* in its schema. Defaults are JSON too, but use
+//! Avro's notation: bytes are a string with one character per byte instead of base64, and a union
+//! value belongs to the first branch.
+//!
+//! Schemas are not trusted, and nested defaults can expand `{}` to a huge value. Each value is
+//! therefore charged to a `Budget`, which fails after a fixed number of *steps*. A step is about
+//! one byte that is read or written.
 
 use apache_avro::schema::{DecimalSchema, InnerDecimalSchema, RecordSchema, Schema, UuidSchema};
 use jiff::civil::Time;
@@ -139,6 +147,7 @@ impl Writer<'_> {
         let (index, text) = if is_default_of_first_branch {
             (0, text)
         } else if let Some(branch) = selected {
+            // For a value that names its branch, such as `{"long": 1}`, `wrapped` is the inner `1`.
             (branch.index, branch.wrapped.unwrap_or(text))
         } else {
             let names: Vec<_> = branches.iter().map(branch_name).collect();
@@ -267,13 +276,18 @@ fn write_binary(schema: &Schema, bytes: &[u8], out: &mut Vec<u8>) -> Result<(), 
     Ok(())
 }
 
-/// Returns the content of a `bytes` or `fixed` value.
+/// Returns the content of a `bytes` or `fixed` value. It accepts the forms that the decoder prints:
+/// a number for a decimal, the hyphenated text for a UUID, and otherwise base64. Base64 also
+/// applies to a decimal whose scale is too large to format, and to a UUID that does not have 16
+/// bytes.
 fn parse_binary(schema: &Schema, json: &Json<'_>) -> Result<Vec<u8>, EncodeError> {
     match (schema, json) {
         (Schema::Decimal(decimal), _) if decimal.scale <= DECIMAL_SCALE_MAX => {
             let bytes = unscaled(decimal, json)?;
 
-            // A decimal in a `fixed` type is sign-extended to the size of the type.
+            // A decimal in a `fixed` type is sign-extended to the size of the type. A `bytes` type
+            // has no size, and gets no padding. A hostile schema can declare any size, so the
+            // padding is capped; `write_binary` then rejects the value as too short.
             let size_bytes = fixed_size(schema).unwrap_or(0).min(DECIMAL_BYTES_MAX);
             let sign = if is_negative(&bytes) { 0xff } else { 0 };
             let padding = vec![sign; size_bytes.saturating_sub(bytes.len())];
@@ -282,6 +296,7 @@ fn parse_binary(schema: &Schema, json: &Json<'_>) -> Result<Vec<u8>, EncodeError
         (Schema::Uuid(_), Json::String(text)) if text.len() == uuid::fmt::Hyphenated::LENGTH => {
             match Uuid::try_parse(text) {
                 Ok(uuid) => Ok(uuid.as_bytes().to_vec()),
+                // Base64 text can have the same length as a UUID.
                 Err(_) => json.base64().map_err(|_| json.mismatch("a UUID")),
             }
         }
@@ -332,6 +347,7 @@ pub(super) fn is_time(schema: &Schema) -> bool {
 }
 
 /// Reads a date or time, as text or as the number that Avro stores. Fails instead of rounding.
+/// `is_time` must be true for `schema`.
 fn parse_time(schema: &Schema, json: &Json<'_>) -> Result<i64, EncodeError> {
     let (unit_nanos, example) = time_format(schema).unwrap_or((1, ""));
     let number = match json {

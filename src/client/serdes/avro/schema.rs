@@ -52,6 +52,7 @@ impl AvroSchema {
         let wrapper = json!({"type": "record", "name": "all schemas", "fields": fields});
         let mut fields = match Schema::parse(wrapper) {
             Ok(Schema::Record(record)) => record.fields,
+            // Not expected, because the wrapper is a record. The missing root is reported below.
             Ok(_) => Vec::new(),
             Err(error) => return Err(format!("the Avro schema is invalid: {error}").into()),
         };
@@ -83,6 +84,7 @@ impl AvroSchema {
 /// Adds the definitions of all named types in `schema` to `names`.
 fn collect_names(schema: &Schema, names: &mut HashMap<Name, Schema>) {
     match schema {
+        // A reference has a name too, but must not replace the definition of that name.
         Schema::Ref { .. } => return,
         Schema::Array(array) => collect_names(&array.items, names),
         Schema::Map(map) => collect_names(&map.types, names),
@@ -251,7 +253,8 @@ fn scalar(kind: &str, json: &Value) -> Map<String, Value> {
 }
 
 /// Returns the full name of a type. A name that contains a dot is already qualified. Names in the
-/// null namespace get a leading dot.
+/// null namespace get a leading dot, so that the library does not put them into the namespace of an
+/// enclosing type.
 fn avro_name(name: &str, namespace: &str) -> Result<String, Invalid> {
     let scope = if name.contains('.') { "" } else { namespace };
     let name = full_name(scope, name)?;

@@ -77,13 +77,15 @@ pub(super) fn branch_name(schema: &Schema) -> &str {
         Schema::Map(_) => "map",
         _ if is_bytes(schema) => "bytes",
         Schema::String | Schema::Uuid(_) => "string",
+        // `long`, and the time types that are stored as one.
         _ => "long",
     }
 }
 
 impl AvroSchema {
     /// Selects the branch for a JSON value. Returns `None` if no branch fits. `size_bytes` is the
-    /// length of the JSON text.
+    /// length of the JSON text. Each branch that is tried is charged to `budget`, which limits the
+    /// work that a hostile schema with huge unions can cause.
     pub(super) fn select_branch<'a>(
         &self,
         branches: &[Schema],
@@ -120,14 +122,16 @@ impl AvroSchema {
             }
         }
 
+        // No branch fits the value as it is, so only the named form remains.
         let Some((best_fit, index)) = best else {
             return Ok(named);
         };
 
         // A value can be valid in both forms. For `["null", MAP]`, `{"map": 1}` is either a plain
         // map with the key "map", or the named form of the map branch. The decoder never prints the
-        // named form for an optional type, so the plain form wins there. In all other unions, the
-        // named form wins.
+        // named form for an optional type, so the plain form wins there, provided that it is valid
+        // (`Fit::Converted` or better). In all other cases, the named form wins if the value has
+        // one.
         let plain = Branch::plain(index);
         if is_optional && best_fit <= Fit::Converted {
             return Ok(Some(plain));
@@ -141,6 +145,7 @@ fn fit_steps(schema: &Schema, json: &Json<'_>, size_bytes: usize) -> usize {
     match schema {
         Schema::Record(record) => record.fields.len() + 1,
         Schema::Enum(enumeration) => enumeration.symbols.len() + 1,
+        // `fit` encodes the scalar as a trial, which reads its whole text.
         _ if matches!(json, Json::String(_) | Json::Number(_)) => size_bytes,
         _ => 1,
     }
@@ -155,6 +160,7 @@ fn fit(schema: &Schema, json: &Json<'_>) -> Fit {
         (Schema::Record(_), Json::Object(_)) => Fit::OtherFields,
         (Schema::Map(_), Json::Object(_)) => Fit::General,
         (Schema::Array(_), Json::Array(_)) => Fit::Exact,
+        // A scalar fits if it can be encoded. The bytes are discarded.
         _ if write_scalar(schema, json, &mut Vec::new()).is_ok() => scalar_fit(schema, json),
         _ => Fit::Mismatch,
     }
@@ -170,12 +176,15 @@ fn scalar_fit(schema: &Schema, json: &Json<'_>) -> Fit {
         (Schema::Float | Schema::Double | Schema::Decimal(_), Json::Number(_)) => Fit::General,
 
         (Schema::String, _) => Fit::General,
+        // Text of another length is not a UUID. The type accepts it only as any string, or as
+        // base64.
         (Schema::Uuid(_), Json::String(text)) if text.len() != uuid::fmt::Hyphenated::LENGTH => {
             Fit::General
         }
         (Schema::Uuid(_), _) => Fit::Exact,
         (_, Json::String(_)) if is_time(schema) => Fit::Exact,
 
+        // For example a number in a string, a time as a number, or bytes in base64.
         _ => Fit::Converted,
     }
 }

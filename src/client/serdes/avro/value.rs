@@ -1,5 +1,7 @@
-//! Converts Avro values to JSON. Unions are written without the name of the type, unless that is
-//! ambiguous.
+//! Converts Avro values to JSON.
+//!
+//! A union value is written *plain*, such as `1`, if encoding that JSON again selects the same
+//! branch. Otherwise it names its branch: the `long` 1 in `["int", "long"]` becomes `{"long": 1}`.
 //!
 //! The decoder of apache-avro is not used: it allocates whatever length the data claims, and loses
 //! the order of map entries (see docs/decisions/0021-use-libraries-outside-the-core.md).
@@ -85,11 +87,16 @@ impl AvroSchema {
         let (index, branch) = read_choice(input, branches)?;
         let start = out.position();
         self.write(branch, input, out)?;
+
+        // The plain form is unambiguous if the union has at most one branch besides `null`, or if
+        // the value is `null`.
         if is_optional(branches) || matches!(branch, Schema::Null) {
             return Ok(());
         }
 
-        // Take the text back, to find out which branch the encoder would select for it.
+        // Take the text back, to find out which branch the encoder would select for it. Nested
+        // unions parse the same text once per level, so this is charged to the budget, which limits
+        // the work for one value.
         let plain = out.take_since(start)?;
         out.budget.spend(plain.len())?;
         let json = Json::parse(&plain).map_err(|error| error.reason)?;
@@ -235,6 +242,8 @@ fn format_time(schema: &Schema, number: i64) -> Option<String> {
 /// otherwise in base64.
 fn write_bytes(schema: &Schema, bytes: &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
     match schema {
+        // The schema chooses the scale, and each decimal place takes a character. A decimal with an
+        // excessive scale is written in base64.
         Schema::Decimal(DecimalSchema { scale, .. }) if *scale <= DECIMAL_SCALE_MAX => {
             out.raw(&decimal(bytes, *scale)?)
         }

@@ -1,5 +1,8 @@
 //! Decodes keys and values for a long-running server, with a given or a detected encoding.
 //!
+//! Confluent's serializers mark data with the *schema id* of a schema registry: a magic byte 0 and
+//! a 32-bit id in front of the data, or an id in a record header.
+//!
 //! Data with a schema id is converted with its schema from the registry (`Decoder::with_schema`).
 //! All other data is decoded by `without_schema`, which detects the encoding unless one is given.
 
@@ -102,7 +105,10 @@ impl<'a> Payload<'a> {
             return encoding == Encoding::Bytes;
         }
 
-        // A schema id begins with 0, and a MessagePack collection with a byte from 0x80 on.
+        // Without a given encoding, the data must be certain to be detected as JSON or text. The
+        // conditions exclude, in this order: a schema id in front (first byte 0) or a MessagePack
+        // collection (from 0x80 on), an integer or a UUID, Latin-1, a schema id in a header, and a
+        // record of the group coordinator.
         matches!(self.data.first(), Some(1..0x80))
             && detect_by_length(self.data).is_none()
             && str::from_utf8(self.data).is_ok()
@@ -116,7 +122,9 @@ impl<'a> Payload<'a> {
         let encoded = Encoded::parse(self.data, self.schema_header.as_deref())?;
         let is_selected = match options.encoding {
             Some(encoding) => encoding == Encoding::Registry,
-            // No schema has the id 0, but small 64-bit integers begin like that.
+            // No schema has the id 0, but small 64-bit integers begin like that. Records of
+            // `__consumer_offsets` also begin with a zero byte, the high byte of their type or
+            // version.
             None => encoded.id != SchemaId::Number(0) && self.topic != CONSUMER_OFFSETS,
         };
         is_selected.then_some(encoded)
@@ -208,6 +216,7 @@ impl Decoder {
             return Some(without_schema(payload, options));
         };
 
+        // Without a registry, every id is unknown (`Ok(None)`). `with_schema` explains that case.
         let lookup = match &self.registry {
             Some(_) => self.schemas.get(&encoded.id)?,
             None => Ok(None),
@@ -223,6 +232,8 @@ impl Decoder {
             return without_schema(payload, options);
         };
 
+        // The outer `Result` tells whether the registry responded, and the inner one whether the
+        // schema is valid. `None` is an unknown id, as all ids are without a registry.
         let lookup = match &self.registry {
             Some(registry) => self.schemas.load(registry, &encoded.id).await,
             None => Ok(Ok(None)),

@@ -6,6 +6,9 @@
 //!
 //! A *short form* is the special JSON of a well-known type, such as `"1.5s"` for a `Duration`. It
 //! is first expanded to the fields of that type, which are then encoded like any other fields.
+//!
+//! Schemas are not trusted, so parsing and searching are charged to a `Budget`, which fails once a
+//! value has taken too much work.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -51,6 +54,8 @@ impl ProtobufSchema {
 /// Encodes one key or value. Each method returns its bytes instead of appending them, because a
 /// nested message is preceded by its length.
 struct Writer<'a> {
+    /// By the full name of a field: whether it is packed, whether its default is omitted, and its
+    /// `oneof`. The schema parser strips these properties from the descriptors.
     rules: &'a HashMap<String, FieldRules>,
     budget: Budget,
     depth: usize,
@@ -65,6 +70,7 @@ impl Writer<'_> {
 
         self.depth += 1;
         let data = match message.full_name() {
+            // The schema parser substitutes this placeholder for each type that no file defines.
             UNDEFINED => Err(EncodeError::new(
                 "the schema does not define the type of this field",
             )),
@@ -237,7 +243,7 @@ impl Writer<'_> {
         Ok(out)
     }
 
-    /// Encodes the key and the value of a map entry, even if they are defaults.
+    /// Encodes the key (field 1) and the value (field 2) of a map entry, even if they are defaults.
     fn map_entry(
         &mut self,
         entry: &MessageDescriptor,
@@ -403,6 +409,7 @@ fn short_form(name: &str, json: &Json<'_>, text: &str) -> Result<Vec<NumberedFie
                 .split_terminator(',')
                 .map(snake_case)
                 .collect();
+            // Field 1 is `repeated string paths`.
             Ok(vec![(1, json!(paths).to_string())])
         }
         VALUE => Ok(vec![value_field(json, text)]),
@@ -411,6 +418,7 @@ fn short_form(name: &str, json: &Json<'_>, text: &str) -> Result<Vec<NumberedFie
     }
 }
 
+/// Returns the fields `seconds` (1) and `nanos` (2) of a `Timestamp`.
 fn timestamp_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
     let Some(total_nanos) = timestamp_nanos(json.string()?) else {
         return Err(json.mismatch("a time such as \"2026-12-01T10:00:00Z\""));
@@ -422,6 +430,7 @@ fn timestamp_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> 
     Ok(vec![(1, seconds.to_string()), (2, nanos.to_string())])
 }
 
+/// Returns the fields `seconds` (1) and `nanos` (2) of a `Duration`.
 fn duration_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
     let Some(total_nanos) = duration_nanos(json.string()?) else {
         return Err(json.mismatch("a duration such as \"1.5s\""));
@@ -433,8 +442,11 @@ fn duration_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
     Ok(vec![(1, seconds.to_string()), (2, nanos.to_string())])
 }
 
+/// Returns the fields `value` (1), `precision` (2) and `scale` (3) of Confluent's `Decimal`.
+/// `value` has the digits without the decimal point, as a big-endian number in two's complement.
 fn decimal_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
-    // A number such as `1e3` has a negative scale, which the decoder would refuse.
+    // A number such as `1e3` has a negative scale, which the decoder would refuse. It is written as
+    // 1000 with the scale 0.
     let number = json.decimal()?;
     let number = number.with_scale(number.fractional_digit_count().max(0));
 
@@ -469,6 +481,8 @@ fn duration_nanos(text: &str) -> Option<i128> {
         return None;
     }
 
+    // With the fraction padded to nine digits, the digits are the nanoseconds: `1.5` becomes
+    // `1500000000`.
     format!("{seconds}{fraction:0<9}").parse().ok()
 }
 

@@ -148,8 +148,9 @@ impl ProtobufSchema {
             files.push(reducer.file(name, file?)?);
         }
 
-        // Most schemas do not need the other files that registries provide, and would be several
-        // times larger with them.
+        // Registries also provide the package `google.type` and the rest of `google.protobuf`, such
+        // as `descriptor.proto`. Most schemas do not need these files, and would be several times
+        // larger with them, so they are added only if a field lacks one of their types.
         let mut optional = Vec::new();
         // A file in the package `google` can refer to `google.type.Date` as `type.Date`.
         if reducer.lacks_type_of("type.") {
@@ -206,6 +207,7 @@ impl ProtobufSchema {
     /// further index a nested message.
     pub fn message_at(&self, indexes: &[i64]) -> Result<MessageDescriptor, Invalid> {
         let missing = || format!("the schema has no message with the indexes {indexes:?}");
+        // A negative index becomes a position that no message has.
         let position = |index: &i64| usize::try_from(*index).unwrap_or(usize::MAX);
 
         let (first, nested) = indexes.split_first().ok_or_else(missing)?;
@@ -279,10 +281,15 @@ fn parse_file(text: &str) -> Result<FileDescriptorProto, Invalid> {
     }
 
     let text = without_range_lists(text)?;
+
+    // A file with an `edition` statement fails the first attempt. If the second one fails too, the
+    // first error is reported, because it refers to the text as it was written.
     let mut file = match protox_parse::parse("", &text) {
         Ok(file) => file,
         Err(error) => parse_as_proto3(&text).ok_or_else(|| invalid(error))?,
     };
+    // Record the real syntax: unlike proto3, editions do not omit default values (see
+    // `FieldRules::new`).
     if text.trim_start().starts_with("edition") {
         file.syntax = Some("editions".to_owned());
     }

@@ -1,5 +1,6 @@
 //! Converts Protobuf messages to JSON, with Protobuf's own mapping: names in lower camel case,
-//! 64-bit integers as strings, and short forms of well-known types such as `Timestamp`.
+//! 64-bit integers as strings, and short forms of well-known types. A *short form* is the special
+//! JSON of such a type, such as `"1.5s"` for a `Duration`.
 //!
 //! prost-reflect decodes the messages. Its JSON serializer is not used, because it does not limit
 //! the nesting depth of `Any` (see docs/decisions/0021-use-libraries-outside-the-core.md).
@@ -20,7 +21,8 @@ use crate::json::{JsonWriter, date_time, decimal};
 const DATA_BYTES_MAX: usize = 4 << 20;
 
 impl ProtobufSchema {
-    /// Converts the message that the indexes select.
+    /// Converts the message that the indexes select: `[1, 0]` is the first nested message of the
+    /// second top-level message of the schema.
     pub fn to_json(&self, indexes: &[i64], data: &[u8]) -> Result<Vec<u8>, Invalid> {
         ProtobufMessage(self.message_at(indexes)?).to_json(data)
     }
@@ -45,6 +47,7 @@ fn decode_message(descriptor: MessageDescriptor, data: Bytes) -> Result<DynamicM
 
 fn write_message(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
     out.nested(|out| match message.descriptor().full_name() {
+        // The schema parser substitutes this placeholder for each type that no file defines.
         UNDEFINED => Err("the schema does not define the type of a field".into()),
         name if has_short_form(name) => write_short_form(name, message, out),
         _ => {
@@ -68,7 +71,8 @@ fn write_fields(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), In
     Ok(())
 }
 
-/// Writes the value of a field, or its default.
+/// Writes the value of a field, or its default. Writes `null` if the type has no such field, which
+/// can happen if a schema brings its own definition of a well-known type.
 fn write_field(message: &DynamicMessage, number: u32, out: &mut JsonWriter) -> Result<(), Invalid> {
     match message.descriptor().get_field(number) {
         Some(field) => write_value(&field, &message.get_field(&field), out),
@@ -198,11 +202,13 @@ fn write_duration(duration: &DynamicMessage, out: &mut JsonWriter) -> Result<(),
     let seconds = integer_field(duration, 1);
     let nanos = integer_field(duration, 2);
 
+    // Both fields carry the sign. In -0.5 s, the seconds are 0 and only the nanoseconds show it.
     let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
     let fraction = fraction(nanos.saturating_abs())?;
     out.value(format!("{sign}{}{fraction}s", seconds.unsigned_abs()))
 }
 
+/// Writes the `paths` (field 1) of a `FieldMask` as one string, separated by commas.
 fn write_field_mask(mask: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
     let field = mask.get_field_by_number(1);
     let paths: Vec<_> = match field.as_deref() {
@@ -216,6 +222,8 @@ fn write_field_mask(mask: &DynamicMessage, out: &mut JsonWriter) -> Result<(), I
     out.value(paths.join(","))
 }
 
+/// Writes Confluent's `Decimal` as a number. Field 1 has the digits without the decimal point, and
+/// field 3 the number of decimal places. The precision in field 2 is not needed.
 fn write_decimal(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
     let unscaled = bytes_field(message, 1);
     let Ok(scale) = usize::try_from(integer_field(message, 3)) else {
@@ -224,7 +232,9 @@ fn write_decimal(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), I
     out.raw(&decimal(&unscaled, scale)?)
 }
 
-/// Writes a `google.protobuf.Any`: its type URL as `@type`, followed by the packed message.
+/// Writes a `google.protobuf.Any`: its type URL (field 1) as `@type`, followed by the packed
+/// message (field 2). A short form goes into the member `value`. So do the bytes in base64, if the
+/// schema lacks the type.
 fn write_any(any: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
     let url = any.get_field_by_number(1);
     let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
