@@ -2,6 +2,9 @@
 //!
 //! A client without any permission can cause refusals and choose their texts, so their number and
 //! size are limited.
+//!
+//! A *refusal* is an attempt that has ended before it was authorized. Refusals are counted by
+//! owner. An *owner* is the principal of a logged-in user, or else the network of the client.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -215,6 +218,7 @@ impl RefusalCounts {
 
 impl Drop for RefusalCounts {
     fn drop(&mut self) {
+        // Logs the counts of the unfinished period, which would otherwise be lost at shutdown.
         self.end_period();
     }
 }

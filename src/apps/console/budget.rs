@@ -72,6 +72,8 @@ impl Budget {
             has_refused: AtomicBool::new(false),
         });
 
+        // The estimate grows with the cluster. The cap keeps the fixed cost alone from using up the
+        // budget of a large cluster.
         let estimate_bytes = REQUEST_BYTES + replicas * REQUEST_BYTES_PER_REPLICA;
         let request_bytes = estimate_bytes.min(self.total_bytes / REQUESTS_MIN);
         let request = Memory::limited_by(limit.clone()).reserve(request_bytes)?;
@@ -172,6 +174,7 @@ impl From<MemoryExhausted> for Error {
     }
 }
 
+/// Returns the error for a failed reservation, which asks the client to retry after 5 seconds.
 fn exhausted() -> Error {
     let key = keys::OTTLA_CONSOLE_MEMORY_BYTES;
     Error {

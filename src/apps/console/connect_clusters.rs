@@ -151,10 +151,12 @@ impl Cluster {
         }
     }
 
-    /// Returns the current list if it arrives within `wait` of the start of its request, and
-    /// otherwise the previous one. Does not wait for a cluster whose previous request has failed.
+    /// Returns the outcome of the latest read of the list. If that read is still running `wait`
+    /// after it has started, returns the outcome of the read before it, and fails if there is none.
     pub async fn listing(self: &Arc<Self>, wait: Duration) -> Outcome {
         let refresh = self.refresh();
+        // After a failed read, the cluster is probably still down, and waiting would delay each
+        // page. The earlier error is then returned at once, unless the new read has finished.
         let current = if matches!(refresh.previous, Some(Err(_))) {
             refresh.outcome.now_or_never()
         } else {

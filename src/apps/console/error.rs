@@ -1,4 +1,7 @@
 //! Errors of the API, with their HTTP status.
+//!
+//! Errors of the Kafka client and the schema registry client convert to `Error`. Its responses do
+//! not count towards the *budget*, the console's memory limit, so their size is limited.
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -152,6 +155,7 @@ impl From<&ClientError> for Error {
             Some(_) if matches!(error, ClientError::Api(_)) && !error.is_temporary() => {
                 Code::InvalidRequest
             }
+            // No broker has responded, or the error is temporary.
             _ => Code::Unavailable,
         };
 

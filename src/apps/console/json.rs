@@ -1,5 +1,8 @@
 //! JSON of the API. Every `i64` is a string, because JavaScript rounds numbers above 2^53. Counts
 //! that are `usize` or have fewer bits stay numbers.
+//!
+//! The *budget* is the console's memory limit. A request reserves its buffers from it through its
+//! `Account`.
 
 use std::io;
 

@@ -1,5 +1,7 @@
-//! Protobuf message types of the topics whose records have no schema id. Only the configuration
-//! names the file and the types.
+//! Protobuf message types of the topics whose records have no schema id.
+//!
+//! The types come from a *descriptor set*, a file with compiled `.proto` definitions. The
+//! configuration of the node names that file and assigns the types to topics; a request cannot.
 
 use std::sync::Arc;
 

@@ -6,6 +6,8 @@
 //! the threads that serve Kafka clients do none of the work.
 //!
 //! The handlers of routes run in the same way, with permits of their own.
+//!
+//! The *budget* is the console's memory limit.
 
 use std::any::Any;
 use std::sync::Arc;

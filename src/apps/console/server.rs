@@ -27,8 +27,9 @@ impl Console {
             tasks: JoinSet::new(),
         };
 
-        // The subscriptions of any console in the cluster expire, so this task also runs without a
-        // listener.
+        // A console can create temporary subscriptions to client metrics (KIP-714), and may be down
+        // when they expire. Every broker therefore removes the expired ones, even if it has no
+        // console listener itself.
         if sources.node.config.is_broker {
             let removal =
                 remove_expired_subscriptions(sources.node.clone(), sources.service.clone());
@@ -47,6 +48,7 @@ impl Console {
             // As for Kafka clients, a certificate does not determine the principal on a SASL_SSL
             // listener.
             is_certificate_login: listener.protocol == SecurityProtocol::Ssl,
+            // The certificate is looked up on each call, so that a reloaded one takes effect.
             identity: Arc::new(move || {
                 Some(sources.node.tls.identity(&listener.name)?.load_full())
             }),

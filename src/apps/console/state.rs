@@ -1,5 +1,7 @@
-//! State that all requests of the console share. It has no access to other brokers: see
-//! `router::Call`.
+//! State that all requests of the console share.
+//!
+//! It deliberately has no connection to other brokers. A handler reaches them only through
+//! `router::Call`, which checks the permissions of the user.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -42,11 +44,14 @@ pub struct State {
     pub protobuf_types: ProtobufTypes,
 
     // Limits on the resources that requests can use.
+    /// Threads that decompress, decode and match records.
     pub scans: ScanThreads,
+    /// Numbers of refused changes and exports, which limit their lines in the audit log.
     pub refusals: Arc<RefusalCounts>,
+    /// Limit for the memory that all requests hold together.
     pub budget: Arc<Budget>,
-    /// Permits for observations and plans of the balancer, which need hundreds of megabytes in a
-    /// large cluster.
+    /// Permits for reading the state of the whole cluster and planning replica moves from it, which
+    /// needs hundreds of megabytes in a large cluster.
     pub plans: FairSemaphore,
     /// Separate from `work_permits`, so that unauthenticated clients cannot delay the pages of
     /// users.

@@ -1,4 +1,9 @@
 //! Time series of the last hour or day, from the history of all brokers.
+//!
+//! Each broker samples its own metrics and keeps their history. A series has one value for each
+//! *step*, a fixed interval that depends on the requested range. The *subject* of a metric is the
+//! topic, group or log directory that it measures. An *omission* tells the user which part of a
+//! response is missing and why, so that one failure does not fail the whole request.
 
 use ottla_activity::{Metric, Query, Range, SAMPLE_INTERVAL_MS, Series, SeriesName, Subject};
 use ottla_api::authorizer::Operation::Describe;
@@ -120,6 +125,8 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
     // would look like a drop in traffic.
     let step_ms = query.range.step_ms();
     let end_step = (call.ctx.node.clock.now_ms() - SAMPLE_DELAY_MS) / step_ms;
+    // They start with the oldest sample, so a new cluster has no long empty stretch, but at most
+    // `STEPS_MAX` steps before their end. Without any series, there are no steps.
     let oldest_step = all_series
         .iter()
         .map(|(_, series)| series.start_ms / step_ms)
@@ -176,7 +183,8 @@ fn series_names(call: &Call, query: &HistoryQuery) -> Result<Vec<SeriesName>, Er
     Ok(names)
 }
 
-/// Returns one series for the cluster, or the series of each broker if they cannot be added.
+/// Returns one series for the cluster, without a broker id. Latencies and disks cannot be added, so
+/// for them it returns the series of each broker with its id.
 fn combined_or_by_broker(
     activity: &ClusterActivity,
     name: &SeriesName,

@@ -89,6 +89,7 @@ async fn get(call: Call, _: NoInput) -> Result<Nodes, Error> {
     } else {
         image.voters.iter().map(|voter| voter.id).collect()
     };
+    // The id is negative while the quorum has no known leader.
     let leader_id = Some(node.controller.quorum().leader_id).filter(|id| *id >= 0);
 
     Ok(Nodes {
@@ -118,6 +119,8 @@ fn client_listeners(call: &Call, image: &Image) -> Vec<ClientListener> {
     let mut listeners = Vec::new();
     for listener in config.listeners.broker() {
         let bootstrap_server = |endpoint: &Endpoint| {
+            // A single node that listens on all interfaces advertises the address to which each
+            // client has connected. It has no fixed host, so only the port is returned.
             if answers_with_own_address(&call.ctx, listener, image) {
                 format!(":{}", endpoint.port)
             } else {
@@ -144,6 +147,7 @@ fn client_listeners(call: &Call, image: &Image) -> Vec<ClientListener> {
         });
     }
 
+    // `false` sorts first, so the inter-broker listener comes last.
     listeners.sort_by_key(|listener| listener.name == config.listeners.inter_broker);
     listeners
 }

@@ -1,4 +1,7 @@
 //! Filtering, sorting and paging of lists on the server.
+//!
+//! An *omission* tells the user which part of a response is missing and why, so that one failure
+//! does not fail the whole request.
 
 use serde::{Deserialize, Serialize};
 
@@ -72,6 +75,7 @@ impl<C: Copy + Default> Paging<C> {
     /// keep their order.
     pub fn page<R>(&self, rows: Vec<R>, key: impl Fn(&R) -> Option<SortKey>) -> Page<R> {
         let total = rows.len();
+        // A negative offset or limit counts as zero.
         let to_count = |Long(value)| usize::try_from(value).unwrap_or(0);
         let offset = self.offset.map_or(0, to_count);
         let limit = self.limit.map_or(LIMIT_DEFAULT, to_count).min(LIMIT_MAX);

@@ -1,5 +1,8 @@
 //! Offsets and sizes of partitions, from their leaders. A leader that fails causes an omission, and
 //! its figures are unknown.
+//!
+//! An *omission* tells the user which part of a response is missing and why, so that one failure
+//! does not fail the whole request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
@@ -71,6 +74,8 @@ impl OffsetRanges {
     pub fn records(&self, topic: &Topic) -> Option<i64> {
         let end = self.end.of_topic(topic)?;
         let start = self.start.of_topic(topic)?;
+        // The offsets come from separate requests. If the log start advances between them, it can
+        // be past the end that was read earlier.
         Some(end.saturating_sub(start).max(0))
     }
 }

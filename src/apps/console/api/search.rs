@@ -1,4 +1,8 @@
 //! Quick search for names (Ctrl-K).
+//!
+//! It covers the topics, groups, connectors, users, clients and settings that the user may see. An
+//! *omission* tells the user which part of a response is missing and why, so that one failure does
+//! not fail the whole request.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,6 +1,12 @@
 //! Changes to topics: create, delete, add partitions, trim and edit settings.
 //!
 //! Each type is the body of one request, and implements [`Change`].
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text. `FOLLOWS_TRAFFIC` marks a change whose preview varies with the traffic, so it
+//! may differ from the one that the user has seen. `Access::in_process` leaves the authorization to
+//! this node or the controller, as for a Kafka client.
 
 use std::collections::BTreeMap;
 
@@ -65,7 +71,8 @@ impl Change for Create {
             configs: self.settings.clone(),
         };
 
-        // The controller checks this too, but its error does not name the permission.
+        // Create on the cluster allows creating any topic; otherwise, the user needs it on this
+        // topic. The controller checks this too, but its error does not name the permission.
         if !call.allows_on_cluster(Operation::Create) {
             call.require(Operation::Create, Resource::Topic, &self.topic)?;
         }
@@ -289,6 +296,7 @@ impl Trim {
     /// the check of the leader.
     fn check_policy(&self, call: &Call) -> Result<(), Error> {
         let policies = cleanup_policies(call, &self.topic);
+        // Like `delete`, an empty policy allows DeleteRecords.
         if policies.is_empty() || policies.iter().any(|policy| policy == "delete") {
             return Ok(());
         }
@@ -362,6 +370,7 @@ impl Change for Trim {
                 )));
             }
 
+            // A partition that already starts at or after the target has nothing to delete.
             if target > start {
                 records = records.saturating_add(target - start);
                 differences.push(Difference {

@@ -1,4 +1,9 @@
 //! Write rates, producers and groups of topics, for the list of topics.
+//!
+//! The rates come from the reports that Ottla brokers keep about each application. An *application*
+//! is all connections with the same principal and client id, apart from a trailing number or UUID
+//! that distinguishes its *instances*. An *omission* tells the user which part of a response is
+//! missing and why, so that one failure does not fail the whole request.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -160,6 +165,7 @@ async fn reads(
         .collect();
 
     let is_listed = |topic: &str| by_topic.contains_key(topic);
+    // `views` has the groups with any id that read one of these topics.
     let views = match visible_groups(call, client, &|_| true, Some(&is_listed)).await {
         Ok((overview, omissions)) if omissions.is_empty() => overview.groups,
         Ok((_, omissions)) => return (ByTopic::new(), omissions),
@@ -194,6 +200,7 @@ async fn reads(
                 usage.lag_max = None;
                 usage.lag_max_group = None;
             } else if lag > usage.lag_max {
+                // `None` is less than any `Some`, so the first known lag becomes the maximum.
                 usage.lag_max = lag;
                 usage.lag_max_group = Some(view.group.clone());
             }

@@ -1,5 +1,9 @@
 //! Topics of the whole cluster. Replicas and settings come from the metadata of this node, offsets
 //! and sizes from the leaders.
+//!
+//! In the `Access` of a route, the router enforces each `requires`, and the handler leaves out
+//! whatever a `filtered_by` does not allow. An *omission* tells the user which part of a response
+//! is missing and why, so that one failure does not fail the whole request.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -360,6 +364,8 @@ async fn remote(call: &Call, client: &Client, topic: &Topic) -> Option<Remote> {
         return None;
     }
 
+    // If the request fails or the topic has no report, the empty default covers no partitions. The
+    // sizes below are then unknown.
     let reports = tiering::status(client).await.unwrap_or_default().topics;
     let report = reports
         .into_iter()
@@ -475,6 +481,7 @@ impl Setting {
 
 async fn settings(call: Call, named: Named) -> Result<SettingList, Error> {
     let image = call.ctx.image();
+    // Only checks that the topic exists. An unknown topic would otherwise show the defaults.
     find(&image, &named.topic)?;
 
     let broker = effective(&call.ctx, &image);
@@ -544,6 +551,7 @@ impl Watch {
 }
 
 async fn watch(call: Call, named: Named) -> Result<Items<EndOffsets>, Error> {
+    // An unknown topic fails with an HTTP status here, instead of inside the stream.
     find(&call.ctx.image(), &named.topic)?;
 
     let client = call.client().await?;

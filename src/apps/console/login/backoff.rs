@@ -3,6 +3,8 @@
 //! Failed logins are counted for each network, each user, and each user at a network. An attempt
 //! must wait for the longest delay of these counts. Wrong passwords from one address therefore do
 //! not lock a user out at another.
+//!
+//! A *network* is an IPv4 address, or the /64 of an IPv6 address, which one machine usually has.
 
 use std::collections::{HashMap, VecDeque};
 use std::net::IpAddr;
@@ -12,8 +14,8 @@ use parking_lot::Mutex;
 /// Number of failures before the first delay. Many users can share an address.
 const FREE_PER_USER_AT_NETWORK: u32 = 5;
 const FREE_PER_NETWORK: u32 = 20;
-/// This limit applies to each period of [`MEMORY_MS`]. One address has at most 25 attempts in that
-/// time, so it cannot reach the limit alone.
+/// This limit applies to each period of [`MEMORY_MS`]. The delays leave one address at most 25
+/// attempts in that time, so it cannot reach the limit alone.
 const FREE_PER_USER: u32 = 100;
 
 /// The delay starts at this value and doubles with each failure, up to [`DELAY_MS_MAX`].
@@ -22,7 +24,7 @@ const DELAY_MS_MAX: i64 = 60_000;
 /// Keeps the shift from overflowing. The delay reaches its maximum earlier.
 const DOUBLINGS_MAX: u32 = 16;
 
-/// Time after the last attempt at which the failures are forgotten.
+/// Time after which failures are forgotten. `Source::has_expired` defines when it starts.
 const MEMORY_MS: i64 = 15 * 60 * 1000;
 const ENTRIES_MAX: usize = 10_000;
 const KNOWN_NETWORKS_MAX: usize = 8;
@@ -58,6 +60,8 @@ struct Failures {
 }
 
 impl Source {
+    /// Returns the delay after this number of failures: none below the free number, then 1 s, 2 s,
+    /// 4 s and so on, up to the maximum.
     fn delay_ms(&self, failures: u32) -> i64 {
         let free = match self {
             Self::UserAtNetwork(..) => FREE_PER_USER_AT_NETWORK,
@@ -71,6 +75,11 @@ impl Source {
         }
     }
 
+    /// Returns whether the failures can be forgotten.
+    ///
+    /// The count of a user expires a fixed time after its first failure. Otherwise, one wrong
+    /// password every few minutes would keep it growing until the user is locked out. The other
+    /// counts delay only the network that causes them, so each attempt extends them.
     fn has_expired(&self, failures: &Failures, now_ms: i64) -> bool {
         let since_ms = match self {
             Self::User(_) => failures.first_ms,
@@ -148,6 +157,7 @@ impl Backoff {
         let sources = attempts.sources(user, network);
 
         if let Some(wait_ms @ 1..) = attempts.wait_ms(&sources, now_ms) {
+            // Rounds up, so that a client that waits this long is not refused again.
             let wait_s = (wait_ms + 999) / 1000;
             return Err(u32::try_from(wait_s).unwrap_or(u32::MAX));
         }

@@ -98,6 +98,8 @@ pub fn read_only_reason(
         return Some("Changes are switched off by ottla.console.read.only.");
     }
 
+    // A configured principal is shared by all visitors, so it may only read. On a cluster without
+    // authentication, changes are allowed from this machine, or if the operator has enabled them.
     let allows_anonymous = caller.is_local || state.settings.allows_anonymous_changes;
     match user.map(|user| user.method) {
         None | Some(LoginMethod::Configured) => Some("Changes need a login."),

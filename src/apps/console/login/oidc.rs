@@ -43,6 +43,7 @@ pub struct Oidc {
     console_url: String,
     /// Discovered at the first login, so that an unreachable provider does not delay the start.
     endpoints: OnceCell<Endpoints>,
+    /// Number of failed discoveries. A login that sees it change while waiting shares that failure.
     failed_discoveries: AtomicU64,
     callbacks: FairSemaphore,
 }
@@ -174,6 +175,7 @@ impl Oidc {
             let why = format!("its issuer is {}", discovery.issuer);
             return Err(Failure::provider(why));
         }
+        // An endpoint may use plain HTTP only if the configured issuer does too.
         for url in [
             &discovery.authorization_endpoint,
             &discovery.token_endpoint,
@@ -345,6 +347,7 @@ pub async fn verify(
         ));
     }
 
+    // Without a code, the provider has refused the login, and `error` has its reason.
     let Some(code) = callback.code else {
         return Err(Failure::new("denied", callback.error.unwrap_or_default()));
     };
@@ -384,6 +387,7 @@ fn check_token(
 ) -> Result<String, Failure> {
     let bearer = signed::check(token, keys, &settings.rules, now_ms).map_err(Failure::token)?;
 
+    // A JWT has the form `header.payload.signature`. The signature has been verified above.
     let payload = token.split('.').nth(1).unwrap_or_default();
     let payload = BASE64.decode(payload).map_err(Failure::token)?;
     let claims: IdClaims = serde_json::from_slice(&payload).map_err(Failure::token)?;

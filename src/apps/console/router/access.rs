@@ -2,6 +2,9 @@
 //!
 //! Each route states its checks as an [`Access`]. The router enforces the required permissions
 //! before the handler runs. The transport relays only the requests whose permission is declared.
+//!
+//! The console *relays* a user's request when it sends it to another broker, with the principal of
+//! this node. The *transport* is the layer that sends these requests.
 
 use std::any::Any;
 use std::fmt;

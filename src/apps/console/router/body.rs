@@ -2,6 +2,9 @@
 //!
 //! While the body arrives, its connection still counts towards the connection limit. The server can
 //! therefore close the connection of a slow sender to accept a new one.
+//!
+//! The *budget* is the console's memory limit. A request reserves its buffers from it through its
+//! `Account`. A request is *admitted* if it has passed the checks that need no body.
 
 use std::time::Duration;
 

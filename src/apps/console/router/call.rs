@@ -1,4 +1,11 @@
 //! An authorized request: the handler's access to the metadata, the ACLs and the brokers.
+//!
+//! The console *relays* a user's request when it sends it to another broker, with the principal of
+//! this node. The *budget* is the console's memory limit. A request reserves its buffers from it
+//! through its `Account`. A *scan* is a task that reads and decodes records on one of a few threads
+//! that all users share. *Client data* is what an Ottla broker records about the requests of its
+//! clients. Apache Kafka brokers have none. An *omission* tells the user which part of a response
+//! is missing and why, so that one failure does not fail the whole request.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -116,6 +123,7 @@ impl Call {
             return Err(Error::new(Code::Unavailable, why));
         }
 
+        // The authorizer ignores the port, so it is 0.
         let client_address = (request.caller.address, 0).into();
         let mut ctx = Ctx::inside(&state.node, &user.principal, client_address);
         ctx.client_id = Some(CLIENT_ID.into());

@@ -4,6 +4,10 @@
 //! A [`Change`] has two routes. `preview` validates the input and describes the effect. `apply`
 //! computes the preview again, compares it with the one that the user has seen, and then makes the
 //! change.
+//!
+//! The comparison uses a *fingerprint*, a hash of the preview. A `Call` is a request that has
+//! passed the permission checks of its route. The *budget* is the console's memory limit. A request
+//! reserves its buffers from it through its `Account`.
 
 use std::any::Any;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -333,6 +337,7 @@ async fn confirm_and_apply(
     let change = &*submitted.change;
     let (preview, apply) = prepare(request, account, change, progress).await?;
 
+    // The fingerprint is optional, so a script can apply a change without requesting a preview.
     if let Some(seen) = &submitted.fingerprint
         && !change.follows_traffic()
         && *seen != preview.fingerprint()

@@ -1,5 +1,9 @@
 //! Checks the topics in relayed descriptions of groups. As on a broker, a group with a hidden topic
 //! is replaced by an error.
+//!
+//! The console *relays* a user's request when it sends it to another broker, with the principal of
+//! this node. That broker cannot apply the ACLs of the user, so the console does. A topic is
+//! *hidden* if the user may not describe it.
 
 use bytes::Bytes;
 use kafka_protocol::messages::{

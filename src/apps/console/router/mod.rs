@@ -8,6 +8,9 @@
 //! A handler reaches brokers only through its [`Call`]. Only this module creates one, from the
 //! [`Access`] of the [`Route`]. The router knows no particular route: `server` passes it the table
 //! of `api`.
+//!
+//! The *budget* is the console's memory limit. The `Access` of a route declares the ACLs that it
+//! needs. A `Call` is a request that has passed the permission checks of its route.
 
 mod access;
 mod body;
@@ -71,7 +74,9 @@ pub fn build(settings: &ConsoleSettings, sources: &Sources, routes: Vec<Route>) 
         handlers: ScanThreads::with_count(HANDLER_THREADS_MAX),
     });
 
-    // The metrics name all topics and groups, and are not filtered by ACLs.
+    // The metrics name all topics and groups, and are not filtered by ACLs. They are therefore
+    // served only on a cluster without authentication and ACLs. Only there do visitors have a
+    // principal (the anonymous one) that the operator has not configured.
     let is_unsecured = settings.principal.is_some() && !settings.is_principal_configured;
     let mut console = if is_unsecured {
         sources.metrics.clone()

@@ -3,6 +3,10 @@
 //!
 //! Those brokers authorize only the principal of this node. The checks read the encoded messages,
 //! so they also hold if a handler forgets a check or a filter.
+//!
+//! `key` is the API key of a request. Fields are identified by their names in Kafka's message
+//! definitions. A *row* is an element of an array in a response. A topic is *hidden* if the user
+//! may not describe it.
 
 use ottla_api::Ctx;
 use ottla_api::authorizer::Operation::{self, Alter, Delete, Describe, Read, Write};

@@ -21,6 +21,7 @@ fn quote_longs(mut schema: Schema) -> Value {
                 json!("string")
             };
             schema.insert("type".to_owned(), quoted);
+            // A default would still be a number, which contradicts the new type.
             schema.remove("default");
         }
     });
@@ -51,6 +52,7 @@ fn operation(route: &Route, outputs: &mut SchemaGenerator) -> Value {
     });
 
     let output = quote_longs((route.schemas.output)(outputs));
+    // The output type `()`, whose schema is `null`, marks a route that responds with a redirect.
     if output["type"] == "null" {
         operation["responses"]["3XX"] = json!({"description": "Redirect"});
     } else {

@@ -70,6 +70,7 @@ impl Throttles {
     /// Throttles the user for at least `wait`.
     pub fn extend(&self, ctx: &Ctx, measured: Measured, wait: Duration) {
         let now = Instant::now();
+        // A wait of zero throttles nothing, and one that overflows the clock is ignored.
         let Some(end) = now.checked_add(wait).filter(|end| *end > now) else {
             return;
         };
@@ -83,6 +84,7 @@ impl Throttles {
     /// Waits for the end of a short throttle time, and fails for a long one. A throttle time ends
     /// when its quota is removed.
     pub async fn wait(&self, ctx: &Ctx, measured: Measured) -> Result<(), Error> {
+        // `burst_max` serves only to find out whether the user still has a quota.
         let quota = ctx.node.quotas.burst_max(measured, quota_client(ctx));
         if quota.is_none() {
             return Ok(());
@@ -99,6 +101,7 @@ impl Throttles {
                 Measured::ProducedBytes => "bytes for your producer_byte_rate",
                 _ => "bytes for your consumer_byte_rate",
             };
+            // Rounds up, so that a retry after this time is no longer throttled.
             let wait_s = u32::try_from(wait.as_secs() + 1).unwrap_or(u32::MAX);
             return Err(Error::too_many_requests(what, wait_s));
         }

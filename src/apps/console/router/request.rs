@@ -1,5 +1,8 @@
 //! A request to the API before its authorization: its user, its input, and the protection against
 //! other sites.
+//!
+//! The *budget* is the console's memory limit. A request reserves its buffers from it through its
+//! `Account`.
 
 use std::sync::Arc;
 
@@ -127,11 +130,14 @@ impl Request {
     pub(super) fn check_origin(&self) -> Result<(), Error> {
         let refuse = |why: &str| Err(Error::new(Code::Csrf, why));
 
+        // Browsers set this header. `same-site` is another origin too, such as a sibling subdomain
+        // or another port.
         let fetch_site = self.header("sec-fetch-site");
         if matches!(fetch_site, Some("cross-site" | "same-site")) {
             return refuse("The request comes from another site.");
         }
 
+        // Only POST routes make changes or start searches, so a GET needs no further checks.
         if self.parts.method != Method::POST {
             return Ok(());
         }

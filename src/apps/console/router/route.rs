@@ -3,6 +3,11 @@
 //!
 //! The constructors box the handlers. Only parsing the input and serializing the output are
 //! compiled for each route.
+//!
+//! The *declaration*, an `Access`, lists the ACLs that the route needs. A `Call` is a request that
+//! has passed the permission checks of its route. The *budget* is the console's memory limit. A
+//! request reserves its buffers from it through its `Account`. The connection of a request with an
+//! account is exempt from the server's limit on connections.
 
 use std::sync::Arc;
 

@@ -2,6 +2,8 @@
 //!
 //! The items of the handler alternate with heartbeats. The last line reports the end or an error,
 //! so the browser can tell a complete stream from a broken connection.
+//!
+//! A `Call` is a request that has passed the permission checks of its route.
 
 use std::convert::Infallible;
 use std::marker::PhantomData;

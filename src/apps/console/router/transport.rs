@@ -6,6 +6,8 @@
 //! [`UserTransport`] does it instead. It relays only the APIs whose permission the route has
 //! *declared* in its `Access`, checks the resource names in each request, filters each response,
 //! and applies the user's quotas.
+//!
+//! The `Account` of a request charges its buffers to the console's memory limit.
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -166,6 +168,8 @@ impl UserTransport {
 
         // A request that only describes resources uses a shared connection.
         if permission.only_describes() {
+            // A restarted broker has a new epoch, and then gets a new connection. -1 stands for a
+            // broker that is not in the metadata of this node.
             let epoch = self
                 .ctx
                 .image()
@@ -218,9 +222,13 @@ impl UserTransport {
         let node = &self.ctx.node;
         let session_ms = node.config.get(keys::BROKER_SESSION_TIMEOUT_MS);
         let interval_ms = node.config.get(keys::BROKER_HEARTBEAT_INTERVAL_MS);
+        // The heartbeat interval is the lower bound: if it exceeds the session timeout of this
+        // node, a healthy broker must not count as cut off between two heartbeats.
         let session = Duration::from_millis(session_ms.max(interval_ms).unsigned_abs().into());
         let limit = session * STALE_SESSIONS;
 
+        // Without an authorizer, there are no ACLs that could be stale. An unknown age counts as
+        // stale.
         node.authorizer.is_some() && (self.brokers.heartbeat_age)().is_none_or(|age| age > limit)
     }
 
@@ -261,6 +269,8 @@ impl UserTransport {
             None => error,
         })?;
 
+        // Produce and Fetch count towards the user's quotas. Their responses name only the topics
+        // of the checked request, so only other responses need the filter.
         if key == PRODUCE {
             let bytes = request_bytes.load(Ordering::Relaxed);
             self.throttles().record(ctx, Measured::ProducedBytes, bytes);

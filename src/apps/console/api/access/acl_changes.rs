@@ -1,5 +1,12 @@
 //! Changes to ACLs. The previews run the authorizer on the ACLs before and after the change, to
 //! warn of side effects.
+//!
+//! A *rule* is a set of ACLs that differ only in their operation. A `Policy` is a set of ACLs with
+//! the authorizer's settings, and decides a `Question`: may this principal perform this operation?
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::collections::BTreeSet;
 
@@ -51,6 +58,7 @@ impl Create {
     /// Validates the request, and returns the rules that it describes.
     fn rules(&self) -> Result<Vec<Rule>, Error> {
         let principal = principal(self.principal.trim());
+        // A principal has the form `TYPE:NAME`, and neither part may be empty.
         if principal.starts_with(':') || principal.ends_with(':') {
             return Err(Error::invalid("Name a user, or * for all users."));
         }

@@ -1,4 +1,7 @@
 //! The list of ACLs, and the decision for one operation.
+//!
+//! A *rule* is a set of ACLs that differ only in their operation. A `Policy` is a set of ACLs with
+//! the authorizer's settings, and decides a `Question`: may this principal perform this operation?
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;

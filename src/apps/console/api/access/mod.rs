@@ -2,6 +2,8 @@
 //!
 //! Previews read users and ACLs from the metadata image, also for a user who may alter the cluster
 //! but not describe it. Such a user can grant any permission, so this reveals nothing.
+//!
+//! A *preview* describes the effect of a change before the user applies it.
 
 mod acl_changes;
 mod acls;

@@ -1,4 +1,8 @@
 //! Quotas of users, clients and IP addresses.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -141,6 +145,8 @@ impl Change for Edit {
             .alter_quotas(&self.entity, &changes, validate_only)
             .await?;
 
+        // AlterConfigs does not allow reading quotas, so the preview may have to omit the old
+        // values.
         let mut old_limits = BTreeMap::new();
         if call.allows_on_cluster(DescribeConfigs) {
             let quotas = client.quotas(&[]).await?;
@@ -166,6 +172,8 @@ impl Change for Edit {
                 "Each broker enforces the limits separately, and delays clients that exceed them.",
             )
         };
+        // To confirm a removal, the user types the first name in the entity, or `default` if it
+        // consists only of defaults.
         let first_name = self.entity.values().flatten().next();
         let entity_name = first_name.map_or("default", String::as_str);
 

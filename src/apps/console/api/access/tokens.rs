@@ -1,4 +1,9 @@
 //! Delegation tokens. Their secrets never leave the node.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text. `Access::in_process` leaves the authorization to this node or the controller, as
+//! for a Kafka client.
 
 use ottla_base::ErrorCode;
 use ottla_client::ClientError;

@@ -1,4 +1,8 @@
 //! Users: the list of principals, and changes to SCRAM credentials.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::collections::BTreeMap;
 
@@ -160,6 +164,7 @@ fn replication_warning(call: &Call, name: &str) -> Option<String> {
     let ottla_config::Credentials::Password { user, .. } = &login.credentials else {
         return None;
     };
+    // PLAIN does not use the SCRAM credentials, so changing them does not affect such a login.
     if user != name || login.mechanism == SaslMechanism::Plain {
         return None;
     }

@@ -1,4 +1,14 @@
 //! Pause, automation and stop of the balancer.
+//!
+//! The *balancer* moves replicas and leaders between brokers. Its *driver* is the loop on one
+//! broker that plans and executes the moves in rounds. *Automation* is the work that it starts
+//! without a request. A *stop* cancels all its requests and moves, and disables the automation. An
+//! *observation* is the state of the whole cluster from which the balancer plans.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text. `FOLLOWS_TRAFFIC` marks a change whose preview varies with the traffic, so it
+//! may differ from the one that the user has seen.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

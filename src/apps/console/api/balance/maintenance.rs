@@ -1,4 +1,13 @@
 //! The maintenance of a node, as in `ottla broker maintenance`.
+//!
+//! A *maintenance* announces that a node will be stopped for a limited time. Its leaders move away,
+//! and the balancer, which would otherwise treat the node as dead, does not replace its replicas.
+//! It can begin only if stopping the node leaves all partitions and the quorum available, unless
+//! the user accepts that loss.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::time::Duration;
 
@@ -87,6 +96,8 @@ impl Change for Begin {
     async fn apply(&self, call: &Call, terms: Terms) -> Result<(), Error> {
         let nodes = [self.broker];
         let begin = move |client| async move {
+            // The command can wait until the node is safe to stop. An HTTP request fails at once
+            // instead, so it has no progress to report.
             let no_wait = Waiting {
                 limit: Duration::ZERO,
                 report: &|_| {},

@@ -1,5 +1,15 @@
 //! Requests that move replicas or leaders. The console stores them in the cluster, and the built-in
 //! driver executes them.
+//!
+//! The *balancer* moves replicas and leaders between brokers. Its *driver* is the loop on one
+//! broker that plans and executes the moves in rounds. An *observation* is the state of the whole
+//! cluster from which the balancer plans. To *drain* a broker or log directory is to move all
+//! replicas off it. An *obstacle* is a reason why a move cannot be made.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text. `FOLLOWS_TRAFFIC` marks a change whose preview varies with the traffic, so it
+//! may differ from the one that the user has seen.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -142,6 +152,7 @@ fn cost_text(plan: &Plan) -> String {
         0 if plan.moves.is_empty() => "Nothing has to move.".to_owned(),
         0 => format!("Changes {partitions}, and copies no records."),
         bytes => {
+            // A short copy is shown as one second instead of as zero.
             let duration_ms = i64::try_from(plan.duration_ms.max(1000)).unwrap_or(i64::MAX);
             format!(
                 "Changes {partitions}, and copies {} in about {} at the maximum rate.",
@@ -203,6 +214,8 @@ impl Change for BalanceCluster {
                 )
             }
             Scope::Fill(ids) => {
+                // A list with more ids than there are brokers must contain a repeated or an unknown
+                // id.
                 let is_too_long = ids.len() > call.ctx.image().brokers.len();
                 if ids.is_empty() || is_too_long || BTreeSet::from_iter(ids).len() < ids.len() {
                     return Err(Error::invalid(

@@ -1,4 +1,10 @@
 //! The status of `ottla balance status`, with lists of a bounded length.
+//!
+//! The *balancer* moves replicas and leaders between brokers. Its *driver* is the loop on one
+//! broker that plans and executes the moves in rounds. To *drain* a broker or log directory is to
+//! move all replicas off it. An *obstacle* is a reason why a move cannot be made. An *omission*
+//! tells the user which part of a response is missing and why, so that one failure does not fail
+//! the whole request.
 
 use std::collections::BTreeMap;
 

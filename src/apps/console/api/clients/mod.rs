@@ -1,5 +1,12 @@
 //! The applications that use the cluster, and the requests that it refuses. The brokers count both
 //! (decision 23).
+//!
+//! An *application* is all connections with the same principal and client id, apart from a trailing
+//! number or UUID that distinguishes its *instances*. *Client data* is what an Ottla broker records
+//! about the requests of its clients. Apache Kafka brokers have none. A *refusal* is a connection
+//! or request that a broker has rejected, for example because of an ACL. A *hint* points out a
+//! likely problem of an application. An *omission* tells the user which part of a response is
+//! missing and why, so that one failure does not fail the whole request.
 
 mod producers;
 mod refusals;
@@ -417,6 +424,8 @@ pub async fn client_names(call: &Call, client: &Client) -> (Vec<(String, String)
         );
         return (Vec::new(), vec![omission]);
     };
+    // A user without Describe on the cluster gets an error here. The search then works without
+    // clients, and it ignores the other errors in the same way.
     let Ok((activity, mut omissions)) = result else {
         return (Vec::new(), Vec::new());
     };

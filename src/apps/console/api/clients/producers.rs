@@ -1,5 +1,12 @@
 //! The producers of a topic. For a leader without client data, only the ids of idempotent producers
 //! are known.
+//!
+//! *Client data* is what an Ottla broker records about the requests of its clients. Apache Kafka
+//! brokers have none. An *application* is all connections with the same principal and client id,
+//! apart from a trailing number or UUID that distinguishes its *instances*. A *refusal* is a
+//! connection or request that a broker has rejected, for example because of an ACL. An *omission*
+//! tells the user which part of a response is missing and why, so that one failure does not fail
+//! the whole request.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -217,6 +224,7 @@ async fn producer_ids(
             });
             row.partitions.push(index);
             row.last_timestamp_ms = row.last_timestamp_ms.max(state.last_timestamp);
+            // The offset is -1 if the producer has no open transaction.
             row.has_open_transaction |= state.current_txn_start_offset >= 0;
         }
     }

@@ -1,4 +1,9 @@
 //! Refused connections and requests, and whether the ACLs would still refuse them.
+//!
+//! A *refusal* is a connection or request that a broker has rejected, for example because of an
+//! ACL. The brokers count their refusals, and equal ones of several brokers are *merged* into one
+//! row. An *application* is all connections with the same principal and client id, apart from a
+//! trailing number or UUID that distinguishes its *instances*.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -99,6 +104,7 @@ fn is_allowed_now(call: &Call, Refusal { client, cause, .. }: &Refusal) -> Optio
     };
 
     let principal = client.principal.as_ref()?;
+    // The authorizer ignores the port, so it is 0.
     let client_ctx = Ctx::inside(&call.ctx.node, principal, (client.host, 0).into());
     Some(client_ctx.allows(operation, resource, name))
 }

@@ -3,6 +3,13 @@
 //! The name of a subscription holds its expiry time, and the address and the principal of the user
 //! that has created it. Any console of the cluster can therefore remove it with that user's
 //! permission, also after a restart.
+//!
+//! An *application* is all connections with the same principal and client id, apart from a trailing
+//! number or UUID that distinguishes its *instances*.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -353,6 +360,7 @@ async fn remove_as_creator(
     );
     let transport = Arc::new(ThisNode(InProcess::new(service, ctx.connection, CLIENT_ID)));
 
+    // `ThisNode` opens no socket, so the address is only a placeholder.
     let address = Address {
         host: "localhost".to_owned(),
         port: 0,

@@ -1,4 +1,11 @@
 //! The registered brokers, the controller quorum and the feature levels.
+//!
+//! A *directive* is a cluster-wide config that instructs the balancer, for example to pause or to
+//! move all replicas off a broker.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -152,6 +159,7 @@ fn brokers(call: &Call) -> Brokers {
         brokers.push(Broker::new(broker, load, directives));
     }
 
+    // The id is negative while the quorum has no known leader.
     let leader_id = call.ctx.node.controller.quorum().leader_id;
     let operations = OPERATIONS
         .into_iter()
@@ -188,6 +196,8 @@ fn add_load(loads: &mut BTreeMap<i32, Load>, partition: &Partition) {
         let load = loads.entry(*id).or_default();
         load.replicas += 1;
         load.leaders += usize::from(is_leader);
+        // A replica that a reassignment is adding is expected to be outside the ISR while it
+        // copies.
         load.out_of_sync += usize::from(!is_in_sync && !partition.adding.contains(id));
         load.electable += usize::from(is_electable);
     }

@@ -1,4 +1,8 @@
 //! The check of `ottla cluster health`, with the topics from the metadata of this node.
+//!
+//! It finds problems such as offline partitions, and the *required nodes*, which cannot be stopped
+//! safely. A *directive* is a cluster-wide config that instructs the balancer, for example to pause
+//! or to move all replicas off a broker. A topic is *hidden* if the user may not describe it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

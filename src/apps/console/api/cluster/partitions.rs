@@ -1,5 +1,12 @@
 //! Elections of leaders, and reassignments. They concern only the topics that the user may
 //! describe.
+//!
+//! An *omission* tells the user which part of a response is missing and why, so that one failure
+//! does not fail the whole request.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -188,6 +195,7 @@ impl Change for ElectLeaders {
         if let [topic] = selected {
             candidates.retain(|candidate| *candidate.partition.topic == **topic);
         }
+        // Only a replica in the ISR can become the leader. Offline partitions are skipped too.
         let (electable, skipped): (Vec<_>, Vec<_>) = candidates
             .into_iter()
             .partition(|candidate| candidate.is_in_sync && candidate.leader.is_some());

@@ -1,4 +1,9 @@
 //! Product, version, disks, repairs and certificates, as each broker reports them.
+//!
+//! The *activity* request, which only Ottla supports, returns the version, the certificates and the
+//! history of disk usage. A *scrub* is a background pass that checks the segments of a log
+//! directory for damage. An *omission* tells the user which part of a response is missing and why,
+//! so that one failure does not fail the whole request.
 
 use std::time::Duration;
 
@@ -110,6 +115,9 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Om
     };
     let mut omission = None;
 
+    // Repairs are optional: a timeout, an error and a broker without that API all leave them out,
+    // without an omission. `pass_age_ms` is `None` if the scrub is disabled. Until the first pass
+    // is complete, it counts from the start of that pass, which is not the age of a scrub.
     if let Ok(Ok(Some(status))) = repairs {
         report.repairs = Some(Repairs {
             repaired_segments: status.repaired_segments,
@@ -128,6 +136,7 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Om
             history = activity.series;
         }
         Ok(None) => {
+            // Only Ottla brokers support the activity request.
             report.product = Some(Product::ApacheKafka);
             report.version = kafka_release(call, broker);
         }

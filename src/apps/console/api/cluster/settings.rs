@@ -1,4 +1,8 @@
 //! Settings and log levels of brokers.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::collections::BTreeMap;
 

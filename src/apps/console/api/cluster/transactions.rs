@@ -1,4 +1,12 @@
 //! Open and hanging transactions.
+//!
+//! A transaction *hangs* if it is open in a partition but no coordinator will end it (KIP-664). It
+//! then holds back the last stable offset. An *omission* tells the user which part of a response is
+//! missing and why, so that one failure does not fail the whole request.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::time::Duration;
 
@@ -117,6 +125,8 @@ async fn open(call: Call, _: NoInput) -> Result<List<Open>, Error> {
             .filter(|partition| call.allows(Describe, Resource::Topic, &partition.topic))
             .map(Partition::from)
             .collect();
+        // The start time comes from the clock of the coordinator, which can be ahead of this
+        // node's.
         let open_for_ms = transaction
             .start_ms
             .map(|start_ms| now_ms.saturating_sub(start_ms).max(0));

@@ -1,5 +1,12 @@
 //! Changes to connectors that leave their settings alone: pause, resume, stop, restart, offsets and
 //! deletion.
+//!
+//! The *instances* of a connector are the connector itself and its tasks. To *mask* a secret or a
+//! topic name is to replace it by a placeholder.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use axum::http::Method;
 use ottla_api::authorizer::{Operation, Resource};

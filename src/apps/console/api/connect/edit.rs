@@ -1,5 +1,11 @@
 //! Creates connectors and edits their settings. The preview is a validation by the worker, which
 //! already runs the plugin.
+//!
+//! To *mask* a secret or a topic name is to replace it by a placeholder.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use axum::http::Method;
 use ottla_client_connect::{ConnectError, MASK, Patch, Settings, Validation, config_path};

@@ -1,5 +1,9 @@
 //! Masks the texts of a connector: names of topics that the user may not describe, and records that
 //! the user may not read.
+//!
+//! A topic is *hidden* if the user may not describe it. To *mask* a secret or a topic name is to
+//! replace it by a placeholder. A `Cause` is one exception in the stack trace of a failed connector
+//! or task.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -49,6 +53,7 @@ impl<'a> HiddenTopics<'a> {
 
         self.connector_topics
             .extend(used_topics.iter().map(String::as_str));
+        // If no topic is known at all, the connector may also have used any topic.
         self.may_use_any_topic = has_pattern || self.connector_topics.is_empty();
         self
     }

@@ -1,4 +1,7 @@
 //! The connectors of all Connect clusters.
+//!
+//! A topic is *hidden* if the user may not describe it. An *omission* tells the user which part of
+//! a response is missing and why, so that one failure does not fail the whole request.
 
 use std::time::Duration;
 

@@ -3,6 +3,11 @@
 //!
 //! Connect has no ACLs. Viewing needs DescribeConfigs on the cluster, and a change also needs
 //! Alter.
+//!
+//! The *instances* of a connector are the connector itself and its tasks. A topic is *hidden* if
+//! the user may not describe it. To *mask* a secret or a topic name is to replace it by a
+//! placeholder. An *omission* tells the user which part of a response is missing and why, so that
+//! one failure does not fail the whole request.
 
 mod changes;
 mod edit;

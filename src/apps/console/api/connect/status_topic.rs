@@ -1,4 +1,8 @@
 //! States of connectors from the status topic of a Connect cluster whose URL is not configured.
+//!
+//! Workers write the state of each connector and task to their `status.storage.topic`, so replaying
+//! it gives the current states without the REST API. A *reservation* charges these states to the
+//! console's memory limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,10 +116,12 @@ async fn read(call: Call, name: String) -> Result<(StatusTopic, Reservation), Er
             Err(error @ StatusRecordError::TooLarge) => {
                 return Err(Error::invalid(sentence(&error.to_string())));
             }
+            // Another kind of topic can be large, so the read gives up early.
             Err(_) if invalid_records == INVALID_RECORDS_MAX => return Err(not_a_status_topic()),
             Err(_) => invalid_records += 1,
         }
 
+        // The reservation follows the largest size that the states have had, and never shrinks.
         let growth_bytes = states.size_bytes().saturating_sub(reservation.bytes());
         Ok(reservation.grow(growth_bytes)?)
     };
@@ -125,6 +131,7 @@ async fn read(call: Call, name: String) -> Result<(StatusTopic, Reservation), Er
     let client = Arc::new(call.client().await?);
     read_each(client, request, &mut match_all, apply).await?;
 
+    // A small topic of another kind ends before it reaches `INVALID_RECORDS_MAX`.
     if invalid_records > valid_records {
         return Err(not_a_status_topic());
     }

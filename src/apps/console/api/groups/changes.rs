@@ -1,4 +1,9 @@
 //! Changes to groups: reset offsets, skip one record, delete offsets, delete the group.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text. `FOLLOWS_TRAFFIC` marks a change whose preview varies with the traffic, so it
+//! may differ from the one that the user has seen.
 
 use ottla_api::authorizer::Operation::{self, Delete, Describe, Read};
 use ottla_api::authorizer::Resource;
@@ -85,6 +90,7 @@ impl To {
     /// Returns the position, and its value for the option `--to`.
     fn position(self) -> Result<(GroupPosition, String), Error> {
         Ok(match self {
+            // ListOffsets would take a negative time for a special offset, such as the end.
             Self::TimeMs(Long(..0)) => {
                 return Err(Error::invalid("The time must not be before 1970."));
             }
@@ -135,7 +141,8 @@ impl ResetOffsets {
             return format!("{topic}:{partition}");
         }
 
-        // Only committed offsets can be shifted.
+        // Only committed offsets can be shifted. If just some partitions have one, a shift
+        // therefore lists them. If all or none have one, the name of the topic is enough.
         let committed: Vec<String> = view
             .partitions
             .iter()

@@ -1,4 +1,10 @@
 //! One group: its partitions, members and rebalances.
+//!
+//! A *verdict* classifies the progress of a group, such as stuck or catching up; a *diagnosis* is a
+//! verdict with its figures. The *observations* are the brokers' recent samples of the groups. The
+//! *lag in time* is the age of the first unread record. A topic is *hidden* if the user may not
+//! describe it. An *omission* tells the user which part of a response is missing and why, so that
+//! one failure does not fail the whole request.
 
 use std::collections::BTreeMap;
 use std::slice;
@@ -97,6 +103,7 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
 
     let dead_letters = (view.r#type == "share").then(|| dead_letters(&call, &activity, id));
     let observations = Observations::from(activity);
+    // Without samples of its own, the diagnosis uses those of the coordinator.
     let diagnosis = observations.diagnose(&mut view, &[]);
     let operations = [(Read, "read"), (Delete, "delete")]
         .into_iter()

@@ -2,6 +2,10 @@
 //!
 //! Coordinators on other brokers respond to the principal of this node, so these routes filter
 //! groups, topics and transactional ids themselves.
+//!
+//! A *verdict* classifies the progress of a group, such as stuck or catching up; a *diagnosis* is a
+//! verdict with its figures. The *observations* are the brokers' recent samples of the groups. The
+//! *lag in time* is the age of the first unread record.
 
 mod changes;
 mod details;

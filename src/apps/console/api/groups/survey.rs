@@ -2,6 +2,11 @@
 //!
 //! Offsets and the brokers' observations take a fixed number of requests. The lag in time takes a
 //! Fetch request for each partition with lag, so it is read only for the groups that need it.
+//!
+//! A *verdict* classifies the progress of a group, such as stuck or catching up; a *diagnosis* is a
+//! verdict with its figures. The *observations* are the brokers' recent samples of the groups. The
+//! *lag in time* is the age of the first unread record. An *omission* tells the user which part of
+//! a response is missing and why, so that one failure does not fail the whole request.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -66,6 +71,7 @@ impl Survey {
         let observations = Observations::from(activity);
         let mut groups = Vec::with_capacity(overview.groups.len());
         for mut view in overview.groups {
+            // Without samples of its own, the diagnosis uses those of the coordinator.
             let diagnosis = observations.diagnose(&mut view, &[]);
             groups.push(Diagnosed { view, diagnosis });
         }

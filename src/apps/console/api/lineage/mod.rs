@@ -1,5 +1,10 @@
 //! Lineage: the graph around a topic, unused topics and ACLs, and the users of a topic that is to
 //! be deleted.
+//!
+//! The *lineage* is the graph of which applications, groups and connectors write and read which
+//! topics. In the `Access` of a route, the router enforces each `requires`, and the handler leaves
+//! out whatever a `filtered_by` does not allow. An *omission* tells the user which part of a
+//! response is missing and why, so that one failure does not fail the whole request.
 
 mod sources;
 mod unused;
@@ -126,7 +131,8 @@ pub async fn consequences_of_deletion(call: &Call, topic: &str) -> Vec<String> {
         "readers",
     ));
 
-    // The last column of the graph has the topics to which the readers write.
+    // The column of a node is its distance from the topic, positive downstream. Column 1 has the
+    // readers, so the last column has the topics to which they write.
     let graph = sources.lineage.around(topic, STEPS_DEFAULT);
     let downstream = graph
         .nodes

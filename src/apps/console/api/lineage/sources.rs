@@ -1,4 +1,11 @@
 //! Collects the sources of the lineage: client data, groups, streams topologies and connectors.
+//!
+//! The *lineage* is the graph of which applications, groups and connectors write and read which
+//! topics. A *flow* is one of its edges. *Client data* is what an Ottla broker records about the
+//! requests of its clients. Apache Kafka brokers have none. An *application* is all connections
+//! with the same principal and client id, apart from a trailing number or UUID that distinguishes
+//! its *instances*. An *omission* tells the user which part of a response is missing and why, so
+//! that one failure does not fail the whole request.
 
 use std::collections::BTreeSet;
 
@@ -88,10 +95,15 @@ impl Sources {
                     && call.allows(Describe, Resource::Topic, topic)
             });
 
+            // A truncated report lacks rows because it was too large. An overflow means that the
+            // broker's table of applications was full. In both cases, a client may be missing.
             let complete = activity
                 .brokers
                 .iter()
                 .filter(|broker| !broker.is_truncated && !broker.has_overflowed);
+            // A broker knows its clients since its start, but for at most a day. All brokers
+            // together therefore cover only the time since the latest start, or the last day if
+            // that is shorter.
             let last_start_ms = complete.clone().map(|broker| broker.started_ms).max();
             let since_ms =
                 last_start_ms.map(|started_ms| started_ms.max(call.ctx.now_ms() - DAY_MS));

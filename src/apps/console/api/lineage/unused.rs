@@ -2,6 +2,11 @@
 //!
 //! A topic with a leader that has no client data may be in use. It is not listed, and neither are
 //! the ACLs that apply to it.
+//!
+//! The *lineage* is the graph of which applications, groups and connectors write and read which
+//! topics. A *flow* is one of its edges. It is built from client data. *Client data* is what an
+//! Ottla broker records about the requests of its clients. Apache Kafka brokers have none. A topic
+//! is *observed* if the user may describe it and all its leaders have complete client data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -211,7 +216,9 @@ pub fn add_permissions(call: &Call, sources: &mut Sources, topic: &str) {
             .get(&(acl.principal.as_str(), direction))
             .is_some_and(|topics| topics.contains(topic));
 
-        // Another ACL can deny the operation, so the authorizer decides.
+        // Another ACL can deny the operation, so the authorizer decides. The host `*` is not an
+        // address. The unspecified address stands in for it, so that ACLs for particular hosts do
+        // not apply.
         let host: IpAddr = acl.host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
         let holder = Ctx::inside(&call.ctx.node, &acl.principal, (host, 0).into());
         let operation = match direction {

@@ -124,7 +124,8 @@ struct NodeView<'a> {
 
 impl LoginView {
     /// Returns the login methods that this caller can use. A method must be configured, and the
-    /// connection must be private.
+    /// connection must be private (HTTPS or local), so that other machines cannot read passwords
+    /// and cookies.
     fn of(state: &State, caller: &Caller) -> Self {
         let listeners = &state.settings.login_listeners;
         let has_passwords = state.node.logins.accepts_passwords(listeners);

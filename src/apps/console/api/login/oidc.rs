@@ -11,9 +11,12 @@ use crate::json;
 use crate::login::oidc::{self, COOKIE, Callback, Failure, Oidc};
 use crate::router::Request;
 
-/// The page, relative to the callback.
+/// URL of the console's page, relative to the callback at `api/v1/login/callback`. A relative URL
+/// also works behind a proxy that adds a prefix.
 const PAGE: &str = "../../../";
 
+/// Returns the provider. Fails if none is configured, or if the connection is neither HTTPS nor
+/// local.
 fn offered(request: &Request) -> Result<&Oidc, Error> {
     let view = LoginView::of(&request.state, &request.caller);
     let oidc = request.state.oidc.as_ref().filter(|_| view.oidc);
@@ -34,6 +37,8 @@ pub struct Started {
     url: String,
 }
 
+/// Returns the URL of the provider's login page, and sets the cookie that ties the callback to this
+/// browser.
 pub(super) async fn start(request: Request) -> Result<Response, Error> {
     let oidc = offered(&request)?;
     let Start { return_to } = request.json()?;
@@ -45,6 +50,10 @@ pub(super) async fn start(request: Request) -> Result<Response, Error> {
     Ok(response)
 }
 
+/// Handles the browser's return from the provider, and starts a session if the login is valid.
+///
+/// The browser has navigated here and would show a JSON error as text. A failed verification
+/// therefore also redirects to the page, with an error code in the URL fragment.
 pub(super) async fn finish(request: Request) -> Result<Response, Error> {
     let oidc = offered(&request)?;
     let callback: Callback = request.query()?;
@@ -73,6 +82,7 @@ pub(super) async fn finish(request: Request) -> Result<Response, Error> {
     if let Some(user) = &user {
         set_session_cookie(&mut response, &request, Some(user), &path);
     }
+    // The login cookie has served its purpose, whatever the outcome, so it is deleted.
     set_cookie(
         &mut response,
         &request.caller,

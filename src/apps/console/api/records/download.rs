@@ -1,5 +1,8 @@
 //! Download of the bytes of one key or value. It counts as an export: the same setting switches it
 //! off, and it has the same line in the audit log.
+//!
+//! A *scan* is a task that reads and decodes records on one of a few threads that all users share.
+//! The *budget* is the console's memory limit.
 
 use std::sync::Arc;
 
@@ -34,7 +37,7 @@ pub struct Download {
     is_key: bool,
 }
 
-/// Sends the bytes in chunks, each in base64. Null has no chunks.
+/// Sends the bytes in chunks, each in base64. A null key or value has no chunks.
 pub async fn download(call: Call, download: Download) -> Result<Items<String>, Error> {
     let found = read(&call, &download).await;
 

@@ -1,4 +1,8 @@
 //! Export of search results. The stream has the lines of the file, and the page saves them.
+//!
+//! A *scan* is a task that reads and decodes records on one of a few threads that all users share.
+//! The *budget* is the console's memory limit. A request reserves its buffers from it through its
+//! `Account`.
 
 use std::borrow::Cow;
 
@@ -117,6 +121,7 @@ fn estimated_line_bytes(consumed: &ConsumedRecord) -> usize {
 fn escaped_bytes(data: &[u8]) -> usize {
     let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
     let controls = str::from_utf8(data).map_or(0, |text| text.bytes().filter(is_control).count());
+    // `data.len()` already includes one of the six bytes.
     data.len() + 5 * controls
 }
 
@@ -216,6 +221,7 @@ fn csv_line(
     value: Option<Decoded<'_>>,
 ) -> String {
     let record = &consumed.record;
+    // A record without a timestamp has -1. That and a time out of range leave the cell empty.
     let time = match Timestamp::from_millisecond(record.timestamp) {
         Ok(time) if record.timestamp >= 0 => format!("{time:.3}"),
         _ => String::new(),

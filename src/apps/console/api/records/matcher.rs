@@ -1,4 +1,8 @@
 //! Applies the content of the search box to decoded records.
+//!
+//! A *scan* is a task that reads and decodes records on one of a few threads that all users share.
+//! A *turn* is the work that it does before it yields the thread. The *budget* is the console's
+//! memory limit. A request reserves its buffers from it through its `Account`.
 
 use std::borrow::Cow;
 
@@ -32,6 +36,8 @@ impl Encodings {
     /// the topic applies. Without such a type, the decoder detects the encoding of each record.
     pub fn new(state: &State, topic: &str, key: Option<Encoding>, value: Option<Encoding>) -> Self {
         let options = |is_key: bool, chosen: Option<Encoding>| {
+            // A configured type that has failed to load counts as none, so the records stay
+            // readable.
             let configured = state.protobuf_types.find(topic, is_key).ok().flatten();
             DecodeOptions {
                 encoding: chosen.or(configured.map(|_| Encoding::Protobuf)),

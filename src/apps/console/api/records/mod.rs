@@ -1,6 +1,10 @@
 //! Records of a topic: search, live tail, export, and the changes that write records.
 //!
 //! All reading and decoding runs on the [`ScanThreads`](crate::scan_threads::ScanThreads).
+//!
+//! A *scan* is a task that reads and decodes records on one of a few threads that all users share.
+//! The *budget* is the console's memory limit. An *omission* tells the user which part of a
+//! response is missing and why, so that one failure does not fail the whole request.
 
 mod download;
 mod export;

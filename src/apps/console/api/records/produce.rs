@@ -2,6 +2,13 @@
 //!
 //! The preview encodes the key and the value and selects the partition. [`write`] then sends the
 //! record. The changes in `send_again` use it too.
+//!
+//! The *budget* is the console's memory limit. A request reserves its buffers from it through its
+//! `Account`.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::sync::Arc;
 use std::time::Duration;

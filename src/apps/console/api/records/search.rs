@@ -2,6 +2,12 @@
 //!
 //! Each chunk has matches together with the cursor that follows them. A browser that cancels the
 //! stream and continues with the cursor of its last chunk therefore gets each record exactly once.
+//!
+//! A *cursor* holds the position of the search in each partition. The *coverage* tells how much of
+//! each partition has been searched. A *scan* is a task that reads and decodes records on one of a
+//! few threads that all users share. The *budget* is the console's memory limit. An *omission*
+//! tells the user which part of a response is missing and why, so that one failure does not fail
+//! the whole request.
 
 use std::mem::take;
 use std::slice;
@@ -68,7 +74,7 @@ enum Point {
 }
 
 /// Converts a point to a bound of the search. Times are never negative, because ListOffsets uses
-/// negative times for special offsets.
+/// negative times for special offsets. An age is therefore also limited to the time since 1970.
 fn bound(point: Option<Point>, default: Position) -> Bound {
     Bound::At(match point {
         None => default,
@@ -173,6 +179,8 @@ impl Page {
     /// `last 50 matches in [0:10..20, 3:0..7]`. Omits empty partitions.
     pub fn describe_range(&self) -> String {
         let partitions = self.search.coverage().partitions.into_iter();
+        // No record has been read yet, so `position` is where the search begins. It moves towards
+        // `start` or towards `end`, depending on the order.
         let ranges = partitions.filter_map(|partition| {
             let offsets = partition.offsets?;
             let range = match self.order {
@@ -214,6 +222,7 @@ impl Page {
         let threads = call.state.scans.clone();
         let owner = call.account.owner().clone();
 
+        // With a queue of one chunk, the scan pauses soon after the browser stops reading.
         threads.stream(owner, 1, |sender| async move {
             let mut records = Vec::new();
             let mut chunk_bytes = 0;
@@ -393,6 +402,8 @@ pub async fn read_each(
         if let Some(missing) = &partition.missing {
             return Err(unavailable(missing));
         }
+        // The records of a damaged or oversized batch count as undecodable. Any of them could have
+        // been a match, so the result may be incomplete.
         if let Some(error) = &partition.batch_error
             && partition.undecodable > 0
         {

@@ -2,6 +2,13 @@
 //!
 //! The page names each record by partition and offset, so the change cannot include records that
 //! arrive after its preview.
+//!
+//! A *dead letter* is a record that could not be processed, and was copied to another topic with
+//! headers that name its origin.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -342,6 +349,7 @@ impl Selection {
             "--output=json".to_owned(),
         ];
 
+        // Between gaps, the range also contains records that are not selected.
         let has_gaps = end - first > offsets.len() as i64;
         if has_gaps {
             options.extend([

@@ -1,4 +1,8 @@
 //! Live tail of a topic.
+//!
+//! The tail streams the new records that match a filter. It shares a few threads with all searches,
+//! which take turns on them. An *omission* tells the user which part of a response is missing and
+//! why, so that one failure does not fail the whole request.
 
 use std::sync::Arc;
 

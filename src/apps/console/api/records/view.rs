@@ -1,4 +1,8 @@
 //! Records as the page shows them, and the route for a single record.
+//!
+//! A *dead letter* is a record that could not be processed, and was copied to another topic with
+//! headers that name its origin. A *reservation* charges a buffer to the console's memory limit
+//! until it is dropped.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -134,6 +138,8 @@ impl Part {
     }
 }
 
+/// Wraps the value of a header for the decoder. It has no schema, so the fields that select one are
+/// empty.
 fn header_payload(data: &[u8]) -> Payload<'_> {
     Payload {
         topic: "",
@@ -144,7 +150,9 @@ fn header_payload(data: &[u8]) -> Payload<'_> {
     }
 }
 
-/// Returns the text that the page shows for a binary header value.
+/// Returns the text that the page shows for a binary header value, so that a filter can match it.
+/// Returns `None` if the filter should use the original bytes: the value is too large to decode, or
+/// decoding creates no new text.
 pub fn header_text(data: &[u8]) -> Option<String> {
     if data.len() > SEARCHED_HEADER_BYTES_MAX
         || header_payload(data).is_verbatim(&DecodeOptions::default())
@@ -176,6 +184,7 @@ fn headers(consumed: &ConsumedRecord, extent: Extent) -> Vec<Header> {
     let mut total_bytes = 0;
 
     for (name, value) in consumed.record.headers.slices().take(HEADERS_MAX) {
+        // The header that crosses the limit is still included, so a large first header is shown.
         if total_bytes > extent.bytes_max() {
             break;
         }

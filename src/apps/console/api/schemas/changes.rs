@@ -1,4 +1,10 @@
 //! Changes to subjects: register a version, delete, and set the compatibility level.
+//!
+//! A subject is *visible* if the user's ACLs on its topic or on the cluster allow seeing it.
+//!
+//! A `Change` has two steps. `preview` validates the request, describes its effect to the user and
+//! returns a plan, which `apply` then executes. If the preview sets `confirm`, the user must first
+//! type that text.
 
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_client::{count, join};

@@ -60,6 +60,7 @@ fn topic_of<'a>(call: &Call, subject: &'a str) -> Option<&'a str> {
     match name.rsplit_once('-') {
         Some((topic, "key" | "value")) => Some(topic),
         split => {
+            // The whole name takes precedence over the part before its last hyphen.
             let image = call.ctx.image();
             let mut candidates = [name].into_iter().chain(split.map(|(topic, _)| topic));
             candidates.find(|topic| image.topics.by_name(topic).is_some())
@@ -171,6 +172,7 @@ struct Row {
 async fn list(call: Call, query: ListQuery) -> Result<List, Error> {
     let registry = call.state.registry.clone()?;
     let subjects = match registry.subjects().await {
+        // A registry without subjects returns an empty list, so a 404 points to a wrong URL.
         Err(RegistryError::NotFound(_)) => return Err(Error::new(Code::Unavailable, WRONG_URL)),
         subjects => subjects?,
     };
