@@ -160,12 +160,16 @@ async fn watch_descriptors(replicas: &ReplicaManager) {
             dirs.close_idle_files();
             has_spare_descriptors()
         };
+        // A check whose task has panicked or was cancelled proves no shortage, so it counts as
+        // passed.
         if has_spare_descriptors() || spawn_blocking(close_and_check).await.unwrap_or(true) {
             failed_checks = 0;
             continue;
         }
 
         failed_checks = failed_checks.saturating_add(1);
+        // Warn only once, but mark the replicas after each failed check: a write test may have made
+        // some of them writable again.
         if failed_checks == FAILED_CHECKS_MAX {
             warn!("too many open files; leaving all ISRs that have another member");
         }

@@ -6,6 +6,11 @@
 //! end:   controlled shutdown -> stop replication -> (connections are drained)
 //!        -> stop log maintenance
 //! ```
+//!
+//! The steps in parentheses belong to the caller. The role is a `Joining` until the broker has
+//! registered, and a `BrokerRole` from then on. Log maintenance consists of the log manager
+//! (retention and checkpoints), the log cleaner, and the *scrubber*, which reads all logs in the
+//! background to find damage.
 
 use std::io;
 use std::pin::pin;
@@ -69,6 +74,8 @@ impl Joining {
         // If the start fails or is cancelled from here on, `end` must return the new epoch.
         self.identity.previous_broker_epoch = epoch;
 
+        // Store the epoch in the log directories. If this process crashes and the page cache
+        // survives, the next one registers with that epoch to show that it has lost no records.
         let dirs = log_dirs.data.clone();
         spawn_blocking(move || dirs.record_run(epoch)).await?;
 
@@ -211,8 +218,9 @@ impl BrokerRole {
         }
     }
 
-    /// Starts the built-in driver of the balancer. It connects to the inter-broker listener of this
-    /// node, which must be open.
+    /// Starts the task that moves partitions between brokers when an operator requests it or has
+    /// enabled automatic balancing. It connects to the inter-broker listener of this node, which
+    /// must be open.
     pub fn start_balancer(&mut self, node: &Arc<Node>, brokers: &PeerSettingsResult) {
         if self.balancer.is_none() {
             let balancer = crate::balancing::run(node.clone(), brokers.clone());
@@ -246,7 +254,9 @@ impl BrokerRole {
             return self.abort().await;
         }
 
-        // Decide this first, because the controlled shutdown takes the leaderships away.
+        // If another broker can take over a partition, this one keeps answering for a moment, so
+        // that its clients learn the new leader from a response. Decide this first, because the
+        // controlled shutdown takes the leaderships away.
         let redirects_clients = client_redirection::is_needed(node);
         self.end_heartbeats().await;
 
@@ -340,7 +350,8 @@ fn replicas_max(config: &BrokerConfig) -> i32 {
 fn start_cleaner(node: &Arc<Node>, log_dirs: &LogDirSet, clock: Arc<dyn Clock>) -> LogCleaner {
     let replicas = node.replicas.clone();
 
-    // Kafka's default for the buffer would exceed the memory limit of a small container.
+    // Kafka's default for the buffer would exceed the memory limit of a small container, so the
+    // buffer gets at most a quarter of the memory.
     let buffer_bytes_max = crate::machine::memory_bytes().map_or(usize::MAX, |bytes| bytes / 4);
     let settings = Arc::new(move || {
         let settings = CleanerSettings::of(replicas.config().as_ref());

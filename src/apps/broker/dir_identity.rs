@@ -1,5 +1,10 @@
 //! Checks that the log directories belong to this node before anything in them is changed.
 //! Directories that were configured by mistake stay unchanged.
+//!
+//! Two terms recur. A *stray* is a partition directory that the metadata does not assign to this
+//! broker; loading the logs renames it. An *import* (`ottla zookeeper import`) converts a
+//! ZooKeeper-based node to KRaft from an *export*, a copy of the metadata in ZooKeeper. It leaves a
+//! *journal* in the log directories, with which it can be undone.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -46,8 +51,9 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), BrokerError> {
             return Err(config.locate(SettingError::new("node.id", why)).into());
         }
 
-        // Reject directories of a ZooKeeper-based broker. Without a metadata log, all their
-        // partitions would be unknown and be treated as stray replicas.
+        // Reject directories of a ZooKeeper-based broker in two cases. Without a metadata log, no
+        // import has run: all partitions would be unknown and be treated as strays. With a journal,
+        // an import has started but has not converted this directory.
         if owner.is_of_zookeeper && (!metadata_log.exists() || dir.join(IMPORT_JOURNAL).exists()) {
             return Err(BrokerError::Storage(StorageError::Directory(format!(
                 "{} belongs to a ZooKeeper-based broker (version 0 in meta.properties). Run \
@@ -75,6 +81,8 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
     let dirs = node.replicas.log_dirs();
     super::transaction_recovery::schedule(node, image);
 
+    // With its previous epoch, the broker would stay among the eligible leader replicas (KIP-966),
+    // and could be elected for a partition whose records it has lost.
     if let Some(partition) = incomplete_eligible_replica(dirs, image, config.node_id) {
         warn!(
             %partition,
@@ -105,10 +113,13 @@ pub(super) fn load_partitions(node: &Node, image: &Image) -> Result<i64, BrokerE
 fn commit_import(config: &BrokerConfig, image: &Image) -> Result<(), StorageError> {
     for dir in &config.log_dirs {
         let path = dir.join(IMPORT_JOURNAL);
+        // A directory has a journal only at the first start after an import.
         let Ok(journal) = std::fs::read(&path) else {
             continue;
         };
 
+        // `image.offset` is that of the last record, so the log ends one offset later. An invalid
+        // journal yields `None`, which is less than any `Some` and passes the check.
         let journal: serde_json::Value = serde_json::from_slice(&journal).unwrap_or_default();
         if journal["metadata_offset"].as_i64() > Some(image.offset + 1) {
             return Err(StorageError::Directory(format!(

@@ -1,4 +1,9 @@
 //! Applies the dynamic TLS settings of the listeners to connections to other nodes (KAFKA-8336).
+//!
+//! A node connects to other nodes with the key store and the trust store of its inter-broker or
+//! controller listener. If an operator replaces them with a dynamic config, outgoing connections
+//! must use the new stores too. A node has one `DynamicTls` for its connections to the controllers,
+//! and one for those to the brokers.
 
 use std::sync::{Arc, OnceLock};
 
@@ -57,6 +62,8 @@ impl DynamicTls {
         };
 
         let dynamic = effective(&self.static_config, image);
+        // `of_logins` returns the configuration of the file with the dynamic SASL settings. If
+        // those are invalid, the file alone applies.
         let startup_config = self.startup_config.get_or_init(|| {
             dynamic
                 .of_logins()
@@ -104,7 +111,8 @@ pub(super) fn open_to_brokers(
     let with_dynamic_stores = config
         .with_dynamic_tls(dynamic)
         .and_then(|config| peer_settings::to_brokers(&Arc::new(config)));
-    // `Ok(Ok(_))` means that the settings are usable; see `peer_settings` for the two errors.
+    // `Ok(Ok(_))` means that the settings are usable. The outer error would prevent the start. With
+    // the inner one, the node would start but could not connect to other brokers.
     if matches!(with_dynamic_stores, Ok(Ok(_))) {
         return with_dynamic_stores;
     }

@@ -19,8 +19,10 @@ pub(super) struct Endpoints {
 /// listener on all interfaces is registered with the canonical host name of the machine, as in
 /// Kafka. Broker listeners that `advertised.listeners` omits are not registered. May block on DNS.
 pub(super) fn registered(config: &BrokerConfig, bound: &[(String, SocketAddr)]) -> Endpoints {
-    // The default `advertised.listeners` of a container must not exclude listeners that the user
-    // has added.
+    // All broker listeners are registered in two cases. Either the user has not set
+    // `advertised.listeners`: the default of a container must not exclude listeners that the user
+    // has added. Or the setting names no broker listener, which would leave the broker without an
+    // endpoint.
     let advertises_all = !config.is_set("advertised.listeners")
         || config
             .listeners
@@ -92,6 +94,7 @@ fn canonical_name(
     addresses_of: impl Fn(&str) -> Vec<IpAddr>,
     name_of: impl Fn(IpAddr) -> Option<String>,
 ) -> Option<String> {
+    // `false` sorts first, so this is the first IPv4 address if there is one.
     let address = addresses_of(name).into_iter().min_by_key(IpAddr::is_ipv6)?;
     let canonical = name_of(address).filter(|name| addresses_of(name).contains(&address));
     Some(canonical.unwrap_or_else(|| address.to_string()))

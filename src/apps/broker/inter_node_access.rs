@@ -22,8 +22,8 @@ use super::{Preflight, PreflightProblem, ProblemCause};
 const ALLOW: i8 = 3;
 const ALL_OPERATIONS: i8 = 2;
 
-/// Adds the problems, warnings and notes to `preflight`. `stored` is `None` if the node is not
-/// formatted.
+/// Adds the problems, warnings and notes to `preflight`, the result of a dry run of startup.
+/// `stored` is the metadata on the disk of this node, or `None` if the node is not formatted.
 pub(super) fn check(
     config: &BrokerConfig,
     stored: Option<&StoredMetadata>,
@@ -36,6 +36,7 @@ pub(super) fn check(
     let stored_voters = image.map_or(0, |image| image.voters.len());
     let has_other_voters =
         stored_voters > 1 || config.voters.len() > 1 || config.bootstrap_controllers.len() > 1;
+    // Other voters may be brokers too, and a broker-only node is never the whole cluster.
     let has_other_brokers = has_other_voters
         || !config.is_controller
         || image.is_some_and(ottla_metadata::Image::has_several_brokers);
@@ -117,6 +118,9 @@ fn login_cause(mechanism: SaslMechanism) -> ProblemCause {
 }
 
 /// The connection of this node to a listener of the other nodes.
+///
+/// `stored` is `None` if this node does not have the metadata of its cluster yet. Checks that need
+/// the metadata then pass, and `report_unverified` lists them.
 struct Link<'a> {
     config: &'a BrokerConfig,
     stored: Option<&'a StoredMetadata>,
@@ -154,10 +158,13 @@ impl Link<'_> {
     /// metadata yet.
     fn report_unverified(&self, preflight: &mut Preflight) {
         let listener = &self.settings.listener;
+        // No check is skipped if the metadata is available. The checks of a controller listener
+        // never need it, because neither SCRAM nor ACLs can admit a node there.
         if self.stored.is_some() || listener.is_controller {
             return;
         }
 
+        // PLAIN passwords are in the configuration file, so only SCRAM passwords are unverified.
         if let Some(LoginSettings {
             mechanism,
             credentials: Credentials::Password { user, .. },
@@ -198,6 +205,7 @@ impl Link<'_> {
 
         let listener = &self.settings.listener;
         let users = self.config.sasl(listener).plain_users;
+        // A missing user is no error, because the file of a broker need not list these users.
         let has_other_password = users
             .iter()
             .any(|(name, expected)| name == user && expected != password);
@@ -223,6 +231,8 @@ impl Link<'_> {
             Some(address) => address.host.as_str(),
             None => listener.host.as_str(),
         };
+        // A wildcard address does not say which host name other nodes connect to, so the names in
+        // the certificate cannot be checked.
         let is_wildcard = matches!(host, "" | "0.0.0.0" | "::");
         let checks_names = self
             .settings
@@ -258,6 +268,7 @@ impl Link<'_> {
             return Err(SettingError::new(key, why));
         }
 
+        // A token or a Kerberos ticket cannot be checked without the server that issues it.
         let Credentials::Password { user, password } = &login.credentials else {
             return Ok(());
         };
@@ -319,6 +330,8 @@ impl Link<'_> {
         let principal = self
             .principal(listener)
             .map_err(|error| problem(self.config, error, ProblemCause::Other))?;
+        // An unknown principal cannot be checked, and without an authorizer every request is
+        // allowed.
         let Some(principal) = principal else {
             return Ok(());
         };
@@ -370,6 +383,7 @@ impl Link<'_> {
     }
 
     /// Returns whether the ACLs allow ClusterAction from some host, or are not known.
+    /// It ignores the hosts of ACLs and the ACLs that deny, so `true` does not guarantee access.
     fn acls_may_allow(&self, authorizer: &AuthorizerSettings, principal: &str) -> bool {
         let Some(stored) = self.stored else {
             return true;

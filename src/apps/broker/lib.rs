@@ -7,9 +7,15 @@
 //! close:  controlled shutdown -> redirect clients -> drain connections -> coordinators
 //!         -> controller -> flush logs, write clean-shutdown files, unlock log dirs
 //! ```
+//!
 //! A controller in a quorum opens its listener before it has loaded the metadata, because loading
 //! it requires the other controllers. A node without the broker role has only the metadata log and
 //! no broker registration. The components of the broker role are in `broker_role`.
+//!
+//! An *image* is the cluster metadata at one offset of the metadata log, and a *delta* lists what
+//! has changed since the previous image. The *publisher* passes both to a chain of *subscribers*,
+//! one for each component. The *effective* configuration is that of the file, overridden by the
+//! dynamic configs in an image.
 
 mod alter_partition_manager;
 mod assembly;
@@ -155,9 +161,9 @@ pub fn threads() -> io::Result<tokio::runtime::Runtime> {
     let cores = cores();
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(cores + 1)
-        // CPU-heavy work runs on blocking threads, and permits limit it. To Tokio's default of 512
-        // threads, add five for each core: three for the permits of requests, one for the permit of
-        // TLS, and one for tiered storage.
+        // CPU-heavy work runs on blocking threads, and must first acquire a semaphore permit. So
+        // that such work leaves Tokio's default of 512 threads to disk I/O, add five for each core:
+        // three for the permits of requests, one for the permit of TLS, and one for tiered storage.
         .max_blocking_threads(512 + 5 * cores)
         .enable_all()
         .build()
@@ -208,6 +214,9 @@ impl Broker {
         let source = opened.source;
         let controller = opened.controller;
         let endpoints = opened.broker_endpoints;
+
+        // `brokers` holds the settings for connections to other brokers, or the reason why this
+        // node has none.
         let (security, brokers) = open_listener_security(&config, opened.newest, &clock).await?;
 
         let static_config = EffectiveConfig::of_file(config.clone());
@@ -234,10 +243,13 @@ impl Broker {
             let node = node.clone();
             move || dir_identity::load_partitions(&node, &image)
         });
+        // The two errors are a panic of the task and a failure of the recovery.
         let previous_epoch = environment.status.during_recovery(recovery).await??;
         let replication = replicate(&node, &config, &controller, &brokers);
 
         let (applied_sender, metadata_applied) = oneshot::channel();
+        // The membership identifies the registration of this process in the metadata, as opposed to
+        // that of an earlier process with the same broker id.
         let membership = config.is_broker.then(|| Membership {
             broker_id: config.node_id,
             incarnation_id: Uuid::new_v4(),
@@ -307,6 +319,7 @@ impl Broker {
             )?;
             role.unfenced(&self.node.controller).await?;
 
+            // This must precede the first client, which could change the state of the producers.
             transaction_recovery::run(&self.node).await;
             tokio::spawn(resume_moves(self.node.clone()));
             let sampler = sample_regularly(Arc::downgrade(&self.node));
@@ -374,8 +387,11 @@ impl Broker {
             tier.stop().await;
         }
 
-        // Hand over the partitions and the quorum leadership while the listeners are still open.
+        // If the metadata log waited for disk space or file descriptors, the controlled shutdown
+        // would wait with it.
         self.node.controller.stop_waiting_for_resources();
+
+        // Hand over the partitions and the quorum leadership while the listeners are still open.
         if let Some(role) = &mut self.broker_role {
             role.leave(&self.node).await;
         }
@@ -455,6 +471,7 @@ impl LogDirSet {
             None
         };
 
+        // Keep a copy of each `meta.properties`, from which an operator can restore a damaged file.
         for dir in data.dirs().iter().filter(|dir| !dir.is_offline()) {
             meta_copy::save(dir.path());
         }
@@ -729,6 +746,7 @@ fn registration(
     previous_broker_epoch: i64,
 ) -> Identity {
     let online_dirs = log_dirs.data.dirs().iter().filter(|dir| !dir.is_offline());
+    // Zero and negative settings count as 1 ms.
     let duration_ms = |key: Key<i32>| config.get(key).max(1).unsigned_abs().into();
 
     Identity {

@@ -20,6 +20,8 @@ pub fn configure_allocator() {
     #[cfg(target_env = "gnu")]
     if memory_bytes().is_some_and(|bytes| bytes <= 1 << 30) {
         use nix::libc::{M_MMAP_THRESHOLD, M_TRIM_THRESHOLD, mallopt};
+        // Allocations from 512 KiB on get their own mapping, which `free` returns to the kernel.
+        // The heap shrinks once 1 MiB at its top is unused.
         for (parameter, bytes) in [(M_MMAP_THRESHOLD, 512 << 10), (M_TRIM_THRESHOLD, 1 << 20)] {
             // SAFETY: the call takes no pointers, and the caller has not started other threads.
             unsafe { mallopt(parameter, bytes) };

@@ -1,4 +1,11 @@
 //! Source of a node's metadata: a controller in this process, or controllers on other nodes.
+//!
+//! Startup calls `open`, `Source::join` and `Source::start`, in this order. `join` turns a
+//! `Source::Voter` into a `Source::Joined`, and leaves the other variants unchanged. An *image* is
+//! the cluster metadata at one offset of the metadata log.
+//!
+//! In this file, `controllers` holds the settings for connections to the controllers. If it is an
+//! error, this node cannot connect to any, and must be the only controller itself.
 
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -156,6 +163,7 @@ pub(super) fn open(
     controller_tls.update(&newest);
     if let Source::Observer(observer) = &mut source {
         observer.catch_up(runtime)?;
+        // The observer now has all committed records, which supersede those from its disk.
         newest = observer.image();
     }
 
@@ -193,6 +201,7 @@ fn open_controller(
         bootstrap: metadata_dir.path().join(BOOTSTRAP_FILE),
         endpoints,
         clock: clock.clone(),
+        // The controller derives its random numbers from these 64 bits.
         seed: Uuid::new_v4().as_u64_pair().0,
         config: config.clone(),
         controllers: controllers.clone(),
@@ -213,6 +222,8 @@ fn open_controller(
             );
             ControllerLink::InQuorum(handle.clone(), Arc::new(controllers))
         }
+        // A dedicated controller has no broker that sends requests, and a node without connection
+        // settings is the only controller.
         _ => ControllerLink::Local(handle.clone()),
     };
 

@@ -1,4 +1,7 @@
-//! Converts Kafka's connection settings to the limits of `net`.
+//! Converts Kafka's connection settings to the limits of the network server (`ottla_net`).
+//!
+//! `NetLimits` holds the sizes and timeouts, which are fixed at startup. Its `Admission` holds the
+//! limits on the number and the rate of connections, which dynamic configs can change.
 
 use std::collections::HashMap;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -36,6 +39,8 @@ pub(super) fn of(config: &Arc<BrokerConfig>) -> NetLimits {
         // Zero and negative values select the default.
         _ => part_of_memory(REQUESTS_MEMORY_DIVISOR),
     };
+
+    // By default, connections from the same machine have their own send buffer size.
     let local_send_buffer_bytes = match config.raw_value(SEND_BUFFER.name()) {
         None => defaults.local_send_buffer_bytes,
         // Any explicit value, including -1 for the system default, also applies to connections
@@ -156,6 +161,7 @@ fn listener_admission(connections_max: i32, creation_rate_max: i32) -> ListenerA
 /// 100 KiB would disable the kernel's automatic buffer sizing, which performs better on every
 /// network.
 fn buffer_bytes(config: &BrokerConfig, key: Key<i32>) -> Option<usize> {
+    // Return `None` if the key is not set, and below if it is -1, which selects the system default.
     config.raw_value(key.name())?;
     usize::try_from(config.get(key)).ok()
 }

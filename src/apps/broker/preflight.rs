@@ -40,8 +40,8 @@ pub struct Preflight {
     /// that are configured like it.
     pub problems: Vec<PreflightProblem>,
     pub warnings: Vec<String>,
-    /// Checks that were skipped, because the files of this node do not have the necessary
-    /// information, and the changes for a cluster of an older release.
+    /// Checks that were skipped because the files of this node lack the necessary information. Also
+    /// the differences that a cluster of an older Kafka release will notice under Ottla.
     pub notes: Vec<String>,
     /// Results of the successful checks of other systems.
     pub confirmations: Vec<String>,
@@ -85,6 +85,8 @@ pub(super) fn check_before_writing(config: &BrokerConfig) -> Result<(), BrokerEr
     }
     check_directories(config)?;
 
+    // The remaining checks are for controllers. A broker-only node first fetches the current
+    // metadata from the quorum.
     if !config.is_controller {
         return Ok(());
     }
@@ -159,6 +161,8 @@ impl Preflight {
         };
 
         if let Some(stored) = &stored {
+            // The confirmation says which releases can start on the directories. That would be
+            // wrong after a refusal, and a newly formatted node has no earlier release.
             if !stored.is_new && preflight.refusals.is_empty() {
                 let confirmation = releases::compatible_releases(&stored.image);
                 preflight.confirmations.push(confirmation);
@@ -170,8 +174,8 @@ impl Preflight {
         preflight.check_with_metadata(config, stored).await
     }
 
-    /// Like [`Self::run`], for a node that will get this metadata from an import. Its directories
-    /// are not checked.
+    /// Like [`Self::run`], for a ZooKeeper-based node that will get this metadata from
+    /// `ottla zookeeper import`. Its directories are not checked.
     pub async fn run_for_import(config: &Arc<BrokerConfig>, image: Image) -> Self {
         let mut preflight = Self::default();
         preflight.ok_or_refuse(to_controllers(config));
@@ -216,6 +220,8 @@ impl Preflight {
     async fn check_remote_storage(&mut self, config: &Arc<BrokerConfig>, image: &Image) {
         self.ok_or_refuse(check_metadata_topic(config, image));
 
+        // The access check would fail without the root directory, which only a broker creates. So
+        // warn instead. Invalid settings are reported below, when the store is opened.
         if let Ok(Some(settings)) = TieredSettings::of(config)
             && let Backend::FileSystem {
                 root,
@@ -266,6 +272,9 @@ impl Preflight {
             return None;
         };
 
+        // There is a plan only if the metadata log is damaged. If the repair loses records, the
+        // node must fetch them from the quorum leader, and the metadata on disk is too incomplete
+        // to check.
         let repair = self.ok_or_refuse(RepairPlan::make(config).map_err(OpenError::from))?;
         if let Some(plan) = repair {
             self.ok_or_refuse(plan.check(config).map_err(OpenError::from))?;
@@ -281,6 +290,7 @@ impl Preflight {
             && let Some(controllers) = controllers
         {
             self.ok_or_refuse(image.check_for_controller().map_err(OpenError::from));
+            // No sockets are bound in a dry run, so the endpoints have the configured ports.
             let endpoints = endpoints::registered(config, &[]).controller;
             self.ok_or_refuse(check_stored_voters(
                 config,
@@ -303,12 +313,16 @@ impl Preflight {
         // leader's metadata instead.
         let voters: BTreeSet<i32> = voters(config, image).collect();
         if voters == BTreeSet::from([config.node_id]) {
+            // Startup searches the open metadata log for deletions of the topics on disk. This
+            // check has only the image, which contains no deletions.
             let has_deleted_any = |_: &BTreeSet<_>| false;
             let checked = dir_identity::check_known_to_cluster(config, image, has_deleted_any);
             self.ok_or_refuse(checked);
         }
 
         let config = effective(&EffectiveConfig::of_file(config.clone()), image);
+        // The time is irrelevant, because only names and topic ids are checked and no log is
+        // loaded.
         let now_ms = 0;
         let checked = startup::with_load_options(&config, image, now_ms, |options| {
             dirs.check_partitions(options)

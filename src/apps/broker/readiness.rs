@@ -1,5 +1,9 @@
-//! The probes of a node, and the readiness that paces a rolling update: the next node can stop
-//! without leaving a partition below its minimum ISR.
+//! The HTTP health probes of a node (`/live`, `/started` and `/ready`), and the check behind
+//! `/ready`.
+//!
+//! A rolling update stops the next node as soon as this one is ready. So a broker is ready only
+//! when it has rejoined the ISRs of its partitions. Otherwise the update could leave a partition
+//! below its minimum ISR.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,8 +24,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Starts the HTTP probes of a node.
 ///
-/// If `agent` is set, it also serves the API of Strimzi's Kafka Agent at that address. That API
-/// uses the TLS settings of a listener between the nodes, and requires a client certificate.
+/// If `agent` is set, it also serves the API of the Kafka Agent at that address, from which the
+/// Kubernetes operator Strimzi reads the state of a broker. That API uses the TLS settings of a
+/// listener between the nodes, and requires a client certificate. It is not served if no such
+/// listener has TLS.
 pub async fn open_probes(
     config: &Arc<BrokerConfig>,
     agent: Option<Address>,

@@ -1,5 +1,9 @@
 //! The notes of `ottla check` about the switch from an older release of Apache Kafka, and about the
 //! way back.
+//!
+//! No file records which release has written the log directories, so `metadata.version` stands in
+//! for it. `MetadataVersion::parse` returns an `Option`, which is why the comparisons wrap the
+//! version of the cluster in `Some`.
 
 use std::collections::BTreeMap;
 
@@ -86,7 +90,9 @@ fn setting_changes(config: &BrokerConfig, image: &Image) -> Vec<String> {
     notes
 }
 
+/// Returns whether `old_key` is a removed setting, and `new_key` is one of its successors.
 fn is_replaced_by(old_key: &str, new_key: &str) -> bool {
+    // The successors of a key do not depend on its value.
     match Replacement::of(old_key, "") {
         Some(Replacement::Keys(keys)) => keys.contains(&new_key),
         _ => false,
@@ -110,6 +116,7 @@ fn steps_before_return_to_3_6(config: &BrokerConfig) -> Vec<String> {
     }
 
     let readable_dirs = config.log_dirs.iter().filter_map(|dir| dir.read_dir().ok());
+    // A broker appends `-stray` to a partition directory that the metadata does not assign to it.
     for entry in readable_dirs.flatten().flatten() {
         if entry.file_name().to_string_lossy().ends_with("-stray") {
             notes.push(format!(
@@ -129,6 +136,7 @@ fn topic_changes(image: &Image) -> impl Iterator<Item = String> {
     let mut topics_by_warning: BTreeMap<String, Vec<&str>> = BTreeMap::new();
     let mut add = |warning, topic| topics_by_warning.entry(warning).or_default().push(topic);
 
+    // The image keeps the configs that Kafka 4.0 has removed apart from the others.
     for (topic, values) in image.configs.removed() {
         let is_set = |key: &str| image.configs.value(topic, key).is_some();
         for (key, value) in values {
@@ -140,6 +148,8 @@ fn topic_changes(image: &Image) -> impl Iterator<Item = String> {
 
     for (topic, values) in image.configs.of_kind(ConfigKind::Topic) {
         for (key, value) in values {
+            // `IV0` is the first metadata version of a release, so this matches a key that is newer
+            // than the release of the cluster.
             if let Some(release) = first_release_of_topic_key(key)
                 && MetadataVersion::parse(&format!("{release}-IV0")) > Some(version)
             {

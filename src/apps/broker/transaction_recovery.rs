@@ -78,6 +78,7 @@ pub(super) async fn run(node: &Arc<Node>) {
         let node = node.clone();
         move || is_due(&node)
     });
+    // If the check itself fails, reconcile anyway: an unnecessary run changes nothing.
     if !check.await.unwrap_or(true) {
         return;
     }
@@ -150,6 +151,7 @@ async fn reconcile(
     node: &Node,
     recovered: &[(TopicPartition, ProducerSummary)],
 ) -> Result<(), ErrorCode> {
+    // The highest epoch that any partition has seen, by producer id.
     let mut latest_epochs = BTreeMap::new();
     for (_, producer) in recovered {
         let latest = latest_epochs.entry(producer.producer_id).or_insert(0);
@@ -202,6 +204,7 @@ async fn abort_hanging_transactions(
 
     // Search again, because a coordinator may have written markers since the first search.
     let mut open = transactional_producers(node).await;
+    // The start offset is -1 if the producer has no open transaction in the partition.
     open.retain(|(partition, producer)| {
         producer.current_txn_start_offset >= 0 && was_recovered(partition, producer)
     });
@@ -228,7 +231,8 @@ async fn abort_hanging_transactions(
             // The transaction hangs: the coordinator will write no marker for it.
             _ => {
                 // Without the fencing, the producer could commit the rest of its transaction
-                // without these records.
+                // without these records. If the coordinator does not know the producer in this
+                // epoch, it already rejects such a commit.
                 if let Some(txn) = txn
                     && txn.producer_epoch == producer.producer_epoch
                 {
@@ -250,6 +254,7 @@ async fn is_aborted_by_recovery(
     partition: &TopicPartition,
     producer: &ProducerSummary,
 ) -> bool {
+    // A start offset of -1 means that no transaction of the producer is open in the partition.
     let ends_with_marker = producer.current_txn_start_offset < 0;
     if txn.state != "Ongoing" || !includes(txn, partition) || !ends_with_marker {
         return false;
@@ -307,6 +312,9 @@ async fn abort(
     partition: TopicPartition,
     producer: ProducerSummary,
 ) -> Result<(), ErrorCode> {
+    // The partition's coordinator epoch is -1 until the producer's first marker, so 0 replaces it.
+    // Transaction version 0 lets the marker have the current producer epoch; version 2 would
+    // require a higher one.
     let marker = TxnMarker {
         producer_id: producer.producer_id,
         producer_epoch: producer.producer_epoch,

@@ -114,6 +114,9 @@ impl Banner<'_> {
         }
 
         let url = format!("{scheme}://{}", local_name(address));
+        // The console serves `/metrics` only on an unsecured cluster, because the metrics name all
+        // topics and groups. There, it has a principal although none is configured: the anonymous
+        // one.
         let text = if settings.principal.is_some() && !settings.is_principal_configured {
             format!("{url} for browsers, {url}/metrics for Prometheus")
         } else {

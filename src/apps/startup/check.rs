@@ -2,7 +2,11 @@
 //! whether a running node can be reached and stopped. It changes nothing in the log directories.
 //!
 //! It takes the same arguments as startup and runs the same steps: loading the configuration,
-//! binding the ports, the decision to format, and [`Preflight`].
+//! binding the ports, the decision to format, and [`Preflight`], a dry run of the checks of the
+//! directories, the metadata and the security settings.
+//!
+//! With `--queries`, it checks instead whether the node would export the metrics that existing
+//! Prometheus rules and Grafana dashboards use.
 
 use std::net::{TcpStream, ToSocketAddrs};
 use std::path::{Path, PathBuf};
@@ -220,6 +224,8 @@ impl Findings {
                     }
                 }
             }
+            // The node is formatted but would refuse to start. `add_preflight` reports the reasons,
+            // and an "ok" line for its directories would contradict them.
             Ok(None) => {}
             Err(error) => self.problem(error.to_string()),
         }
@@ -228,6 +234,8 @@ impl Findings {
         }
         self.add_preflight(preflight);
 
+        // A running node holds the lock of its directories. Its ports must then accept connections;
+        // otherwise they must be free.
         if let Some(process) = directories
             .iter()
             .find_map(|directory| lock_holder(directory))

@@ -50,6 +50,7 @@ pub fn init_at_level(format: LogFormat, level: &str) {
     let directives = std::env::var("OTTLA_LOG")
         .or_else(|_| std::env::var("RUST_LOG"))
         .unwrap_or_else(|_| level.to_owned());
+    // This prepends default levels for the root logger and for Kafka's request logger.
     let filter = parse_filter(&loggers::with_request_logger(&directives));
     let (filter, handle) = reload::Layer::new(filter);
 
@@ -64,6 +65,7 @@ pub fn init_at_level(format: LogFormat, level: &str) {
     // A second call, for example in tests, keeps the first configuration.
     let subscriber = tracing_subscriber::registry().with(layer.with_filter(filter));
     if subscriber.try_init().is_ok() {
+        // IncrementalAlterConfigs changes the levels through this callback.
         loggers::install(&directives, move |directives| {
             handle.reload(parse_filter(directives)).is_ok()
         });
@@ -140,8 +142,8 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
-/// Parses directives such as `info,ottla_net=debug`. Invalid ones have no effect, and none turns
-/// the audit log off.
+/// Parses directives such as `info,ottla_net=debug`, and skips the invalid ones. The audit log
+/// always has the level INFO, so that no directive can turn it off.
 fn parse_filter(directives: &str) -> Targets {
     let valid: Vec<&str> = directives
         .split(',')

@@ -157,6 +157,8 @@ fn check_tls(mut stream: TcpStream) -> io::Result<()> {
     stream.set_read_timeout(Some(WAIT_MAX))?;
     stream.shutdown(Shutdown::Write)?;
 
+    // The end of the stream, a reset and a TLS alert all show that the node has accepted the
+    // connection. A node that hangs causes a timeout instead.
     match stream.read(&mut [0]) {
         Err(error) if error.kind() != io::ErrorKind::ConnectionReset => Err(error),
         _ => Ok(()),

@@ -3,6 +3,11 @@
 //! SIGTERM, SIGINT and SIGHUP start a clean shutdown: the node flushes its logs, writes the
 //! clean-shutdown files and notifies clients. Only a further SIGINT aborts the shutdown, because
 //! stop scripts and supervisors send SIGTERM repeatedly.
+//!
+//! In *container mode*, the settings come from environment variables, as in the images of Apache
+//! Kafka. A container that is configured for ZooKeeper starts as a single KRaft node. It first
+//! *claims* that ZooKeeper by creating znodes, so that several such brokers cannot silently form
+//! separate clusters, and it stops if it loses the claim.
 
 use std::io::{Write as _, stdout};
 use std::path::{Path, PathBuf};
@@ -83,7 +88,8 @@ impl Serve {
     fn container_of_process(&self) -> Container {
         let mut container = Container::of_process();
 
-        // An override that names controllers cancels the default of starting a new quorum.
+        // As in Bitnami's image, a controller without quorum settings starts a new quorum by
+        // default. An override that names controllers cancels that default.
         let has_bootstrap_servers = self
             .overrides()
             .iter()
@@ -127,9 +133,13 @@ impl Serve {
 
         match self.file() {
             Some(file) if names_directories => ConfigSource::File(file),
+            // Command-line overrides can also set these keys, so check that the container has
+            // settings of its own.
             None if names_directories && container.is_configured() => {
                 ConfigSource::Variables(container)
             }
+            // Even with the default directory, variables can specify the cluster id, topics or
+            // SCRAM users.
             None if container.describes_cluster() => ConfigSource::Variables(container),
             _ => ConfigSource::Nothing,
         }
@@ -171,7 +181,8 @@ pub(super) fn run_with(log_format: LogFormat, start: impl FnOnce() -> Result<()>
     exit_code
 }
 
-/// Runs a node until it stops. `agent` is the address of Strimzi's Kafka Agent.
+/// Runs a node until it stops. `agent` is the address at which the Kubernetes operator Strimzi
+/// queries the state of the node; `None` outside of Strimzi.
 pub(super) fn run_node(
     config: BrokerConfig,
     source: ConfigSource<'_>,
@@ -315,6 +326,7 @@ async fn print_banner(config: &BrokerConfig, broker: &Broker) {
     // Avoid `println!`, which panics if standard output is a file on a full disk or a closed pipe.
     // A pipe can also be full.
     let printed = spawn_blocking(move || writeln!(stdout(), "{text}"));
+    // The results are those of the timeout, the task and the write. Only a failed write is logged.
     if let Ok(Ok(Err(error))) = timeout(BANNER_WAIT_MAX, printed).await {
         warn!(%error, "failed to print the addresses of the node");
     }

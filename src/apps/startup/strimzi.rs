@@ -1,6 +1,9 @@
 //! `ottla strimzi`: the start script and the probes of the image `ottla:strimzi`
 //! (docs/operating/strimzi.md).
 //!
+//! Strimzi is a Kubernetes operator for Apache Kafka. Users describe a cluster in a `Kafka`
+//! resource, from which the operator generates the configuration file `server.config` of each pod.
+//!
 //! The operator compares DescribeConfigs with `server.config`, and restarts the pod after any
 //! difference. So this module adds only settings that Apache Kafka does not have.
 
@@ -22,6 +25,7 @@ use super::{log4j, ready, serve};
 const CONFIG_DIR: &str = "/opt/kafka/custom-config";
 /// Strimzi reserves this port for the probes.
 const PROBES: &str = "localhost:8080";
+/// Port of the Kafka Agent, an HTTPS endpoint from which the operator reads the state of a node.
 const AGENT_PORT: u16 = 8443;
 const METADATA_LOG: &str = "__cluster_metadata-0";
 
@@ -83,8 +87,9 @@ pub fn run(command: &Strimzi) -> ExitCode {
 
 /// The readiness probe of the pod.
 ///
-/// The operator checks the ISR and the quorum itself. A dedicated controller must be ready without
-/// a quorum, or it could not be repaired.
+/// The operator checks the ISR and the quorum itself, so a broker only has to serve requests
+/// (`/started`). A dedicated controller only has to run (`/live`): it must be ready without a
+/// quorum, or it could not be repaired.
 fn is_ready() -> Result<()> {
     let settings = settings()?;
     let roles = settings.get(keys::PROCESS_ROLES.name());
@@ -161,6 +166,7 @@ fn metrics_defaults(settings: &BTreeMap<String, String>) -> Vec<(&'static str, S
         }
     } else if is_enabled("KAFKA_JMX_EXPORTER_ENABLED") {
         let rules_file = format!("{CONFIG_DIR}/metrics-config.json");
+        // Strimzi exposes the JMX exporter on this port.
         set(keys::OTTLA_METRICS_LISTENERS.name(), ":9404");
         set(keys::OTTLA_METRICS_EXPORTER_FILE.name(), &rules_file);
     }

@@ -27,47 +27,49 @@ impl Broker {
         self.0.bootstrap_servers()
     }
 
-    /// See [`Cluster::data_dir`].
+    /// Returns the temporary directory that contains the log directory `node-1`.
     pub fn data_dir(&self) -> &Path {
         self.0.data_dir()
     }
 
-    /// See [`Cluster::pause`].
+    /// Freezes the broker, like SIGSTOP. Connections stay open, but get no responses.
     pub fn pause(&self) -> Result<()> {
         self.0.pause(ID)
     }
 
-    /// See [`Cluster::resume`].
+    /// Continues the paused broker. It then handles the requests that arrived in the meantime.
     pub fn resume(&self) -> Result<()> {
         self.0.resume(ID)
     }
 
-    /// See [`Cluster::kill`].
+    /// Ends the broker without a clean shutdown, like SIGKILL.
     pub fn kill(&self) -> Result<()> {
         self.0.kill(ID)
     }
 
-    /// See [`Cluster::restart`].
+    /// Starts the broker again with the same port and data, and kills it first if it is running.
     pub fn restart(&self) -> Result<()> {
         self.0.restart(ID)
     }
 
-    /// See [`Cluster::inject`].
+    /// Adds a fault for the requests that clients send from now on. If several faults match a
+    /// request, the oldest applies.
     pub fn inject(&self, fault: Fault) -> Result<()> {
         self.0.inject(fault)
     }
 
-    /// See [`Cluster::pending_faults`].
+    /// Returns the number of injected faults that can still trigger.
     pub fn pending_faults(&self) -> usize {
         self.0.pending_faults()
     }
 
-    /// See [`Cluster::clear_faults`].
+    /// Removes all request faults. Requests that are already delayed stay delayed.
     pub fn clear_faults(&self) {
         self.0.clear_faults();
     }
 
-    /// See [`Cluster::advance_clock`].
+    /// Advances the wall clock and the timers of the group and transaction coordinators, and
+    /// applies retention. [`Cluster::advance_clock`] lists the timeouts that stay in real time.
     pub fn advance_clock(&self, by: Duration) -> Result<()> {
         self.0.advance_clock(by)
     }

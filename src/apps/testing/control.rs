@@ -233,6 +233,7 @@ impl FaultFields {
 
 /// Returns the error code with this name in Kafka's protocol guide.
 fn error_code(name: &str) -> Result<ErrorCode> {
+    // The lowest code is -1, UNKNOWN_SERVER_ERROR.
     let mut codes = (-1..=i16::MAX).filter_map(ErrorCode::from_code);
     codes.find(|code| code.name() == name).ok_or_else(|| {
         Error(format!(

@@ -1,4 +1,7 @@
 //! Responses that contain an injected error code.
+//!
+//! As in Kafka's own error responses, offsets, epochs, node ids and ports are -1, which means
+//! unknown.
 
 use bytes::Bytes;
 use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
@@ -81,6 +84,7 @@ pub(crate) fn is_incremental_fetch(header: &RequestHeader, body: &Bytes) -> bool
         header,
         body: body.clone(),
     };
+    // Epoch 0 opens a session and -1 uses none. Both are full fetches.
     request
         .decode::<FetchRequest>()
         .is_ok_and(|fetch| fetch.session_epoch > 0)

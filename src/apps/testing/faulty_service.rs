@@ -1,4 +1,7 @@
 //! Wrapper around the request service of a node that applies the request faults.
+//!
+//! A test injects a *fault* to make the next requests of one API fail: the request or its response
+//! is dropped, the request is delayed, or the response has an error code.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,6 +24,8 @@ pub(crate) struct FaultyService {
     inner: Arc<dyn Service>,
     broker_id: i32,
     faults: Arc<Faults>,
+    /// Set when the test kills the node. Requests that still wait in its sockets must not be
+    /// executed.
     is_killed: Arc<AtomicBool>,
 }
 
@@ -50,6 +55,7 @@ impl FaultyService {
     ) -> Option<MaybeReady<Response>> {
         let mut body = frame.clone();
         let header = RequestHeader::read(&mut body).ok()?;
+        // The row of the API table has the name and the supported versions of the API.
         let row =
             table::row(header.api_key).filter(|row| row.versions.contains(&header.api_version))?;
 

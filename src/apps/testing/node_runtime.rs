@@ -48,6 +48,7 @@ impl NodeRuntime {
         while self.blocked_workers.len() < workers {
             let (release, released) = mpsc::channel();
             let (started, has_started) = mpsc::channel();
+            // The task blocks its worker thread on purpose, until `release` is dropped.
             self.runtime()?.spawn(async move {
                 let _ = started.send(());
                 let _ = released.recv();

@@ -34,7 +34,8 @@ use triggers::{Triggers, has_work};
 
 const CLIENT_ID: &str = "ottla-balancer";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// Limits of the time between two rounds.
+/// Limits of the time between the starts of two rounds. The maximum is also the pause after a
+/// panic.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 const INTERVAL_MAX: Duration = Duration::from_secs(10);
 
@@ -158,7 +159,8 @@ impl Task<'_> {
             let is_urgent = self.publish(result);
 
             // Pause for as long as the round took, so that the slow rounds of a large cluster take
-            // at most half of the time, within the limits of the interval.
+            // at most half of the time, within the limits of the interval. A step before the
+            // driver's own `next_round` would only observe the cluster, so wait for that time too.
             let mut earliest = start + (start.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX);
             if let Some(driver) = &self.driver {
                 earliest = earliest.max(driver.next_round());
@@ -214,7 +216,8 @@ impl Task<'_> {
         Ok(Some(progress))
     }
 
-    /// Returns whether a broker runs Ottla. Only Ottla answers the request for an activity report.
+    /// Returns whether a broker runs Ottla. It requests an activity report, the broker's statistics
+    /// for Ottla's tools, which is an API that Apache Kafka does not have.
     async fn is_ottla(
         &mut self,
         client: &Client,
@@ -276,6 +279,7 @@ impl Task<'_> {
         };
 
         let connector = Connector::Network(peers);
+        // The client gets no time for retries, because the next round repeats a failed one.
         let api_timeout = Duration::ZERO;
         let settings = ClientSettings::inside_broker(
             node_id,
@@ -299,6 +303,9 @@ impl Task<'_> {
             Ok(progress) => {
                 let state = progress.as_ref().map(balancer_state);
                 self.node.activity.set_balancer(state);
+                // `None` means that another broker is the driver. A step is unsettled if it has
+                // executed actions or postponed its round. It is not driving if it was only allowed
+                // to observe. In both cases, work may be left.
                 progress.is_some_and(|progress| !progress.is_settled || !progress.is_driving)
             }
             Err(failure) => {

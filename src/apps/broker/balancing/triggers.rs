@@ -4,6 +4,11 @@
 //! The balancer keeps its state in dynamic broker configs with a common prefix. Such a config is
 //! either a setting or a *directive*: a request of an operator, or a note of the balancer about a
 //! move, throttle or cordon that it has started and must clean up.
+//!
+//! A *round* is one cycle in which the balancer reads the cluster, plans, and starts or ends
+//! partition moves. The *driver* is the broker that runs the rounds. A *cordon*
+//! (`cordoned.log.dirs`) keeps new replicas away from log directories. *Automation* is a setting
+//! that lets the balancer start moves without a request.
 
 use std::sync::Arc;
 
@@ -46,7 +51,8 @@ pub fn has_work(image: &Image) -> bool {
 }
 
 /// Returns whether one config of the balancer needs rounds. `broker_id` is the broker that has the
-/// config, or `None` if it is cluster-wide.
+/// config, or `None` if it is cluster-wide. `has_key_to_confirm` returns whether the same resource
+/// has a config that influences which moves start or are cancelled.
 fn is_work(
     image: &Image,
     broker_id: Option<i32>,
@@ -69,9 +75,9 @@ fn is_work(
         // These describe a state, and request no action.
         Some(Directive::Paused | Directive::Maintenance(_) | Directive::Decommissioned(_)) => false,
 
-        // Requests that a controller of Apache Kafka may have stored are not executed until an
-        // operator confirms them. If no such request is left, the only work is to delete this
-        // directive.
+        // A controller of Apache Kafka may have stored requests without authorization. This
+        // directive blocks them until an operator confirms them. If no such request is left, the
+        // only work is to delete the directive.
         Some(Directive::Unconfirmed) => !has_key_to_confirm(),
 
         // A move between the log directories of broker `id`. While that broker is down and still
@@ -83,6 +89,7 @@ fn is_work(
             is_active(id) || !has_replica
         }
 
+        // Any other directive is a request to execute, or a move or throttle to clean up.
         Some(_) => true,
 
         // The config is a setting. Only one that enables automation is work.

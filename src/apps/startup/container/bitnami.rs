@@ -1,5 +1,9 @@
-//! The variables and defaults of Bitnami's image for the quorum, SASL and TLS. Explicit settings
-//! take precedence over them.
+//! Translates the environment variables of Bitnami's Kafka image into settings for the quorum, SASL
+//! and TLS, so that Ottla's image can replace it.
+//!
+//! That image generates settings from a few variables, such as `KAFKA_CLIENT_USERS`, and from files
+//! at fixed paths. This module adds the same settings to a `Container`, the configuration that is
+//! collected from the environment. It adds them as defaults, so explicit settings take precedence.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -137,6 +141,7 @@ impl Variables {
         let count = |voters: &str| voters.split(',').count();
         let roles = container.get("process.roles").unwrap_or_default();
         let is_controller = roles.contains("controller");
+        // There are only two roles, so a list names both.
         let is_combined = roles.contains(',');
         let static_voters = container.get("controller.quorum.voters").map(count);
         let initial_controllers = self.get("INITIAL_CONTROLLERS");
@@ -152,6 +157,8 @@ impl Variables {
             container.set_default(BOOTSTRAP_SERVERS, LOCAL_CONTROLLER);
         }
 
+        // A combined node that is the only voter is taken for the only broker, which could not
+        // create internal topics with Kafka's default of three replicas.
         let voters = static_voters.or(initial_controllers.map(count));
         if is_combined && (container.format.standalone || voters == Some(1)) {
             container.default_to_one_replica();
@@ -186,6 +193,8 @@ impl Variables {
         container.set_default("ssl.truststore.type", &kind.to_uppercase());
         container.set_default("ssl.truststore.location", &trust_store.to_string_lossy());
 
+        // A PEM key store consists of two files, whose contents become settings. Only its private
+        // key can have a password.
         let password_protected: &[&str] = if kind == "pem" {
             container.set_default("ssl.keystore.certificate.chain", &read(&key_store)?);
             let key_file = certificate_file("kafka.keystore.key")?;
@@ -209,6 +218,7 @@ impl Variables {
         let is_named_in =
             |key| split(container.get(key)).any(|name| name.eq_ignore_ascii_case(listener));
         let is_controller = is_named_in("controller.listener.names");
+        // Without `inter.broker.listener.name`, that listener is named after its protocol.
         let is_inter_broker = is_named_in("inter.broker.listener.name")
             || is_named_in("security.inter.broker.protocol");
 
@@ -229,6 +239,8 @@ impl Variables {
         };
         users.extend(node_user);
 
+        // The most specific setting applies: that of the listener, the mechanism with which nodes
+        // log in to a controller, the broker-wide list, and finally the default.
         let mechanisms_key = format!("listener.name.{listener}.{MECHANISMS}");
         let controller_mechanism = if is_controller {
             container.get("sasl.mechanism.controller.protocol")
@@ -272,6 +284,7 @@ impl Variables {
                 // SCRAM users are stored in the metadata, so the login module lists none.
                 login_module("scram.ScramLoginModule", node_user, &BTreeMap::new())
             } else {
+                // The variables hold only passwords, which other mechanisms do not use.
                 continue;
             };
 
@@ -306,6 +319,7 @@ impl Variables {
 
 /// Returns whether the settings of a node without static voters refer to other controllers.
 fn names_other_controllers(container: &Container) -> bool {
+    // The key stands for a variable with a shell command that prints the voters.
     if container.get("controller.quorum.voters.command").is_some() {
         return true;
     }

@@ -143,6 +143,8 @@ impl Claim {
         if let Some(Renewal { conflict, ended }) = self.renewal {
             // Dropping the receiver tells the thread to close the session and to end.
             drop(conflict);
+            // The thread may be in the middle of a check. If ZooKeeper is slow, give up: the
+            // session then expires by itself.
             let _ = timeout(4 * CHECK_INTERVAL, ended).await;
         }
     }
@@ -219,6 +221,7 @@ fn create_marker(config: &BrokerConfig, name: &str) -> Result<()> {
 /// Returns a name that differs between the brokers of a cluster: the configured id, or else the
 /// advertised addresses.
 fn broker_name(config: &BrokerConfig) -> String {
+    // All brokers without `broker.id` get the same generated id, so it does not tell them apart.
     if config.node_id != GENERATED_ID {
         return format!("broker {}", config.node_id);
     }
@@ -372,6 +375,7 @@ impl ClaimClient {
             }
         };
         let session = self.session.insert(session);
+        // A server of an ensemble may lag behind its leader, and would then return outdated znodes.
         session.sync().await?;
 
         // A cluster of Apache Kafka must not use this ZooKeeper.

@@ -9,6 +9,10 @@
 //!
 //! `bitnami` translates the variables of that image, `zookeeper` those of a broker that expects
 //! ZooKeeper, and `claim` ensures that such a broker is the only one.
+//!
+//! Apart from Apache Kafka's own, the images in question are those of Bitnami, Confluent and
+//! wurstmeister. Each entry of `settings.variables` is a tuple of the variable's name, the
+//! configuration key and the value.
 
 mod bitnami;
 pub(crate) mod claim;
@@ -267,6 +271,8 @@ impl Container {
             .variables
             .sort_by_key(|(name, ..)| (name == PROPERTIES, !name.starts_with(BITNAMI_PREFIX)));
 
+        // Only KRaft has `process.roles`, so a container without it may be configured for
+        // ZooKeeper.
         if self.get("process.roles").is_none() {
             zookeeper::translate(self)?;
         }
@@ -343,6 +349,8 @@ impl Container {
     /// Gives the internal topics one replica by default, as the images of Bitnami and wurstmeister
     /// do.
     fn default_to_one_replica(&mut self) {
+        // `NO_FILE` holds the defaults of a single node without a configuration file, in which
+        // these keys are 1.
         for (key, value) in NO_FILE {
             if key.ends_with(".replication.factor") || key.ends_with(".min.isr") {
                 self.set_default(key, value);

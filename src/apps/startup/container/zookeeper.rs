@@ -1,5 +1,10 @@
 //! Translates the variables of a broker that expects ZooKeeper into those of a single KRaft node
 //! (decision 48).
+//!
+//! Many Compose files define one broker and a ZooKeeper service. Such a broker starts as its own
+//! controller, and stores no metadata in ZooKeeper. The functions edit a `Container`, the
+//! configuration that is collected from the environment. Each entry of its `settings.variables` is
+//! a tuple of the variable's name, the configuration key and the value.
 
 use anyhow::Result;
 use ottla_broker::CreateTopic;
@@ -15,6 +20,7 @@ pub(super) const GENERATED_ID: i32 = 1001;
 
 /// Translates the settings of a container without `process.roles`.
 pub(super) fn translate(container: &mut Container) -> Result<()> {
+    // These variables of older images also apply to a container without ZooKeeper.
     container.topics = take_topics(container);
     replace_host_and_port(container);
     if container.get("zookeeper.connect").is_none() {
@@ -24,6 +30,9 @@ pub(super) fn translate(container: &mut Container) -> Result<()> {
     container.zookeeper = Some(take_zookeeper_settings(container)?);
     add_controller(container);
     container.default_to_one_replica();
+
+    // Make a Metadata response wait for the topics that its request creates. Otherwise it has
+    // UNKNOWN_TOPIC_OR_PARTITION, which KafkaJS consumers do not retry.
     container.set_default(keys::OTTLA_AUTO_CREATE_TOPICS_WAIT_ENABLE.name(), "true");
     replace_old_authorizer(container);
     Ok(())
@@ -74,6 +83,7 @@ fn add_controller(container: &mut Container) {
     }
     container.set("node.id", &id, "KAFKA_BROKER_ID");
 
+    // Append the controller listener to both lists. Port 0 lets the system choose a free port.
     let default_listeners =
         listeners_for_advertised(container).unwrap_or("PLAINTEXT://:9092".to_owned());
     let list = |key, default| container.get(key).unwrap_or(default).trim_end_matches(',');
@@ -166,6 +176,7 @@ fn take_topics(container: &mut Container) -> Vec<CreateTopic> {
     let mut topics = Vec::<CreateTopic>::new();
     for entry in entries {
         match parse_topic(entry) {
+            // The first entry of a topic applies.
             Some(topic) if topics.iter().any(|other| other.name == topic.name) => {}
             Some(topic) => topics.push(topic),
             None => {

@@ -6,6 +6,9 @@
 //! all directories are unused, and if it either cannot belong to an existing cluster or is a
 //! container that the images of Apache Kafka would format too. Otherwise it fails with the command
 //! to run.
+//!
+//! A directory is *formatted* if it has a `meta.properties`. Nodes keep a copy of that file next to
+//! it, from which an operator can restore it.
 
 use std::io;
 use std::net::IpAddr;
@@ -63,6 +66,9 @@ pub(super) fn plan_format(
     source: ConfigSource<'_>,
 ) -> Result<Option<String>> {
     let directories = config::directories(config);
+
+    // A container that is configured for ZooKeeper may start only as a single new broker. It
+    // *claims* the ZooKeeper to exclude other brokers, and records the result in a marker file.
     if let Some(container) = source.container()
         && container.zookeeper.is_some()
     {
@@ -216,6 +222,7 @@ fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
     } else if config.get(keys::METADATA_LOG_DIR).iter().any(is_path) {
         keys::METADATA_LOG_DIR.name()
     } else {
+        // No setting has the path literally, so name the usual one.
         keys::LOG_DIRS.name()
     };
 
