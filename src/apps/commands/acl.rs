@@ -205,8 +205,10 @@ async fn list(client: &Client, output: Output, filters: &[String]) -> Result<(),
     let mut acls = find(client, resources).await?;
     acls.retain(|acl| {
         let principal = &acl.entry.principal;
+        // The ACLs of the wildcard principal apply to every selected user too.
         users.is_empty() || users.contains(principal) || principal == EVERYONE
     });
+    // An ACL that matches several filters has been returned once for each.
     acls.sort();
     acls.dedup();
 
@@ -368,6 +370,7 @@ async fn remove(
     removal: &Removal,
     confirm: Confirm,
 ) -> Result<(), CommandError> {
+    // Report a misspelled operation here. `Removal::matches` would only find no ACL for it.
     let operations = removal.selected_operations().unwrap_or("all");
     for resource in &removal.resources {
         parse_operations(operations, resource.resource_type).map_err(CommandError::Usage)?;
@@ -405,6 +408,8 @@ async fn remove(
 /// Returns a filter for the ACLs that apply to a resource, including prefixed and wildcard ACLs.
 fn applying_to(resource: &ResourcePattern) -> AclFilter {
     let mut filter = AclFilter::of_resource(resource);
+    // `Match` finds all patterns that cover one name. A prefix is not a name, so it is looked up
+    // exactly.
     if resource.pattern_type == PatternType::Literal {
         filter.pattern_type = PatternType::Match;
     }
@@ -427,6 +432,7 @@ fn has_operation(acl: &Acl, names: &str) -> bool {
 }
 
 fn parse_permission(text: &str) -> Result<Permission, &'static str> {
+    // `Any` is the protocol's wildcard for filters. No ACL has this permission.
     let permission = Permission::parse(text).filter(|permission| *permission != Permission::Any);
     permission.ok_or("expected allow or deny")
 }

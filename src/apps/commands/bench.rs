@@ -131,6 +131,7 @@ impl Bench {
             let mut settings = ProducerSettings::new(&self.connection.client_config()?)?;
             bench.producer.apply(&mut settings);
             settings.memory_bytes = settings.memory_bytes.min(MEMORY_BYTES);
+            // The benchmark begins no transaction, so it ignores a configured `transactional.id`.
             settings.transactional_id = None;
 
             let (summary, interrupted) = match &bench.topic {
@@ -216,6 +217,8 @@ impl Produce {
         }
 
         let measurements = std::mem::take(&mut *measurements.lock());
+        // If no record was written, there is nothing to summarize. Otherwise, failures are only
+        // counted.
         if measurements.latencies_us.is_empty()
             && let Some(error) = measurements.first_error
         {
@@ -250,6 +253,8 @@ impl Produce {
             topic.send(record, Instant::now()).await;
 
             sent += 1;
+            // `send` does not yield while the producer has free memory. Let the `select!` in
+            // `measure` check for a signal.
             if sent.is_multiple_of(YIELD_EVERY) {
                 yield_now().await;
             }
@@ -299,6 +304,8 @@ impl Measurements {
         let records = self.latencies_us.len();
         let percentile = |fraction: f64| {
             let index = (fraction * records as f64) as usize;
+            // For the fraction 1.0, the index is one past the largest latency. Without records, all
+            // percentiles are 0.
             let latency_us = self.latencies_us.get(index.min(records.saturating_sub(1)));
             f64::from(latency_us.copied().unwrap_or(0)) / 1000.0
         };

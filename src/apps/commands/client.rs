@@ -1,4 +1,11 @@
 //! `ottla client`: the applications that use a cluster, and the requests that it refuses.
+//!
+//! Each Ottla broker keeps tables of its recent clients, which this command merges. An
+//! *application* is all clients with the same principal and client id. A *refusal* is a connection
+//! or request that a broker has rejected, for example a failed login.
+//!
+//! The tables have a limited size. A row without a principal, client id or topic sums up the
+//! entries that did not fit.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -197,6 +204,7 @@ fn print_refusals(activity: &ClusterActivity, output: Output) -> Result<(), Comm
 impl<'a> Access<'a> {
     fn of_writes(application: &'a Application, writes: &Writes) -> Self {
         let mut details = Vec::new();
+        // The details describe batches, so there are none if the producer has not written one.
         if let Some(batch_bytes) = writes.bytes.checked_div(writes.batches) {
             let acks = writes.acks.iter().map(|acks| {
                 if *acks < 0 {
@@ -296,6 +304,7 @@ fn rate(bytes_per_second: f64) -> String {
 
 /// Formats the age of a timestamp, in the largest unit of which at least two have elapsed.
 fn ago(time_ms: i64) -> String {
+    // The timestamp is from a broker, whose clock may be ahead of this machine's.
     let seconds = now_ms().saturating_sub(time_ms).max(0) / 1000;
     match seconds {
         0..120 => format!("{seconds} s ago"),

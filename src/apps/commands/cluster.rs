@@ -2,6 +2,10 @@
 //!
 //! The verbs that change the controller quorum are in `voters`, and the rolling restart is in
 //! `roll`.
+//!
+//! *Maintenance* is an expiring lock that allows a node to be stopped. A broker is *draining* while
+//! its replicas are moved away for a decommission. Both are stored as *directives*, which are
+//! entries in the cluster-wide broker configs.
 
 use std::time::Duration;
 
@@ -206,6 +210,8 @@ impl HealthCheck {
     /// Returns the reason why the health check fails, or `None` if it passes.
     fn failure(&self, health: &Health) -> Option<String> {
         if let Some(id) = self.can_stop {
+            // A required node is one that a partition or the quorum needs to stay available. That
+            // list may be incomplete if a part of the cluster could not be checked.
             if let Some(node) = health.required_nodes.iter().find(|node| node.id == id) {
                 return Some(format!("node {id} cannot be stopped now: {}", node.reason));
             }
@@ -255,6 +261,8 @@ fn with_problems(failure: String, health: &Health) -> String {
     join([failure].into_iter().chain(problems), "\n  ")
 }
 
+/// Returns whether `--wait` continues after this error. A timeout counts too, because the client's
+/// own retries end after the API timeout, which is usually much shorter than the wait.
 fn may_recover(error: &ClientError) -> bool {
     error.is_temporary() || matches!(error, ClientError::TimedOut { .. })
 }
@@ -412,6 +420,7 @@ fn print_health(health: &Health) {
         println!("The brokers have repaired {segments} since they started.");
     }
 
+    // A single broker can never be stopped without an interruption, so its reasons are not listed.
     if health.brokers == 1 && health.healthy {
         println!("There is only one broker, so stopping it interrupts all clients.");
     } else if !health.required_nodes.is_empty() {

@@ -1,4 +1,9 @@
 //! `ottla config`: configs of topics, brokers, groups, loggers and client metrics subscriptions.
+//!
+//! A config can have a value at several levels, its *sources*: for example the topic, the broker
+//! and the built-in default. The *own source* of a resource is the level that `set` and `unset`
+//! change. Brokers report the values of a config at all levels as its *synonyms*, in the order of
+//! precedence.
 
 use std::str::FromStr;
 
@@ -309,7 +314,9 @@ fn source_after_reset(
         .map(|synonym| synonym.source)
         .find(|source| *source != own_source);
 
-    // Brokers do not list the default of a topic's config among its synonyms.
+    // No other source is listed. Normally the built-in default then applies: brokers do not list
+    // the default of a topic's config among its synonyms. After a reset of `broker/default`, the
+    // result is unknown, because each broker may have a value of its own.
     let fallback = if own_source == ConfigSource::BrokerDefault {
         ConfigSource::Unknown
     } else {
@@ -324,6 +331,7 @@ impl Resource {
     fn check_broker(&self, client: &Client) -> Result<(), CommandError> {
         let ConfigResource { kind, name } = &self.resource;
         let is_broker = matches!(kind, ResourceKind::Broker | ResourceKind::BrokerLogger);
+        // The name of `broker/default` is empty, so it is not an id. Any broker can answer for it.
         if is_broker && let Ok(id) = name.parse() {
             check_broker(&client.cluster(), id)?;
         }

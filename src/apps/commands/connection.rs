@@ -120,6 +120,8 @@ impl Connection {
 
         let brokers = with_default_port(self.brokers(&config));
         let mut settings = ClientSettings::new(&brokers, &config)?;
+        // A configured timeout also applies to the first connection. Otherwise, both get the short
+        // defaults for interactive use.
         let default_limit = if config.get("default.api.timeout.ms").is_some() {
             settings.api_timeout
         } else {

@@ -114,6 +114,8 @@ fn is_unreachable(error: &ClientError) -> bool {
     match error {
         // A broker that refuses the login, or does not support the request, was reached.
         ClientError::Peer(error) if error.is_refusal() => false,
+        // An error code means that a node has answered. That does not count if the node is a
+        // controller, because the client has then still reached no broker.
         ClientError::Peer(_) => error.code().is_none() || error.is_from_controller(),
         ClientError::NoController | ClientError::NotForwarded(_) => true,
         ClientError::TimedOut { last, .. } => is_unreachable(last),
@@ -152,6 +154,7 @@ fn advice(error: &ClientError, is_bootstrap: bool) -> Option<&'static str> {
         _ if error.is_from_controller() => {
             "This is the port of a controller. Select a broker with --brokers HOST:PORT."
         }
+        // The remaining advice is only for a cluster that could not be reached.
         _ if !is_unreachable(error) => return None,
         ClientError::Peer(PeerError::Disconnected { .. } | PeerError::Wire { .. }) => {
             "Does this port require SASL or TLS? Set security.protocol and the credentials with \

@@ -1,5 +1,10 @@
 //! `ottla group`: lists, describes, moves and deletes groups of all types.
 //!
+//! The *lag* of a group counts offsets, and its *time lag* expresses the same backlog as a
+//! duration. A *diagnosis* explains why a group is behind. It needs the offsets over a period:
+//! either the *observations* that Ottla's brokers keep, or *samples* that this command takes with
+//! `--observe`.
+//!
 //! `group_seek` implements `seek`, and `group_offsets` implements `delete --topic`.
 
 use std::collections::BTreeSet;
@@ -87,6 +92,7 @@ fn parse_kind(name: &str) -> Result<GroupKind, &'static str> {
 }
 
 fn parse_state(name: &str) -> Result<GroupState, &'static str> {
+    // Kafka's names have no dashes: `preparing-rebalance` stands for `PreparingRebalance`.
     match GroupState::parse(&name.replace('-', "")) {
         GroupState::Unknown => Err("expected stable, empty, dead, assigning, reconciling, \
                                     not-ready, preparing-rebalance or completing-rebalance"),
@@ -261,7 +267,8 @@ fn total_time_lag(view: &GroupView) -> String {
         return duration_text(time_lag_ms);
     }
 
-    // The largest time lag of the partitions where it is known is a lower bound for the group.
+    // The time lag of some partitions is unknown. The largest of the others is a lower bound for
+    // the group, but a bound of 0 says nothing.
     let largest = view
         .partitions
         .iter()

@@ -84,6 +84,7 @@ impl Seek {
         };
 
         let plan = SeekPlan::new(client, id, &target).await?;
+        // Catch a Unix timestamp that lacks its `@`, and was therefore parsed as an offset.
         if let Some(GroupPosition::Offset(offset)) = self.to {
             check_offset(offset, plan.largest_offset.into_iter())?;
         }

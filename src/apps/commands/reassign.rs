@@ -1,4 +1,9 @@
 //! `ottla reassign`: moves partitions to other brokers.
+//!
+//! Moves without a throttle are plain partition reassignments. Throttled moves need the *balancer*,
+//! Ottla's component that moves replicas, because it also removes the replication throttles
+//! afterwards. A *driver* runs the balancer: normally an Ottla broker, and in a cluster without
+//! one, this command.
 
 use std::io::{Read as _, stdin};
 use std::path::{Path, PathBuf};
@@ -193,6 +198,8 @@ impl Apply {
             return Ok(());
         }
 
+        // With `--throttle`, run the driver even if nothing is left to move. An interrupted earlier
+        // run may have left throttles behind.
         if let Some((rate, driver)) = throttled {
             move_throttled(client, driver, &change.targets, rate).await?;
         } else if !moves.is_empty() {
@@ -220,6 +227,7 @@ async fn move_throttled(
     rate_bytes_per_s: u64,
 ) -> Result<(), CommandError> {
     let started = match balancer::start_throttled(client, targets, rate_bytes_per_s).await {
+        // Missing permissions are reported at once, because the driver would lack them too.
         Err(OperationError::Client(error)) if error.is_denied() => return Err(error.into()),
         started => started,
     };
@@ -315,6 +323,8 @@ async fn cancel(
 /// until it has cleaned up. That is skipped while the balancer has requests or moves of its own,
 /// because running it would also continue that work.
 async fn remove_throttles(client: &Client) -> Result<(), CommandError> {
+    // The moves are already cancelled. Do not fail if the state of the balancer cannot be read,
+    // which needs more permissions than the cancellation.
     let Ok(state) = balance::observe(client).await else {
         return Ok(());
     };

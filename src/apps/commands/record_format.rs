@@ -90,8 +90,10 @@ impl Encoding {
     fn write_number(self, number: i64, out: &mut Vec<u8>) {
         let big = number.to_be_bytes();
         match self {
+            // JSON and Base64 only affect bytes, so numbers stay decimal.
             Self::Plain | Self::Json | Self::Base64 => out.extend(number.to_string().bytes()),
             Self::Hex => out.extend(format!("{number:x}").bytes()),
+            // Both byte orders keep the `size` least significant bytes.
             Self::Big(size) => out.extend(big.iter().skip(big.len() - size)),
             Self::Little(size) => out.extend(number.to_le_bytes().iter().take(size)),
         }
@@ -113,6 +115,7 @@ impl Encoding {
                 let text = serde_json::Value::from(String::from_utf8_lossy(bytes));
                 out.extend(text.to_string().bytes());
             }
+            // The byte orders only affect numbers, so the bytes stay as they are.
             (_, Some(bytes)) => out.extend(bytes),
         }
     }
@@ -239,6 +242,7 @@ fn split_braces(text: &str) -> Result<(Option<&str>, &str), String> {
             '}' => depth -= 1,
             _ => {}
         }
+        // A `%` escapes the next character, unless it is itself the second half of `%%`.
         is_escaped = c == '%' && !is_escaped;
 
         if depth == 0 {
@@ -276,6 +280,7 @@ impl RecordFormat {
                 Part::Field('k', encoding) => encoding.write_bytes(Some(key), out),
                 Part::Field('K', encoding) => encoding.write_number(length(Some(key)), out),
                 Part::Field('v' | 's', encoding) => encoding.write_bytes(value.as_deref(), out),
+                // Only `%V` and `%S` remain of `HEADER_FIELDS`, which also excludes a nested `%h`.
                 Part::Field(_, encoding) => encoding.write_number(length(value.as_deref()), out),
                 Part::Headers(_) => {}
             }

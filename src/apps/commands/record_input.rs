@@ -61,6 +61,7 @@ impl<'a> Notation<'a> {
 pub enum InputError {
     #[error("there is no '{0}' after the key")]
     MissingSeparator(String),
+    // Each line is parsed alone, so serde's "line 1" would contradict the caller's line number.
     #[error("{}", .0.to_string().replace(" at line 1 column ", " at column "))]
     Json(#[from] serde_json::Error),
     #[error("there is no field 'value'. To write JSON documents as values, leave out --json")]
@@ -153,6 +154,8 @@ fn split_once<'a>(line: &'a [u8], separator: &[u8]) -> Option<(&'a [u8], &'a [u8
 
 fn json_record(line: &[u8]) -> Result<InputRecord<'_>, InputError> {
     let record: JsonRecord<'_> = serde_json::from_slice(line)?;
+    // A tombstone needs an explicit `"value": null`, so that a forgotten field does not delete a
+    // key.
     if record.value.is_none() && record.value_base64.is_none() {
         return Err(InputError::MissingValue);
     }

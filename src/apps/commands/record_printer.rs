@@ -108,6 +108,7 @@ fn offset_tip(text: &str) -> Option<String> {
             "to print the last records, use --last {}",
             count.unsigned_abs()
         )),
+        // Text that is neither a number nor a named position is not an offset.
         Err(_) if !["beginning", "start", "end"].contains(&text) => None,
         _ => Some(format!("to choose where to start, use --from {text}")),
     }
@@ -278,6 +279,7 @@ fn dump(consumed: &DecodedRecord) -> String {
             let hex: Vec<String> = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
             let hex = hex.join(" ");
             let ascii: String = bytes.iter().copied().map(printable).collect();
+            // A full line has 47 characters: 16 pairs of digits and the 15 spaces between them.
             let _ = writeln!(text, "  {position:08x}  {hex:47}  |{ascii}|");
         }
     }

@@ -1,5 +1,9 @@
-//! `ottla repair`: shows damaged records and the quarantine, and accepts the loss of those that no
-//! replica has.
+//! `ottla repair`: shows damaged records, and accepts the loss of those that no replica has.
+//!
+//! Brokers repair a damaged range of offsets from other replicas by themselves. The range is *lost*
+//! if no replica has an intact copy. Consumers and followers stop there until the operator *accepts
+//! the loss*, which drops the range. The *quarantine* of a log directory keeps the files that were
+//! replaced in either case.
 
 use clap::Args;
 use ottla_client::Client;

@@ -1,5 +1,9 @@
 //! `ottla cluster roll`: runs a command for each node, as soon as the node can be stopped.
 //!
+//! A *roll* is a rolling restart. Before a node is stopped, it is put into *maintenance*: an
+//! expiring lock that is granted only if all partitions and the quorum stay available without the
+//! node and all others in maintenance. A *step* restarts one node, or several of one rack.
+//!
 //! [`Roll`] decides which nodes are next and holds their maintenance. This module builds the shell
 //! command of each node, runs it, and cleans up if the roll stops early.
 
@@ -126,8 +130,8 @@ impl RollOptions {
         };
         let signal = StopSignal::listen(None)?;
         let result = tokio::select! {
-                    // Ctrl-C also reaches the shell commands and makes them fail. Check the signal
-                    // first, so that the interruption is reported instead of that failure.
+            // Ctrl-C also reaches the shell commands and makes them fail. Check the signal
+            // first, so that the interruption is reported instead of that failure.
             biased;
             code = signal.wait() => Err(CommandError::Interrupted(code)),
             result = runner.run() => result,
@@ -215,6 +219,7 @@ impl Runner<'_> {
     /// by themselves. Otherwise, a node may still go down, and its maintenance must keep other
     /// nodes from being stopped at the same time.
     async fn clean_up(&mut self, is_interrupted: bool) {
+        // Only give the commands time to end. Their exit statuses are checked below.
         let _ = timeout(EXIT_TIMEOUT, wait_for_exits(&mut self.children)).await;
 
         // A command that Ctrl-C has ended may already have requested the restart.

@@ -1,4 +1,7 @@
 //! Options that select the schema registry, and the keys and values that are decoded with it.
+//!
+//! The *parts* of a record are its key and its value. Each has a mode, from the weakest to the
+//! strongest: never decoded, decoded if it has a schema id, or always decoded.
 
 use clap::Args;
 use ottla_client_serdes::{Mode, OpenError, Parts, Registry, RegistryUnavailable, SchemaDecoder};
@@ -98,6 +101,7 @@ pub fn selected_parts(
 ) -> Option<Parts> {
     let selected = parts.iter().chain(kcat_parts).copied().reduce(union);
     match selected {
+        // A URL alone is enough to turn decoding on.
         None if url.is_some() => Some(ENCODED),
         selected => selected,
     }

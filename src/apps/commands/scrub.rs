@@ -1,5 +1,9 @@
 //! `ottla scrub`: verifies the replicas on the disks of the brokers, or compares them with each
 //! other.
+//!
+//! In a *scrub*, each broker reads its own replicas, verifies them, and reports each problem as a
+//! *finding*. In a *comparison*, this command fetches all replicas of a partition and looks for
+//! differences.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -100,6 +104,8 @@ impl Scrub {
             .iter()
             .filter(|finding| finding.kind != OFFSET_GAP)
             .count();
+        // Brokers report a limited number of findings. The kinds of the others are unknown, so they
+        // all count.
         let problems = damaged + usize::try_from(report.omitted_findings).unwrap_or(0);
         if problems > 0 {
             failures.push(format!("the scrub found {}", count(problems, "problem")));

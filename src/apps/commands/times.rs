@@ -43,7 +43,8 @@ pub fn parse_time(text: &str) -> Result<i64, String> {
     ))
 }
 
-/// Fails if an offset is after the end of all partitions and looks like a time.
+/// Fails if an offset is after the end of all partitions and is large enough to be a Unix
+/// timestamp. The user has then probably forgotten the `@` of a time.
 pub fn check_offset(offset: i64, mut ends: impl Iterator<Item = i64>) -> Result<(), CommandError> {
     if offset < SECONDS_MIN || ends.any(|end| offset <= end) {
         return Ok(());
@@ -91,6 +92,8 @@ pub fn duration_ms(text: &str) -> Option<i64> {
     }
 
     let span = SpanParser::new().parse_span(text).ok()?;
+    // Days are the largest supported unit. The conversion below rejects months and years, but would
+    // accept weeks.
     if span.get_weeks() != 0 {
         return None;
     }

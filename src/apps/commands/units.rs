@@ -30,9 +30,11 @@ pub fn config(text: &str) -> Result<(String, String), String> {
         value.starts_with(|c: char| c.is_ascii_digit()) && value.ends_with(char::is_alphabetic);
     match converted {
         Some(number) => Ok((key, number.to_string())),
+        // An invalid number or unit, such as `7x`.
         None if has_unit => Err(format!(
             "expected a whole number, optionally with a unit: {units}"
         )),
+        // A plain number such as `-1`, or other text, which the broker validates.
         None => Ok((key, value)),
     }
 }

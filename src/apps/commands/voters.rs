@@ -1,5 +1,8 @@
 //! `ottla cluster make-dynamic`, `add-controller` and `remove-controller`: changes of the voters
 //! (KIP-853).
+//!
+//! Voters can be added and removed only in a *dynamic* quorum, which stores them in the metadata
+//! log (`kraft.version` 1). A *static* quorum takes them from `controller.quorum.voters`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,6 +50,8 @@ impl RemoveController {
         {
             return Err(CommandError::Failed(format!("node {id} is not a voter")));
         }
+        // `--from-id` may select no voter. The command then succeeds without a check or a
+        // confirmation.
         if !removed.is_empty() {
             check_majority(&quorum, &remaining)?;
         }
@@ -91,6 +96,8 @@ impl RemoveController {
 
 /// Fails unless a majority of the `remaining` voters has caught up with the leader.
 fn check_majority(quorum: &Quorum, remaining: &[&QuorumReplica]) -> Result<(), CommandError> {
+    // The leader is always caught up, so its timestamp is the current time on the clock that
+    // measured the other voters. A voter without a timestamp counts as lagging.
     let leader_ms = quorum.leader().and_then(|leader| leader.last_caught_up_ms);
     let is_caught_up = |voter: &QuorumReplica| match (leader_ms, voter.last_caught_up_ms) {
         (Some(leader_ms), Some(voter_ms)) => leader_ms - voter_ms < LAG_MAX_MS,
@@ -129,6 +136,8 @@ impl AddController {
             match self.try_add(client).await {
                 Ok(voters) => return print_voters(output, &voters),
                 Err(error) if error.is_denied() || Instant::now() >= deadline => return Err(error),
+                // The controller may still be starting or catching up, so all other errors are
+                // retried.
                 Err(_) => sleep(RETRY_INTERVAL).await,
             }
         }

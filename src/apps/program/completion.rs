@@ -33,7 +33,9 @@ enum Shell {
     Fish,
 }
 
-/// `$2` is the part of the current word before the cursor.
+/// `$2` is the part of the current word before the cursor. No space is added after a directory, so
+/// that the user can continue the path. The second `complete` is for versions of bash without
+/// `nosort`.
 const BASH: &str = r#"# Add this line to ~/.bashrc: source <(ottla completion bash)
 _ottla() {
     local IFS=$'\n'
@@ -45,6 +47,9 @@ _ottla() {
 complete -o nosort -F _ottla ottla 2>/dev/null || complete -F _ottla ottla
 "#;
 
+/// Splits the output into lines with `(@f)`. Candidates that end with a slash are directories, and
+/// are added with an empty suffix instead of a space. The last `if` distinguishes a script that zsh
+/// autoloads as the function `_ottla` from one that is sourced.
 const ZSH: &str = r#"#compdef ottla
 # Add this line to ~/.zshrc, after compinit: source <(ottla completion zsh)
 _ottla() {
@@ -189,6 +194,8 @@ fn with_names(command: clap::Command, words: &[OsString]) -> clap::Command {
     command.mut_subcommands(|command| with_names(command, words))
 }
 
+/// Returns the kind of name that an argument takes. Topics and groups are recognized by their
+/// placeholder in the help text. That of `--profile` is the generic `NAME`, so its id is used.
 fn name_kind(argument: &Arg) -> Option<NameKind> {
     if argument.get_id() == "profile" {
         return Some(NameKind::Profile);

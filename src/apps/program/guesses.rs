@@ -104,6 +104,7 @@ pub(super) fn resolve(arguments: &mut Vec<String>) -> Result<(), String> {
     if has_command(arguments, "produce") || has_command(arguments, "consume") {
         move_topic_first(arguments);
     }
+    // `ottla balance` without a verb means `ottla balance status`.
     if has_command(arguments, "balance") && lacks_verb(arguments) {
         arguments.insert(AFTER_COMMAND, "status".to_owned());
     }
@@ -140,6 +141,7 @@ fn move_topic_first(arguments: &mut Vec<String>) {
         .take_while(|argument| *argument != "--")
         .position(|argument| argument == "-t" || argument == "--topic");
 
+    // An option without a value stays in place, so that clap reports it.
     if let Some(index) = option_index
         && index + 1 < arguments.len()
     {

@@ -12,7 +12,8 @@ use std::process::ExitCode;
 
 use super::{server_stop, write_errors};
 
-/// Kafka tools that are aliases of Ottla commands.
+/// Kafka tools that are aliases of Ottla commands, with the words that replace their name.
+/// `kafka-storage` needs none, because its first argument is already the command.
 const COMMANDS: &[(&str, &[&str])] = &[
     ("kafka-dump-log", &["dump-log"]),
     ("kafka-server-start", &["serve"]),
@@ -22,7 +23,8 @@ const STORAGE: &str = "kafka-storage";
 /// Commands of `kafka-storage`, which are also commands of Ottla.
 const STORAGE_COMMANDS: &[&str] = &["format", "info", "random-uuid", "--help", "-h"];
 const SERVER_STOP: &str = "kafka-server-stop";
-/// Tools that leave their group when the reader of their output closes the pipe.
+/// Tools that must leave their group when the reader of their output closes the pipe, so SIGPIPE
+/// must not end them.
 const CONSUMERS: &[&str] = &[
     "kafka-console-consumer",
     "kafka-console-share-consumer",
@@ -88,6 +90,8 @@ pub(super) fn to_command(arguments: &[String]) -> Option<Vec<String>> {
     words.extend_from_slice(rest);
 
     if tool == STORAGE && rest.first().is_some_and(|command| command == "format") {
+        // Kafka's tool prints the initial metadata records, which `ottla format` does only with
+        // this option. It goes after `ottla format`.
         words.insert(2, "--print-bootstrap-metadata".to_owned());
     }
     Some(words)
@@ -102,6 +106,7 @@ fn tool_and_arguments(arguments: &[String]) -> Option<(&str, &[String])> {
         name.starts_with("kafka-") && !name.contains('.')
     };
 
+    // The first two arguments are the name of the program, which may be a link, and the command.
     let index = arguments.iter().take(2).position(is_tool)?;
     let tool = tool_name(arguments.get(index)?);
     let rest = arguments.get(index + 1..)?;

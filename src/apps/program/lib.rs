@@ -147,7 +147,8 @@ fn parse_command(mut arguments: Vec<String>) -> Command {
     }
 }
 
-/// Removes a malformed `KEY=VALUE` argument from its error, because it may contain a password.
+/// Hides the value in clap's error for a malformed `KEY=VALUE` argument, because it may contain a
+/// password.
 fn hide_setting(mut error: clap::Error) -> clap::Error {
     let argument = error.get(ContextKind::InvalidArg).map(ToString::to_string);
     let is_setting = argument.is_some_and(|name| name.contains("KEY=VALUE"));
@@ -187,7 +188,8 @@ fn move_command_first(arguments: &mut [String]) {
     }
 }
 
-/// Removes the suggestions from clap's error for an unknown command if they include `delete`.
+/// Removes the suggestions from clap's error for an unknown command if they include `delete`. A
+/// typo such as `topic delet-leaders` must not lead the user to a command that loses data.
 fn hide_delete_suggestion(mut error: clap::Error) -> clap::Error {
     let suggested = match error.get(ContextKind::SuggestedSubcommand) {
         Some(ContextValue::Strings(names)) => names.as_slice(),

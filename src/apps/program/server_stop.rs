@@ -58,12 +58,15 @@ impl ServerStop {
             return true;
         }
 
+        // The id and the roles are unknown if the configuration cannot be read. Leave such a node
+        // running.
         let Some(config) = configuration(pid) else {
             return false;
         };
         match (self.node_id, self.process_role.as_deref()) {
             (Some(id), _) => config.node_id == id,
             (None, Some("broker")) => config.is_broker,
+            // Only `controller` remains, because clap allows just these two roles.
             (None, _) => config.is_controller,
         }
     }

@@ -1,9 +1,14 @@
 //! Submits a request to the balancer and waits for it.
 //!
-//! A request is stored in the cluster as *directives*, such as "drain broker 4". A *driver* works
-//! on them in *steps*: each step observes the cluster, and may start moves. Normally an Ottla
-//! broker does this, as the *built-in driver*, and the steps of the command only observe. In a
-//! cluster without an Ottla broker, the command itself starts the moves, and must keep running.
+//! The *balancer* is Ottla's component that moves replicas. A request to it is stored in the
+//! cluster-wide broker configs as *directives*, such as "drain broker 4". A *driver* works on them
+//! in *steps*: each step observes the cluster, and may start moves. Normally an Ottla broker does
+//! this, as the *built-in driver*. The command has a driver too, with one of three roles:
+//!
+//! - `Observer` changes nothing, as for `ottla balance status --watch`.
+//! - `Command` starts the moves while there is no built-in driver. The command must then keep
+//!   running.
+//! - `Stop` deletes all requests and cancels the moves of the balancer.
 //!
 //! An *obstacle* is a reason why a move cannot start or finish. Many obstacles and errors are
 //! temporary, so the command fails only if they persist for one of the time limits below.
@@ -31,8 +36,8 @@ const OBSTACLE_WAIT_MAX: Duration = Duration::from_secs(30);
 /// The command fails if its request looks cancelled for this time. A successful request can look
 /// cancelled for a moment, because the balancer deletes a directive shortly before the last step.
 const CANCELLATION_WAIT_MAX: Duration = Duration::from_secs(3);
-/// `balance stop` fails after this time even without a known obstacle. A built-in driver may need
-/// several rounds.
+/// `balance stop` fails after this time even without a known obstacle. The limit is longer, because
+/// a built-in driver may need several steps of its own to stop.
 const STOP_WAIT_MAX: Duration = Duration::from_secs(120);
 /// The command fails if it cannot observe the cluster for this time.
 const OUTAGE_MAX: Duration = Duration::from_secs(300);
@@ -84,6 +89,8 @@ impl MoveOptions {
                 "{why}, so this command has to execute the moves. Omit --no-wait"
             )));
         }
+        // The goals are already reached, so there is nothing to confirm or submit. A dry run
+        // continues, because its result is the plan.
         if preview.is_needless && !confirm.is_dry_run() {
             return super::observe(client).await.map(Some);
         }
@@ -194,6 +201,8 @@ impl Follower {
                 Err(error) => self.tolerate(error)?,
             }
 
+            // Pause twice as long as the step took, so that a large cluster with slow steps is
+            // queried less often.
             sleep((start.elapsed() * 2).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }
     }
@@ -240,6 +249,8 @@ impl Follower {
 
     /// Returns the reason why the request makes no progress, if there is one.
     fn problem(&self, progress: &Progress, stage: Stage) -> Option<Problem> {
+        // The caller has returned if the stop is complete. Until then, every step counts against a
+        // time limit.
         if self.role == Role::Stop {
             return Some(stop_problem(progress));
         }
@@ -273,6 +284,8 @@ impl Follower {
             return Err(error.into());
         }
 
+        // This step has not shown whether an earlier problem persists, so its time limit starts
+        // again.
         self.failing_since = None;
         self.bar
             .note(vec![Obstacle::without_reason(error.to_string())]);
@@ -297,6 +310,8 @@ fn driver_problem(progress: &Progress) -> Option<Problem> {
 /// Returns the reason why the balancer has not stopped yet.
 fn stop_problem(progress: &Progress) -> Problem {
     let obstacles = join(progress.obstacles(), "\n");
+    // A step is settled if it found nothing to do. Obstacles then do not go away through further
+    // steps, so the shorter limit applies.
     if progress.is_settled && !obstacles.is_empty() {
         return Problem {
             message: format!("the balancer cannot stop yet:\n{obstacles}"),

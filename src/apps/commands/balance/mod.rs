@@ -1,5 +1,14 @@
 //! `ottla balance`: plans, starts, shows and stops the work of the balancer.
 //!
+//! The *balancer* is Ottla's component that moves replicas and leaders between brokers. It works on
+//! *requests*, which are stored in the cluster and consist of *goals*: even out all brokers, *fill*
+//! a broker up to its share of the replicas, or *drain* it of all replicas. *Automation* is the
+//! work that it starts without a request.
+//!
+//! A *driver* runs the balancer in steps, normally on an Ottla broker. A command has a driver too,
+//! whose *role* says whether it only observes, executes the moves while no broker does, or stops
+//! all work.
+//!
 //! `follow` submits a request and waits for it, `progress_bar` shows the moves meanwhile, and
 //! `view` formats plans and the status. Other commands that move replicas use `follow` too.
 
@@ -313,6 +322,8 @@ async fn automate(
     mut kinds: Vec<Automation>,
     is_enabled: bool,
 ) -> Result<(), CommandError> {
+    // Without arguments, `disable` covers all kinds. `enable` omits `load`, which must be named
+    // explicitly.
     if kinds.is_empty() {
         kinds.extend(Automation::ALL);
         if is_enabled {
@@ -358,7 +369,9 @@ async fn set_paused(client: &Client, output: Output, is_paused: bool) -> Result<
     })
 }
 
-/// Implements `ottla balance confirm`.
+/// Implements `ottla balance confirm`. Apache Kafka's controller stores requests without checking
+/// that their author has Alter on the cluster. With an authorizer, brokers execute them only after
+/// this confirmation.
 async fn approve(client: &Client, output: Output, confirm: Confirm) -> Result<(), CommandError> {
     let progress = observe(client).await?;
     if !balancer::is_unconfirmed(&progress.observation.cluster) {

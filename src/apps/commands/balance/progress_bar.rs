@@ -1,5 +1,8 @@
 //! Progress of the moves on standard error: a bar on a terminal, and otherwise a line from time to
 //! time.
+//!
+//! A *move* reassigns the replicas of a partition. A *note* is a line above the bar about an
+//! *obstacle*: a reason why a move cannot start or finish.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{IsTerminal as _, stderr};
@@ -53,6 +56,8 @@ impl ProgressBar {
         let (share, line) = self.record(now, moves, progress.remaining_bytes());
         if stderr().is_terminal() {
             let bar = "#".repeat((share * WIDTH as f64) as usize);
+            // Return to the start of the line and erase it. This crate's own `eprint!` would escape
+            // the control characters.
             std::eprint!("\r\x1b[K[{bar:WIDTH$}] {line}");
         } else if self.is_line_due(now, &line) {
             eprintln!("{line}");
@@ -77,6 +82,8 @@ impl ProgressBar {
         self.samples.retain(|(time, _)| now - *time <= RATE_WINDOW);
         self.samples.push_back((now, remaining_bytes));
 
+        // Moves that copy no data are measured by their number. The caller ensures that there is at
+        // least one.
         let share = match self.total_bytes {
             0 => 1.0 - moves as f64 / self.total_moves as f64,
             total => 1.0 - remaining_bytes as f64 / total as f64,
@@ -88,6 +95,8 @@ impl ProgressBar {
             bytes(remaining_bytes)
         );
 
+        // A rate and an estimate exist only if the remaining bytes have decreased within the
+        // window.
         if let Some(&(time, earlier_bytes)) = self.samples.front()
             && earlier_bytes > remaining_bytes
         {

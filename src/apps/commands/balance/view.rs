@@ -1,4 +1,10 @@
-//! Plans and the status of the balancer as text.
+//! Plans and the status of the balancer, Ottla's component that moves replicas, as text.
+//!
+//! A *plan* lists the moves and the load of each broker before and after them. The load consists of
+//! several *figures*, such as replicas, leaders and size. The *deviation* of a broker is that of
+//! the figure which is farthest from the broker's fair share. The *driver* is the broker that
+//! executes the moves. A broker or log directory is *drained* once all replicas have been moved off
+//! it on request.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -37,6 +43,7 @@ pub fn no_driver(observation: &Observation) -> String {
 /// A plan that is also a file for `kafka-reassign-partitions` and `ottla reassign apply`.
 #[derive(Serialize)]
 pub struct PlanDocument<'a> {
+    /// Version of Kafka's file format for reassignments.
     version: i32,
     partitions: Vec<Assignment>,
     #[serde(flatten)]
@@ -78,6 +85,7 @@ pub fn plan(plan: &Plan, observation: &Observation) -> Vec<String> {
         ));
     }
 
+    // A move with fewer targets than sources lowers the replication factor.
     let deleted = plan
         .moves
         .iter()
@@ -105,6 +113,8 @@ pub fn plan(plan: &Plan, observation: &Observation) -> Vec<String> {
 /// Describes in one sentence how many partitions a plan changes, and how much data it copies.
 fn plan_summary(plan: &Plan) -> String {
     let moves = count(plan.moves.len(), "partition");
+    // A move copies data if it adds a broker or selects another log directory. The others only
+    // reorder or remove replicas.
     let copies = plan.moves.iter().filter(|planned| {
         let has_new_broker = planned.to.iter().any(|id| !planned.from.contains(id));
         has_new_broker || !planned.dirs.is_empty()
@@ -117,6 +127,7 @@ fn plan_summary(plan: &Plan) -> String {
         copies => format!(
             "Changes {moves}, {copies} of them with a copy: {}, about {} at the maximum rate.",
             bytes(plan.copied_bytes),
+            // Show at least one second, because no copy is instantaneous.
             duration(Duration::from_millis(plan.duration_ms.max(1000)))
         ),
     }
@@ -183,6 +194,7 @@ fn deviation(load: &Load) -> String {
     let percent = format!("{:+} %", load.deviation_percent.round() as i64);
     match load.deviation_of {
         Some(figure) => format!("{percent} {figure}"),
+        // No figure differs from the broker's share by more than a negligible amount.
         None => "0 %".to_owned(),
     }
 }

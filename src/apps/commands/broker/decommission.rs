@@ -1,4 +1,9 @@
 //! `ottla broker decommission`: moves all replicas off brokers or out of a log directory.
+//!
+//! The command submits a request to the *balancer*, Ottla's component that moves replicas, and
+//! waits for it. The request has one *drain* for each broker or log directory to empty. The
+//! balancer *cordons* each of them, so that it gets no new replicas. A *driver* runs the balancer:
+//! normally an Ottla broker, and in a cluster without one, this command.
 
 use clap::Args;
 use ottla_client::Client;
@@ -102,6 +107,8 @@ impl Decommission {
             .drains()
             .filter_map(|drain| drain.warning(&quorum))
             .collect();
+        // There is no final state after a dry run or with `--no-wait`, which print their own
+        // result.
         let Some(progress) = self
             .moves
             .run(client, output, self.confirm, request, warnings)
@@ -200,6 +207,7 @@ impl<'a> Outcome<'a> {
 
     fn print(&self, drain: Drain<'_>) {
         let name = drain.to_string();
+        // The name starts the sentence, so its first letter, which is ASCII, is capitalized.
         let (initial, rest) = name.split_at(1);
         let heading = if self.steps.is_empty() {
             ""

@@ -1,4 +1,9 @@
 //! `ottla broker maintenance`: the lock that allows a node to be stopped.
+//!
+//! A node gets the lock only if all partitions and the controller quorum stay available without it
+//! and all other nodes in maintenance. The lock is stored in the cluster-wide broker configs, and
+//! expires by itself. Ottla's controller *enforces* the condition when it stores the lock. Apache
+//! Kafka's controller accepts any value, so only this command checks it there.
 
 use std::time::Duration;
 
@@ -161,6 +166,7 @@ async fn begin(
 
     let limit = wait.unwrap_or_default();
     let expiry_ms = match maintenance::begin(client, nodes, terms, waiting(limit)).await {
+        // `Pending` means that the nodes cannot be stopped yet, but may be later.
         Err(MaintenanceError::Pending(reason)) if wait.is_none() => {
             return Err(CommandError::Failed(format!(
                 "{reason}\nTo wait until it is safe, use --wait."
@@ -212,6 +218,7 @@ async fn list(client: &Client, output: Output) -> Result<(), CommandError> {
 
     let remaining = |node: &InMaintenance| match node.expiry_ms {
         Some(expiry_ms) => duration_text(expiry_ms.saturating_sub(now_ms())),
+        // A broker of Apache Kafka has answered, which hides the value of the config.
         None => "(hidden)".to_owned(),
     };
     output.list(&nodes, |table| {

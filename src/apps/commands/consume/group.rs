@@ -46,6 +46,8 @@ impl Consume {
         let stop = StopSignal::listen(None)?;
         let subscription = self.subscription()?;
         let mut config = config.clone();
+        // Find new partitions and topics within seconds, as without a group. Kafka's default is
+        // five minutes.
         if config.get(METADATA_AGE).is_none() {
             config.set(METADATA_AGE, &METADATA_INTERVAL.as_millis().to_string());
         }
@@ -95,6 +97,7 @@ impl Consume {
                         }
                         event = consumer.next_until(&ends) => match event? {
                             Some(event) => event,
+                            // All assigned partitions have reached their offsets in `ends`.
                             None => break,
                         },
                         // A member without partitions has no end offsets to reach, so `--exit`

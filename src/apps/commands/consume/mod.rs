@@ -3,6 +3,9 @@
 //! This module reads a range of offsets from the selected partitions, and `group` reads as a member
 //! of a consumer group. Both pass the records to a [`RecordPrinter`], which filters and formats
 //! them.
+//!
+//! An *outage* is a period in which the leader of a partition does not respond. The consumer keeps
+//! retrying, so the command only warns of it, unless the cause is that its only topic was deleted.
 
 mod group;
 
@@ -111,6 +114,7 @@ fn parse_bound(text: &str) -> Result<Bound, String> {
     let position = match (text, text.parse::<i64>()) {
         ("start" | "beginning" | "earliest" | "oldest", _) => Position::Earliest,
         ("end" | "latest" | "newest", _) => Position::Latest,
+        // A negative number counts back from the end of the partition.
         (_, Ok(offset)) if offset < 0 => return Ok(Bound::BeforeEnd(offset.saturating_neg())),
         (_, Ok(offset)) => Position::Offset(offset),
         (_, Err(_)) => Position::Time(match text.strip_prefix('@') {
@@ -305,7 +309,8 @@ impl Consume {
     }
 
     /// Prints warnings about outages. Returns only if the command reads a single topic and that
-    /// topic is deleted.
+    /// topic is deleted, because nothing is left to read. In all other cases it stays pending, so
+    /// that the caller's `select!` keeps reading.
     async fn deleted_topic(
         &self,
         client: &Client,
@@ -316,6 +321,7 @@ impl Consume {
         match deleted {
             Ok(topic) if is_only_topic => return topic,
             Ok(topic) => eprintln!("warning: topic {topic} was deleted"),
+            // The consumer has closed the channel, so no further outage is reported.
             Err(_) => {}
         }
 
@@ -399,6 +405,7 @@ async fn check_start_offset(
         return Ok(());
     };
 
+    // If the offset looks like a Unix timestamp, prefer the error that suggests `@`.
     check_offset(offset, [outside.end].into_iter())?;
     if offset > outside.end {
         return Err(usage(&outside.to_string()));

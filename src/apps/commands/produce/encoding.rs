@@ -1,4 +1,8 @@
 //! Options of `ottla produce` that select schemas, and the encoding of keys and values with them.
+//!
+//! The *parts* of a record are its key and its value. Each has a mode: `Never` leaves it as it is,
+//! `Always` requires a schema, and `IfEncoded` encodes it only if the registry has its subject. The
+//! input of an encoder is JSON.
 
 use std::borrow::Cow;
 
@@ -85,6 +89,7 @@ impl EncodingOptions {
         let url = self.schema_registry.as_deref();
         let mut parts =
             selected_parts(self.use_schema_registry, &self.kcat_parts, url).unwrap_or_default();
+        // Naming a schema or a message implies that the part must be encoded.
         if self.key_schema.is_some() || self.key_message.is_some() {
             parts.key = Mode::Always;
         }
@@ -111,6 +116,8 @@ impl EncodingOptions {
         let value_message = self.value_message.as_deref();
         let value = load(&registry, parts.value, &value_schema, value_message).await?;
 
+        // Each subject alone is optional. Without both, the command would write plain text although
+        // the user has asked for a schema.
         if key.is_none() && value.is_none() {
             return Err(CommandError::Failed(format!(
                 "the schema registry has neither {topic}-key nor {topic}-value. Select a schema \
@@ -173,6 +180,7 @@ fn encode_part(
     };
 
     let json = match notation {
+        // Binary input is taken as the final bytes.
         Notation::Base64 => return Ok(()),
         Notation::Json(json) => Cow::Borrowed(json),
         Notation::Text => {

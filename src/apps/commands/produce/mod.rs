@@ -195,6 +195,7 @@ impl Produce {
         }
 
         let writer = self.open(client.clone(), &config).await?;
+        // Check the key in its encoded form, because those bytes determine the partition.
         if self.tombstone {
             let record = self
                 .encode(&writer, InputRecord::default())
@@ -239,8 +240,11 @@ impl Produce {
     ) -> Result<Writer, CommandError> {
         let mut settings = ProducerSettings::new(config)?;
         self.producer.apply(&mut settings);
+        // Wait for metadata or memory only as long as for other operations, instead of
+        // `max.block.ms`.
         settings.max_block = client.settings().api_timeout;
         if self.transactional {
+            // -1 is `acks=all`.
             if settings.acks != -1 {
                 return Err(CommandError::Usage(
                     "--transactional requires --acks all".to_owned(),
@@ -249,6 +253,8 @@ impl Produce {
             let random = || format!("ottla-produce-{}", Uuid::new_v4());
             settings.transactional_id.get_or_insert_with(random);
         } else {
+            // A `transactional.id` in the client's settings does not by itself make the command use
+            // a transaction.
             settings.transactional_id = None;
         }
 

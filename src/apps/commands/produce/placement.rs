@@ -12,10 +12,11 @@ use ottla_client_operations::records::{BinaryForm, Partitioner};
 use super::Produce;
 use crate::CommandError;
 
-/// Bit in the authorized operations of a topic.
+/// Bit for DescribeConfigs in the authorized operations of a topic. 10 is its ACL operation code.
 const DESCRIBE_CONFIGS: i32 = 1 << 10;
 /// Value of the authorized operations if the broker does not report them.
 const OPERATIONS_UNKNOWN: i32 = i32::MIN;
+/// Page size of DescribeTopicPartitions: the default of `max.request.partition.size.limit`.
 const PARTITIONS_PER_RESPONSE: i32 = 2000;
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -89,6 +90,8 @@ async fn is_compacted(client: &Client, topic: &str) -> Option<bool> {
         .topic_configs(&[topic], Some("cleanup.policy"))
         .await
         .ok()?;
+    // One config of one topic was requested. The two `flatten` calls skip an error and enter the
+    // list of configs.
     let policy = topics.into_values().flatten().flatten().next()?;
     Some(policy.value?.contains("compact"))
 }

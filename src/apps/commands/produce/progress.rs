@@ -173,6 +173,8 @@ pub async fn show(progress: Arc<Progress>, input_bytes: Option<u64>) {
         };
         let mib = read_bytes as f64 / f64::from(1 << 20);
 
+        // `\r` and `\x1b[K` overwrite the previous line. This crate's own `eprint!` would escape
+        // them.
         std::eprint!(
             "\r{}{} written, {mib:.1} MiB read, {:.1} MiB/s\x1b[K\r",
             percent,
@@ -183,7 +185,8 @@ pub async fn show(progress: Arc<Progress>, input_bytes: Option<u64>) {
     }
 }
 
-/// Prints a warning if records are pending and none completes for [`STALLED_AFTER`] plus `linger`.
+/// Prints one warning if records are pending and none completes for `STALLED_AFTER` plus `linger`,
+/// the time for which the producer deliberately holds a batch back.
 pub async fn warn_if_stalled(
     progress: Arc<Progress>,
     producer: Arc<Producer<()>>,

@@ -159,6 +159,7 @@ impl History {
         let Some(last) = self.measurements.back() else {
             return View::default();
         };
+        // After the first measurement, all three are the same, and the view has no rates yet.
         let previous = self.measurements.iter().nth_back(1).unwrap_or(last);
         let first = self.measurements.front().unwrap_or(last);
 

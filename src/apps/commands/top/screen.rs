@@ -12,7 +12,8 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 const OPEN: &str = "\x1b[?1049h\x1b[?25l";
 const CLOSE: &str = "\x1b[?25h\x1b[?1049l";
 /// Escape sequences for a synchronized update: the terminal renders the output between them at
-/// once.
+/// once. The first also moves the cursor to the top left, and the second erases the rest of the
+/// screen.
 const BEGIN_UPDATE: &str = "\x1b[?2026h\x1b[H";
 const END_UPDATE: &str = "\x1b[J\x1b[?2026l";
 const CLEAR_REST_OF_LINE: &str = "\x1b[K";
@@ -99,8 +100,8 @@ fn read_keys(events: &Sender<Event>) {
     }
 }
 
-/// Interprets the bytes of a key. The sequences of the arrow keys end with `A` for up, `B` for
-/// down, `C` for right and `D` for left.
+/// Interprets the bytes of a key. An arrow key sends Escape, then `[` or `O` depending on the
+/// terminal's cursor key mode, and then `A` for up, `B` for down, `C` for right or `D` for left.
 fn key_event(key: &[u8]) -> Option<Event> {
     match key {
         [b'q' | b'Q' | CTRL_C, ..] => Some(Event::Quit),

@@ -1,4 +1,8 @@
-//! Rates between measurements, as tables and as lines of the screen.
+//! The tables of `ottla top`, as plain text and as lines of the screen.
+//!
+//! A *measurement* is a snapshot of the log sizes, end offsets and group lags of the cluster. Write
+//! rates are the growth between the last two measurements. A broker or partition that is new in the
+//! last one is compared with itself, so its rate is 0.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -13,6 +17,7 @@ use crate::output::{Table, count, or_dash};
 
 const TOPIC_COLUMNS: &[&str] = &["TOPIC", "PARTITIONS", "RECORDS/S", "BYTES/S", "SIZE"];
 const GROUP_COLUMNS: &[&str] = &["GROUP", "STATE", "LAG", "TREND/S"];
+/// Number of tables: brokers, topics and groups.
 const TABLES: usize = 3;
 const KEYS: &str = "left/right: sort topics   up/down: sort groups   q: quit";
 
@@ -63,7 +68,7 @@ struct Group {
 }
 
 impl Default for Order {
-    /// Sorts topics by write rate and groups by lag.
+    /// Sorts topics by `RECORDS/S` and groups by `LAG`.
     fn default() -> Self {
         Self {
             topics: 2,
@@ -184,6 +189,7 @@ impl View {
             lines.extend(text.take(shown));
         }
 
+        // On a very small screen, even the headings do not fit.
         lines.truncate(height);
         lines
     }
@@ -224,6 +230,8 @@ fn topic_rows(last: &Measurement, previous: &Measurement) -> Vec<Topic> {
         let totals = topics.entry(&partition.topic).or_default();
         totals.partitions += 1;
         totals.size_bytes += now.size;
+        // Clamp at 0: the size shrinks when segments are deleted, and the end offset after a
+        // truncation.
         totals.written_bytes += (now.size - before.size).max(0);
         if let (Some(end), Some(previous_end)) = (now.end, before.end) {
             totals.written_records += (end - previous_end).max(0);

@@ -351,7 +351,8 @@ impl Alter {
         output.print(&altered, || altered.print(dry_run))
     }
 
-    /// Lets the balancer add or remove replicas, and waits for it.
+    /// Requests the new replication factor from the balancer, Ottla's component that moves
+    /// replicas, and waits for it.
     async fn change_replication_factor(
         self,
         client: &Client,
@@ -373,6 +374,7 @@ impl Alter {
             .run(client, output, self.confirm, request, Vec::new());
         match moves.await? {
             Some(progress) => output.print(&progress, || println!("{done}")),
+            // A dry run or `--no-wait`, which print their own result.
             None => Ok(()),
         }
     }
@@ -401,6 +403,8 @@ impl Deleted {
         let partitions = count(self.partitions, "partition");
         let records = match self.records_max {
             Some(0) => "no records".to_owned(),
+            // This topic lists the segments in tiered storage, so the loss goes far beyond its own
+            // records.
             _ if self.topic == REMOTE_LOG_METADATA_TOPIC => {
                 "without which the remote records of all tiered topics are lost".to_owned()
             }

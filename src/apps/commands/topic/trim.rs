@@ -124,6 +124,8 @@ impl Trim {
             .await?;
         let logs = describe::offsets(client, topic).await;
 
+        // An offset after the end of every selected partition is probably a mistake, such as a
+        // timestamp without `@`. The `min` below would turn it into a deletion of all records.
         let largest_end = positions
             .keys()
             .filter_map(|name| logs.get(&name.partition))

@@ -4,6 +4,10 @@
 //! *orphaned* if the store has it, but the metadata does not list its segment. The metadata itself
 //! can be incomplete too: a partition then has offsets that are neither in its local log nor in a
 //! listed segment.
+//!
+//! The *store* is the remote storage, such as an S3 bucket, and the *catalog* is the list of
+//! segments that results from the metadata records. An object is *undeleted* if brokers have yet to
+//! remove it, because the deletion of its segment has started or its topic is no longer tiered.
 
 use std::sync::Arc;
 
@@ -61,6 +65,8 @@ impl Check {
         for topic in &topics {
             let live = cluster_topics.iter().find(|live| live.id == topic.id);
             let row = check_topic(&client, &store, &mut metadata, topic, live).await?;
+            // Omit a topic that is gone from both the cluster and the store, and remains only in
+            // old metadata records.
             if row.is_in_cluster || row.comparison.segments > 0 {
                 rows.push(row);
             }
@@ -87,6 +93,7 @@ impl Check {
             ));
         }
 
+        // If no topic has any object, a wrong store is more likely than a loss of all objects.
         if !rows.is_empty() && rows.iter().all(|row| row.comparison.segments == 0) {
             errors.push(format!(
                 "found no objects in {store}. Check that the brokers use this store"
@@ -133,6 +140,8 @@ async fn check_topic(
         // the only copy of their records. Do not report them, or the operator might delete them.
         comparison.orphaned.clear();
     }
+    // The objects of a deleted topic are expected to disappear, even if the metadata still lists
+    // them.
     if !is_in_cluster {
         comparison.missing.clear();
     }
@@ -246,6 +255,7 @@ fn print_findings(comparison: &Comparison) {
 
     for (kind, findings) in kinds {
         for finding in findings.iter().take(KEYS_MAX) {
+            // The end offset is exclusive. Only missing objects have one, from the metadata.
             let offsets = match finding.end_offset {
                 Some(end) => format!(" (offsets {} to {})", finding.start_offset, end - 1),
                 None => String::new(),

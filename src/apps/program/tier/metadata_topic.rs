@@ -1,4 +1,8 @@
 //! Reads and writes `__remote_log_metadata` as a client.
+//!
+//! In this topic, brokers record the copy and the deletion of each segment in tiered storage
+//! (KIP-405). The *catalog* is the list of remote segments that results from applying these records
+//! in order.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -88,6 +92,7 @@ impl MetadataReader {
         let stalled =
             |_| CommandError::Failed(format!("{TOPIC} cannot be read: a leader does not respond"));
         loop {
+            // The consumer retries an unreachable leader forever, so each wait needs a limit.
             let fetched = timeout(request_timeout, consumer.next())
                 .await
                 .map_err(stalled)?;
@@ -111,6 +116,8 @@ impl MetadataReader {
         end_offsets: &BTreeMap<TopicPartition, i64>,
     ) -> Result<Consumer, CommandError> {
         let settings = ConsumerSettings {
+            // Fail if an offset is out of range. A reset could skip records and leave the catalog
+            // incomplete.
             reset: None,
             max_bytes: FETCH_BYTES,
             ..ConsumerSettings::new(&ClientConfig::default())?

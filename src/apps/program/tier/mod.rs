@@ -1,5 +1,12 @@
-//! `ottla tier`: tiered storage. `check` and `restore` access the store directly, with the settings
-//! of a broker.
+//! `ottla tier`: shows, checks and restores tiered storage.
+//!
+//! The *store* is the remote storage to which brokers copy segments, such as an S3 bucket. `status`
+//! queries the brokers. `check` and `restore` access the store directly, with the settings of a
+//! broker.
+//!
+//! A topic is *closed* if it has `max.message.bytes=0` and so rejects all records, as it does
+//! during a restore. A *wait* is work of the brokers that is held up by the store or by an open
+//! transaction.
 
 mod check;
 mod metadata_topic;
@@ -64,6 +71,8 @@ struct StoreOptions {
 impl StoreOptions {
     /// Opens the store that a broker with this configuration uses.
     fn open(&self) -> Result<RemoteStore, CommandError> {
+        // In Ottla's container image, the environment configures the broker. Use it unless a file
+        // is given.
         let container = if self.server_config.is_none() && Container::is_image() {
             Container::of_process()
         } else {
@@ -130,6 +139,8 @@ async fn status(client: &Client, topics: &[String], output: Output) -> Result<()
         .map(|name| format!("no broker reports a tiered topic {name}"))
         .collect();
 
+    // If none of the named topics is tiered, print only the errors. `print_status` would claim that
+    // no topic at all uses tiered storage.
     let are_all_unknown = !errors.is_empty() && status.topics.is_empty();
     if !are_all_unknown {
         output.print(&status, || print_status(&status))?;

@@ -1,4 +1,5 @@
-//! `ottla tier restore`: creates a topic from the segments in the store (decision 35).
+//! `ottla tier restore`: creates a topic from the segments in the *store*, the remote storage of
+//! tiered topics (decision 35).
 //!
 //! The *source* is a topic whose segments are in the store, for example a topic of a lost cluster.
 //! The *target* is a new topic, which receives a copy of each segment. The source is never changed.
@@ -54,8 +55,8 @@ const CONFIGS: [(&str, &str); 6] = [
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-/// Delay before the errors that brokers report are checked, so that they do not stem from the
-/// previous step.
+/// Time before the first check of the errors that brokers report, and between two checks. An
+/// earlier check could find an error from the previous step.
 const BROKER_ERROR_DELAY: Duration = Duration::from_secs(10);
 /// Time for which the command waits for a step of the brokers.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(120);
@@ -266,6 +267,8 @@ impl Restore {
             .chain([CLOSED, COPYING])
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
             .collect();
+        // Start the target with a leader epoch above those of all restored records. Clients reject
+        // a leader whose epoch is below that of a record.
         configs.insert(
             INITIAL_LEADER_EPOCH.to_owned(),
             plan.leader_epoch().to_string(),
@@ -478,6 +481,8 @@ impl RestoreJob {
         self.remove_config(COPYING).await?;
         for &index in self.plan.partitions.keys() {
             let partition = TopicPartition::new(&*self.topic.name, index);
+            // The metadata lists no restored segment for a partition of the plan, as if the target
+            // was filled from another source.
             let Some(end_offset) = catalog.restored_end(self.topic.id, index) else {
                 return Err(self.source_mismatch());
             };
@@ -661,6 +666,7 @@ impl RestoreJob {
                 Err(_) => return Ok(None),
             };
 
+            // The offsets may exceed `end`, because abort markers follow the restored records.
             let has_reached_end = end_offsets.first().is_some_and(|offset| *offset >= end);
             let are_equal = end_offsets.iter().min() == end_offsets.iter().max();
             Ok((has_reached_end && are_equal).then_some(()))
@@ -705,6 +711,8 @@ impl RestoreJob {
                 partition: partition.clone(),
                 producer_id: producer.producer_id.0,
                 producer_epoch: producer.producer_epoch as i16,
+                // No coordinator of this cluster knows the transaction. 0 is the lowest valid
+                // epoch.
                 coordinator_epoch: 0,
             };
             self.client
