@@ -1,5 +1,13 @@
 //! Runs the applications of the demo. Each instance is an ordinary client that logs in with the
 //! user of its application.
+//!
+//! The demo simulates a shop. A *source* application writes generated records. Before it starts, it
+//! writes a *history* of back-dated records, so that the topics are not empty. A *processor* reads
+//! a topic and may write results.
+//!
+//! If a processor fails on a record, it copies the record to its dead letter topic. Without such a
+//! topic it is *stuck*: it retries the record forever. The user can then press Enter to stop the
+//! consumer, and skip the record by changing the offset of the group.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,7 +36,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// Interval at which a transactional application commits.
 const TRANSACTION_DURATION: Duration = Duration::from_secs(2);
 
-/// Settings of all applications. Requests are collected for a while, which saves CPU time.
+/// Settings of all applications. Producers and fetches wait up to a second for more records, which
+/// saves CPU time.
 const DEFAULTS: &[(&str, &str)] = &[
     ("security.protocol", "SASL_PLAINTEXT"),
     ("sasl.mechanism", "PLAIN"),
@@ -121,6 +130,7 @@ pub fn instances(login: &Login) -> Vec<Instance> {
 impl Instance {
     /// Writes the back-dated records of a source, at its usual rate.
     pub async fn write_history(&mut self) -> Result<()> {
+        // `REFUSED` names the application that deliberately lacks the permission to write.
         let source = match &self.application.role {
             Role::Source(source) if self.application.name != REFUSED => source,
             _ => return Ok(()),
@@ -202,6 +212,8 @@ impl Instance {
                 producer.begin()?;
             }
 
+            // Each round of the outer loop is one transaction. Without transactions, the deadline
+            // only starts the next round.
             let deadline = Instant::now() + TRANSACTION_DURATION;
             while let Ok(event) = timeout_at(deadline, consumer.next()).await {
                 let ConsumerEvent::Record(consumed) = event? else {
@@ -234,6 +246,8 @@ impl Instance {
         enter_key: &Notify,
     ) -> Result<()> {
         let group = self.application.name;
+        // The position is that of the failing record. Any later change of the committed offsets
+        // then comes from the user.
         consumer.commit(consumer.positions()).await?;
         let committed = client.group_offsets(group).await?;
         consumer.leave().await;

@@ -1,7 +1,8 @@
 //! The brokers of the demo. They run in this process and listen only on the loopback interface.
 //!
-//! The applications log in on a listener of their own and are subject to ACLs. The PLAINTEXT
-//! listener is open, so that commands and other clients work without settings.
+//! The simulated applications log in on the SHOP listener and are subject to ACLs. The PLAINTEXT
+//! listener is open, so that commands and other clients work without settings: its clients are
+//! `User:ANONYMOUS`, which is a super user. The *console* is Ottla's web interface.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::Path;
@@ -204,7 +205,7 @@ impl Plan<'_> {
 
     /// Returns the settings that depend on the node or on the plan.
     fn node_settings(&self, id: i32) -> Vec<(&'static str, String)> {
-        // Only the first broker has a fixed port and the console.
+        // Only the first broker has a fixed port and the console. Port 0 selects a free port.
         let (port, console) = match id {
             1 => (self.client_port, format!("{HOST}:{}", self.console_port)),
             _ => (0, String::new()),
@@ -235,6 +236,7 @@ impl Plan<'_> {
             ("process.roles", roles.to_owned()),
             ("listeners", listeners),
             ("controller.quorum.bootstrap.servers", join(voters, ",")),
+            // Odd ids are in `zone-1`, and even ids in `zone-2`.
             ("broker.rack", format!("zone-{}", 2 - id % 2)),
             ("log.dirs", format!("{}/node-{id}", self.dir.display())),
             ("ottla.console.listeners", console),

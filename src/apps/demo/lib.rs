@@ -3,6 +3,10 @@
 //!
 //! `cluster` starts the brokers, `shop` describes the topics, applications and records, and
 //! `application` runs each application as an ordinary client.
+//!
+//! Some applications have a deliberate problem for the user to find. One is a consumer that is
+//! stuck at a malformed record. The Enter key stops that consumer, so that its offset can be
+//! changed.
 
 mod application;
 mod cluster;
@@ -176,6 +180,7 @@ fn banner(cluster: &Cluster, dir: &Path) -> String {
     let console = cluster.console;
     let clients = cluster.clients;
     let dir = dir.display();
+    // The suggested command needs the address only if the broker is not on the default port.
     let option = match clients.port() {
         CLIENT_PORT => String::new(),
         _ => format!(" -b {clients}"),

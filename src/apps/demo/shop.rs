@@ -8,6 +8,16 @@
 //! helpdesk -> refunds -> accounting (stuck)
 //! review-service (refused) -> reviews
 //! ```
+//!
+//! Applications and topics alternate along the arrows. A *source* only writes, and a *processor*
+//! reads a topic. `orders.DLT` is the dead letter topic for orders that cannot be processed.
+//!
+//! The four notes in parentheses are deliberate problems, for the user to find in the web console:
+//!
+//! - `storefront` can lose records, because it waits only for the leader.
+//! - `analytics` processes 4 records per second, but about 10 arrive.
+//! - `accounting` retries a malformed refund forever.
+//! - `review-service` has the wrong ACL.
 
 use std::time::Duration;
 
@@ -96,8 +106,9 @@ pub const APPLICATIONS: &[Application] = &[
     Application {
         name: "analytics",
         instances: 1,
-        // With large fetches, a partition would wait so long for its turn that the group would
-        // count as stuck.
+        // The group starts 70 seconds in the past, so it has lag at once. Fetches are small: with
+        // large ones, a partition would wait so long for its turn that the group would appear stuck
+        // instead of slow.
         settings: &[
             ("auto.offset.reset", "by_duration:PT70S"),
             ("max.partition.fetch.bytes", "1024"),
@@ -111,14 +122,14 @@ pub const APPLICATIONS: &[Application] = &[
     Application {
         name: "helpdesk",
         instances: 1,
-        // Each retry of `accounting` fetches a whole batch.
+        // Batches are small, because each retry of `accounting` fetches a whole batch.
         settings: &[("batch.size", "512")],
         role: source("refunds", 0.5, refund),
     },
     Application {
         name: "accounting",
         instances: 1,
-        // Each retry fetches the records again.
+        // Fetches are small, because each retry of the malformed refund fetches the records again.
         settings: &[
             ("max.partition.fetch.bytes", "1024"),
             ("fetch.min.bytes", "1"),
@@ -351,8 +362,8 @@ fn order(number: u32) -> Event {
     event(order.order_id, &order)
 }
 
-/// Turns an order into a payment. Fails at random, so a dead letter usually succeeds when it is
-/// returned to its topic.
+/// Turns an order into a payment. One call in 100 fails at random, regardless of the order. So an
+/// order from the dead letter topic usually succeeds when the user writes it to `orders` again.
 fn pay(value: &[u8]) -> Result<Option<Event>> {
     let order: Order = serde_json::from_slice(value).context("The order is malformed")?;
     ensure!(
@@ -382,11 +393,11 @@ fn ship(value: &[u8]) -> Result<Option<Event>> {
     }
 
     let shipment = json!({
-        "order_id": order_id,
-        "service": pick(&["standard", "standard", "express", "pickup"]),
-        // Too large for a JavaScript number.
-        "tracking_number": fastrand::i64(1 << 60..),
-    });
+            "order_id": order_id,
+            "service": pick(&["standard", "standard", "express", "pickup"]),
+    // Deliberately above 2^53, so that a JavaScript number cannot represent it exactly.
+            "tracking_number": fastrand::i64(1 << 60..),
+        });
     Ok(Some(event(order_id, &shipment)))
 }
 

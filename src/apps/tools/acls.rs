@@ -1,4 +1,7 @@
 //! `kafka-acls`: list, add and remove access control lists.
+//!
+//! `--producer` and `--consumer` are *roles*: shorthands for the operations that such a client
+//! needs on each type of resource. They replace `--operation`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -97,6 +100,7 @@ fn check_options(options: &Options) -> Result<(), Stop> {
 
 async fn add(options: &Options) -> Result<(), Stop> {
     let pattern = pattern_type(options)?;
+    // `any` and `match` only select existing ACLs. An ACL cannot be stored with these types.
     if !matches!(pattern, PatternType::Literal | PatternType::Prefixed) {
         let message = format!("--resource-pattern-type {pattern} is not possible with --add.");
         return Err(options.usage(message));
@@ -179,6 +183,7 @@ async fn list(options: &Options) -> Result<(), Stop> {
 
     let client = connect(options).await?;
     let filters = match resources.as_slice() {
+        // The default filter matches all ACLs.
         [] => vec![AclFilter::default()],
         resources => resources.iter().map(AclFilter::of_resource).collect(),
     };
@@ -222,6 +227,7 @@ fn indented_lines(entries: impl IntoIterator<Item = impl Display>) -> String {
 fn requested_acls(options: &Options) -> Result<AclsByResource, Stop> {
     let is_producer = options.has("producer");
     let is_consumer = options.has("consumer");
+    // The operations of a role depend on the type of the resource, so the loop below adds them.
     let operations = if is_producer || is_consumer {
         Vec::new()
     } else {
@@ -243,6 +249,8 @@ fn requested_acls(options: &Options) -> Result<AclsByResource, Stop> {
     for resource in resources {
         let mut operations = operations.clone();
         let resource_type = resource.resource_type;
+        // On the cluster, the producer role grants only IdempotentWrite, which needs
+        // `--idempotent`.
         let needs_producer_operations =
             is_producer && (resource_type != ResourceType::Cluster || options.has("idempotent"));
         if needs_producer_operations {
@@ -359,6 +367,8 @@ fn resources(options: &Options) -> Result<Vec<ResourcePattern>, Stop> {
     }
 
     // `--idempotent` implies the cluster, because IdempotentWrite is an operation on the cluster.
+    // The cluster has one fixed name. As in Kafka's tool, it is left out unless the pattern type is
+    // `literal`.
     let with_cluster = options.has("cluster") || options.has("idempotent");
     if with_cluster && pattern_type == PatternType::Literal {
         resources.push(pattern(ResourceType::Cluster, CLUSTER));

@@ -11,7 +11,8 @@ use super::{Options, Stop};
 
 /// Highest API key of Apache Kafka 4.4.
 const KEY_MAX: i16 = 94;
-/// APIs that only controllers serve.
+/// Keys of the APIs that only controllers serve. No broker has them, so they are not listed as
+/// unsupported.
 const CONTROLLER_APIS: &[i16] = &[52, 53, 54, 56, 58, 59, 62, 63, 67, 70, 73, 82];
 /// APIs between ZooKeeper-based brokers, which Apache Kafka 4 has removed.
 const REMOVED_APIS: &[(i16, &str)] = &[
@@ -43,6 +44,7 @@ pub async fn print_api_versions(client: &Client) {
         let port = node.address.port;
         let id = node.id;
         let rack = node.rack.as_deref().unwrap_or("null");
+        // The nodes come from a Metadata response, which has no fenced brokers.
         print!("{host}:{port} (id: {id} rack: {rack} isFenced: false) -> ");
 
         match client.api_versions(Some(id)).await {
@@ -82,6 +84,8 @@ fn describe_api(api: &ApiVersion) -> String {
         format!("{min} to {max}")
     };
 
+    // This tool supports the versions from `message.first` to `message.last`. The usable version is
+    // the highest one that is in both ranges.
     let (name, usable) = match schema::message(key) {
         Some(message) if message.last < min => {
             (message.name, " [unusable: node too new]".to_owned())

@@ -1,4 +1,7 @@
 //! `kafka-client-metrics`: subscriptions to the metrics that clients send to brokers (KIP-714).
+//!
+//! A subscription is a named config resource that says which clients send which metrics, and how
+//! often. It exists as long as one of its configs is set.
 
 use ottla_base::ids::{random_id, uuid_to_string};
 use ottla_client::configs::{ConfigEntry, ConfigResource, ResourceKind};
@@ -77,6 +80,7 @@ async fn execute(client: &Client, options: &Options) -> Result<(), Stop> {
         return describe(client, name).await;
     }
 
+    // Only `--alter --generate-name` gets here without a name.
     let name = name.map_or_else(|| uuid_to_string(random_id()), str::to_owned);
     let resource = ConfigResource::new(ResourceKind::ClientMetrics, name);
     if options.has("alter") {

@@ -93,6 +93,8 @@ async fn list_endpoints(client: &Client, with_fenced: bool) -> Result<(), Stop> 
         "broker"
     };
 
+    // These two columns are as wide as their longest value, even if the heading is longer. The
+    // fallback widths apply if there is no node, or if no node has a rack.
     let host_lengths = nodes.iter().map(|(node, _)| node.address.host.len());
     let host_width = host_lengths.max().unwrap_or(100);
     let racks = nodes.iter().filter_map(|(node, _)| node.rack.as_deref());
@@ -105,6 +107,7 @@ async fn list_endpoints(client: &Client, with_fenced: bool) -> Result<(), Stop> 
     table.fixed("RACK", rack_width, |(node, _)| {
         node.rack.as_deref().unwrap_or("null")
     });
+    // Only brokers can be fenced.
     if !is_controller {
         let state = |is_fenced| if is_fenced { "fenced" } else { "unfenced" };
         table.fixed("STATE", 10, |(_, is_fenced)| state(*is_fenced));

@@ -52,6 +52,8 @@ pub fn block_on<T>(work: impl Future<Output = Result<T, Stop>>) -> Result<T, Sto
 pub async fn interrupted() -> u8 {
     match StopSignal::listen(None) {
         Ok(stop) => stop.wait().await,
+        // Without signal handlers, the tool keeps running until the default action of a signal ends
+        // it.
         Err(_) => std::future::pending().await,
     }
 }
@@ -73,7 +75,8 @@ pub fn properties<'a>(arguments: impl Iterator<Item = &'a str>) -> Vec<(String, 
     arguments.map(pair).collect()
 }
 
-/// Loads a properties file. `overrides` take precedence over it, `defaults` do not.
+/// Loads a properties file, if there is one. A key in `overrides` replaces its value in the file.
+/// A key in `defaults` applies only if it is set nowhere else.
 pub fn load(
     file: Option<&str>,
     overrides: Vec<(String, String)>,
@@ -131,6 +134,9 @@ pub async fn connect_with(options: &Options, config: &ClientConfig) -> Result<Ar
 
 /// Connects to the cluster. Retries can take a minute, so the first closed connection prints a
 /// warning with its likely cause.
+///
+/// The warning mentions profiles, the saved connection settings of the `ottla` commands, because a
+/// user may expect them to apply to these tools too.
 async fn connect_client(settings: ClientSettings) -> Result<Client, Stop> {
     let limit = settings.api_timeout;
     let mut has_warned = false;

@@ -35,6 +35,7 @@ fn format_in_zone(pattern: &str, timestamp_ms: i64, zone: &TimeZone) -> String {
         rest = tail;
 
         let value = match letter {
+            // `yy` is the year without its century.
             'y' if width == 2 => time.year() % 100,
             'y' => time.year(),
             'M' => time.month().into(),
@@ -43,6 +44,7 @@ fn format_in_zone(pattern: &str, timestamp_ms: i64, zone: &TimeZone) -> String {
             'm' => time.minute().into(),
             's' => time.second().into(),
             'S' => time.millisecond(),
+            // Separators and unsupported letters are copied unchanged.
             other => {
                 text.extend(std::iter::repeat_n(other, width));
                 continue;

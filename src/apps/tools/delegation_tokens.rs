@@ -33,6 +33,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         .find(|action| options.has(action))
         .unwrap_or_default();
     options.required(BOOTSTRAP_SERVER)?;
+    // Brokers refuse token requests from unauthenticated clients, and this file has the
+    // credentials.
     options.required(COMMAND_CONFIG)?;
     options.exclude(action, excluded_options(action))?;
 
@@ -161,6 +163,7 @@ fn print_tokens(tokens: &[DelegationToken]) {
     table.fixed("EXPIRYDATE", 15, |token| date(token.expires_ms));
     table.fixed("MAXDATE", 15, |token| date(token.max_ms));
 
+    // Kafka's tool prints an empty line before the heading and before each row.
     println!("\n{}", table.to_string().replace('\n', "\n\n"));
 }
 

@@ -1,4 +1,10 @@
 //! `kafka-features`: describe, upgrade and downgrade the feature levels of a cluster.
+//!
+//! A feature, such as `group.version`, has numbered levels, and level 0 means disabled. Each node
+//! supports a range of levels. The *finalized* level is the one in effect in the cluster.
+//!
+//! The levels of the feature `metadata.version` also have names, such as `4.4-IV2`. Each of them
+//! implies a default level for all other features, which `--release-version` selects.
 
 use std::collections::BTreeMap;
 
@@ -67,6 +73,7 @@ async fn describe(options: &Options) -> Result<(), Stop> {
     for (name, range) in &features.supported {
         let min = level_text(name, *range.start());
         let max = level_text(name, *range.end());
+        // A feature without a finalized level is disabled.
         let level = level_text(name, features.finalized.get(name).copied().unwrap_or(0));
         println!(
             "Feature: {name:<40}  SupportedMinVersion: {min:<15}  SupportedMaxVersion: {max:<15}  \
@@ -143,6 +150,7 @@ async fn update(command: &str, options: &Options) -> Result<(), Stop> {
                 let verb = if dry_run { "can be" } else { "was" };
                 match command {
                     "disable" => println!("{name} {verb} disabled."),
+                    // The `d` turns the command into "upgraded" or "downgraded".
                     _ => println!("{name} {verb} {command}d to {level}."),
                 }
             }
@@ -194,6 +202,7 @@ fn print_dependencies(options: &Options) -> Result<(), Stop> {
             bail!("Feature {name} has no level {level}.");
         }
 
+        // Eligible leader replicas (ELR, KIP-966) are the only feature with a dependency.
         if name == ELR_VERSION && level > 0 {
             let required = MetadataVersion::ELR;
             println!(

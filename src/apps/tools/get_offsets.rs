@@ -141,6 +141,7 @@ fn parse_partition_ids(ids: &str) -> Result<Vec<i32>, Stop> {
 impl Rule {
     /// Parses a topic with an optional partition or range of partitions, such as `orders:0-3`.
     fn parse(rule: &str) -> Result<Self, Stop> {
+        // An omitted bound, as in `orders:5-`, takes the default. The upper bound is exclusive.
         let number = |text: &str, default: i32| match text.parse() {
             Ok(id) if id >= 0 => Ok(id),
             _ if text.is_empty() => Ok(default),

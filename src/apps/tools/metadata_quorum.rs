@@ -71,6 +71,7 @@ async fn describe(options: &Options) -> Result<(), Stop> {
     Ok(())
 }
 
+/// Prints the summary of the quorum. The maximum lag is that of the voter with the shortest log.
 fn print_status(client: &Client, quorum: &Quorum, leader: &QuorumReplica) {
     let slowest = quorum
         .voters
@@ -78,6 +79,8 @@ fn print_status(client: &Client, quorum: &Quorum, leader: &QuorumReplica) {
         .min_by_key(|voter| voter.log_end_offset)
         .unwrap_or(leader);
     let lag = leader.log_end_offset - slowest.log_end_offset;
+    // If the leader itself has the shortest log, no voter lags. Otherwise the lag in time is the
+    // difference between the times at which both were last caught up, or -1 if one is unknown.
     let lag_ms = match (leader.last_caught_up_ms, slowest.last_caught_up_ms) {
         _ if slowest.id == leader.id => 0,
         (Some(leader_ms), Some(slowest_ms)) => leader_ms - slowest_ms,
@@ -123,6 +126,8 @@ fn replica_json(quorum: &Quorum, replica: &QuorumReplica) -> String {
 
 fn print_replication(quorum: &Quorum, leader: &QuorumReplica, is_human_readable: bool) {
     let now = now_ms();
+    // The timestamps come from the leader's clock, which may be ahead of the local one, so an age
+    // is clamped to 0. An unknown time is printed as -1.
     let time = |time: Option<i64>| match time {
         Some(time) if is_human_readable => format!("{} ms ago", (now - time).max(0)),
         time => time.unwrap_or(-1).to_string(),
@@ -284,6 +289,7 @@ fn find_endpoints(
 fn parse_endpoint(entry: &str) -> Option<Endpoint> {
     let (name, address) = entry.trim().split_once("://")?;
     let (host, port) = address.rsplit_once(':')?;
+    // An IPv6 address is written in brackets.
     let host = host.trim_start_matches('[').trim_end_matches(']');
     let host = if host.is_empty() { "localhost" } else { host };
 
@@ -332,7 +338,8 @@ async fn remove_controller(options: &Options) -> Result<(), Stop> {
     let client = connect(options).await?;
     if let Err(error) = client.remove_voter(id, directory).await {
         return Err(match error.code() {
-            // The controller is not a voter, or the quorum is static.
+            // The controller is not a voter, or the quorum is static. Repeating this command would
+            // fail again, so the message names the command that only unregisters.
             Some(ErrorCode::VoterNotFound | ErrorCode::UnsupportedVersion) if unregisters => {
                 still_registered(error)
             }

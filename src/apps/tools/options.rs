@@ -117,6 +117,8 @@ impl Options {
             .flat_map(|table| Entry::parse_all(table))
             .collect();
         let mut options = Self::new(description, definitions);
+        // Most of Kafka's tools treat an empty command line and `--help` as usage errors. The
+        // description stands in for the error message, and is printed only once.
         if arguments.is_empty() {
             return Err(options.usage(description));
         }
@@ -173,6 +175,7 @@ impl Options {
             .flat_map(|table| Entry::parse_all(table))
             .collect();
         let mut definitions = shared.clone();
+        // Several subcommands can have the same option. The usage text lists it once.
         for option in entries.iter().filter(|entry| !entry.is_command()) {
             if !definitions
                 .iter()
@@ -261,6 +264,7 @@ impl Options {
                     Some(value) => Some(value.clone()),
                     None => return Err(self.usage(format!("Option {name} requires an argument"))),
                 },
+                // The next argument is the value, unless it looks like an option.
                 Argument::Optional => arguments
                     .next_if(|next| option_name(next).is_none())
                     .cloned(),

@@ -31,7 +31,7 @@ const OPTIONS: &str = "\
 --max-wait-ms <MS>             Time that a broker waits for new records. Default: 1000.
 --report-interval-ms <MS>      Time between two reports. Default: 30000.";
 
-/// Pause before the next request to a broker that has returned only errors or no records.
+/// Pause after a fetch in which a partition has failed and no other partition has records.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The records that each replica of one partition has returned, by broker id.
@@ -103,6 +103,8 @@ async fn start_offsets(
 
     let mut offsets = Offsets::new();
     for (partition, result) in results {
+        // There is no offset if all records are older than `--time`. The comparison then starts at
+        // 0.
         offsets.insert(partition, result?.offset.unwrap_or_default());
     }
     Ok(offsets)
@@ -192,11 +194,14 @@ fn compare_partitions(
             .max();
 
         let offset = offsets.entry(partition.clone()).or_default();
-        // Skip the partition until all of its replicas respond again.
+        // A comparison needs all replicas. If one has not responded, the offset stays, and the next
+        // round fetches the same records again.
         if replicas.len() == described.replicas.len() {
             *offset = compare_replicas(&partition, replicas, *offset)?;
         }
 
+        // If no replica has responded, the high watermark is unknown (-1) and the lag is negative.
+        // Such a partition is reported only if no other one has a higher lag.
         let lag = high_watermark.unwrap_or(-1) - *offset;
         max_lag = max_lag.max(Some((lag, partition)));
     }
@@ -250,6 +255,7 @@ fn compare_replicas(
 
         match reference {
             Some((_, batch)) => offset = batch.last_offset + 1,
+            // There are no replicas to compare.
             None => return Ok(offset),
         }
     }
@@ -261,7 +267,11 @@ struct Batch {
     checksum: u32,
 }
 
-/// Removes the first batch. Returns `None` at the high watermark and before an incomplete batch.
+/// Removes the first batch. Returns `None` if it cannot be compared in this round:
+///
+/// - There is no batch with a readable header.
+/// - The size limit of the fetch has cut the batch off.
+/// - The batch is not yet below the high watermark, so the replica may still truncate it.
 fn take_batch(records: &mut ReplicaRecords) -> Option<Batch> {
     let header = AnyBatch::parse(&records.batches).ok()?;
     let is_incomplete = header.size_bytes() > records.batches.len();
@@ -272,7 +282,8 @@ fn take_batch(records: &mut ReplicaRecords) -> Option<Batch> {
     let bytes = records.batches.split_to(header.size_bytes());
     let checksum = match &header {
         AnyBatch::Current(header) => header.crc,
-        // Message formats v0 and v1 store the CRC directly after the offset and the size.
+        // Message formats v0 and v1 store the CRC after the offset (8 bytes) and the size (4
+        // bytes).
         _ => u32::from_be_bytes(*bytes.get(12..)?.first_chunk()?),
     };
 

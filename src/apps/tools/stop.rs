@@ -36,8 +36,9 @@ impl Stop {
         Self::Failed(message.to_string())
     }
 
-    /// Prints the message of a failure to standard output, as some tools do, and keeps the exit
-    /// code.
+    /// Prints the message of a `Failed` to standard output after `prefix`, as some of Kafka's tools
+    /// do. The result exits with code 1 and prints nothing more. Other variants are returned
+    /// unchanged.
     pub fn on_stdout(self, prefix: &str) -> Self {
         match self {
             Self::Failed(message) => {

@@ -1,4 +1,7 @@
 //! `kafka-transactions`: list, describe and abort transactions, and find those that hang.
+//!
+//! A transaction *hangs* if a partition considers it open but no coordinator will end it (KIP-664).
+//! It holds back the last stable offset, and thereby blocks `read_committed` consumers.
 
 use std::time::Duration;
 
@@ -148,6 +151,9 @@ async fn producers(
     )))
 }
 
+/// Aborts a transaction in one partition. With `--start-offset`, the tool looks up the producer id
+/// and the epochs. Brokers before Kafka 3.0 lack the DescribeProducers API for that, so the user
+/// can also specify these values.
 async fn abort(options: &Options) -> Result<(), Stop> {
     let partition = partition(options)?;
     let start: Option<i64> = options.number("start-offset")?;

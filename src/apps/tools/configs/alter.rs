@@ -1,4 +1,12 @@
-//! `kafka-configs --alter`
+//! `kafka-configs --alter`: changes the configs, quotas or SCRAM credentials of an entity.
+//!
+//! An *entity* is the object that the command line selects. Topics, brokers, broker loggers, groups
+//! and client metrics have configs. Users, client ids and IP addresses have quotas, and users also
+//! have SCRAM credentials. The command line presents all three as configs, but each has its own
+//! API.
+//!
+//! The empty name selects the *default entity*, whose values apply to all entities of its type
+//! that have none of their own.
 
 use ottla_client::Client;
 use ottla_client::configs::{ConfigResource, ResourceKind};
@@ -20,6 +28,8 @@ const IP_QUOTA: &str = "connection_creation_rate";
 
 /// Applies the changes to the configs, the SCRAM credentials or the quotas of the entity.
 pub async fn alter(client: &Client, entities: &Entities, changes: &Changes) -> Result<(), Stop> {
+    // The caller has checked that there is a type, and a name for each type. Only a pair of user
+    // and client id has two of them.
     let Some(kind) = entities.types.first() else {
         return Ok(());
     };
@@ -51,6 +61,7 @@ async fn alter_resource(
     resource: &ConfigResource,
     changes: &Changes,
 ) -> Result<(), Stop> {
+    // The keys are names of loggers, and only the broker knows which loggers exist.
     if resource.kind == ResourceKind::BrokerLogger {
         let loggers = client.describe_configs(resource).await?;
         let is_unknown = |key: &&str| loggers.iter().all(|logger| logger.name != *key);
@@ -123,8 +134,8 @@ async fn alter_credentials(client: &Client, user: &str, changes: &Changes) -> Re
     Ok(client.alter_scram_user(user, &scram_changes).await?)
 }
 
-/// Parses `iterations=8192,password=secret`. The iterations are optional, and -1 stands for the
-/// default.
+/// Parses `iterations=8192,password=secret`. If the iterations are omitted or -1, the minimum is
+/// used.
 fn parse_credential(mechanism: Mechanism, text: &str) -> Result<ScramChange, Stop> {
     let invalid = || {
         let name = mechanism.name();
@@ -158,7 +169,8 @@ fn parse_credential(mechanism: Mechanism, text: &str) -> Result<ScramChange, Sto
 }
 
 async fn alter_quotas(client: &Client, entities: &Entities, changes: &Changes) -> Result<(), Stop> {
-    // Only quotas that are set can be deleted.
+    // Only quotas that are set can be deleted. Each type has a name here, so at most one entry
+    // matches.
     let current = quotas(client, entities).await?;
     let is_set = |key: &String| {
         current

@@ -1,4 +1,11 @@
-//! `kafka-configs --describe`
+//! `kafka-configs --describe`: prints the configs, quotas or SCRAM credentials of entities.
+//!
+//! An *entity* is an object that the command line selects. Topics, brokers, broker loggers, groups
+//! and client metrics are *resources*, which have configs. Users, client ids and IP addresses have
+//! quotas instead, and users also have SCRAM credentials.
+//!
+//! The empty name selects the *default entity*, whose values apply to all entities of its type
+//! that have none of their own. Without any name, all entities of the type are selected.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +34,8 @@ pub async fn describe(client: &Client, entities: &Entities, all: bool) -> Result
         print_quota(&quota);
     }
 
-    // Only a named user has credentials, not the default user or a pair of user and client id.
+    // Credentials belong to individual users, not to the default user or a pair of user and client
+    // id.
     if entities.types == [EntityType::User] && !entities.has_default() {
         print_credentials(client, entities).await?;
     }
@@ -40,6 +48,7 @@ pub async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<Quota>, 
         bail!("More entity names specified than entity types");
     }
 
+    // Names belong to types by position. A type without a name matches all of its entities.
     let mut names = entities.names.iter();
     let filter = entities.types.iter().filter_map(|kind| {
         let condition = match names.next() {
@@ -67,6 +76,8 @@ async fn describe_resources(
     }
 
     let names = match name {
+        // With `--all`, the broker decides: it returns either default values or an error for a
+        // missing resource.
         Some(name) if !all && !exists(client, resource_kind, name).await? => {
             println!(
                 "The {} '{name}' doesn't exist and doesn't have dynamic config.",
@@ -94,6 +105,8 @@ async fn describe_resources(
 }
 
 async fn print_configs(client: &Client, resource: &ConfigResource, all: bool) -> Result<(), Stop> {
+    // The public configs leave out the keys of Ottla's partition balancer, which Kafka does not
+    // have.
     let mut configs = client.describe_public_configs(resource).await?;
     if !all && let Some(source) = dynamic_source(resource) {
         configs.retain(|config| config.source == source);
@@ -106,6 +119,7 @@ async fn print_configs(client: &Client, resource: &ConfigResource, all: bool) ->
     Ok(())
 }
 
+/// Returns whether the resource exists. The default broker, with the empty name, always does.
 async fn exists(client: &Client, kind: ResourceKind, name: &str) -> Result<bool, Stop> {
     Ok(match kind {
         ResourceKind::Topic => {

@@ -1,4 +1,10 @@
 //! The entities that the options of `kafka-configs` select.
+//!
+//! An *entity* is an object with configs or quotas, such as a topic or a user. It has a type and a
+//! name. A quota can also belong to a pair of user and client id, which has two of each.
+//!
+//! Users, clients, brokers and IP addresses have a *default entity*, whose values apply to all
+//! entities of the type that have none of their own. It is represented by the empty name.
 
 use std::net::ToSocketAddrs as _;
 
@@ -61,8 +67,8 @@ const TYPES: [Syntax; 8] = [
     Syntax::new(Group, "groups", "group", None),
 ];
 
-/// Types and names, in the order in which Kafka's tool uses them. There can be fewer names than
-/// types, and the default entity has an empty name.
+/// The selected entities. The name at an index belongs to the type at the same index. There can be
+/// fewer names than types: a type without a name selects all of its entities.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entities {
     pub types: Vec<EntityType>,
@@ -131,6 +137,8 @@ impl Entities {
         Ok(entities)
     }
 
+    /// Reads `--entity-type`, `--entity-name` and `--entity-default` in the order of the command
+    /// line.
     fn from_generic_options(options: &Options) -> Result<Self, Stop> {
         let types = options
             .values("entity-type")
@@ -148,6 +156,8 @@ impl Entities {
         Ok(Self { types, names })
     }
 
+    /// Reads options such as `--user` and `--client-defaults`. As in Kafka's tool, named entities
+    /// come before default entities, regardless of their order on the command line.
     fn from_shorthand_options(options: &Options) -> Self {
         let mut types = Vec::new();
         let mut names = Vec::new();
@@ -184,6 +194,7 @@ impl Entities {
             if is_broker && name.parse::<i32>().is_err() {
                 bail!("The id of a broker must be a number: {name}");
             }
+            // The port 0 is a placeholder: the call only checks that the name resolves.
             if self.has_type(Ip) && (name.as_str(), 0).to_socket_addrs().is_err() {
                 bail!("{name} is not an IP address or the name of a host");
             }
@@ -191,6 +202,8 @@ impl Entities {
         Ok(())
     }
 
+    /// Fails if `--entity-default` is given for a type without a default entity, or if broker
+    /// loggers are selected without a broker.
     pub fn check_describe(&self, has_entity_default: bool) -> Result<(), Stop> {
         if has_entity_default && !self.can_have_default() {
             bail!("There are no defaults for {}", self.plurals());

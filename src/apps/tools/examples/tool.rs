@@ -11,6 +11,7 @@ fn main() -> ExitCode {
     let name = arguments.next().unwrap_or_default();
     let arguments: Vec<String> = arguments.collect();
 
+    // Imitate `ottla install-tools --list`, with which the compatibility tests find the tools.
     if name == "install-tools" {
         for name in ottla_tools::names() {
             println!("{name}");

@@ -1,4 +1,7 @@
 //! `kafka-consumer-groups`: lists, describes and deletes consumer groups, and resets their offsets.
+//!
+//! The output, including the column widths, reproduces that of Kafka's tool. A reset first computes
+//! a *plan*, the new offsets of each group, and commits it only with `--execute`.
 
 use std::collections::BTreeMap;
 
@@ -134,6 +137,8 @@ fn validate_regex(regex: &str) {
 async fn consumer_groups(client: &Client) -> Result<Vec<ListedGroup>, ClientError> {
     let mut groups = client.list_groups().await?;
     groups.retain(|group| {
+        // Old brokers report no type. The protocol type is empty for a group that only commits
+        // offsets; other protocol types, such as `connect`, do not belong to consumers.
         let is_kind = matches!(
             group.kind,
             None | Some(GroupKind::Classic | GroupKind::Consumer)
@@ -166,6 +171,7 @@ async fn list(client: &Client, options: &Options) -> Result<(), Stop> {
     });
 
     let longest = groups.iter().map(|group| group.id.chars().count()).max();
+    // The column has room for at least 15 characters, followed by 10 spaces.
     let id_width = longest.unwrap_or(0).max(15) + 10;
     let mut table = Table::new(&groups);
     table.fixed("GROUP", id_width, |group| &group.id);
@@ -190,6 +196,8 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
         match group {
             Ok(group) if !group.state.is_inactive() => {
                 reset::print_active(&id, group.state.name());
+                // The empty entry keeps the heading of the table in the output, even if all groups
+                // are active.
                 plan.insert(id, BTreeMap::new());
                 continue;
             }
@@ -268,6 +276,8 @@ pub async fn print_deleted_offsets(
     partitions: &[TopicPartition],
     mut results: PartitionResults<()>,
 ) -> Result<(), Stop> {
+    // The summary line reports the first error of the request. An error of the whole group is also
+    // listed for each partition.
     let first_error = match client.delete_offsets(group, partitions).await {
         Ok(deleted) => {
             let error = deleted.values().find_map(|result| result.clone().err());
@@ -302,6 +312,7 @@ pub async fn print_deleted_offsets(
     let mut table = Table::new(&rows);
     table.column("TOPIC", 15, |(partition, _)| &partition.topic);
     table.fixed("PARTITION", 10, |(partition, _)| {
+        // `WHOLE_TOPIC` is printed as a dash.
         or_dash(Some(partition.partition).filter(|index| *index >= 0))
     });
     table.fixed("STATUS", 15, |(_, result)| match result {

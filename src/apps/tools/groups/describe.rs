@@ -1,5 +1,7 @@
 //! `--describe` of the group tools: the state of groups of any type, and the offsets and members of
 //! consumer groups.
+//!
+//! The layout of the tables, including the column widths, reproduces that of Kafka's tools.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,6 +19,7 @@ pub async fn describe(client: &Client, options: &Options, ids: &[&str]) -> Resul
     let mut groups = Vec::new();
     for (id, group) in client.describe_groups(ids).await? {
         let group = group.map_err(|error| Stop::Failed(exception(error)))?;
+        // The protocol type is empty for a group that only commits offsets.
         if !matches!(&*group.protocol, "" | "consumer") {
             bail!(
                 "java.lang.IllegalArgumentException: GroupId {id} is not a consumer group ({}).",
@@ -46,6 +49,7 @@ pub async fn describe(client: &Client, options: &Options, ids: &[&str]) -> Resul
 /// Prints a notice if the group is empty, rebalancing or does not exist. Returns whether the group
 /// exists.
 pub fn explain_state(group: &Group) -> bool {
+    // The messages call a classic group a consumer group.
     let kind = match group.kind {
         GroupKind::Classic => GroupKind::Consumer,
         kind => kind,
@@ -54,6 +58,7 @@ pub fn explain_state(group: &Group) -> bool {
 
     match group.state {
         GroupState::Dead => print_error(&format!("{name} does not exist.")),
+        // `kafka-streams-groups` prints this notice as an error to standard output.
         GroupState::Empty if kind == GroupKind::Streams => {
             print_error(&format!("{name} has no active members."));
         }
@@ -102,6 +107,7 @@ pub fn state_table(group: &Group, is_verbose: bool) -> String {
 /// Formats the address and the id of the coordinator of a group.
 fn coordinator(group: &Group) -> String {
     let node = &group.coordinator;
+    // `kafka-streams-groups` prints one space before the id, and the other tools print two.
     let space = if group.kind == GroupKind::Streams {
         " "
     } else {
@@ -205,6 +211,7 @@ fn offset_table(group: &str, rows: &[OffsetRow<'_>], is_verbose: bool) -> String
     table.to_string()
 }
 
+/// Prints the table of members. For a group that does not exist, it has only the heading.
 fn print_members(group: &Group, is_verbose: bool) {
     let members = if explain_state(group) {
         &group.members[..]

@@ -41,6 +41,8 @@ async fn list_groups(options: &Options) -> Result<Vec<ListedGroup>, Stop> {
 
 fn is_selected(group: &ListedGroup, options: &Options, kind: Option<GroupKind>) -> bool {
     if options.has("consumer") {
+        // A classic group consumes topics if its protocol type is `consumer`, or is empty because
+        // the group only commits offsets.
         group.kind == Some(GroupKind::Consumer) || matches!(&*group.protocol, "" | "consumer")
     } else if options.has("share") {
         group.kind == Some(GroupKind::Share)

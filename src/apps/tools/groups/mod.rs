@@ -1,6 +1,8 @@
 //! Code shared by the group tools: options, error output, listing groups and deleting groups.
 //!
-//! These tools print many errors to standard output, with the names of Java's exceptions.
+//! Scripts may depend on the output of Kafka's tools, so it is reproduced with its quirks: many
+//! errors go to standard output, carry the names of Java's exceptions, and leave the exit code at
+//! 0.
 
 pub mod consumer;
 mod csv;
@@ -252,7 +254,8 @@ pub async fn undeletable(
     Ok(errors)
 }
 
-/// Fails unless `id` is one of `groups`, and is empty or has an unknown state.
+/// Fails unless `id` is one of `groups` and is empty. If the broker has not reported a state, the
+/// check passes and the coordinator decides.
 fn check_deletable(
     groups: &[ListedGroup],
     kind: GroupKind,
@@ -269,7 +272,8 @@ fn check_deletable(
     }
 }
 
-/// Deletes groups, except for those that already have a result.
+/// Deletes groups, and adds the outcomes to `results`. Groups that are already in `results` have
+/// failed an earlier check, and are skipped.
 pub async fn delete(
     client: &Client,
     groups: &[&str],
@@ -308,6 +312,7 @@ pub fn print_deleted(kind: &str, results: &Deletions) {
     }
 
     if !deleted.is_empty() {
+        // Only `kafka-streams-groups` ends this line with a period.
         let end = if kind == "streams" { "." } else { "" };
         println!("\nThese {kind} groups were deleted successfully: {deleted}{end}");
     }

@@ -1,9 +1,14 @@
 //! `--reset-offsets` of the group tools: parses the options, computes the new offsets, and prints
 //! them as a table or CSV.
 //!
-//! A *scenario* is the option that selects the new offsets, such as `--to-earliest`. A *plan* holds
-//! the new offsets of each group. `--export` writes a plan as CSV and `--from-file` reads it back.
-//! Each line is `GROUP,TOPIC,PARTITION,OFFSET`; the plan of a single group can omit the group.
+//! A *scenario* is the option that selects the new offsets, such as `--to-earliest`. Each scenario
+//! except `--from-file` names a *position* in the log, which is resolved to an offset for each
+//! partition. An *adjustment* records that the position was outside the log, so that the start or
+//! the end of the log is used instead.
+//!
+//! A *plan* holds the new offsets of each group. `--export` writes a plan as CSV and `--from-file`
+//! reads it back. Each line is `GROUP,TOPIC,PARTITION,OFFSET`; the plan of a single group can omit
+//! the group.
 
 use std::collections::BTreeMap;
 
@@ -302,6 +307,7 @@ fn read_plan(options: &Options, file: &str) -> Result<Plan, Stop> {
         .first()
         .is_some_and(|line| line.len() < COLUMNS_WITH_GROUP);
     match groups[..] {
+        // Only the first line is inspected. `parse_plan` expects the same columns in all lines.
         [group] if lacks_group_column => parse_plan(file, &lines, Some(group)),
         _ => parse_plan(file, &lines, None),
     }
@@ -376,6 +382,7 @@ pub fn print_plan(plan: &Plan, options: &Options, kind: GroupKind) {
         let has_group_column = options.values("group").count() != 1;
         print_csv(&rows, has_group_column);
     } else if plan.is_empty() {
+        // Without any group, the output is an empty line instead of a heading.
         println!();
     } else {
         print_table(&rows, kind);
@@ -396,6 +403,7 @@ fn print_csv(rows: &[PlanRow<'_>], has_group_column: bool) {
 }
 
 fn print_table(rows: &[PlanRow<'_>], kind: GroupKind) {
+    // The column widths are those of Kafka's tools, and `kafka-streams-groups` has its own.
     let is_streams = kind == GroupKind::Streams;
     let offset_width = if is_streams { 15 } else { 0 };
 
@@ -420,7 +428,8 @@ pub fn print_active(group: &str, state: &str) {
     ));
 }
 
-/// Formats the failure to change offsets.
+/// Formats the failure to change offsets. If the coordinator has rejected them, Kafka's message
+/// lists the partitions instead of the reason.
 pub fn alter_failed(error: ClientError, offsets: &BTreeMap<TopicPartition, i64>) -> Stop {
     match error {
         ClientError::Api(_) => Stop::Failed(not_altered(offsets)),

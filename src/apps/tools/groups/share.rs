@@ -1,4 +1,9 @@
 //! `kafka-share-groups`: lists, describes and deletes share groups, and resets their offsets.
+//!
+//! A share group (KIP-932) commits no offsets. For each partition it has a *start offset*, before
+//! which all records are finished. The options for offsets show and change that offset.
+//!
+//! The output, including the column widths, reproduces that of Kafka's tool.
 
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::groups::ShareOffset;
@@ -132,7 +137,8 @@ async fn print_offsets(client: &Client, group: &str, is_verbose: bool) -> Result
 
     let mut rows: Vec<(TopicPartition, Option<ShareOffset>)> = Vec::new();
     for (partition, offset) in offsets {
-        // Without a start offset, the group has not read the partition.
+        // A partition gets dashes in all columns if its state cannot be read, or if it has no start
+        // offset because the group has not read it.
         let offset = offset.ok().filter(|offset| offset.start.is_some());
         rows.push((partition, offset));
     }
@@ -200,6 +206,8 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
     } else {
         client.share_offsets(id).await?.into_keys().collect()
     };
+    // The start offsets take the place of committed offsets. Only `--to-current` needs them,
+    // because this tool has no `--shift-by`.
     let current = if options.has("to-current") {
         start_offsets(client, id).await?
     } else {
@@ -218,6 +226,7 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
     }
 
     let mut plan = Plan::new();
+    // An empty plan is printed as an empty line, without the heading of the table.
     if !offsets.is_empty() {
         plan.insert(id.to_owned(), offsets);
     }

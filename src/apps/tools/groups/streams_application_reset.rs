@@ -1,5 +1,12 @@
 //! `kafka-streams-application-reset`: resets the offsets of a Kafka Streams application and deletes
 //! its internal topics, so that it processes its input again.
+//!
+//! The application id is also the id of the consumer group. The tool handles three kinds of topics:
+//!
+//! - *Input topics* are read by the application. Their offsets move to the requested position.
+//! - *Intermediate topics* are created by the user, and both written and read by the application.
+//!   Their offsets move to the end, because the application writes these records again.
+//! - *Internal topics* are created by Kafka Streams, such as changelogs. They are deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,6 +59,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         let all_topics_exist = reset_offsets(&client, &options, application, &topics).await?;
         delete_internal_topics(&client, &options, application, &topics).await?;
 
+        // A missing topic does not stop the reset of the others. It only changes the exit code.
         if all_topics_exist {
             Ok(())
         } else {
@@ -74,6 +82,7 @@ async fn remove_members(client: &Client, group: &str, is_forced: bool) -> Result
     let members = match client.describe_groups(&[group]).await?.remove(group) {
         Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => return Err(error.into()),
         Some(Ok(group)) => group.members,
+        // A group that does not exist has no members.
         _ => Vec::new(),
     };
 
@@ -123,10 +132,13 @@ async fn reset_offsets(
         );
     }
 
+    // Kafka's tool prints a space after `Topic:` for missing input topics, but not for intermediate
+    // ones.
     let (input, inputs_exist) = find_partitions(topics, &input, "input", " ");
     let (intermediate, intermediates_exist) =
         find_partitions(topics, &intermediate, "intermediate", "");
     if input.is_empty() && intermediate.is_empty() {
+        // None of the named topics exists.
         return Ok(false);
     }
 
@@ -202,6 +214,8 @@ async fn input_offsets(
         return within_log(client, requested).await;
     }
 
+    // `group_position` could also resolve an offset or a shift. They go through `within_log`
+    // instead, which prints this tool's notices about the bounds of the log.
     match reset::position(options)?.unwrap_or(GroupPosition::Earliest) {
         GroupPosition::Offset(offset) => {
             let requested = partitions
@@ -277,6 +291,7 @@ async fn within_log(
 
     let mut offsets = BTreeMap::new();
     for (partition, offset) in requested {
+        // An unknown bound leaves the offset unchanged.
         let start = starts.get(&partition).copied().unwrap_or(offset);
         let end = ends.get(&partition).copied().unwrap_or(offset);
         let offset = if offset >= end {

@@ -1,7 +1,8 @@
 //! `kafka-reassign-partitions --execute` and `--cancel`.
 //!
-//! A plan has two kinds of changes. A *reassignment* changes which brokers have the replicas of a
-//! partition. A *move* transfers one replica to another log directory of the same broker.
+//! A *plan* is the JSON file with the target replicas of partitions. It has two kinds of changes. A
+//! *reassignment* changes which brokers have the replicas of a partition. A *move* transfers one
+//! replica to another log directory of the same broker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,6 +56,7 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
         to_json(&Plan::new(&current, &current_dirs))?
     );
 
+    // Set the throttles first, so that no data is copied at full speed.
     set_throttles(client, options, &plan, &current).await?;
     start_reassignments(client, options, targets).await?;
     start_moves(client, options, target_dirs).await
@@ -113,6 +115,7 @@ async fn cancel_reassignments(
         return Ok(());
     }
 
+    // A cancellation restores the original replicas, so their number needs no check.
     let allow_factor_change = true;
     let results = client.reassign(&active, allow_factor_change).await?;
     let errors = error_lines(&results);
@@ -138,6 +141,7 @@ async fn cancel_moves(
 ) -> Result<(), Stop> {
     let brokers = target_dirs.keys().map(|replica| replica.broker).collect();
     let dirs = client.replica_dirs(&brokers).await?;
+    // A replica has a `future` directory only while it is being moved.
     let moving: BTreeMap<Replica, String> = dirs
         .into_iter()
         .filter(|(replica, dirs)| dirs.future.is_some() && target_dirs.contains_key(replica))
@@ -169,6 +173,8 @@ async fn set_throttles(
     }
 
     if let Some(rate) = between_brokers {
+        // The lists of throttled replicas are rewritten, so they must also cover earlier
+        // reassignments.
         let in_progress = client.reassignments().await?;
         client
             .throttle_reassignment(&in_progress, current, &plan.replicas(), rate)

@@ -1,4 +1,7 @@
 //! `kafka-reassign-partitions`: moves partitions to other brokers and log directories.
+//!
+//! A *plan* is the JSON document that lists the target replicas of partitions, and optionally their
+//! log directories. `--generate` proposes a plan. `--execute`, `--verify` and `--cancel` read one.
 
 mod execute;
 mod verify;
@@ -139,6 +142,8 @@ fn action(options: &Options) -> Result<&'static str, Stop> {
     .concat();
     for (option, _) in options.given() {
         if !allowed.contains(&option) {
+            // Both options are given, so this call always fails, with Kafka's message for a
+            // conflict.
             options.exclude(option, &[action.name])?;
         }
     }

@@ -1,4 +1,8 @@
-//! `kafka-reassign-partitions --verify`
+//! `kafka-reassign-partitions --verify`: prints the progress of a plan, and removes its throttles
+//! when it is complete.
+//!
+//! A *plan* is the JSON file with the target replicas of partitions. It can reassign partitions to
+//! other brokers, and *move* replicas between the log directories of a broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,7 +26,7 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
 }
 
 /// Prints the state of each partition. Returns whether any reassignment is in progress, even one
-/// that is not in `targets`.
+/// that is not in `targets`, because all reassignments share the throttles of a broker.
 async fn print_partitions(
     client: &Client,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,
@@ -34,6 +38,7 @@ async fn print_partitions(
     let topics: BTreeMap<_, _> = topics.into_iter().collect();
 
     for (partition, target) in targets {
+        // A topic or partition that does not exist is reported with an empty replica set.
         let current = match topics.get(&*partition.topic) {
             Some(Ok(topic)) => topic
                 .partition(partition.partition)

@@ -79,13 +79,15 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     });
 
     print_total(printer.count);
+    // Kafka's system tests wait for this line. It is left out if standard output is closed.
     if options.has("enable-systest-events") && !printer.is_closed {
         println!("shutdown_complete");
     }
     result
 }
 
-/// Returns the value of `--max-messages`; `None` means unlimited.
+/// Returns the value of `--max-messages`; `None` means unlimited. Only -1 disables the limit: with
+/// any other negative number, no record is read.
 pub fn record_limit(options: &Options) -> Result<Option<u64>, Stop> {
     match options.number::<i64>("max-messages")? {
         None | Some(-1) => Ok(None),
@@ -142,6 +144,7 @@ fn config(options: &Options) -> Result<ClientConfig, Stop> {
     let defaults = [("client.id", "console-consumer"), (RESET, reset)];
     let config = load(file, overrides, &defaults)?;
 
+    // `reset` is only a default, so an explicit setting would silently defeat `--from-beginning`.
     if let Some(given) = config.get(RESET)
         && from_beginning
         && given != reset
@@ -274,6 +277,7 @@ impl Source {
         }
     }
 
+    /// Waits for the next record. Changes of the assignment are skipped.
     async fn next(&mut self) -> Result<ConsumedRecord, ClientError> {
         loop {
             match self {
@@ -367,6 +371,7 @@ impl Printer {
             return Ok(None);
         }
 
+        // Without a timeout, this value is unused, because the branch that sleeps is disabled.
         let timeout = self.timeout.unwrap_or_default();
         tokio::select! {
             biased;

@@ -61,7 +61,8 @@ const SETTINGS: &[(&str, &str)] = &[
 
 const LINE_READER: &str = "org.apache.kafka.tools.LineMessageReader";
 
-/// Kafka's default message for MESSAGE_TOO_LARGE.
+/// Kafka's default message for MESSAGE_TOO_LARGE. It replaces this client's default message, so
+/// that the output matches. A more specific message is printed unchanged.
 const TOO_LARGE: &str =
     "The request included a message larger than the max message size the server will accept.";
 
@@ -176,6 +177,8 @@ async fn produce(
 
         if is_sync {
             producer.flush().await;
+            // Either the record was rejected or the topic lookup has failed. Both errors are
+            // already printed.
             if has_failed.load(Ordering::Relaxed) || writer.is_none() {
                 return Err(Stop::Code(1));
             }
@@ -230,7 +233,8 @@ async fn for_each_line(mut each: impl AsyncFnMut(&str) -> Result<(), Stop>) -> R
     }
 }
 
-/// Waits for SIGINT or SIGTERM, flushes the producer, and exits the process.
+/// Waits for SIGINT or SIGTERM, flushes the producer, and exits the process. It cannot leave the
+/// exit to the main thread, which may be blocked on standard input.
 async fn flush_on_signal(producer: Arc<Producer<Sizes>>) {
     let code = interrupted().await;
     producer.flush().await;

@@ -99,6 +99,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     });
 
     print_total(printer.count);
+    // Kafka's system tests wait for this line. It is left out if standard output is closed.
     if options.has("enable-systest-events") && !printer.is_closed {
         println!("shutdown_complete");
     }
@@ -122,11 +123,15 @@ impl Printer {
         let mut interrupted = std::pin::pin!(interrupted());
         let mut idle_since = Instant::now();
         while self.limit.is_none_or(|limit| self.count < limit) {
-            // Flush before the next request, which acknowledges all records returned so far.
+            // If no fetched record is left, `poll` sends a request, which acknowledges all records
+            // returned so far. Flush first, so that no record is acknowledged without being
+            // printed.
             if !consumer.is_ready() && out.flush().is_err() {
                 self.is_closed = true;
                 return Ok(());
             }
+            // `poll` is not cancel safe, so signals are checked between the calls instead of in a
+            // `select!`.
             if let Some(code) = interrupted.as_mut().now_or_never() {
                 return Err(Stop::Code(code));
             }
@@ -134,11 +139,14 @@ impl Printer {
             let time_left = self
                 .timeout
                 .map(|timeout| timeout.saturating_sub(idle_since.elapsed()));
+            // Wait for at most `POLL`, or less if `--timeout-ms` expires earlier.
             let record = consumer.poll(time_left.unwrap_or(POLL).min(POLL)).await?;
             for (partition, error) in consumer.take_acknowledgement_errors() {
                 eprintln!("Failed to acknowledge records of partition {partition}: {error}");
             }
             let Some(record) = record else {
+                // `time_left` is from before the poll, so the tool polls once more after the
+                // timeout has expired.
                 if time_left == Some(Duration::ZERO) {
                     eprintln!("No record arrived in time.");
                     break;

@@ -1,4 +1,6 @@
 //! `kafka-consumer-perf-test`: measures how fast records are read.
+//!
+//! The `fetch` columns of the output leave out the time that the consumer has spent in rebalances.
 
 use std::time::{Duration, Instant};
 
@@ -123,6 +125,7 @@ fn config(options: &Options) -> Result<ClientConfig, Stop> {
 impl PerfTest {
     /// Consumes until the record limit is reached, or no event arrives within the timeout.
     async fn consume(&mut self, consumer: &mut GroupConsumer) -> Result<(), Stop> {
+        // Start of the current wait for an assignment; `None` while the consumer has one.
         let mut join_start = Some(Instant::now());
         while self.total.records < self.settings.limit {
             if let Some(record) = consumer.next_ready()? {
@@ -177,6 +180,7 @@ impl PerfTest {
         let joining = total.joining.saturating_sub(reported.joining);
         let fetching = elapsed.saturating_sub(joining);
 
+        // The constant 0 is the `threadId` column: there is only one consumer.
         println!(
             "{}, 0, {:.4}, {:.4}, {}, {:.4}, {}, {}, {:.4}, {:.4}",
             self.settings.date(now_ms()),

@@ -79,6 +79,9 @@ fn exact_size<const N: usize>(bytes: &[u8]) -> Result<[u8; N], DeserializeError>
 
 /// Formats a floating-point number like Java: in scientific notation outside of 10^-3 to 10^7, and
 /// with at least one digit after the point.
+///
+/// `plain` and `scientific` are Rust's two renderings of the number. The caller formats them in the
+/// original type, because an `f32` that is widened to `f64` prints additional digits.
 fn decimal(value: f64, plain: &str, scientific: &str) -> String {
     let is_in_plain_range = value == 0.0 || (1e-3..1e7).contains(&value.abs());
     if is_in_plain_range || value.is_nan() {

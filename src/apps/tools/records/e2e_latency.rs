@@ -68,6 +68,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         return Err(options.usage("Invalid value for --producer-acks. Please use '1' or 'all'."));
     }
 
+    // An omitted option counts as 0. The minimum also makes the casts below safe.
     let number = |name: &str, min: i32| match options.number(name)?.unwrap_or(0) {
         number if number >= min => Ok(number),
         _ => Err(options.usage(format!("Value for --{name} must be at least {min}."))),
@@ -78,6 +79,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
         value: number("record-size", 0)? as usize,
         headers: number("num-headers", 0)? as usize,
         header_key: number("record-header-key-size", 0)? as usize,
+        // -1 fails the conversion, and so becomes a null value.
         header_value: usize::try_from(number("record-header-size", -1)?).ok(),
     };
 
@@ -202,6 +204,8 @@ async fn consumer_at_end(
         .topic_partitions()
         .map(|partition| (partition, Position::Latest))
         .collect();
+    // Resolve the end offsets now. If the consumer did so at its first fetch, it would skip the
+    // first record, which is written before that.
     let ends = client
         .find_positions(&positions, Isolation::ReadUncommitted)
         .await?;

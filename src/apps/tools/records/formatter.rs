@@ -1,4 +1,8 @@
 //! Message formatters of `kafka-console-consumer`, by the names of their Java classes.
+//!
+//! The default formatter prints the fields of any record as text. The *coordinator* formatters
+//! decode the internal topics in which the group, transaction and share coordinators store their
+//! state, and print JSON.
 
 use std::io::{self, Write};
 
@@ -11,7 +15,9 @@ use ottla_storage::batch::TimestampType;
 
 use crate::records::deserializer::Deserializer;
 
-/// Types of the records that [`CoordinatorFormat`] selects.
+// The key of a record in `__consumer_offsets` begins with a number for its type. Each of the three
+// formatters for that topic prints one range of types.
+
 const OFFSETS: std::ops::RangeInclusive<i16> = 0..=1;
 const CLASSIC_GROUPS: std::ops::RangeInclusive<i16> = 2..=2;
 const SHARE_GROUPS: std::ops::RangeInclusive<i16> = 10..=15;
@@ -285,11 +291,13 @@ impl CoordinatorFormat {
 
     /// Returns `None` for a record of a type that this format does not print.
     fn to_json(self, key: &[u8], value: Option<&[u8]>) -> Result<Option<String>, RecordError> {
+        // A tombstone has no value and thus no version. The 0 is never printed.
         let version = value.map_or(Ok(0), value_version)?;
         let types = match self {
             Self::Offsets => OFFSETS,
             Self::ClassicGroups => CLASSIC_GROUPS,
             Self::ShareGroups => SHARE_GROUPS,
+            // The next two formats have a topic of their own, so they need no filter by type.
             Self::Transactions => {
                 let (key, value) = TransactionRecord::decode(key, value)?.to_json(version);
                 return Ok(Some(record_json(key, value)));
@@ -320,6 +328,7 @@ fn record_json(key: String, value: Option<String>) -> String {
 
 /// Turns `{"type":"1",...` into `{"type":1,...`.
 fn unquote_first_value(json: String) -> String {
+    // The first four quotes enclose the name and the value of the first field.
     let parts: Vec<&str> = json.splitn(5, '"').collect();
     match parts[..] {
         [begin, name, colon, number, rest] => format!("{begin}\"{name}\"{colon}{number}{rest}"),

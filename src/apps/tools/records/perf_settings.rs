@@ -27,7 +27,7 @@ pub struct PerfSettings {
     pub limit: u64,
     /// Time without a record after which the test ends.
     pub timeout: Duration,
-    /// Interval of the detailed statistics.
+    /// Interval of the detailed statistics; `None` without `--show-detailed-stats`.
     pub interval: Option<Duration>,
     date_format: String,
 }
@@ -56,6 +56,7 @@ impl PerfSettings {
             .unwrap_or("yyyy-MM-dd HH:mm:ss:SSS");
 
         Ok(Self {
+            // With a negative number, no record is read.
             limit: u64::try_from(limit).unwrap_or(0),
             timeout: Duration::from_millis(timeout_ms),
             interval: is_detailed.then_some(Duration::from_millis(interval_ms)),

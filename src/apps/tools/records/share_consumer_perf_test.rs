@@ -125,10 +125,12 @@ impl PerfTest {
     async fn consume(&self, consumer: &mut ShareConsumer, number: usize) -> Result<Total, Stop> {
         let mut total = Total::default();
         let mut reported = Total::default();
+        // All times in this function are durations since the start of the test.
         let mut last_record = self.start.elapsed();
         let mut reported_at = last_record;
 
-        // All records of a response count, even if they exceed the limit.
+        // `is_ready` means that fetched records are left. They are all counted and acknowledged,
+        // even if they exceed the limit.
         while consumer.is_ready() || self.records.get() < self.settings.limit {
             let record = consumer.poll(POLL).await?;
             for (partition, error) in consumer.take_acknowledgement_errors() {
@@ -186,7 +188,8 @@ impl PerfTest {
         println!("{}", summary(total));
     }
 
-    /// Formats a report line with `total` and the rates between `before` and `total`.
+    /// Formats a report line for the period between `from` and `to`, which count from the start of
+    /// the test. `before` and `total` are the counters at these two times.
     fn line(&self, total: Total, before: Total, from: Duration, to: Duration) -> String {
         let date = |at: Duration| self.settings.date(self.start_ms + at.as_millis() as i64);
         let elapsed = to.saturating_sub(from);

@@ -45,6 +45,7 @@ impl Throttle {
             std::future::pending::<()>().await;
         }
 
+        // The conversion fails if a tiny limit makes the interval too long for a `Duration`.
         let interval = Duration::try_from_secs_f64(1.0 / self.limit).unwrap_or(Duration::MAX);
         self.pending_pause = self.pending_pause.saturating_add(interval);
         if self.pending_pause >= PAUSE_MIN {

@@ -1,5 +1,9 @@
 //! `kafka-verifiable-consumer`: reads as a member of a group, and prints a JSON object for each
 //! event.
+//!
+//! Kafka's system tests parse these events, so their names and fields match those of Kafka's tool.
+//! A *batch* here is not a record batch. It corresponds to the result of one `poll` of the Java
+//! consumer: records that are reported in one event and committed together.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Write as _, stdout};
@@ -61,6 +65,7 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let close_timeout_ms = options.number("close-timeout")?.unwrap_or(CLOSE_TIMEOUT_MS);
     let close_timeout = Duration::from_millis(close_timeout_ms);
     let mut tool = VerifiableConsumer {
+        // A negative number means unlimited.
         remaining: usize::try_from(limit).unwrap_or(usize::MAX),
         is_verbose: options.has("verbose"),
         commits: !options.has("enable-autocommit"),
@@ -166,6 +171,7 @@ impl VerifiableConsumer {
         first: ConsumedRecord,
     ) -> Result<(), Stop> {
         let mut records = vec![first];
+        // Take no more than `--max-messages` allows, so that no further record counts as consumed.
         while records.len() < BATCH_RECORDS.min(self.remaining)
             && let Some(record) = consumer.next_ready()?
         {

@@ -1,5 +1,8 @@
 //! `kafka-verifiable-producer`: writes increasing numbers and prints a JSON object for each
 //! acknowledged record.
+//!
+//! Kafka's system tests parse these events and compare them with the consumed records, so their
+//! names and fields match those of Kafka's tool.
 
 use std::io::{Write as _, stdout};
 use std::sync::Arc;
@@ -67,6 +70,7 @@ impl Plan {
             // A negative number means unlimited.
             count: max_messages.try_into().unwrap_or(u64::MAX),
             throughput,
+            // With -1, as without the option, records get the current time.
             create_time: create_time.filter(|time| *time != -1),
             prefix: options.number("value-prefix")?,
             keys: options.number("repeating-keys")?,
@@ -125,6 +129,7 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
             std::future::pending::<()>().await;
         }
 
+        // `--repeating-keys 0` is treated as 1, to avoid a division by zero.
         let key = plan.keys.map(|keys| (number % keys.max(1)).to_string());
         let value = match plan.prefix {
             Some(prefix) => format!("{prefix}.{number}"),
@@ -144,6 +149,8 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
         progress.sent.fetch_add(1, Ordering::Relaxed);
         topic.send(record, texts).await;
 
+        // Like Kafka's tool, add the whole time since the start after each record, not the time
+        // since the previous record. The timestamps therefore advance faster than the clock.
         if let Some(time) = &mut create_time {
             *time = time.saturating_add(start.elapsed().as_millis() as i64);
         }
@@ -180,6 +187,7 @@ fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
         let value = Value::from(texts.value.as_str());
         lines += &match batch.result {
             Ok(base_offset) => {
+                // With `acks=0`, the broker returns no offset, and each record is reported with -1.
                 let offset = if base_offset < 0 {
                     -1
                 } else {
@@ -195,6 +203,8 @@ fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
             Err(error) => {
                 let name = match error {
                     ClientError::Api(error) => error.exception(),
+                    // The event needs a Java class, so all errors without an error code are
+                    // reported as timeouts.
                     _ => "TimeoutException".to_owned(),
                 };
                 let message = Value::from(error.to_string());

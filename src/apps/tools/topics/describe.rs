@@ -1,4 +1,8 @@
-//! `kafka-topics --describe`
+//! `kafka-topics --describe`: prints a summary of each topic and a line for each partition.
+//!
+//! The *health* options, such as `--under-replicated-partitions`, limit the output to partitions
+//! with a problem. An *override* is any config whose value does not come from the built-in default,
+//! including one that is set on the broker. ELR stands for eligible leader replicas (KIP-966).
 
 use std::collections::BTreeMap;
 
@@ -50,6 +54,7 @@ async fn topics(client: &Client, options: &Options) -> Result<Vec<Topic>, Stop> 
         return Ok(Vec::new());
     }
 
+    // Describe the selected topics again, because the Metadata response above has no ELR.
     let limit = limit.unwrap_or(PARTITIONS_MAX);
     let topics = client
         .retry(|| client.topics_with_elr(&names, limit))
@@ -105,6 +110,7 @@ fn print_topic(
         return;
     }
 
+    // 1 is Kafka's default of `min.insync.replicas`.
     let min_isr = min_isr(configs).unwrap_or(1);
     for partition in &topic.partitions {
         let reassignment = find_reassignment(reassignments, topic, partition);
@@ -115,6 +121,7 @@ fn print_topic(
 }
 
 fn print_summary(topic: &Topic, overrides: &[&ConfigEntry], reassignments: &Reassignments) {
+    // Brokers before Kafka 2.8 have no topic ids.
     let id = if topic.id.is_nil() {
         String::new()
     } else {
@@ -170,6 +177,7 @@ fn matches_health(
         "under-replicated-partitions" => in_sync < replication_factor(partition, reassignment),
         "unavailable-partitions" => !partition.leader.is_some_and(is_live),
         "under-min-isr-partitions" => partition.leader.is_none() || in_sync < min_isr,
+        // `--at-min-isr-partitions`
         _ => in_sync == min_isr,
     })
 }

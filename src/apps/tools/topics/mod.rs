@@ -110,6 +110,8 @@ fn check_options(options: &Options) -> Result<&'static str, Stop> {
         options.required("topic")?;
     }
     if *action == "alter" {
+        // Configs are changed with `kafka-configs`. This check rejects `--config` although
+        // `ACTIONS_OF` allows it.
         options.exclude("alter", &["config"])?;
         options.required("partitions")?;
     }
@@ -138,8 +140,8 @@ fn check_options(options: &Options) -> Result<&'static str, Stop> {
     Ok(action)
 }
 
-/// Returns the topics that match `--topic`. If there are none, the tool fails unless `--if-exists`
-/// is given.
+/// Returns the topics that match `--topic`, or all topics without it. Fails if a non-empty pattern
+/// matches nothing, unless `--if-exists` is given.
 async fn selected(client: &Client, options: &Options) -> Result<Vec<Topic>, Stop> {
     let pattern = options.value("topic");
     let topics = client.all_topics().await?;
@@ -301,6 +303,7 @@ fn parse_replicas(text: &str) -> Result<Vec<i32>, Stop> {
     let mut repeated = Vec::new();
     for id in text.split(':') {
         let Ok(broker) = id.trim().parse::<i32>() else {
+            // The text of Java's `NumberFormatException`, which Kafka's tool prints.
             bail!("For input string: \"{id}\"");
         };
         if replicas.contains(&broker) {

@@ -1,4 +1,8 @@
 //! `kafka-streams-groups --describe`: the offsets, members and state of groups.
+//!
+//! A *task* processes one partition number of a subtopology. An active task reads the input, while
+//! standby and warmup tasks only keep a copy of its state. The layout of the tables reproduces that
+//! of Kafka's tool.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -34,6 +38,8 @@ pub async fn describe(client: &Client, options: &Options, id: &str) -> Result<()
         return Ok(());
     }
 
+    // The offsets are fetched even for a group without members, so a failed request is still
+    // reported.
     let offsets = offsets(client, &group).await?;
     if has_members {
         print_offsets(id, &offsets, is_verbose);
@@ -116,6 +122,7 @@ async fn offsets(client: &Client, group: &StreamsGroup) -> Result<Vec<Offset>, S
     let ends = lookup_offsets(client, &partitions, OffsetSpec::Latest).await?;
 
     let mut offsets = Vec::new();
+    // Both maps have the same keys, so their entries line up.
     for ((partition, start), end) in starts.into_iter().zip(ends.into_values()) {
         let committed = committed.get(&partition);
         let position = committed.map_or(start, |committed| committed.offset);

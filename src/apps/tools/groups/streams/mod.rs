@@ -1,5 +1,9 @@
 //! `kafka-streams-groups`: lists, describes and deletes the groups of Kafka Streams applications,
 //! and resets their offsets.
+//!
+//! *Input topics* are the source topics of the application's topology. *Internal topics* are those
+//! that Kafka Streams creates, for repartitioning and as changelogs of state stores. A reset first
+//! computes a *plan*, the new offsets of each group, and commits it only with `--execute`.
 
 mod describe;
 mod topology;
@@ -100,6 +104,7 @@ fn check_options(options: &Options) -> Result<(), Stop> {
     requires(options, "dry-run", &["reset-offsets"])?;
     requires(options, "execute", &["reset-offsets"])?;
 
+    // Deleting topics has no dry run, so a reset that deletes them needs `--execute`.
     if options.has("delete-all-internal-topics") {
         requires(
             options,
@@ -177,10 +182,14 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
         let group = match client.describe_streams_group(id).await {
             Ok(group) if !group.state().is_inactive() => {
                 reset::print_active(id, group.state().name());
+                // The empty entry keeps the heading of the table in the output, even if all groups
+                // are active.
                 plan.insert((*id).to_owned(), BTreeMap::new());
                 continue;
             }
             Ok(group) => Some(group),
+            // A missing group is not an error, because committing the offsets creates it. It has no
+            // topology, so only the topics in `--delete-internal-topic` can be deleted.
             Err(error) if error.code() == Some(ErrorCode::GroupIdNotFound) => None,
             Err(error) => return Err(execution_exception(error)),
         };
@@ -245,7 +254,11 @@ async fn partitions_to_reset(
     }
 }
 
-/// Returns the internal topics of the group whose names follow the naming scheme of Kafka Streams.
+/// Returns the internal topics of the group that are safe to delete.
+///
+/// A topic that the topology also lists as an input is left out. So is a topic whose name does not
+/// follow the naming scheme of Kafka Streams, because it may not belong to this application. An
+/// error is printed for the latter.
 fn internal_topics(group: &StreamsGroup) -> Vec<String> {
     let id = &group.description.group_id;
     let sources = group.source_topics();
@@ -265,7 +278,8 @@ fn internal_topics(group: &StreamsGroup) -> Vec<String> {
     internal.into_iter().map(str::to_owned).collect()
 }
 
-/// Returns whether the topic has the name of an internal topic of an application.
+/// Returns whether the topic has the name of an internal topic of an application: the application
+/// id, a dash, and a known ending, as in `shop-totals-changelog`.
 pub fn is_internal(topic: &str, application: &str) -> bool {
     let name = topic
         .strip_prefix(application)

@@ -1,4 +1,7 @@
 //! `kafka-producer-perf-test`: measures how fast records are written.
+//!
+//! The first `--warmup-records` records are the *warmup*, and the others the *steady state*, which
+//! gets a summary of its own.
 
 mod payload;
 mod stats;
@@ -70,6 +73,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let payload = Payload::new(&options)?;
     let config = config(&options)?;
 
+    // The transactional id can also come from a properties file, so this part of the plan has to
+    // wait for the configuration.
     if config.get("transactional.id").is_some() {
         let duration_ms = options
             .number("transaction-duration-ms")?
@@ -91,6 +96,7 @@ fn plan(options: &Options) -> Result<Plan, Stop> {
         }
         number => Ok(number.map_or(default, i64::unsigned_abs)),
     };
+    // The default is unused, because the option is required. A negative warmup counts as none.
     let records = positive("num-records", 0)?;
     let warmup: i64 = options.number("warmup-records")?.unwrap_or(0);
     let warmup = u64::try_from(warmup).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Keys and values of the records.
+//! Generates the keys and values of the records that `kafka-producer-perf-test` writes.
 
 use std::num::NonZeroU32;
 use std::path::absolute;
@@ -57,6 +57,7 @@ impl Payload {
         let keys = Keys::new(options)?;
         let kind = if let Some(file) = options.value("payload-file") {
             let delimiter = match options.value("payload-delimiter") {
+                // A shell passes `\n` as two characters, which stand for a line feed.
                 None | Some("\\n") => "\n",
                 Some(delimiter) => delimiter,
             };

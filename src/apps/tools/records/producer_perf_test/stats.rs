@@ -14,7 +14,7 @@ use std::time::Instant;
 use ottla_client::ClientError;
 use parking_lot::Mutex;
 
-/// Maximum number of latencies that are kept for the percentiles.
+/// Target for the number of latencies that are kept for the percentiles. Longer tests are sampled.
 const SAMPLES_MAX: u64 = 500_000;
 
 /// Send time and size of a record in flight.
@@ -161,6 +161,7 @@ impl Sums {
     }
 
     fn rates(&self, now_ms: u64) -> Rates {
+        // Count at least 1 ms, so that a very short period does not divide by zero.
         let per_second = 1000.0 / now_ms.saturating_sub(self.start_ms).max(1) as f64;
         let mib = self.bytes as f64 / (1 << 20) as f64;
         Rates {
@@ -200,6 +201,9 @@ impl Stats {
             total: Sums::default(),
             window: Sums::default(),
             latencies: Vec::new(),
+            // 1 for up to `SAMPLES_MAX` records, and proportionally more above that. The division
+            // rounds down, so almost twice `SAMPLES_MAX` latencies may be kept. The lower bound
+            // avoids a division by zero.
             records_per_sample: records / records.clamp(1, SAMPLES_MAX),
             reporting_ms,
             is_steady: false,
