@@ -1,5 +1,9 @@
 //! Measures how a consumer that reads an old log from disk affects unrelated traffic. The results
 //! describe the unrelated traffic, not the consumer.
+//!
+//! The old log is called cold, because its files are dropped from the page cache before each pass.
+//! The floor is a baseline server that only sends the file, and so shows the effect of the machine
+//! alone.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -94,6 +98,7 @@ fn read_cold_from_broker(options: &CatchUpOptions, is_over: &AtomicBool) -> Resu
         work.operations += 1;
 
         if reader.is_at_end() {
+            // The topic is empty, which `run` reports.
             if work.bytes == 0 {
                 break;
             }

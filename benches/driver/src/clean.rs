@@ -1,4 +1,7 @@
 //! Makes a compacted topic eligible for cleaning and waits until the broker has cleaned it.
+//!
+//! The topic was filled with `min.cleanable.dirty.ratio=1`, which keeps the cleaner from compacting
+//! it. Lowering the ratio starts the compaction.
 
 use std::path::PathBuf;
 use std::time::Duration;

@@ -154,6 +154,8 @@ impl Reader {
             }
 
             last_received = Instant::now();
+            // All batches have the same number of records, so the offset shows how many have
+            // arrived.
             let arrived = u64::try_from(self.offset - first_offset)? / batch_records as u64;
             schedule.arrived(arrived.min(batches), last_received, &mut latencies)?;
         }

@@ -38,6 +38,7 @@ impl ConsumerMember {
     pub fn new(config: &MemberConfig) -> Self {
         // Since KIP-1082, clients generate their own member ids. This id is derived from the
         // numbers of the group and the member, so it is the same in every run.
+        // The highest bit keeps the id of the first member from being the nil UUID.
         let group_bits = u128::from(config.group_number) << 64;
         let id = Uuid::from_u128((1 << 127) | group_bits | config.member_index as u128);
 
@@ -93,6 +94,7 @@ impl ConsumerMember {
 
         match response.error_code {
             errors::FENCED_MEMBER_EPOCH | errors::UNKNOWN_MEMBER_ID => {
+                // The coordinator has removed the member, which must join again with epoch 0.
                 Box::pin(self.join(connection, config)).await
             }
             _ => self.reconcile(response, connection, config).await,

@@ -1,6 +1,9 @@
 //! Ottla's controller with its thread and its metadata log, as the only voter of a cluster whose
 //! brokers are simulated. Requests are submitted in process, so the results include neither the
 //! network nor the replication of the log.
+//!
+//! The image is the controller's view of all metadata. Each phase of the benchmark prints its own
+//! measurements.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -223,6 +226,7 @@ impl Cluster {
             incarnation_id: Uuid::new_v4(),
             features: features.clone().collect(),
             log_dirs: vec![Uuid::from_u64_pair(1, broker_id.unsigned_abs().into())],
+            // -1 means that the broker has no record of a clean shutdown.
             previous_broker_epoch: -1,
             ..RegisterBroker::default()
         });
@@ -324,6 +328,8 @@ fn isr_expansions(image: &Image) -> IsrExpansions {
     let mut requests = IsrExpansions::new();
     let member = |id: &i32| IsrMember {
         broker_id: *id,
+        // -1 skips the check of the replica's broker epoch, which changes when that broker
+        // restarts.
         broker_epoch: -1,
     };
 

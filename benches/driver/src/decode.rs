@@ -1,4 +1,7 @@
 //! Lower bound for the cost of compressed batches: the codec only.
+//!
+//! `run` measures it for produced batches, and `clean` for a compaction. The names of the results
+//! begin with `floor`, which stands for a lower bound.
 
 use std::collections::HashSet;
 use std::fs;
@@ -60,6 +63,7 @@ fn decompress(
 /// Decompresses each block of an LZ4 frame to the start of `buffer`, and returns the total size.
 /// The blocks of the benchmarks are all compressed, and have no checksums.
 fn decompress_lz4(frame: &[u8], buffer: &mut [u8]) -> Result<usize> {
+    /// The magic number, two bytes of flags and the header checksum.
     const LZ4_HEADER_BYTES: usize = 7;
 
     let mut blocks = &frame[LZ4_HEADER_BYTES..];
@@ -93,11 +97,14 @@ pub fn clean(options: &CleanOptions) -> Result<()> {
     let new = sealed_batches(&options.after)?;
     let old_checksums: HashSet<_> = old.iter().map(|(header, _)| header.crc).collect();
 
+    // Level 0 selects the default level of zstd.
     let mut encoder = Compressor::new(0)?;
     let mut decoder = Decompressor::new()?;
     let mut buffer = vec![0; PLAIN_BYTES_MAX];
 
     let started_at = Instant::now();
+    // A batch with a new checksum was rewritten. Its records are only the input for the compression
+    // below, so decompressing them does not count as CPU time.
     let mut changed = Vec::new();
     for (header, body) in &new {
         if !old_checksums.contains(&header.crc) {

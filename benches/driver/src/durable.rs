@@ -2,6 +2,9 @@
 //! with one single-record request in flight, to partitions with `flush.messages=1`. Also measures
 //! the lower bound: how often the disk can sync appended data.
 //!
+//! The code calls this lower bound the floor. It uses one temporary file in place of each
+//! partition.
+//!
 //! One thread serves all connections, so that the clients take little CPU time from the broker.
 
 use std::os::unix::fs::FileExt;

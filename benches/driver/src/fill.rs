@@ -127,6 +127,7 @@ pub async fn keys(options: KeysOptions) -> Result<()> {
 
     let record_bytes = options.value_bytes + RECORD_OVERHEAD_BYTES;
     let records = (options.megabytes * 1_000_000 / record_bytes) as u64;
+    // There must be at least one key that the other records can repeat.
     let unique_percent = 100 - options.duplicates_percent.min(99);
     let keys = (records * unique_percent / 100).max(1);
 
@@ -242,6 +243,7 @@ pub fn value(random: &mut Random, bytes: usize) -> Vec<u8> {
 
     let mut value = Vec::with_capacity(bytes + 16);
     while value.len() < bytes {
+        // Each byte of the random number selects a word, and its upper 40 bits give the digits.
         let bits = random.next();
         for word in 0..8 {
             value.extend_from_slice(WORDS[(bits >> (word * 8)) as usize % WORDS.len()]);

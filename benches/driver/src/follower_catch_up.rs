@@ -55,6 +55,7 @@ pub async fn run(options: Options) -> Result<()> {
     let stream = connect(&target.broker.bootstrap)?;
 
     let dir = &options.replica_dir;
+    // The first additional byte shows that the follower has started to fetch.
     let start_bytes = await_growth(dir, log_bytes(dir)? + 1)?;
     if start_bytes >= options.log_bytes {
         bail!("the follower lacked too few records");

@@ -49,6 +49,7 @@ impl Histogram {
 
     /// Returns the percentile `share` (0 to 1) in ms, or `None` if there are no values.
     pub fn percentile_ms(&self, share: f64) -> Option<f64> {
+        // The position of the wanted value among the sorted values, counted from 1.
         let rank = ((self.count as f64 * share).ceil() as u64).max(1);
 
         let mut seen = 0;
@@ -57,6 +58,7 @@ impl Histogram {
             seen >= rank
         })?;
 
+        // The upper end of the last bucket may exceed every recorded value.
         let percentile_ns = highest_of(bucket).min(self.max_ns);
         Some(percentile_ns as f64 / 1e6)
     }

@@ -1,5 +1,8 @@
 //! Task that runs one group member, with either the classic or the consumer protocol. It joins on
 //! request, sends heartbeats, commits and leaves.
+//!
+//! After each change, the member reports its epoch and its number of partitions to the board. The
+//! benchmark reads the board to find out when the group is stable.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -180,6 +183,7 @@ impl MemberTask {
     async fn commit(&mut self) -> Result<()> {
         let (member_id, epoch) = self.state.id_and_epoch();
         let partition_index = self.state.first_partition().unwrap_or(0);
+        // Any offset will do. The number of commits so far gives one that increases.
         let offset = self.commits.latencies.borrow().count() as i64;
 
         let partition = OffsetCommitRequestPartition::default()

@@ -1,5 +1,7 @@
 //! Measures the CPU time and memory of a phase: of the broker processes, from /proc, or of a thread
 //! of this process.
+//!
+//! A phase is one measured part of a benchmark. Its results are printed as one line of JSON.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -169,6 +171,8 @@ impl Cpu {
         let clock = clock_getcpuclockid(Pid::from_raw(i32::try_from(pid)?))?;
         let total_s = Duration::from(clock.now()?).as_secs_f64();
 
+        // The exact total is split in the ratio of the ticks. A new process may have no tick yet,
+        // so the divisor is at least 1.
         let user_s = total_s * user_ticks / (user_ticks + system_ticks).max(1.0);
         Ok(Self {
             user_s,

@@ -1,4 +1,7 @@
 //! A producer with minimal cost: its only batch is prepared in advance and sent repeatedly.
+//!
+//! The baseline server is a minimal stand-in for a broker, which gets the same requests to show the
+//! lower bound of their cost.
 
 use anyhow::{Context, Result, bail};
 use bytes::Bytes;

@@ -59,6 +59,7 @@ pub async fn run(options: Options) -> Result<()> {
     let mut latencies = Histogram::default();
     let mut sent = 0;
     while sent < options.requests {
+        // The number of requests that should have been sent by now.
         let due = match options.rate {
             Some(rate) => (started_at.elapsed().as_secs_f64() * rate) as usize,
             None => sent + connections,
@@ -158,6 +159,7 @@ fn serve(listener: &TcpListener, connections: usize) -> Result<Cpu> {
 
 /// Responds to one request. Returns `false` if the connection is closed.
 fn respond(stream: &mut TcpStream) -> Result<bool> {
+    // The buffer is larger than a request, so that surplus bytes are detected.
     let mut request = [0; 2 * REQUEST_BYTES];
     match stream.read(&mut request) {
         Ok(0) => Ok(false),

@@ -1,4 +1,8 @@
 //! Phases of the group benchmark: members join, idle, commit, leave and rejoin.
+//!
+//! Each member is a task that executes commands. It reports its generation or member epoch to the
+//! board of its group. A group is stable when all members have the newest epoch and together own
+//! every partition. A meter measures the time and the broker's CPU time of a phase.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,7 +27,8 @@ use crate::target::Target;
 const FIND_COORDINATOR_VERSION: i16 = 4;
 /// Maximum duration of all phases together.
 const TIMEOUT: Duration = Duration::from_secs(300);
-/// Time between two rounds of triggered heartbeats in a rebalance.
+/// The time between two rounds of triggered heartbeats in a rebalance grows with the number of
+/// members, and is at least this long.
 const REBALANCE_INTERVAL_MIN: Duration = Duration::from_millis(20);
 const REBALANCE_INTERVAL_PER_MEMBER: Duration = Duration::from_micros(250);
 
@@ -179,6 +184,7 @@ async fn form(options: &GroupOptions, groups: &[Group]) -> Result<()> {
         member.commands.send(Command::Join)?;
     }
     for group in groups {
+        // Every epoch is later than -1, so the first stable state counts.
         group.board.wait_until_stable(options.members, -1).await;
     }
     meter.end("form", Work::of(options.total_members()))
@@ -260,6 +266,7 @@ async fn leave_and_return(options: &GroupOptions, groups: &[Group]) -> Result<()
     }
 
     let work = Work {
+        // Each round has two rebalances, but only the one after the leave has a latency.
         operations: 2 * options.leaves as u64,
         latencies,
         ..Work::default()

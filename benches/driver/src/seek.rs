@@ -1,4 +1,7 @@
 //! Looks up records by timestamps from the whole range of a log.
+//!
+//! For comparison, the same requests go to a baseline server that only returns a fixed response.
+//! Its cost is the lower bound, which is called the floor.
 
 use std::io::Write;
 use std::time::Instant;

@@ -168,6 +168,7 @@ impl Producer {
         for transaction in 0..options.transactions {
             let started_at = Instant::now();
             for batch in 0..options.batches {
+                // Each producer cycles through the partitions, starting at its own number.
                 let partition =
                     (number + transaction * options.batches + batch) % options.partitions;
                 let records = self.batch(options, &mut random);

@@ -3,6 +3,10 @@
 //! Outcomes must be exact, because a wrong one causes false findings or hides real ones. `Failed`
 //! means that the broker rejected the request or never received it. `Unknown` means that the
 //! request was sent, and that there was no response or one that leaves the outcome open.
+//!
+//! Times are ticks: values of a logical clock that only orders the events. An incarnation of a
+//! producer lasts from one InitProducerId request to the next. Some clients copy records from input
+//! partitions to output partitions within transactions.
 
 /// All operations of all clients, in any order. The times show whether one of two operations ended
 /// before the other began, or whether they overlapped.

@@ -6,6 +6,11 @@
 //! A line contains the times, the action with its fields in any order, and the outcome. Without
 //! times, an operation begins after the one above has ended: line `n` lasts from `10 n` to
 //! `10 n + 5`. A `#` starts a comment.
+//!
+//! In the example, incarnation 2 of producer 1 sends the values 11 and 12 to partition 0 in
+//! transaction 5, between the logical times 3 and 9. The broker acknowledges them at offset 40.
+//! Other actions name their partition with `of`. Reads have the high watermark in `hw`, the last
+//! stable offset in `lso`, and `records` as pairs `offset:value`.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};

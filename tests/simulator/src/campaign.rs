@@ -1,5 +1,10 @@
 //! Runs many seeds, each in its own process, and reports what they have found and what they have
 //! never reached.
+//!
+//! A seed determines one run of a simulated cluster, and a campaign is a series of consecutive
+//! seeds. A finding is a failed check. An action is a fault or an administrative task that a run
+//! injects. Each run counts its completed actions and its executed log statements, which measures
+//! the coverage.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;
@@ -19,7 +24,8 @@ use crate::actions::{FAULTS, LOSSES, OPERATIONS, PROCEDURES};
 use crate::report::Report;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
-/// Number of seeds from which a campaign fails if an action has never completed.
+/// A campaign with at least this many seeds fails if an action has never completed. A shorter one
+/// may miss an action by chance.
 const SEEDS_FOR_ALL_ACTIONS: u64 = 500;
 const REPOSITORY: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../..");
 /// Exclusive upper bound of a first seed that is chosen at random.

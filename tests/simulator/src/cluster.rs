@@ -1,5 +1,9 @@
 //! The nodes of a run, the clients that connect to them, and the random choices that actions and
 //! checks share.
+//!
+//! A run is one simulation, whose plan fixes the size and the settings of the cluster. An action is
+//! a fault or an administrative task, and the load is the set of clients that write and read
+//! meanwhile. Each node has a supervisor task, which restarts its process unless a hold exists.
 
 use std::cell::{Cell, RefCell};
 use std::net::Ipv4Addr;
@@ -153,8 +157,8 @@ impl Cluster {
         self.nodes_where(|node| node.is_broker)
     }
 
-    /// Chooses a node for a fault, with a preference for the one that has logged the last rare
-    /// event.
+    /// Chooses a node for a fault. It prefers the node that has last executed a rarely used log
+    /// statement, because that node is probably in the middle of an unusual change.
     pub fn victim(&self, is_candidate: impl Fn(&Node) -> bool) -> Result<&'static Node> {
         let candidates = self.nodes_where(is_candidate);
         let process = RARE_EVENT_PROCESS.load(Relaxed);
@@ -168,7 +172,7 @@ impl Cluster {
         }
     }
 
-    /// Chooses one or more nodes for a fault.
+    /// Chooses the nodes for a fault: all brokers, a single node, or a random selection.
     pub fn victims(&self) -> Vec<&'static Node> {
         match fastrand::u8(..6) {
             0 => self.brokers(),

@@ -4,6 +4,9 @@
 //! passes their system calls. The seed determines the [`plan`] of a [`cluster`]. The [`scenario`]
 //! runs the [`load`], the [`actions`] and the [`checks`] on it. A [`campaign`] starts one process
 //! for each seed, and adds up their [`report`]s.
+//!
+//! The load is the set of clients, and an action is a fault or an administrative task. A finding is
+//! a failed check. A job is one of the parallel workers of a campaign.
 
 mod actions;
 mod c_library;
@@ -95,6 +98,9 @@ fn parse_levels(text: &str) -> anyhow::Result<Targets> {
 }
 
 /// Runs one seed, and ends the process.
+///
+/// `core` is the number of the campaign's job or of the test, which selects a CPU core. It is
+/// `None` if a user repeats the seed.
 fn simulate(output: report::Output, until: Option<Duration>, core: Option<usize>) -> ! {
     // A seed must not outlive its campaign.
     if core.is_some() {

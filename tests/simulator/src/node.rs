@@ -2,6 +2,10 @@
 //!
 //! [`Node::supervise`] starts a process whenever none is running. An action keeps a node down with
 //! the [`Hold`] that it gets when it stops or crashes the node.
+//!
+//! The machine and its processes exist only in the simulated kernel. A volume is a simulated disk,
+//! and the plan has the choices that hold for the whole run. The scenario is the test code that
+//! injects actions, such as faults. A finding is a failed check, and ends the run.
 
 use std::cell::{Cell, RefCell};
 use std::fs;
@@ -97,6 +101,7 @@ impl Node {
     pub fn new(plan: &Plan, id: i32, is_broker: bool, is_controller: bool) -> Self {
         let name = format!("node-{id}");
 
+        // The volumes of node 1 are `node-1m` for the metadata, and `node-1a`, `node-1b` and so on.
         let has_metadata_dir = is_broker && plan.has_metadata_dir;
         let metadata_dir = has_metadata_dir.then(|| mount(&format!("{name}m")));
         let log_dir_count = if is_broker { plan.log_dirs } else { 1 };
@@ -227,7 +232,8 @@ impl Node {
         }
     }
 
-    /// Returns and clears [`Process::needs_restart`] of the latest process.
+    /// Returns and clears the restart request of the latest process. It is set if a lack of disk
+    /// space or file descriptors has taken a log directory offline until the next start.
     fn take_restart_request(&self) -> bool {
         let Some(process) = self.process.get() else {
             return false;
@@ -257,6 +263,7 @@ impl Node {
             return Ok(());
         };
 
+        // The rest of the message names both directories by their absolute paths.
         let copies = rest.split([' ', '.']).filter(|word| word.starts_with(ROOT));
         let created = |path: &str| fs::metadata(path).and_then(|copy| copy.created()).ok();
         let older = any(copies.min_by_key(|path| created(path)))?;

@@ -1,4 +1,8 @@
 //! The choices of a seed that hold for the whole run: machines, nodes and settings.
+//!
+//! A seed is the number from which a simulation derives all its random choices. Its run consists of
+//! rounds, each of which injects some faults or administrative tasks. A value that is repeated in a
+//! list of choices is chosen more often.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -153,6 +157,7 @@ impl Plan {
         let brokers = seed.choose("brokers", &[1, 2, 3, 3, 3, 3, 3, 4, 4, 4, 5, 6, 7]);
         let has_dedicated_controllers = seed.enables("dedicated controllers");
         let mut voters = seed.choose("voters", &[1, 1, 2, 3, 3, 3, 3, 5]);
+        // Without dedicated controllers, each voter runs on one of the brokers.
         if !has_dedicated_controllers {
             voters = voters.min(brokers);
         }

@@ -2,6 +2,13 @@
 //!
 //! [`start`] installs the log, which also counts the executed log statements. Every run ends in
 //! [`finish`], which prints the [`Report`]. Any thread can end the run with [`fail`].
+//!
+//! A run simulates a cluster for one seed, and a campaign starts a process for each of many seeds.
+//! A finding is a failure of the simulated nodes or clients, and gives the exit code 1. The exit
+//! code 2 means that the simulator itself has failed.
+//!
+//! "Inside the kernel" means within `kernel::with`, where a thread leaves the simulation and makes
+//! real system calls. `kernel::detach` leaves it for good.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::BTreeMap;
@@ -38,7 +45,8 @@ static COUNTERS: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 pub struct Report {
     pub finding: Option<String>,
-    /// The hash of the run: see [`kernel::Kernel::trace`].
+    /// A hash of all scheduling decisions, packets and writes. Two runs of a seed must have the
+    /// same.
     pub trace: u64,
     pub simulated: Duration,
     /// Completed actions by name, and executed log statements by `file:line`.
@@ -177,6 +185,8 @@ fn dump(directory: &Path) -> io::Result<()> {
                 std::fs::create_dir_all(target)?;
             } else {
                 let mut file = std::fs::File::create_new(target)?;
+                // `written` lacks the zeros at the end of a preallocated file, which `set_len`
+                // adds.
                 file.write_all(inode.file.written())?;
                 file.set_len(inode.file.len() as u64)?;
             }
@@ -231,6 +241,8 @@ fn count_statement(statement: &Metadata<'_>) {
     let (Some(file), Some(line)) = (statement.file(), statement.line()) else {
         return;
     };
+    // In `tracing`, more verbose levels compare as greater. The simulator's own files are in
+    // `tests/`.
     if *statement.level() > Level::INFO || !file.starts_with("src/") {
         return;
     }

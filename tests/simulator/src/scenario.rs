@@ -1,6 +1,10 @@
 //! One run: starts the cluster and its load, runs rounds of concurrent actions, and checks the
 //! result.
 //!
+//! The load is the set of clients. An action is a fault, or an operation such as a reassignment.
+//! The seed determines all random choices, including the plan: the size and the settings of the
+//! cluster.
+//!
 //! A round is of one of three kinds:
 //!
 //! - Faults: any combination of faults and operations, none of which destroys acknowledged data.
@@ -34,6 +38,8 @@ const DURATION_MAX: Duration = Duration::from_secs(3 * 3600);
 
 const SCENARIO_STACK_BYTES: usize = 16 << 20;
 
+/// Runs a seed, at most until the simulated time `until`.
+///
 /// Returns the first finding as an error. Findings in other tasks end the process.
 pub fn run(seed: u64, until: Option<Duration>) -> Result<()> {
     let plan = Plan::new(Seed(seed));
@@ -102,6 +108,8 @@ async fn simulate(plan: Plan) -> Result<()> {
     })
     .await;
 
+    // A blackout cuts the power of all nodes. It may lose acknowledged records, so it follows the
+    // checks of the clients.
     if !cluster.plan.is_tiered && one_in(3) {
         recovery::check_blackout(cluster).await?;
     }
@@ -140,6 +148,7 @@ async fn round(cluster: &'static Cluster) -> Result<()> {
     };
 
     match kind {
+        // Without a second replica, nothing could repair a loss, so the round has only faults.
         Loss if cluster.plan.replication_factor > 1 => run_loss(cluster, actions).await?,
         Faults | Loss => run_all(cluster, actions).await,
         Procedure => {
@@ -188,7 +197,8 @@ pub async fn run_all(cluster: &'static Cluster, actions: Vec<&Action>) {
     .await;
 }
 
-/// Delays the start of an action by up to `spread_s` seconds, and sometimes until a rare event.
+/// Delays the start of an action by up to `spread_s` seconds, and sometimes until a node executes a
+/// rarely used log statement.
 async fn wait_for_start(spread_s: u64) {
     wait_up_to(spread_s).await;
 

@@ -1,6 +1,9 @@
 //! The seeds that have found a fault, each named after it. `cargo test` runs one of them,
 //! `just test-quick-seeds` the other quick ones, and `just simulate-regressions` all.
 //!
+//! A seed determines a whole run of the simulator: the cluster, the injected faults and the order
+//! of all threads. A run passes if it has no finding, which is a failed check.
+//!
 //! A change of the node or of the simulator changes the course of a seed. The seed then keeps its
 //! cluster and its choice of actions, but may no longer reach its fault.
 
@@ -16,6 +19,9 @@ const CORE_VARIABLE: &str = "OTTLA_SIMULATOR_CORE";
 static BUSY_CORES: Mutex<BTreeSet<usize>> = Mutex::new(BTreeSet::new());
 
 /// Runs a seed in another process, which executes only the named test.
+///
+/// A process can run only one simulation, and ends with it. The child process reaches this function
+/// again through the same test.
 fn run(test: &str, seed: u64) -> Report {
     // The variable is set only in the child process, which runs the seed and exits.
     if let Ok(core) = std::env::var(CORE_VARIABLE) {
@@ -26,6 +32,7 @@ fn run(test: &str, seed: u64) -> Report {
         crate::simulate(output, None, core.parse().ok());
     }
 
+    // Each simulation keeps its threads on one core, so parallel tests claim different ones.
     let core = (0..)
         .find(|core| BUSY_CORES.lock().unwrap().insert(*core))
         .unwrap();

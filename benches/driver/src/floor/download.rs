@@ -1,5 +1,8 @@
 //! Baseline for remote reads: downloads ranges of objects into one buffer, computes their
 //! checksums, and sends them to a consumer.
+//!
+//! It is the lower bound for a broker that serves tiered segments. The server is a thread of this
+//! process, and only its CPU time counts. `announce` sends the length prefix of a response.
 
 use std::hint::black_box;
 use std::io::{BufRead, BufReader, Read, Write};

@@ -200,6 +200,7 @@ fn run_with_consumer(
 
 /// Measures the lower bound for consumers. Each has its own thread and its own server thread.
 pub fn consume(options: ConsumeOptions) -> Result<()> {
+    // The server sends only full responses, so the file must hold at least one.
     let log_bytes = options.bytes.max(options.max_bytes as u64);
     let log = Scratch::filled(&options.config.dir, log_bytes)?;
     let (listener, address) = options.config.listen(0)?;
@@ -366,6 +367,7 @@ fn relay_all(
     let mut request = vec![0; request_bytes];
 
     while let Some(frames) = appender.receive(&mut producer)? {
+        // Only a part of a request has arrived.
         if frames.is_empty() {
             continue;
         }
@@ -508,6 +510,7 @@ fn joined<T>(result: thread::Result<Result<T>>) -> Result<T> {
 
 impl<'a> Appender<'a> {
     fn new(log: &'a File, frame_bytes: usize) -> Self {
+        // The buffer holds one request even if that is larger than `RECEIVE_BYTES`.
         let buffered_frames = (RECEIVE_BYTES / frame_bytes).max(1);
         Self {
             log,
@@ -524,6 +527,7 @@ impl<'a> Appender<'a> {
     /// Receives once, appends the requests that are now complete, and returns them. Returns `None`
     /// if the connection is closed.
     fn receive(&mut self, stream: &mut TcpStream) -> Result<Option<&[u8]>> {
+        // The buffer is full and all its requests are appended, so it is reused from the start.
         if self.appended == self.buffer.len() {
             self.appended = 0;
             self.received = 0;
@@ -552,6 +556,7 @@ impl<'a> Appender<'a> {
             for cipher in &self.ciphers {
                 cipher.apply(body);
             }
+            // The checksum is computed only for its cost.
             black_box(crc_fast::crc32_iscsi(body));
 
             self.log.write_all_at(body, self.position)?;

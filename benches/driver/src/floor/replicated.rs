@@ -3,6 +3,10 @@
 //! to two followers, which do the same, and answers the client when both have responded.
 //!
 //! As with a cluster, the CPU time is that of all three processes.
+//!
+//! All requests have the same size. An `Appender` receives them, writes them to a temporary
+//! `Scratch` file and prepares their responses. The first use of memory is slow, so
+//! `warm_up_memory` writes and deletes as much data before the measurement.
 
 use std::fs::{self, File};
 use std::hint::black_box;
@@ -83,6 +87,7 @@ pub fn produce(options: ProduceOptions) -> Result<()> {
 pub fn catch_up(options: CatchUpOptions) -> Result<()> {
     let dir = &options.config.dir;
     let request = fetch_frame(i32::try_from(FETCH_MAX_BYTES)?)?;
+    // Both the source and its copy are in the page cache.
     warm_up_memory(dir, 2 * options.missing_bytes)?;
     let source = Scratch::filled(dir, options.missing_bytes)?;
     let copy = Scratch::new(dir, 1)?;
@@ -153,6 +158,7 @@ pub fn replica(options: ReplicaOptions) -> Result<()> {
     let (listener, address) = options.config.listen(0)?;
     println!("{address}");
 
+    // With TLS, each record is decrypted once, and encrypted again for each follower.
     let connections = 1 + followers.len();
     let appender = options
         .config

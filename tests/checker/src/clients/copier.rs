@@ -3,6 +3,11 @@
 //!
 //! The copier aborts some transactions and gives up on some requests. Its earlier incarnations are
 //! fenced, but sometimes keep sending.
+//!
+//! An incarnation of the producer lasts from one InitProducerId request to the next. A fenced one
+//! is called a zombie. Every request is recorded in a history, which is checked after the run. A
+//! copy has a new unique value, and the history names the input value as its source. Partitions are
+//! numbered across topics: the inputs come first, and the outputs start at `INPUTS`.
 
 use std::collections::BTreeMap;
 
@@ -42,6 +47,8 @@ pub struct Copier {
 
 impl Copier {
     pub fn new(shared: &Shared, input: Partition) -> Self {
+        // The copiers alternate between the protocols before and since KIP-890, so that a run tests
+        // both.
         let protocol = if input.is_multiple_of(2) && !shared.has_old_transactions() {
             TxnProtocol::Since890
         } else {
@@ -112,6 +119,8 @@ impl Copier {
         let txn = self.shared.number();
         let value = self.shared.number();
         let random_partition = self.shared.random_output();
+        // For a partition of its last transaction, the zombie skips AddPartitionsToTxn. The batch
+        // then reaches the leader, which must reject it.
         let partition = zombie.last_partition().unwrap_or(random_partition);
 
         zombie
@@ -124,6 +133,9 @@ impl Copier {
 
     /// Copies the latest record of an output partition, so that the open transaction depends on
     /// another one.
+    ///
+    /// Returns `Outcome::Ok` too if there is nothing to copy, because the transaction can then
+    /// continue.
     async fn copy_output(&mut self, txn: TxnId) -> Result<Outcome> {
         let output = INPUTS + self.input;
         let polled = self

@@ -5,6 +5,10 @@
 //! its response was lost, or has an indefinite error such as REQUEST_TIMED_OUT. If a later attempt
 //! is rejected, the unknown one may still have succeeded, so the outcome of the request is
 //! `Unknown` and not `Failed`.
+//!
+//! A route is the address of a leader or coordinator. The final deadline is the time by which the
+//! whole run must have ended. A frozen node is one whose process a test has suspended, so that it
+//! answers late.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -289,6 +293,8 @@ impl Link {
             .ok()?;
         let leader = routes::leader(&self.shared, partition, &response)?;
 
+        // The final reads refuse a leader whose epoch is outdated, because it may lack the newest
+        // records.
         let is_usable = self
             .shared
             .observe_leader_epoch(partition, leader.leader_epoch);
@@ -364,6 +370,7 @@ pub fn is_temporary(error: i16) -> bool {
 /// that the request failed if another attempt may have taken effect.
 fn outcome(error: i16, has_unknown_attempt: bool) -> Outcome {
     match error {
+        // A duplicate sequence number shows that an earlier attempt has written the batch.
         NONE | DUPLICATE_SEQUENCE_NUMBER => Outcome::Ok,
         _ if has_unknown_attempt => Outcome::Unknown,
         _ => Outcome::Failed,

@@ -4,6 +4,11 @@
 //! The next commit soon overwrites a committed offset that was lost, so only reads in between can
 //! detect the loss. The copiers read offsets only when they start a new incarnation. A lost offset
 //! remains visible only if its partition is never committed again.
+//!
+//! The copiers are the workers that copy the input partitions to the output partitions in
+//! transactions. A new incarnation is a restart of their producer. The inputs have the numbers
+//! below `INPUTS`. In a cluster, a read enters the checked history only after a later write has
+//! confirmed that its coordinator was still active.
 
 use anyhow::Result;
 use tokio::time::sleep;

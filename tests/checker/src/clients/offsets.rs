@@ -4,6 +4,10 @@
 //! its successor; Apache Kafka's does the same. In a cluster, a read therefore counts only if the
 //! same coordinator completes a write after it, which a replaced coordinator cannot do. This write
 //! confirms the read. It commits an offset of the witness topic, which has no other purpose.
+//!
+//! The history is the list of operations that is checked after the run. The link sends and retries
+//! the requests, and caches the address of the coordinator. This client is not a member of the
+//! group, so its member epoch is -1.
 
 use std::time::Duration;
 
@@ -127,6 +131,7 @@ impl Offsets {
     /// Returns whether the reads since the last call came from the active coordinator. Only then
     /// are they added to the history.
     pub async fn confirm(&mut self) -> bool {
+        // A single node cannot be replaced, and `fetch` has already added its reads.
         if !self.shared.is_cluster() {
             return true;
         }
@@ -136,6 +141,7 @@ impl Offsets {
 
         self.discard_reads_if_rerouted();
         let reads = std::mem::take(&mut self.unconfirmed);
+        // The reads are empty if they were discarded, and the caller must then read again.
         let is_confirmed = outcome == Outcome::Ok && !reads.is_empty();
         if is_confirmed {
             self.shared.add_to_history(reads);

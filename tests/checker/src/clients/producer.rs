@@ -1,6 +1,11 @@
 //! Idempotent or transactional producer that uses the protocol from before or after KIP-890. Since
 //! KIP-890, the broker adds partitions to transactions itself and each EndTxn bumps the epoch;
 //! before it, the client adds the partitions.
+//!
+//! Each operation is recorded in the history, which is checked after the run. Its outcome is ok,
+//! failed, or unknown if it may have taken effect without a definite response. `called` is the
+//! logical time of its start. An incarnation lasts from one InitProducerId request to the next, and
+//! a zombie is a fenced incarnation. The link sends and retries the requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -98,8 +103,8 @@ impl Producer {
         }
     }
 
-    /// Returns a partition of the last transaction if the client added any. A delayed batch for it
-    /// may still arrive.
+    /// Returns a partition of the last transaction if the client added any. It is meant for a copy
+    /// from `zombie`, whose `added` has these partitions.
     pub fn last_partition(&self) -> Option<Partition> {
         self.added.first().copied()
     }
@@ -157,6 +162,9 @@ impl Producer {
     }
 
     /// Sends the values as one batch, after adding the partition to the transaction if necessary.
+    ///
+    /// If the values are copies of other records, `sources` has the original values for the
+    /// history.
     pub async fn send(
         &mut self,
         txn: Option<TxnId>,
@@ -210,6 +218,8 @@ impl Producer {
             .success()
             .and_then(produced_partition)
             .map(|partition| partition.base_offset)
+            // A response with DUPLICATE_SEQUENCE_NUMBER counts as a success, but may have the
+            // offset -1.
             .filter(|offset| *offset >= 0);
         Ok((result.outcome, base_offset))
     }

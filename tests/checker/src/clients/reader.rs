@@ -1,5 +1,10 @@
 //! Reads partitions and their end offsets as a consumer does, and records the results in the
 //! history.
+//!
+//! The history is the list of operations that the judge checks after the run. Its times are ticks
+//! of a logical clock. The link sends and retries the requests. Some runs damage segments for a
+//! while, and then expect corrupt batches. The final deadline is the time by which the whole run
+//! must have ended.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,6 +74,8 @@ impl Reader {
             }
 
             let polled = self.poll(partition, isolation, *position).await?;
+            // After a failure, the position may be out of range, so the reader starts again at
+            // offset 0.
             *position = polled.map_or(0, |fetched| fetched.next_offset);
             sleep(self.shared.pause() * 3 / 2).await;
         }
@@ -222,6 +229,7 @@ impl Reader {
             fetched,
             high_watermark: data.high_watermark,
             last_stable_offset: data.last_stable_offset,
+            // The epoch is -1 on a single node, where the leader is not looked up.
             leader_epoch: (result.leader_epoch >= 0).then_some(result.leader_epoch),
         }))
     }
@@ -234,6 +242,8 @@ impl Reader {
             return Ok(());
         }
 
+        // The only negative code is UNKNOWN_SERVER_ERROR, which also stands for a missing response.
+        // After OFFSET_OUT_OF_RANGE, the judge decides from the history whether records were lost.
         if error > 0 && error != OFFSET_OUT_OF_RANGE && !is_temporary(error) {
             bail!("Fetch of partition {partition} from {from}: error {error}");
         }
@@ -289,6 +299,7 @@ fn fetch_request(
         .with_min_bytes(1)
         .with_max_bytes(FETCH_MAX_BYTES)
         .with_isolation_level(i8::from(isolation == Isolation::Committed))
+        // The epoch -1 requests no fetch session.
         .with_session_epoch(-1)
         .with_topics(vec![topic])
 }

@@ -1,5 +1,10 @@
 //! A run: creates the topics, runs the workers until the time is up, then reads every partition to
 //! its end.
+//!
+//! The workers are concurrent clients. Writers fill the input topic, and copiers copy it to the
+//! output topic in transactions. Readers follow both topics, the offset poller reads the group's
+//! offsets, and the reassigner moves replicas. They record their operations in a history, which the
+//! caller checks.
 
 use std::path::PathBuf;
 
@@ -130,6 +135,7 @@ async fn create_topics(shared: &Shared, topic_config: &[String]) -> Result<()> {
         creatable_topic(shared, "in", INPUTS, topic_config),
         creatable_topic(shared, "out", OUTPUTS, topic_config),
     ];
+    // Clients commit an offset of the witness topic to confirm that a coordinator is still active.
     if shared.is_cluster() {
         topics.push(creatable_topic(shared, WITNESS, 1, topic_config));
     }
@@ -234,6 +240,7 @@ async fn call_until_ok<Q: Request + Clone>(
             return Ok(());
         }
 
+        // `is_over` also looks for the stop file, which moves the final deadline earlier.
         let is_out_of_time = || shared.is_over() && Instant::now() >= shared.final_deadline();
         if !is_temporary(result.error) || is_out_of_time() {
             bail!("error {}", result.error);

@@ -1,5 +1,9 @@
 //! State that the workers of a run share: the tick counter, the history, unique numbers and the
 //! random generator.
+//!
+//! The workers are the concurrent clients of the checker. The history lists their operations, each
+//! with the ticks of a logical clock at its start and its end. When the run is over, the workers
+//! stop, and final reads fetch each partition to its end.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -91,10 +95,12 @@ impl Shared {
         self.0.temporary_damage
     }
 
+    /// Returns whether there are several nodes, so that leaders and coordinators can move.
     pub fn is_cluster(&self) -> bool {
         self.0.replicas > 1 || self.0.bootstrap.len() > 1
     }
 
+    /// Returns whether the cluster supports only the transaction protocol from before KIP-890.
     pub fn has_old_transactions(&self) -> bool {
         self.0.old_transactions
     }

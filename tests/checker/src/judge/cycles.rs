@@ -1,6 +1,10 @@
 //! Cycles of dependencies between committed transactions: G0 and G1c in Adya's terms, which Jepsen
 //! also uses.
 //!
+//! A transaction has a write dependency on one whose records precede its own in a partition. It has
+//! a read dependency on one whose records it has copied, which are its sources. G0 is a cycle of
+//! write dependencies, and G1c a cycle of both kinds.
+//!
 //! Kafka takes no write locks, so it permits cycles that depend on the order of two producers in a
 //! partition. A write dependency therefore counts only between transactions of the same
 //! transactional id.
@@ -18,6 +22,7 @@ type Dependencies = BTreeSet<(TxnId, TxnId)>;
 pub fn judge(index: &Index, findings: &mut Findings) {
     let (writes, reads) = dependencies(index);
 
+    // A cycle of writes is also a cycle in the union of both kinds, and is reported only once.
     if let Some(txn) = first_unordered(&writes) {
         findings.add(
             Rule::WriteCycle,

@@ -1,4 +1,14 @@
 //! Index of a history for the lookups that the rules need.
+//!
+//! A history lists the operations of all clients, and the rules look for contradictions in it.
+//! Terms:
+//!
+//! - A tick is a time on a logical clock. An operation lasts from the tick `called` to `done`.
+//! - A send is one produced batch, in which each record has a unique value.
+//! - A poll is one Fetch request. A final read covers a whole partition, after all other
+//!   operations.
+//! - An incarnation of a producer lasts from one InitProducerId request to the next, which fences
+//!   it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -345,6 +355,8 @@ pub fn largest_before(spans: &[Span]) -> Vec<Option<i64>> {
     by_end.sort_by_key(|span| span.done);
     let mut by_end = by_end.into_iter().peekable();
 
+    // The spans are visited in the order of their starts. Each first takes in those that had ended
+    // by then, which also precede all later spans.
     let mut largest = None;
     let mut result = vec![None; spans.len()];
     for index in by_call {

@@ -4,6 +4,11 @@
 //! An operation with an unknown outcome may have taken effect or not, but all clients must observe
 //! the same result. Overlapping operations may have happened in either order. Every other
 //! contradiction is a finding.
+//!
+//! A history lists the requests of all clients with their times and outcomes. Each record has a
+//! unique value, and a poll is one Fetch request. Some clients copy input records to other
+//! partitions, and commit the group's offset in the same transaction. G0 and G1c are the names of
+//! two isolation anomalies in Adya's classification.
 
 mod cycles;
 mod index;

@@ -1,5 +1,10 @@
 //! Rules for the group's committed offsets, and for the copies of the input records below these
 //! offsets.
+//!
+//! The clients copy each input record to an output partition, and commit the input offset in the
+//! same transaction. Each record has a unique value, and the source of a copy is the value of its
+//! original. A span is an offset with the start and end times of its operation. The final read has
+//! the contents of a partition after the run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -90,6 +95,7 @@ fn offsets_come_from_commits(index: &Index, findings: &mut Findings) {
         partition, offset, ..
     } in &index.offset_reads
     {
+        // The offset -1 means that the group has none, which needs no commit.
         if offset >= 0 && !possible.contains(&(partition, offset)) {
             findings.add(
                 Rule::OffsetAborted,

@@ -1,5 +1,10 @@
 //! Rules for single polls and for polls compared with each other.
 //!
+//! A poll is one Fetch request with its response, and the final read has the contents of a
+//! partition after the run. A span is an offset with the start (`called`) and end (`done`) of its
+//! operation. `largest_before` returns for each span the largest offset of those that ended before
+//! it began.
+//!
 //! A limit is the high watermark or the last stable offset. Each poll reports both limits. Its
 //! records also imply a limit: a poll that returns offset 7 shows that the high watermark has
 //! reached 8. A later poll of the same leader must not report less than either value.
@@ -51,6 +56,7 @@ const LAST_STABLE_OFFSET: Limit = Limit {
     reported: |poll| poll.last_stable_offset,
     implied: |poll| match poll.isolation {
         Isolation::Committed => end_of_records(poll),
+        // Such a poll may read beyond the last stable offset, so it implies nothing.
         Isolation::Uncommitted => 0,
     },
 };

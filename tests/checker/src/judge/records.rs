@@ -1,5 +1,13 @@
 //! Rules for records: each value is stored once, at the acknowledged offset, in the order of
 //! sending, and permanently.
+//!
+//! Each record has a unique value. A send is one produced batch, whose outcome is unknown if it had
+//! no definite response. A poll is one Fetch request, and the final read has the contents of a
+//! partition after the run.
+//!
+//! A span is an offset with the start and end times of its operation. `largest_before` returns for
+//! each span the largest offset of those that ended before it began. The rules for the order skip a
+//! batch whose offset is unknown, because it was neither acknowledged with one nor read.
 
 use std::collections::{BTreeMap, BTreeSet};
 

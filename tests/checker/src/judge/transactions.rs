@@ -1,5 +1,10 @@
 //! Rules for transactions: they are atomic, not visible before they end, and contain nothing from a
 //! fenced producer.
+//!
+//! Each record has a unique value. A send is one produced batch, a poll is one Fetch request, and
+//! the final reads have the contents of the partitions after the run. An operation lasts from the
+//! logical time `called` to `done`. An incarnation of a producer lasts until the next
+//! InitProducerId request fences it.
 
 use std::collections::BTreeSet;
 
@@ -190,6 +195,8 @@ fn stable_offsets_wait(index: &Index, findings: &mut Findings) {
             continue;
         }
 
+        // The transaction is certainly open until the client requests its end, or requests a new
+        // incarnation, which aborts it.
         let open_until = transaction
             .end_called()
             .min(index.fencing_called(send.producer));

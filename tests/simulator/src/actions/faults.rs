@@ -1,4 +1,8 @@
 //! Faults of processes, networks and disks that destroy no acknowledged data.
+//!
+//! Each fault chooses its targets at random, lasts for a random time, and is then undone. An error
+//! means that the fault does not apply. A volume is a simulated disk. A supervisor task restarts a
+//! stopped or crashed node as soon as its hold, which is named `_down` here, is dropped.
 
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -40,7 +44,8 @@ pub async fn crash(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Crashes some nodes in the middle of their work on files.
+/// Crashes some nodes in the middle of their work on files. The simulated kernel chooses the system
+/// call, which is the crash point.
 pub async fn crash_at_file_call(cluster: &Cluster) -> Result<()> {
     let crashes = cluster
         .victims()
@@ -102,6 +107,7 @@ pub async fn relocate(cluster: &Cluster) -> Result<()> {
 pub async fn clock_jump(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|_| true)?;
     let process = node.process().context("the node is down")?;
+    // The shift divides the jump by up to 32, so that small jumps are common too.
     let offset_ms = fastrand::i64(-CLOCK_JUMP_MAX_MS..CLOCK_JUMP_MAX_MS) >> fastrand::u8(..6);
 
     info!(offset_ms, "setting the clock of {}", node.name);
@@ -161,6 +167,7 @@ async fn disturb_links(cluster: &Cluster, effect: Effect) -> Result<()> {
         effect,
     };
     let mut rules = vec![forward, reverse];
+    // Some faults affect only one direction.
     if one_in(3) {
         rules = some(rules);
     }
@@ -253,6 +260,8 @@ pub async fn full_disk(cluster: &Cluster) -> Result<()> {
 ///
 /// A failed log directory stays offline, so the operator restarts the node afterwards.
 pub async fn failing_disk(cluster: &Cluster) -> Result<()> {
+    // While another replica has lost data, this volume may have the only complete copy. The
+    // controller would elect a leader without that copy, which is a known limit.
     ensure!(
         !cluster.has_loss.get(),
         "an election does not wait for a failed log directory (decision 31)"

@@ -4,6 +4,9 @@
 //! Most actions stop a node, change its files and sync them. The node restarts when the action
 //! drops its `Hold`. The cluster is "disturbed" if other faults run at the same time, and the
 //! actions then avoid damage that only an otherwise healthy cluster can repair.
+//!
+//! A volume is a simulated disk. A crash point is a file system call at which the simulated kernel
+//! ends a process. An error means that the action does not apply, and is not a failure of the test.
 
 use std::fs;
 use std::io::{Seek as _, SeekFrom, Write as _};
@@ -87,6 +90,8 @@ fn restorable_files(cluster: &Cluster, node: &Node) -> Result<Vec<String>> {
         "checkpoint",
     ])?;
 
+    // A node can fetch its metadata log again only from a working quorum. `bootstrap.checkpoint`
+    // comes from formatting, so no other node supplies it.
     let can_restore_metadata = cluster.quorum_survives(node) && !cluster.is_disturbed.get();
     let mut files = files(&node.volumes);
     files.retain(|path| {
@@ -127,6 +132,8 @@ pub async fn power_loss(cluster: &Cluster) -> Result<()> {
 /// and the election must find that replica.
 pub async fn partial_blackout(cluster: &Cluster) -> Result<()> {
     ensure!(!cluster.is_disturbed.get(), "all replicas must be in sync");
+    // The controller compares the logs before an election only if it tracks eligible leader
+    // replicas (ELR, KIP-966).
     ensure!(
         cluster.plan.min_isr > 1 && feature_level("eligible.leader.replicas.version").await? > 0,
         "the election needs ELR"
@@ -166,6 +173,7 @@ fn damage_file(path: &str) -> Result<()> {
     let mut bytes = fs::read(path)?;
     let modified = fs::metadata(path)?.modified()?;
     let Some(last_nonzero) = bytes.iter().rposition(|byte| *byte != 0) else {
+        // The file is empty or has only zeros, so it has no data to damage.
         return Ok(());
     };
 
@@ -186,6 +194,7 @@ fn damage_file(path: &str) -> Result<()> {
         "zeroed sector" => bytes[sector].fill(0),
         "random sector" => fastrand::fill(&mut bytes[sector]),
         "misdirected sector" => {
+            // The sector gets the content of a random sector of the same file.
             let last_sector = (bytes.len() - sector.len()) / SECTOR_BYTES;
             let source = SECTOR_BYTES * fastrand::usize(..=last_sector);
             bytes.copy_within(source..source + sector.len(), sector.start);
@@ -316,6 +325,7 @@ pub async fn returned_files(cluster: &Cluster) -> Result<()> {
                 continue;
             }
 
+            // The write fails if the directory of the partition no longer exists.
             if fs::write(&path, snapshot.inode(inode).file.written()).is_ok() {
                 info!("restored {path}");
                 returned += 1;

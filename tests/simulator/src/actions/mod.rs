@@ -2,7 +2,7 @@
 //! undoes its faults before it returns.
 //!
 //! An error of an action means that it does not apply or was refused, which is normal during
-//! faults. An action reports a finding with [`fail`](crate::report::fail).
+//! faults. A failed check, which is called a finding, instead ends the run with `report::fail`.
 
 mod faults;
 mod losses;
@@ -80,7 +80,7 @@ pub fn choose(
         .collect()
 }
 
-/// Runs one random action. If it does not apply to the cluster, a few others are tried.
+/// Runs one random action. If it does not apply to the cluster, up to five others are tried.
 pub async fn run_one(cluster: &'static Cluster, actions: &'static [Action]) {
     for action in choose(cluster, actions, 6..=6) {
         let start = report::now();

@@ -1,5 +1,13 @@
 //! Requests of an operator. They run during faults, so any of them may fail. An operation that
 //! must undo its change repeats that request until it succeeds.
+//!
+//! A stream is a topic with a producer, whose acknowledged records are checked at the end of the
+//! run. `cluster.has_loss` is set while another action has destroyed data of a node that is not
+//! repaired yet. The cluster then depends on its eligible leader replicas (ELR, KIP-966) to elect a
+//! replica with all records, so operations must neither clear nor disable the ELR.
+//!
+//! `any` chooses one random item, and `some` several. `must` retries a request, and fails the run
+//! if it never succeeds.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -142,6 +150,7 @@ pub async fn elect(_: &Cluster) -> Result<()> {
 /// Enables unclean leader elections for a topic other than the first. The topic may then lose
 /// acknowledged records, but its replicas must still agree.
 pub async fn enable_unclean_elections(cluster: &Cluster) -> Result<()> {
+    // The first stream is skipped, so that this operation leaves a topic whose records are checked.
     let stream = any(cluster.streams.borrow().iter().skip(1).cloned())?;
     stream.may_lose_records.set(true);
 
@@ -210,6 +219,8 @@ pub async fn change_min_isr(cluster: &Cluster) -> Result<()> {
     } else {
         ConfigResource::new(ResourceKind::Broker, "")
     };
+    // `delete_topic` may remove a stream meanwhile, and restoring its setting would then never
+    // succeed.
     ensure!(
         !resource.name.starts_with("stream"),
         "the topic may be deleted"
@@ -237,6 +248,8 @@ pub async fn overwrite_settings(cluster: &Cluster) -> Result<()> {
     let node = any(cluster.brokers())?;
     let mut resource =
         AlterConfigsResource::default().with_resource_type(ResourceKind::Broker as i8);
+    // The request for one broker has no settings, and so removes all of them. During a loss, it is
+    // the only choice, because a change of the cluster's `min.insync.replicas` can clear the ELR.
     if fastrand::bool() || cluster.has_loss.get() {
         resource.resource_name = text(node.id.to_string());
     } else {
@@ -270,6 +283,8 @@ pub async fn change_features(cluster: &Cluster) -> Result<()> {
         .map(|(name, levels)| (name, *levels.end()))
         .collect();
     levels.retain(|name, level| {
+        // Upgrading `kraft.version` makes a static quorum dynamic for the rest of the run, so it is
+        // done less often.
         let is_wanted = name != "kraft.version" || one_in(3);
         is_wanted && features.finalized.get(name) != Some(level)
     });
@@ -290,6 +305,7 @@ pub async fn change_features(cluster: &Cluster) -> Result<()> {
 pub async fn request_goal(goal: Goal) -> Result<()> {
     let client = connect().await?;
     let request = Request {
+        // The remaining brokers may have too few racks, so the moved replicas may share one.
         relaxes_racks: matches!(goal, Goal::Drain(_)),
         ..Request::new([goal])
     };

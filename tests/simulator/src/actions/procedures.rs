@@ -1,4 +1,12 @@
 //! Procedures of an operator, and faults during which the cluster must stay available.
+//!
+//! Each procedure starts in a healthy simulated cluster. An error only means that it does not apply
+//! or was refused. A finding, which is a failed check, is reported with `fail` and ends the run.
+//! `must` retries a step, and reports a finding if it never succeeds. A node stays down until its
+//! hold, which is named `_down` here, is dropped.
+//!
+//! The probe topic exists only to test whether writes succeed. Maintenance is the cluster's
+//! permission to stop a node without making a partition or the quorum unavailable.
 
 use std::time::Duration;
 
@@ -28,7 +36,7 @@ use crate::scenario::run_all;
 /// Time within which TCP retransmits a dropped packet.
 const RETRANSMISSION_MAX: Duration = Duration::from_secs(65);
 const PROMPT_WRITE_MAX: Duration = Duration::from_secs(6);
-/// The terms of each maintenance.
+/// Each maintenance lasts for up to an hour, and must keep all partitions available.
 const TERMS: Terms = Terms {
     duration: Duration::from_secs(3600),
     allows_unavailable: false,
@@ -98,6 +106,9 @@ async fn write_promptly(when: &str, transactional_id: Option<&str>) {
 /// Kills a broker and lets it return. Writes must succeed promptly after its return, and with early
 /// fencing also while it is down. The time limits are those of `docs/operating/fast-failover.md`,
 /// with a wide margin.
+///
+/// With early fencing, the controller moves the leaders as soon as the broker's port refuses
+/// connections, instead of waiting for its session to expire.
 pub async fn failover(cluster: &'static Cluster) -> Result<()> {
     let node =
         any(cluster.nodes_where(|node| !node.is_controller && is_dispensable(cluster, node)))?;
@@ -112,12 +123,14 @@ pub async fn failover(cluster: &'static Cluster) -> Result<()> {
         create(&unreplicated).await;
     }
 
+    // The first transaction creates the coordinator's topic, which must not delay the timed writes.
     must("commit a transaction", async || {
         recovery::write_to_all_partitions(Some("probe")).await
     })
     .await;
     settle().await;
 
+    // The setting is enabled by default, and a run sets it only to disable it.
     let has_early_fencing = cluster
         .plan
         .setting("ottla.broker.early.fencing.enable")
@@ -148,6 +161,7 @@ pub async fn failover(cluster: &'static Cluster) -> Result<()> {
 pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
     let node = any(cluster.nodes_where(|node| is_dispensable(cluster, node)))?;
     let process = node.process().context("the node is down")?;
+    // Without a full volume, the node lacks file descriptors instead.
     let full_volume = (!one_in(4)).then_some(*any(&node.volumes)?);
 
     info!("exhausting {}", node.name);
@@ -192,6 +206,10 @@ fn set_exhausted(process: ProcessId, volume: Option<VolumeId>, resource: Resourc
 
 /// Some brokers refuse connections for less than a session timeout. No partition may fall below its
 /// minimum ISR (decision 13).
+///
+/// The controller takes a refused connection as a hint that the broker has failed, but a restarting
+/// proxy causes the same symptom. Runs with other timeouts than the defaults are skipped, because a
+/// timeout could also shrink an ISR.
 pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
     ensure!(
         cluster.plan.setting("replica.lag.time.max.ms").is_none(),
@@ -245,6 +263,7 @@ pub async fn proxy_restart(cluster: &'static Cluster) -> Result<()> {
 async fn restart(nodes: Vec<&Node>) {
     let start = now();
     let _down = join_all(nodes.iter().map(|node| node.stop())).await;
+    // `stop` kills a node that is still running after the grace period.
     if now() >= start + GRACE_PERIOD {
         fail("a node in maintenance has not stopped");
     }
@@ -387,6 +406,8 @@ async fn set_voter(node: &Node, is_voter: bool) -> Result<()> {
 
 /// Adds a broker, and lets the balancer move replicas to it during faults.
 pub async fn add_broker(cluster: &'static Cluster) -> Result<()> {
+    // The clients know only the ids up to `BROKER_ID_MAX`. The cluster grows by at most one broker
+    // beyond its initial size.
     ensure!(
         cluster.next_broker_id.get() <= BROKER_ID_MAX
             && cluster.brokers().len() <= cluster.plan.brokers,

@@ -1,4 +1,8 @@
 //! Counts the heap memory of each simulated process.
+//!
+//! All simulated processes share one real heap, and one may free memory that another has allocated.
+//! Each allocation therefore records its owner. `SCENARIO` is the process of the test code. It also
+//! owns the allocations of the simulated kernel and of threads outside the simulation.
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -6,6 +10,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use crate::kernel::{self, ProcessId, SCENARIO};
 
+/// The owner of an allocation is stored as a `u16`.
 const PROCESSES_MAX: usize = 1 << 16;
 
 static ALLOCATED_BYTES: [AtomicUsize; PROCESSES_MAX] =

@@ -1,4 +1,12 @@
 //! Calls with paths, and listings of directories.
+//!
+//! `replace!` defines functions that take the place of those of the C library. Simulated threads
+//! run the body if the optional `where` condition holds; all other calls go to the original. An
+//! `Err` sets `errno`.
+//!
+//! `with` calls the simulated kernel at once. `file_call` adds the delays, errors and crashes of a
+//! disk, and `preempt` sometimes lets another thread run. A volume is a simulated file system. An
+//! empty path stands for the file of the descriptor itself.
 
 use std::ffi::c_char;
 use std::mem::zeroed;

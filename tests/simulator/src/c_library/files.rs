@@ -1,7 +1,12 @@
 //! Calls on open files.
 //!
-//! A function with a condition on [`FIRST_FD`] passes real descriptors, such as that of stdout, to
-//! the original.
+//! `replace!` defines functions that take the place of those of the C library for simulated
+//! threads. An `Err` sets `errno`. Simulated descriptors start at `FIRST_FD`. A function with a
+//! `where` condition on it passes real descriptors, such as that of stdout, to the original.
+//!
+//! `with` calls the simulated kernel at once. `file_call` adds the delays, errors and crashes of a
+//! disk, and `preempt` sometimes lets another thread run. A volume is a simulated file system.
+//! Permissions and advice for the page cache are not simulated, so these calls only succeed.
 
 use std::ffi::c_void;
 use std::slice;
@@ -174,6 +179,7 @@ fn disk_call<T>(
     fd: Fd,
     action: impl FnOnce(&mut Kernel, &Location<'_>) -> Result<T>,
 ) -> Result<T> {
+    // The empty path stands for the file of the descriptor itself.
     let file = with(|kernel| kernel.locate(fd, ""))?;
     file_call(kind, &file, |kernel| action(kernel, &file))
 }

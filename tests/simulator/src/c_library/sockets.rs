@@ -1,4 +1,11 @@
 //! Sockets, host names and epoll.
+//!
+//! `replace!` defines functions that take the place of those of the C library for simulated
+//! threads. An `Err` sets `errno`. All sockets are non-blocking and use TCP over IPv4. Descriptors
+//! below `FIRST_FD` are real ones.
+//!
+//! `with` calls the simulated kernel. Inside it, a thread counts as not simulated, so a replaced
+//! function calls its original. `block` lets other threads run until a wakeup or a timeout.
 
 use std::ffi::c_char;
 use std::net::{Ipv4Addr, SocketAddrV4};

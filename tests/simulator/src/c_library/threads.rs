@@ -1,4 +1,12 @@
 //! Threads, futexes, clocks, randomness and the limits of the machine.
+//!
+//! `replace!` defines functions that take the place of those of the C library for simulated
+//! threads. `Ok(())` returns 0, and an `Err` sets `errno`. Simulated threads are real, but only the
+//! one that has the turn runs. It passes the turn on in `block` and `sleep`, and sometimes in
+//! `preempt`.
+//!
+//! `with` calls the simulated kernel. Inside it, a thread counts as not simulated, so a replaced
+//! function calls its original.
 
 use std::ffi::c_void;
 use std::slice;
@@ -12,6 +20,7 @@ use crate::kernel::{self, Result, ThreadId, Wait, block, preempt, sleep, with};
 
 /// Value of the monotonic clock at the start of a simulation.
 const UPTIME: Duration = Duration::from_secs(600);
+/// The option of `prctl` for the futex hash table of a process, from `linux/prctl.h`.
 const PR_FUTEX_HASH: i32 = 78;
 const PR_FUTEX_HASH_SET_SLOTS: u64 = 1;
 const FUTEX_HASH_SLOTS: u64 = 4096;
@@ -211,6 +220,7 @@ pub fn stay_on_core(index: Option<usize>) {
         let core = index.and_then(|index| permitted.cycle().nth(index));
 
         libc::CPU_ZERO(&mut set);
+        // `sched_getcpu` returns -1 after a failure, and core 0 is then used.
         libc::CPU_SET(core.unwrap_or(sched_getcpu().max(0) as usize), &mut set);
         libc::sched_setaffinity(0, size_of_val(&set), &raw const set);
 

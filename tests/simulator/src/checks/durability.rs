@@ -8,6 +8,9 @@
 //!
 //! A crash would show a violation only if it came at the right time. This module therefore reads
 //! the simulated volumes directly, once per second.
+//!
+//! A volume is a simulated disk with one log directory. It knows which bytes are synced. A stream
+//! is a topic whose acknowledged records the simulator checks.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,7 +45,8 @@ pub async fn watch(cluster: &Cluster) {
     loop {
         sleep(INTERVAL).await;
 
-        // A loss can damage or replace the checkpoints.
+        // A fault that destroys data of a node is in progress, and may damage or replace the
+        // checkpoints.
         if cluster.has_loss.get() {
             previous.clear();
             continue;

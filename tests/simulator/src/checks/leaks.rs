@@ -1,5 +1,9 @@
 //! Checks that the nodes release their resources: CPU, files, objects, connections, throttles and
 //! memory.
+//!
+//! The nodes run on a simulated kernel, whose disks (volumes) and descriptors the checks inspect
+//! directly. The object store of tiered storage is a volume too. `must` retries a check, and fails
+//! the run if it never passes.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -89,6 +93,8 @@ fn check_files(cluster: &Cluster, old_files: &BTreeSet<String>) -> Result<()> {
             is_temporary || file.ends_with(".log")
         };
 
+        // A node keeps these files for the operator on purpose: stray replicas, and the copies of
+        // files that a repair has replaced.
         let is_set_aside = file.contains("-stray") || file.contains("quarantine");
         ensure!(!is_leaked || is_set_aside, "{file} still exists");
     }

@@ -19,7 +19,8 @@ use crate::report::{fail, now};
 pub const RECOVERY_MAX: Duration = Duration::from_secs(600);
 pub const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Repeats `attempt` until it succeeds. After [`RECOVERY_MAX`], its last error is a finding.
+/// Repeats `attempt` until it succeeds. After `RECOVERY_MAX`, it fails the whole run with the last
+/// error. `goal` completes the message "failed to".
 pub async fn must<T>(goal: &str, attempt: impl AsyncFn() -> Result<T>) -> T {
     let start = now();
     loop {

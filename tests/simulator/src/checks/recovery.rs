@@ -1,4 +1,13 @@
 //! Checks that the cluster recovers, and that `ottla cluster health` agrees.
+//!
+//! `must` retries a check, and fails the run if it never passes. Other terms:
+//!
+//! - A scrub verifies the stored batches of replicas, and reports damaged ranges of offsets.
+//! - A repair fetches a damaged range from another replica. If none has it, an operator must accept
+//!   the loss, which gives up these records.
+//! - A loss in the sense of `await_repair` is an injected fault that destroys data of one node.
+//! - A directive is a stored instruction for the balancer, which moves replicas between brokers.
+//! - ELR stands for the eligible leader replicas of KIP-966.
 
 use std::cell::Cell;
 use std::sync::mpsc;
@@ -121,6 +130,7 @@ pub async fn check_blackout(cluster: &Cluster) -> Result<()> {
         if losses.iter().any(|row| is_compacted(&row.offsets.topic)) {
             has_dropped_keys.set(true);
         }
+        // With a single replica, the broker must recover without an operator.
         if cluster.plan.replication_factor > 1 {
             repairs::accept_losses(&client, &losses).await?;
         }
@@ -180,6 +190,7 @@ pub async fn check_without(cluster: &Cluster, absent: &Node) -> Result<()> {
         .flat_map(|topic| &topic.partitions)
         .filter(|partition| partition.replicas.contains(&absent.id))
         .collect();
+    // The health check need not notice a node that has no replica and no vote.
     let is_needed = !hosted.is_empty() || absent.is_voter.get();
     let health = Health::of(&state);
     if is_needed {
@@ -280,6 +291,7 @@ async fn check_moves(cluster: &Cluster, client: &Client) -> Result<()> {
     }
 
     let mut directives = read_directives(client).await?;
+    // This directive only marks a broker as decommissioned, and is no unfinished work.
     directives.retain(|directive| !matches!(directive, Directive::Decommissioned(_)));
     ensure!(
         directives.is_empty(),

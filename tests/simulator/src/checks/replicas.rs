@@ -1,5 +1,8 @@
 //! Reads partitions from each replica as a consumer with `read_committed`, and compares the
 //! replicas.
+//!
+//! `must` retries a step after an error. A finding is a failed check: `fail` reports it and ends
+//! the run without a retry. A scrub is the brokers' own verification of their stored batches.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -53,6 +56,7 @@ impl Content {
 
     /// Adds the records of a batch that are within `offsets`. An invalid record is a finding.
     fn add_batch(&mut self, batch: &FetchedBatch, offsets: Range<i64>) -> Result<()> {
+        // The argument limits the decompressed size, and is so large that it never applies.
         for record in batch.records(usize::MAX >> 1)? {
             let record =
                 record.unwrap_or_else(|error| fail(format!("{}: {error}", self.partition)));
@@ -128,6 +132,7 @@ async fn try_read_topic(name: &str) -> Result<Vec<Content>> {
 
     let mut contents = Vec::new();
     for (partition, state) in topic.named_partitions() {
+        // The replicas are compared from the first offset that all of them still have.
         let mut start = leader_offset(&client, &partition, OffsetSpec::Earliest).await?;
         for &broker in &state.replicas {
             let log_start = client

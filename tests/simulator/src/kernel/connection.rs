@@ -1,5 +1,8 @@
 //! One end of a TCP connection. smoltcp implements the protocol: handshake, windows,
 //! retransmissions and resets.
+//!
+//! This module does no I/O. The simulated network passes each arriving packet to
+//! `Connection::poll`, and delivers the packets that it returns.
 
 use std::net::SocketAddrV4;
 use std::time::Duration;
@@ -61,6 +64,7 @@ impl Connection {
         config.random_seed = seed;
         let mut interface = Interface::new(config, &mut Link::default(), Instant::ZERO);
         interface.update_ip_addrs(|addresses| {
+            // With the prefix length 0, all peers are on the local network and need no route.
             addresses.extend([IpCidr::new((*endpoints.local.ip()).into(), 0)])
         });
 
@@ -117,10 +121,12 @@ impl Connection {
 
         // smoltcp does not report why a socket has closed, so the transition determines the error.
         match (old_state, self.socket().state()) {
+            // The socket was already closed, or completes an orderly close.
             (State::Closed | State::LastAck | State::TimeWait, _) => {}
             (_, State::Closed) if !has_packet => self.error = Some(Errno::ETIMEDOUT),
             (State::SynSent, State::Closed) => self.error = Some(Errno::ECONNREFUSED),
             (_, State::Closed) => self.error = Some(Errno::ECONNRESET),
+            // As in Linux without keepalives, an open connection may be idle for any time.
             (_, State::Established | State::CloseWait) => self.socket().set_timeout(None),
             _ => {}
         }
@@ -168,6 +174,8 @@ impl Connection {
             self.socket().recv_slice(buffer)
         };
 
+        // smoltcp returns 0 if no bytes have arrived yet, whereas 0 from `recv` means the end of
+        // the stream. A broken connection reports its error once, and then the end of the stream.
         match received {
             Ok(0) if !buffer.is_empty() => Err(Errno::EAGAIN),
             Ok(len) => Ok(len),

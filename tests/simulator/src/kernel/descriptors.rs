@@ -1,4 +1,7 @@
 //! File descriptors, and edge-triggered epoll.
+//!
+//! All simulated processes share one table. A change of an object calls `notify`, which queues its
+//! descriptor in the epoll instance. `epoll_wait` later takes the queue with `take_ready`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddrV4;
@@ -46,7 +49,8 @@ pub struct Registration {
 struct Descriptor {
     process: ProcessId,
     object: Object,
-    /// A duplicate has the same number as its original.
+    /// Number of closes that release the descriptor. A duplicate has the same number as its
+    /// original, and only increases this count.
     references: usize,
     registration: Option<Registration>,
 }
@@ -60,6 +64,8 @@ pub(super) struct Descriptors {
 }
 
 impl Kernel {
+    /// Fails with EMFILE while a fault denies the calling process new descriptors. There is no
+    /// other limit.
     pub(super) fn check_descriptor_limit(&self) -> Result<()> {
         if self.caller().is_out_of_descriptors {
             Err(Errno::EMFILE)

@@ -1,4 +1,7 @@
 //! The content of a file, in the page cache and on the disk.
+//!
+//! The simulated file keeps both versions in memory, so that a power loss can drop any part of the
+//! unsynced changes.
 
 use fastrand::Rng;
 use memmap2::MmapMut;
@@ -19,6 +22,7 @@ impl Content {
         let len = buffer.len().min(self.len.saturating_sub(position));
         let written = self.written.get(position..).unwrap_or_default();
 
+        // The requested range may begin in the written bytes and continue in the implicit zeros.
         let (front, zeros) = buffer[..len].split_at_mut(len.min(written.len()));
         front.copy_from_slice(&written[..front.len()]);
         zeros.fill(0);
@@ -81,15 +85,20 @@ impl File {
         content.len = content.len.max(end);
 
         for map in &mut self.maps {
+            // A map may be shorter than the file, and gets only the part of the write that it
+            // covers.
             let range = position.min(map.len())..end.min(map.len());
             content.read(position, &mut map[range]);
         }
     }
 
     pub fn set_len(&mut self, len: usize) {
+        // A truncation before the unreadable byte removes the damage.
         self.bad_sector.take_if(|position| *position >= len);
         self.mark_dirty(len);
 
+        // The maps show zeros in place of the truncated bytes. The range is empty if the file
+        // grows.
         for map in &mut self.maps {
             let end = self.current.written.len().min(map.len());
             map[len.min(end)..end].fill(0);
@@ -136,6 +145,7 @@ impl File {
             _ => old_len,
         };
 
+        // Start with the bytes on the disk, and make room for the new ones that fit into `len`.
         let mut written = self.synced.written.clone();
         let written_len = written.len().max(self.current.written.len());
         written.resize(written_len.min(len), 0);

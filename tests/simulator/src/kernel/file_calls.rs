@@ -2,6 +2,9 @@
 //!
 //! The methods of the kernel take effect at once. A caller that needs the disk wraps them in
 //! [`file_call`], which adds the faults.
+//!
+//! A volume is a simulated disk with its file system. A fault can give a process a pending crash.
+//! The process then ends at its next crash point, which is a randomly chosen file call.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
@@ -69,6 +72,7 @@ pub fn file_call<T>(
     location: &Location<'_>,
     action: impl FnOnce(&mut Kernel) -> Result<T>,
 ) -> Result<T> {
+    // The scenario is the test code, which inspects and damages files. Faults do not apply to it.
     if with(|kernel| kernel.caller_id() == SCENARIO) {
         return with(action);
     }
@@ -246,6 +250,8 @@ impl Kernel {
             .unwrap_or(("", location.path));
         let parent = self.volumes[location.volume].find(location.start, parent)?;
 
+        // The location is the root of a volume or an open directory itself, and so has no name to
+        // change.
         if name.is_empty() {
             Err(Errno::EBUSY)
         } else {
@@ -390,6 +396,7 @@ impl Kernel {
         } else {
             volume.inode(inode).file.len()
         };
+        // The file can fill the blocks that it already has, and all free ones.
         let end_max = volume.inode(inode).allocated_bytes() + volume.free_bytes();
         let len = bytes.len().min(end_max.saturating_sub(start));
         if len == 0 {
@@ -467,6 +474,8 @@ impl Kernel {
 
     pub fn remove(&mut self, location: &Location<'_>, is_directory: bool) -> Result<()> {
         if let Err(errno) = self.check_removal(location, is_directory) {
+            // The check for leaked objects excuses a file whose removal came before its upload had
+            // completed.
             if errno == Errno::ENOENT {
                 let path = format!("/{}", location.label);
                 self.volumes[location.volume].failed_removals.insert(path);

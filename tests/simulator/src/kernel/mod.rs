@@ -5,6 +5,9 @@
 //! the seed decides which thread continues. If all threads wait, the clock advances to the next
 //! event. This module knows nothing about Kafka.
 //!
+//! A volume is a disk with its file system. The seed is the number from which all random choices
+//! derive. The scenario is the test code, which runs as the first process and injects the faults.
+//!
 //! All state is in one [`Kernel`], which [`with`] provides. Its methods are spread over the
 //! modules:
 //!
@@ -130,8 +133,9 @@ pub struct Kernel {
     descriptors: descriptors::Descriptors,
     /// The mapped files by the address of the map.
     maps: BTreeMap<usize, Fd>,
-    /// How often each pair of consecutive file calls of a thread has occurred. The key has their
-    /// two signatures: see `is_crash_point`.
+    /// How often each pair of consecutive file calls of a thread has occurred, so that crashes can
+    /// prefer rare pairs. Each number in the key is a hash of the kind of a call and of its file
+    /// extension.
     file_calls: BTreeMap<(u64, u64), u32>,
     trace: DefaultHasher,
 }

@@ -3,6 +3,10 @@
 //! Each call on a socket, each packet and each timer leads to [`Kernel::poll_connection`]. It
 //! passes new packets to [`Kernel::transmit`], and the scheduler calls [`Kernel::deliver`] when
 //! they arrive.
+//!
+//! A machine is identified by its IP address. Each end of a connection has an owner: a listener
+//! during the handshake, then the accept queue, then a descriptor. An orphan is an end that no
+//! process holds, for example after `close`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hasher;
@@ -49,7 +53,7 @@ pub struct Network {
     /// The address of each host name.
     pub names: BTreeMap<String, Ipv4Addr>,
     pub rules: Vec<Rule>,
-    /// The time at which a packet was last lost or delayed.
+    /// The time at which a rule last applied to a packet, which it may have dropped or delayed.
     pub last_drop: Duration,
 
     powered_off: BTreeSet<Ipv4Addr>,
@@ -97,6 +101,7 @@ impl Network {
     /// Returns the endpoints for a new connection, with the next ephemeral port that is free.
     fn assign_port(&mut self, machine: Ipv4Addr, remote: SocketAddrV4) -> Endpoints {
         loop {
+            // After port 65535, the numbers start again at the first ephemeral port.
             self.last_port = self.last_port.wrapping_add(1).max(FIRST_EPHEMERAL_PORT);
             let local = SocketAddrV4::new(machine, self.last_port);
             let endpoints = Endpoints { local, remote };
@@ -298,6 +303,7 @@ impl Kernel {
         let state = connection.socket().state();
 
         // Timer events are never cancelled. A new one is needed only if it is the earliest.
+        // It is at least one tick away, so that a timer that is due at once cannot stop the clock.
         connection.timer.take_if(|timer| *timer <= now);
         if let Some(next_poll) = next_poll.map(|at| at.max(now + TICK))
             && connection.timer.is_none_or(|timer| next_poll < timer)
@@ -346,6 +352,7 @@ impl Kernel {
             match effect {
                 Effect::Drop { percent } if self.random.u8(..100) < percent => return,
                 Effect::Delay(max) => arrival += self.up_to(max),
+                // The packet has escaped the drop, or `deliver` rejects it when it arrives.
                 Effect::Drop { .. } | Effect::Reject => {}
             }
         }

@@ -3,6 +3,10 @@
 //! Each real thread waits on its own condition variable until it has the turn. The running thread
 //! gives up its turn in [`block`], where it also processes the due events and chooses the next
 //! thread.
+//!
+//! An event is a timeout, the arrival of a packet or a TCP timer. The scenario is the test code,
+//! which runs as the first process and is never preempted. A volume is a simulated disk. A thread
+//! is "inside the kernel" while it holds the lock of `KERNEL`.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -162,6 +166,7 @@ struct Exit;
 
 impl Drop for Exit {
     fn drop(&mut self) {
+        // A thread that has left the simulation with `detach` must not let another one run.
         let Some(thread) = CURRENT.take() else { return };
 
         let mut kernel = lock();
@@ -179,6 +184,7 @@ pub fn block(wait: Wait, timeout: Option<Duration>) -> bool {
     let current = CURRENT.take();
     let mut kernel = lock();
 
+    // The alarm is the time limit of the run. Its function needs the kernel and never returns.
     if let Some((at, end)) = kernel.alarm
         && kernel.now >= at
     {
@@ -267,6 +273,7 @@ impl Kernel {
         self.scheduler
             .threads
             .iter()
+            // The C library reuses handles, so the newest thread is the right one.
             .rposition(|thread| thread.handle == Some(handle))
     }
 

@@ -1,5 +1,9 @@
 //! Groups of each protocol, whose members come and go. Each group must receive all records of a
 //! topic.
+//!
+//! A stream, which is a topic with its own producer and checks, supplies the records. Each value
+//! encodes a number, and a position is a partition with an offset. The load is the period in which
+//! the simulated clients write.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,6 +33,7 @@ struct Group {
     name: &'static str,
     /// Each member chooses one. With two protocols, the group is converted back and forth.
     protocols: &'static [&'static str],
+    /// The number in each received record, or `None` if the value is not a number.
     received: RefCell<BTreeMap<Position, Option<u64>>>,
     /// The records of a share group whose acceptance the broker has confirmed.
     accepted: RefCell<BTreeSet<Position>>,
@@ -189,6 +194,8 @@ impl Group {
                 continue;
             };
 
+            // Only first deliveries are released, so that releases do not use up the delivery limit
+            // of a record.
             if shared.delivery_count == 1 && one_in(10) {
                 consumer.acknowledge(&shared, Acknowledgement::Release);
             } else {

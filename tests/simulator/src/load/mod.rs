@@ -2,6 +2,10 @@
 //!
 //! The history checker shares no code with the node. The other clients use `ottla-client`, and so
 //! test it as well.
+//!
+//! The history checker records all requests and responses of its clients, and its judge then looks
+//! for contradictions. A stream is a topic with an idempotent producer, a table is a compacted
+//! topic, and the groups consume a stream. A finding is a failed check, and ends the run.
 
 mod groups;
 mod stream;
@@ -111,6 +115,7 @@ async fn check_history(
             .iter()
             .map(|(key, value)| format!("{key}={value}"))
             .collect(),
+        // The stop file ends the checker, so this limit is never reached.
         seconds: u32::MAX.into(),
         stop_file: Some(STOP_FILE.into()),
         patience: RECOVERY_MAX.as_secs(),

@@ -1,4 +1,9 @@
 //! A topic with an idempotent producer that has several compressed batches in flight.
+//!
+//! Each record has a unique number as its key and its value. The stream remembers the offset at
+//! which each number was acknowledged, and compares all replicas with this at the end of the
+//! simulation. Meanwhile, administrative operations may change the topic, or trim it with
+//! DeleteRecords.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -168,6 +173,7 @@ impl Stream {
         if let Some(producer) = self.producer.take() {
             producer.await?;
         }
+        // After an unclean election or a deletion of the topic, any record may be missing.
         if self.may_lose_records.get() {
             return Ok(BTreeMap::new());
         }
@@ -178,6 +184,8 @@ impl Stream {
             let partition = replica.partition.partition;
             let place = format!("{} on broker {}", replica.partition, replica.broker);
 
+            // Only retention or a permitted trim may advance the log start. The expected results of
+            // timestamp lookups hold only if neither has deleted a record.
             let trimmed = self.trimmed.borrow().get(&partition).copied().unwrap_or(0);
             ensure!(
                 self.expires || replica.start <= trimmed,

@@ -1,5 +1,8 @@
 //! A compacted topic with updates and deletions. In the end, each key has its last committed value
 //! on each replica.
+//!
+//! The producer runs during the faults of a simulation, as long as `cluster.has_load` is set. A key
+//! whose write had no definite response may also have the value of that write.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
@@ -78,12 +81,14 @@ impl Table {
     fn next_write(&mut self) -> Write {
         self.last_value += 1;
 
+        // The window moves up by one key after every four writes.
         let newest = self.last_value / 4;
         let key = if one_in(8) {
             fastrand::u64(..=newest)
         } else {
             newest + fastrand::u64(..10)
         };
+        // The key is checked even if none of its writes is ever committed.
         self.committed.entry(key).or_default();
 
         let is_tombstone = one_in(4);

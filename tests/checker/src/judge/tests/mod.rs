@@ -1,4 +1,8 @@
 //! Tests each rule with single cases, and with histories that a correct broker could have produced.
+//!
+//! A history lists the operations of clients, and `judge` returns the rules that it violates. In
+//! `cases.txt`, a case is a line `== NAME`, a history, and a line with `=>` and the violated rules
+//! or `nothing`. The text before the first case is an introduction.
 
 mod model;
 

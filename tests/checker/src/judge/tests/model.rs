@@ -4,6 +4,14 @@
 //! Each choice advances one client by one step: it sends a request, the broker executes it, or the
 //! client receives the response. A request that was lost on the way may arrive after its client has
 //! given up.
+//!
+//! A history lists the clients' operations with their outcomes and logical times (ticks). Some
+//! clients write unique values to the input partitions. The others copy these to the output
+//! partitions in transactions. Each InitProducerId request starts a new incarnation of a producer,
+//! and a zombie is a fenced incarnation.
+//!
+//! `roll` is the random number of a step. `roll.is_multiple_of(n)` holds in about one of `n` steps,
+//! and shifts select other bits for further decisions.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -173,6 +181,7 @@ impl World {
 
         self.last_txn += 1;
         let txn = self.last_txn;
+        // Sometimes the previous incarnation sends a batch to the first output partition.
         if roll.is_multiple_of(6) && producer.incarnation > 1 {
             let zombie = Producer {
                 incarnation: producer.incarnation - 1,
@@ -317,6 +326,7 @@ impl World {
             if self.clients[client_index].input.is_some() {
                 self.tick += 1;
                 self.clients[client_index].must_init = true;
+                // With `must_init`, the action is an InitProducerId request for any roll.
                 let mut init = self.next_action(client_index, 0);
                 let outcome = self.broker.apply(&mut init);
                 self.complete(client_index, self.tick, init, outcome);
