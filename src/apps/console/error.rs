@@ -155,7 +155,7 @@ impl From<&ClientError> for Error {
             Some(_) if matches!(error, ClientError::Api(_)) && !error.is_temporary() => {
                 Code::InvalidRequest
             }
-            // No broker has responded, or the error is temporary.
+            // The error is temporary, or is not a rejection by a broker, such as a timeout.
             _ => Code::Unavailable,
         };
 

@@ -70,7 +70,7 @@ impl Cause {
     }
 
     /// Removes the message, and the messages of suppressed exceptions, because they can quote
-    /// secrets. Only the class and the leading frames remain.
+    /// secrets or records. Only the class and the leading frames remain.
     pub fn remove_messages(&mut self) {
         self.message = None;
 

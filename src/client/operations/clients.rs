@@ -1,10 +1,10 @@
 //! Applications, refusals and history of a whole cluster, merged from the reports of its brokers.
 //!
 //! Each Ottla broker keeps statistics about its clients, and returns them as a *report*. An
-//! *application* is the set of clients with the same principal and client id. A *refusal* counts
-//! how often a broker has rejected or throttled a client for the same cause, and a *hint* is advice
-//! that follows from the figures of an application. The history consists of *series*, each with the
-//! values of one metric at fixed time *steps*.
+//! *application* is the set of clients with the same principal and client id, apart from a trailing
+//! number or UUID. A *refusal* counts how often a broker has rejected or throttled a client for the
+//! same cause, and a *hint* is advice that follows from the figures of an application. The history
+//! consists of *series*, each with the values of one metric at fixed time *steps*.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

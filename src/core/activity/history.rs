@@ -337,7 +337,6 @@ impl Entries {
             };
 
             // Either way, a subject overflows: the removed one, or that of this sample.
-            // sample.
             if self.named.len() >= entries_max && may_replace {
                 may_replace = self.remove_lightest(sample.weight / REPLACEMENT_FACTOR, time_ms);
                 self.overflowed_ms = Some(time_ms);

@@ -8,7 +8,8 @@
 //! The broker periodically collects the counters of its connections. Each collection turns that
 //! fetch into a *candidate*, or adds it to the candidate with the same partition and offset. A
 //! candidate with enough fetches is reported. Candidates are kept for each topic of an
-//! *application*: the connections that share a principal and a client id.
+//! *application*: the connections that share a principal and a client id, apart from a trailing
+//! number or UUID.
 
 use std::cmp::Reverse;
 

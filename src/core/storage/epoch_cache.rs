@@ -8,7 +8,7 @@
 //! first record ([`EpochCache::persist`]). This way, a broker can become leader of thousands of
 //! partitions without writing files. A damaged batch no longer shows its epoch, so the periodic job
 //! that checkpoints the high watermarks also writes this file if it lacks the epoch of a committed
-//! record.
+//! record and the recovery point is above 0.
 //!
 //! An *epoch reset* is a batch with a lower epoch than the batches before it. It occurs in intact
 //! logs: epochs start again at 0 after the ZooKeeper state of a partition was rebuilt. The cache

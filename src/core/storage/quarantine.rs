@@ -2,8 +2,8 @@
 //! because of damage or divergence.
 //!
 //! A wrong diagnosis could destroy records on all replicas, so the old files stay available to the
-//! operator, within limits of age and size (decision 41). Retention, compaction and the truncation
-//! of uncommitted records keep no copies. `Reason` lists the *operations* that do.
+//! operator, within limits of age and size (decision 41). Retention, compaction and a follower's
+//! truncation of uncommitted records keep no copies. `Reason` lists the *operations* that do.
 //!
 //! ```text
 //! <log dir>/__quarantine-0.ottla-stray/orders-3/1-repair/00000000000000000000.log
@@ -42,7 +42,8 @@ pub(crate) enum Reason {
     /// A follower has removed records that the leader no longer has, for example because the leader
     /// compacted away a record and its tombstone while the follower was offline.
     Reconciliation,
-    /// A truncation has removed records that may have been committed.
+    /// A truncation has removed records that may have been committed, or that follow a hole in the
+    /// unsynced part of the log. Also used for a torn tail that starts with a complete batch.
     Truncation,
 }
 

@@ -250,9 +250,9 @@ impl TlsListener {
             return Err(ReplacementError::RemovedTrustStore.into());
         }
 
-        // Kafka's conditions: the same aliases and subjects, with no alternative name removed.
-        // Other brokers still use the previous stores, so the old and the new ones must trust each
-        // other.
+        // Kafka's conditions: the same number of entries and the same subjects, with no alternative
+        // name removed. Other brokers still use the previous stores, so the old and the new ones
+        // must trust each other.
         next.check_replaces(&before, &loaded.settings)?;
         if self.is_inter_broker {
             next.check_mutual_trust(&before, now)?;

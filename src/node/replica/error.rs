@@ -18,7 +18,8 @@ pub enum ReplicaError {
          broker"
     )]
     Tiered,
-    /// The download has started. The waiting requests of the partition are woken when it ends.
+    /// The read must be repeated later, usually after a download. The waiting requests of the
+    /// partition are woken when a download ends.
     #[error("the records are being downloaded from remote storage")]
     RemotePending,
     /// A read from remote storage has failed.

@@ -1,7 +1,7 @@
 //! Type-erased requests, and the `Transport` trait, which replaces the connections to brokers.
 //!
 //! The web console runs inside a broker. Its transport passes the requests for that broker directly
-//! to the request handlers, and checks the encoded requests against the user's permissions.
+//! to the request handlers, and checks those for other brokers against the user's permissions.
 
 use std::time::Duration;
 

@@ -37,7 +37,7 @@ use crate::partitions::api_error;
 use crate::{ApiError, Client, ClientError, Isolation, check, millis, text};
 
 const RETRY_BACKOFF: Duration = Duration::from_millis(100);
-/// Longest heartbeat interval while the member has no partitions. Assignments only arrive in
+/// Longest heartbeat interval while the member waits for an assignment. Assignments only arrive in
 /// heartbeat responses, so the broker's interval would delay the first records.
 const UNASSIGNED_HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// Default limit for the size of a response.

@@ -2,8 +2,9 @@
 //!
 //! A *driver* runs the balancer in *steps*. A step observes the cluster and plans; one that also
 //! executes the plan is a *round*. The *built-in driver* runs in one of Ottla's brokers, and other
-//! drivers only observe while it exists. A *directive* is a dynamic broker config that stores a
-//! request of an operator or other state of the balancer. An *obstacle* is a reason why work waits.
+//! drivers only observe while it exists, unless they stop the balancer. A *directive* is a dynamic
+//! broker config that stores a request of an operator or other state of the balancer. An *obstacle*
+//! is a reason why work waits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! Lineage: which applications, groups and connectors write and read which topics.
 //!
-//! An *application* is the set of clients with the same principal and client id, as Ottla's brokers
-//! count them. A *node* is a vertex of the lineage graph, not a broker. A *flow* is an edge between
-//! a topic and a node that writes or reads it.
+//! An *application* is the set of clients with the same principal and client id, apart from a
+//! trailing number or UUID, as Ottla's brokers count them. A *node* is a vertex of the lineage
+//! graph, not a broker. A *flow* is an edge between a topic and a node that writes or reads it.
 //!
 //! The caller collects the sources and removes the names that its user may not see. This module
 //! only joins them.

@@ -91,8 +91,8 @@ impl EffectiveConfig {
 }
 
 /// Returns whether a dynamic key of a listener or of the authorizer has no effect. The only dynamic
-/// listener keys that take effect are key stores, trust stores, connection limits and the number of
-/// network threads.
+/// listener keys that take effect are key stores, trust stores and connection limits.
+/// `num.network.threads` is not reported either, although Ottla does not use it.
 fn never_takes_effect(key: &str) -> bool {
     let Some(rest) = key.strip_prefix("listener.name.") else {
         return key == SUPER_USERS || key == ALLOW_EVERYONE;

@@ -4,8 +4,8 @@
 //! There are three roles. The [`end_entity`] is the certificate of the peer itself. The [`anchor`]
 //! is the trusted certificate at which the chain ends. Each certificate between the two is an
 //! [`intermediate`]. The function of each role checks a certificate, and returns it in the form
-//! that webpki, the validator of rustls, needs to link the certificates to a chain. For the first
-//! two that is a *copy* without the extensions that are checked here (see `normalize`).
+//! that webpki, the validator of rustls, needs to link the certificates to a chain. Except for the
+//! anchor, that is a *copy* without the extensions that are checked here (see `normalize`).
 //!
 //! A certificate must be refused if it has an extension that is marked *critical* and is not
 //! understood (RFC 5280). The *key usage* limits what a key may sign. The *extended key usage* and

@@ -79,8 +79,8 @@ impl LogDirs {
     /// because they change with every append.
     ///
     /// Before that, writes the `leader-epoch-checkpoint` of each log whose file lacks the epoch of
-    /// a committed record. This step ends when `is_time_up` returns true, and the next call
-    /// continues it.
+    /// a committed record, unless the log is closed or its recovery point is 0. This step ends when
+    /// `is_time_up` returns true, and the next call continues it.
     pub fn checkpoint_high_watermarks(
         &self,
         dir: &LogDir,
@@ -103,7 +103,7 @@ impl LogDirs {
 
     /// Writes the `leader-epoch-checkpoint` files of a directory that lack the epoch of a committed
     /// record. If a crash damages such records, only their epoch identifies the copies on other
-    /// replicas from which they can be repaired.
+    /// replicas from which they can be repaired. Skips closed logs and those with recovery point 0.
     fn write_committed_epochs(&self, dir: &LogDir, is_time_up: impl Fn() -> bool) -> Result<()> {
         let outdated = self
             .logs()

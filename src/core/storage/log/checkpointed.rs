@@ -40,7 +40,8 @@ impl Checkpointed {
         }
     }
 
-    /// Returns whether this replica was never compacted, so that an offset gap in it may be damage.
+    /// Returns whether the topic is not compacted and this replica never was, so that an offset gap
+    /// in it may be damage.
     pub(super) fn is_uncompacted(&self, config: &LogConfig) -> bool {
         !config.cleanup_compact && self.cleaned_to.is_none()
     }

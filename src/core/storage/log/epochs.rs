@@ -534,7 +534,8 @@ impl<'a> EpochRebuild<'a> {
     ///
     /// ```text
     /// 3 4 5   plausible
-    /// 3 9 5   damaged, unless the checkpoint confirms epoch 9 or epoch 5 may be a reset
+    /// 3 9 5   damaged, unless the checkpoint confirms epoch 9; if epoch 5 may be a reset, the
+    ///         result is still between 3 and 5, but the segment is not corrected
     /// 3 9 3   intact if the checkpoint starts epoch 3 after the batch, which proves a reset
     /// 5 9 0   the neighbours themselves decrease, so they prove nothing
     /// ```

@@ -159,7 +159,7 @@ fn replay_rest(
 
 /// Returns the producer state at the start of the last of `segments`.
 ///
-/// `is_synced` means that the records from that offset on are intact on the disk, so the later
+/// `is_synced` means that no crash can have lost unsynced records of that segment, so the later
 /// snapshots still describe the log. They are then kept: unlike a replay, they include the effects
 /// of batches that were damaged later. Otherwise, they are removed.
 ///

@@ -3,8 +3,8 @@
 //!
 //! A *damaged range* is a part of a segment whose batches are invalid or missing, so their
 //! timestamps are unknown. `Blocking` says whether the calling thread may wait for the disk. If it
-//! may not, a lookup that would wait fails with `WouldBlock`. Lookups take no lock, and start again
-//! if a segment is deleted under them.
+//! may not, a lookup that would wait fails with `WouldBlock`. Lookups lock the log only to record
+//! new damage, and start again if a segment is deleted under them.
 
 #![deny(clippy::indexing_slicing)]
 

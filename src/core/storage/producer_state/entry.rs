@@ -24,7 +24,7 @@ const TRANSACTION_VERSION_2: i16 = 2;
 /// transaction coordinators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOrigin {
-    /// A Produce request.
+    /// A Produce request, or a write to a dead-letter queue.
     Client,
     /// A client with a verified transaction.
     VerifiedClient(VerificationGuard),

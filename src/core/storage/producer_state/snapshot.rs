@@ -93,9 +93,9 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, SnapshotError> {
 /// Returns a snapshot that has only the producers with an open transaction, and only the state that
 /// its abort needs.
 ///
-/// Used for remote segments that were restored from another cluster. This cluster assigns the same
-/// producer ids again, so the old sequences and epochs would make it drop or reject the batches of
-/// new producers.
+/// Used for remote segments that were restored, possibly from another cluster. This cluster may
+/// assign the same producer ids again, and the old sequences and epochs would then make it drop or
+/// reject the batches of new producers.
 pub fn only_open_transactions(snapshot: &[u8]) -> Result<Vec<u8>, SnapshotError> {
     let mut open = Vec::new();
     for old in decode(snapshot)? {

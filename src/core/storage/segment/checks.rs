@@ -3,7 +3,7 @@
 //! The offset index and the time index have no checksums, and startup does not read most segments.
 //! `Integrity` records what is still unchecked, and the checks run on first use. A wrong index is
 //! reported to the *repair*, a background task that writes the segment again with new indexes.
-//! Until then, lookups read the segment from its start.
+//! Until then, a lookup that finds a wrong entry reads the segment from its start.
 
 #![deny(clippy::indexing_slicing)]
 

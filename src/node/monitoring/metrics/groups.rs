@@ -56,7 +56,8 @@ struct Offset<'a> {
     topic: &'a str,
     partition: String,
     committed: i64,
-    /// `None` if the leader of the partition has not reported its high watermark in time.
+    /// `None` if the leader of the partition has not reported its high watermark in time, or if a
+    /// share group's number of completed records is unknown.
     lag: Option<i64>,
 }
 

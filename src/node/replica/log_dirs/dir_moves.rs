@@ -2,7 +2,7 @@
 //!
 //! A copy of the log follows the original as a follower replicates its leader. When the copy has
 //! almost caught up, appends are blocked for a short time while the remaining records are copied
-//! and the copy replaces the original. The cleaner does not compact the original meanwhile.
+//! and the copy replaces the original. No new compaction of the original starts during the move.
 //!
 //! Kafka calls the copy the *future log*. In the code, `future` is the copy and `current` is the
 //! original. Cancelling a move closes the copy.

@@ -146,7 +146,8 @@ impl Round<'_> {
     }
 
     /// Returns whether another replica has the first batch of the first segment that this log lacks
-    /// completely. A replica that does not respond counts as not having it.
+    /// completely, or of a suspected gap between two segments. A replica that does not respond
+    /// counts as not having it.
     pub(super) fn finds_missing_segment(&mut self) -> bool {
         let Some(offsets) = self.log.missing_segment() else {
             return false;

@@ -450,8 +450,8 @@ impl Partition {
     /// Accepts the loss of records that no replica has, if this replica had not synced them before
     /// it crashed. Their durability was not promised, so no operator is needed.
     ///
-    /// Accepts nothing while a copy may still exist: a replica has not responded, or has a batch at
-    /// these offsets that the round has rejected because of its leader epoch.
+    /// A loss is not accepted while a copy may still exist: a replica has not responded, or has a
+    /// batch at these offsets that the round has rejected because of its leader epoch.
     fn accept_unsynced_losses(
         &self,
         state: &image::Partition,

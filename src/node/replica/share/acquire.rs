@@ -15,7 +15,7 @@
 //! - `Records` has the runs from `start`, the first unfinished offset, to `next`, the offset after
 //!   the last delivered one. The records between them are *in flight*, and `record_locks_max`
 //!   limits their number.
-//! - A record is *suspect* once it has used half of its delivery attempts.
+//! - A record is *suspect* once it has used half of its delivery attempts, and at least two.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;

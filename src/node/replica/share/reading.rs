@@ -138,7 +138,7 @@ impl SharePartition {
         let result = match partition.read(&request) {
             Err(ReplicaError::Read(ReadError::Tiered)) => {
                 match partition.read_remote(&request.options, reader) {
-                    // The download has started, and wakes the fetch when it ends.
+                    // The fetch waits, usually for a download, which wakes it when it ends.
                     Err(ReplicaError::RemotePending) => return Ok(None),
                     result => result?,
                 }

@@ -15,7 +15,9 @@
 //!
 //! - An acknowledgement takes effect when its write succeeds. Until then the member keeps the
 //!   record, and no other member can acquire it.
-//! - An expired lock takes effect at once. The run is marked `is_unsaved` until a write takes it.
+//! - An expired lock, or the end of a write to the dead-letter queue, takes effect at once. The run
+//!   is marked `is_unsaved` until a write takes it. An expiry that leads to `Archiving` sets
+//!   `acknowledgement` instead, so that the record goes to the queue only after that write.
 //!
 //! Delivery is implemented in [`super::acquire`], acknowledgement in [`super::acknowledge`], and
 //! archiving with a dead-letter queue in [`super::dead_letters`].

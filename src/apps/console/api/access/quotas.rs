@@ -145,8 +145,8 @@ impl Change for Edit {
             .alter_quotas(&self.entity, &changes, validate_only)
             .await?;
 
-        // AlterConfigs does not allow reading quotas, so the preview may have to omit the old
-        // values.
+        // AlterConfigs implies DescribeConfigs, but an ACL can deny the latter. The preview then
+        // omits the old values.
         let mut old_limits = BTreeMap::new();
         if call.allows_on_cluster(DescribeConfigs) {
             let quotas = client.quotas(&[]).await?;

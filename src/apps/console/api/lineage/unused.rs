@@ -4,9 +4,9 @@
 //! the ACLs that apply to it.
 //!
 //! The *lineage* is the graph of which applications, groups and connectors write and read which
-//! topics. A *flow* is one of its edges. It is built from client data. *Client data* is what an
-//! Ottla broker records about the requests of its clients. Apache Kafka brokers have none. A topic
-//! is *observed* if the user may describe it and all its leaders have complete client data.
+//! topics. A *flow* is one of its edges. One of its sources is client data. *Client data* is what
+//! an Ottla broker records about the requests of its clients. Apache Kafka brokers have none. A
+//! topic is *observed* if the user may describe it and all its leaders have complete client data.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};

@@ -9,8 +9,8 @@
 //!
 //! - If a transaction index has an abort at a lost offset, that marker is written again.
 //! - If the transaction has ended and complete indexes have no abort, it was committed.
-//! - If it continues after the lost offsets, or the coordinator will resend its marker, it gets
-//!   none.
+//! - If it is known to end after the lost offsets, or the coordinator will resend its marker, it
+//!   gets none.
 //! - Otherwise, the outcome is unknown and the transaction is aborted.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
