@@ -94,7 +94,7 @@ impl ConsumerMember {
 
         match response.error_code {
             errors::FENCED_MEMBER_EPOCH | errors::UNKNOWN_MEMBER_ID => {
-                // The coordinator has removed the member, which must join again with epoch 0.
+                // The coordinator has fenced or removed the member, which must rejoin with epoch 0.
                 Box::pin(self.join(connection, config)).await
             }
             _ => self.reconcile(response, connection, config).await,

@@ -1,7 +1,7 @@
 //! Waits until a broker that was just started has loaded its groups from `__consumer_offsets`.
 //!
-//! The command `fill-offsets` has written these groups, each with offsets for 100 partitions of one
-//! topic.
+//! The command `fill-offsets` has written these groups, each with offsets for up to 100 partitions
+//! of one topic.
 
 use std::time::Duration;
 

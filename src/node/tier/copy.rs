@@ -121,7 +121,7 @@ pub fn due_segments(log: &Log, config: &RemoteConfig, now_ms: i64) -> Result<Vec
     let segments = log.segments();
 
     // The tiered end is the offset below which remote storage has all records. It can be below the
-    // local log, as when nothing was copied yet.
+    // local log, because it is 0 until its first update.
     let first_uncopied = log.tiered_end().max(log.local_start_offset());
 
     let mut due = Vec::new();

@@ -58,8 +58,9 @@ pub struct RemoteMetadata {
     settings: MetadataTopicSettings,
     replicas: Arc<ReplicaManager>,
     controller: ControllerLink,
-    /// Clients for the other brokers; `None` if this is the only one. Fetches have their own
-    /// connections, so that they do not queue behind a write that waits for the followers.
+    /// Clients for the other brokers; `None` if the connection settings are invalid. Fetches have
+    /// their own connections, so that they do not queue behind a write that waits for the
+    /// followers.
     readers: Option<BrokerPeers>,
     writers: Option<BrokerPeers>,
     clock: Arc<dyn Clock>,

@@ -424,7 +424,7 @@ impl PartitionSegments {
         // There are two proofs: the leader epochs were truncated up to an offset, or the metadata
         // records the deletion of a segment that ends there.
         let proven_end = first_epoch_start.max(self.deleted_end);
-        //
+
         // The result never passes a readable segment, and never lowers the log start offset.
         first_readable.min(proven_end).max(remote.start)
     }

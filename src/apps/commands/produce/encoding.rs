@@ -116,8 +116,8 @@ impl EncodingOptions {
         let value_message = self.value_message.as_deref();
         let value = load(&registry, parts.value, &value_schema, value_message).await?;
 
-        // Each subject alone is optional. Without both, the command would write plain text although
-        // the user has asked for a schema.
+        // Each subject alone is optional. If neither exists, the command would write plain text
+        // although the user has asked for a schema.
         if key.is_none() && value.is_none() {
             return Err(CommandError::Failed(format!(
                 "the schema registry has neither {topic}-key nor {topic}-value. Select a schema \

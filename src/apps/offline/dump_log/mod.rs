@@ -170,7 +170,7 @@ impl<'a> Dump<'a> {
             || options.transaction_log_decoder
             || options.share_group_state_decoder
             || options.cluster_metadata_decoder
-// The outer `Option` tells whether the option is present. Its class name is optional.
+            // The outer `Option` tells whether the option is present. Its class name is optional.
             || options.key_decoder_class.is_some()
             || options.value_decoder_class.is_some()
     }

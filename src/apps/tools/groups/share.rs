@@ -137,8 +137,8 @@ async fn print_offsets(client: &Client, group: &str, is_verbose: bool) -> Result
 
     let mut rows: Vec<(TopicPartition, Option<ShareOffset>)> = Vec::new();
     for (partition, offset) in offsets {
-        // A partition gets dashes in all columns if its state cannot be read, or if it has no start
-        // offset because the group has not read it.
+        // A partition gets dashes for its epoch, offset and lag if its state cannot be read, or if
+        // it has no start offset because the group has not read it.
         let offset = offset.ok().filter(|offset| offset.start.is_some());
         rows.push((partition, offset));
     }

@@ -358,7 +358,7 @@ impl GroupTransition<'_> {
     pub fn complete_join(&mut self) {
         self.timers.cancel(&TimerKey::Join(self.group.id.clone()));
 
-        // A static member may only be restarting, so it stays until its session expires.
+        // A static member may just be restarting, so it stays until its session expires.
         let missing: Vec<Arc<str>> = self
             .group
             .members()

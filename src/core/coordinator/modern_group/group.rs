@@ -4,7 +4,8 @@
 //! The *target assignment* is the assignor's result, towards which the members move with their
 //! heartbeats. There are three epochs:
 //!
-//! - The *group epoch* is incremented when the subscriptions or the subscribed topics change.
+//! - The *group epoch* is incremented when the group needs a new target assignment, for example
+//!   because its members, their subscriptions or the subscribed topics change.
 //! - The *assignment epoch* is the group epoch for which the target assignment was computed.
 //! - A *member epoch* is the assignment epoch that the member has reached.
 

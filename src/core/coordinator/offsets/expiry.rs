@@ -3,8 +3,9 @@
 //! An offset expires when it has been unused for the retention time. Offsets of subscribed topics,
 //! and offsets that an open transaction may change, never expire.
 //!
-//! A *modern* group is a consumer group (KIP-848) or a streams group (KIP-1071). A *simple* group
-//! is a classic group that has only committed offsets and never had members.
+//! The *modern* groups with committed offsets are consumer groups (KIP-848) and streams groups
+//! (KIP-1071). A *simple* group is a classic group that has only committed offsets and never had
+//! members.
 
 use std::collections::BTreeSet;
 

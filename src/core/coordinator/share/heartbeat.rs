@@ -32,7 +32,7 @@ pub(super) struct MemberUpdate<'a> {
     pub group: &'a ShareGroup,
     pub topics: &'a Topics,
     pub config: &'a ShareGroupConfig,
-    /// Runs the assignor, and keeps large assignments off the threads that serve requests.
+    /// Runs the assignor, so that a large assignment does not block other async tasks.
     pub executor: AssignorExecutor,
     pub now_ms: i64,
     pub records: Vec<Record>,

@@ -51,7 +51,7 @@ pub(super) struct MemberUpdate<'a> {
     pub is_new_group: bool,
     pub topics: &'a Topics,
     pub config: &'a StreamsGroupConfig,
-    /// Runs the assignor, and keeps large assignments off the threads that serve requests.
+    /// Runs the assignor, so that a large assignment does not block other async tasks.
     pub executor: AssignorExecutor,
     pub now_ms: i64,
     /// The first assignment is delayed to wait for more members.
@@ -410,7 +410,8 @@ impl MemberUpdate<'_> {
             tasks: group.inherited_target(member),
         };
 
-        // No member receives tasks during the initial delay, which starts when the group is empty.
+        // No member receives tasks during the initial delay, which starts when a member joins an
+        // empty group.
         if self.is_delayed {
             self.report_delay("Assignment delayed due to the configured initial rebalance delay.");
             return Target {

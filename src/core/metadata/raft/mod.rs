@@ -266,8 +266,8 @@ impl Quorum {
     }
 
     /// Returns whether this node may give up the lost records that no voter has. The setting is
-    /// overridden at the start if the lost records have added a voter: this node could not ask that
-    /// voter, which may still have them.
+    /// overridden at the start if the lost records may have added a voter: this node could not ask
+    /// that voter, which may still have them.
     pub fn may_give_up_lost(&self) -> bool {
         self.settings.may_give_up_lost
     }

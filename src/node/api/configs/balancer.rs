@@ -1,8 +1,9 @@
 //! Authorization and validation of the keys with the prefix `ottla.balancer.`.
 //!
 //! Ottla's *balancer* moves replicas and leaders between brokers. Operators control it through
-//! these dynamic broker configs. A *directive* is such a key that applies to one node, for example
-//! to put it into *maintenance* before it is stopped. Changing the keys needs Alter on the cluster.
+//! these dynamic broker configs. A *directive* is such a key that carries its data in its name, for
+//! example to put a node into *maintenance* before it is stopped. Changing the keys needs Alter on
+//! the cluster.
 //!
 //! A cluster can mix Ottla with Apache Kafka, which does not check these keys. They are therefore
 //! checked twice: by the broker that receives the request, in case the controller runs Apache

@@ -34,8 +34,8 @@ pub fn handle(ctx: &Ctx, request: OffsetCommitRequest) -> MaybeReady<OffsetCommi
         member_id: request.member_id,
         group_instance_id: request.group_instance_id,
         generation_id: request.generation_id_or_member_epoch,
-        // These clients get GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH instead of
-        // ILLEGAL_GENERATION.
+        // These clients know GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH. Older ones get
+        // ILLEGAL_GENERATION for a missing group, and cannot commit with a member epoch.
         supports_epoch_errors: ctx.api_version >= 9,
         retention_ms,
         is_transactional: false,

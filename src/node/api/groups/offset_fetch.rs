@@ -34,7 +34,7 @@ pub fn handle(ctx: &Ctx, request: OffsetFetchRequest) -> MaybeReady<EncodedRespo
     }
 
     // All offsets of a group can make a large response. The node limits how many such responses it
-    // builds at once: each needs a CPU permit before the coordinator is queried.
+    // builds at once: each waits for a response permit before the coordinator is queried.
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         // `respond` sends the commands as soon as it is called. The async block delays that call

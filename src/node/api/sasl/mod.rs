@@ -7,8 +7,8 @@
 //! `oauth_listener` for OAUTHBEARER tokens and `kerberos_listener` for Kerberos tickets.
 //!
 //! A *token* is a SASL message of the client, and a *bare* token is one without a request header.
-//! Delegation tokens and OAUTHBEARER tokens are credentials, and are always named in full. A
-//! *login* is one authentication of a connection.
+//! Delegation tokens and OAUTHBEARER tokens are not messages but credentials. A *login* is one
+//! authentication of a connection.
 //!
 //! Failed logins get their response after `connection.failed.authentication.delay.ms`, which slows
 //! down guessing. Then the connection is closed.

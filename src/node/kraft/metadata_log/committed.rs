@@ -4,10 +4,10 @@
 //! Both the leader and the followers keep this state. Uncommitted log records are not included,
 //! because they may still be truncated.
 //!
-//! The end of the committed records is also stored in the file `committed-offset`. It protects
-//! against a leader with *another history*: voters that have lost their disks can elect a leader
-//! whose log starts again at offset 0. This node then stops with `OtherHistory` instead of giving
-//! up its metadata.
+//! The end of the committed records, without trailing NoOpRecords, is also stored in the file
+//! `committed-offset`. It protects against a leader with *another history*: voters that have lost
+//! their disks can elect a leader whose log starts again at offset 0. This node then stops with
+//! `OtherHistory` instead of giving up its metadata.
 
 use std::sync::Arc;
 

@@ -252,8 +252,8 @@ impl RepairPlan {
             return false;
         }
 
-        // Without `committed-offset`, every synced record may be a committed change. Without both
-        // files, no loss is known.
+        // Without `committed-offset`, every synced record may be a committed change. If both files
+        // are missing, no loss is known.
         let committed = positions::read(&self.dir, COMMITTED).or(synced);
         committed.is_none_or(|committed| committed <= end)
     }
