@@ -393,11 +393,11 @@ fn ship(value: &[u8]) -> Result<Option<Event>> {
     }
 
     let shipment = json!({
-            "order_id": order_id,
-            "service": pick(&["standard", "standard", "express", "pickup"]),
-    // Deliberately above 2^53, so that a JavaScript number cannot represent it exactly.
-            "tracking_number": fastrand::i64(1 << 60..),
-        });
+        "order_id": order_id,
+        "service": pick(&["standard", "standard", "express", "pickup"]),
+        // Deliberately above 2^53, so that a JavaScript number cannot represent it exactly.
+        "tracking_number": fastrand::i64(1 << 60..),
+    });
     Ok(Some(event(order_id, &shipment)))
 }
 

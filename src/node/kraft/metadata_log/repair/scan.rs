@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! |------------ snapshot ------------|
-//! | batches | XXX | batches          | needed batches | XXX | batches |
+//! | batches | bad | batches          | needed batches | bad | batches |
 //! |  old damage   |                run                |   after run   |
 //! ```
 //!
