@@ -3,7 +3,7 @@
 //! [`Dispatch`] checks that the connection is authenticated, reads the header, and looks up the API
 //! and its version in the [`table`]. It then calls the handler on the same thread, unless the
 //! request is forwarded to the active controller or may take long. The handlers in the table are
-//! wrapped in [`run`], which decodes the request and encodes the response.
+//! wrapped in `run`, which decodes the request and encodes the response.
 //!
 //! Ottla's own tools also send *private* requests, with API keys that Kafka does not have. They are
 //! not in the table, and bypass the quotas, the request metrics and the request log.

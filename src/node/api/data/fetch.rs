@@ -6,8 +6,8 @@
 //! also ends when the client sends a request other than Produce or Fetch, because that request
 //! waits for the response. After a failover, consumers need Metadata without delay.
 //!
-//! [`fetch_session`] determines the partitions of a request, [`super::fetch_read`] reads them, and
-//! [`super::fetch_response`] encodes the results.
+//! `fetch_session` determines the partitions of a request, `fetch_read` reads them, and
+//! `fetch_response` encodes the results.
 //!
 //! Ottla deviates from Kafka in these points:
 //!

@@ -1,8 +1,8 @@
 //! Produce, versions 3-13: appends batches to logs.
 //!
 //! This file looks up the partitions, and validates and appends their batches.
-//! [`super::produce_completion`] then waits for fsync and replication, and
-//! [`super::produce_response`] encodes the results. [`super::produce_partition`] has the state of
+//! `produce_completion` then waits for fsync and replication, and
+//! `produce_response` encodes the results. `produce_partition` has the state of
 //! each partition on that way.
 //!
 //! Requests of a connection are appended to each partition in order. Unlike in Kafka, a request
