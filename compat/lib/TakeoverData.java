@@ -259,8 +259,8 @@ public final class TakeoverData {
   }
 
   /**
-   * Left open: what lies behind its first record is not for readers of committed data, whoever
-   * serves them.
+   * The transaction stays open, so no broker may return its first record or later ones to
+   * read_committed consumers.
    */
   private void openTransaction() throws Exception {
     send(Map.of(), "open", 1, 5, 30);

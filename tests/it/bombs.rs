@@ -44,7 +44,7 @@ fn decompression_bombs_do_not_delay_others() {
     let request = produce_request(&topic, VERSION, 1, long_bomb());
 
     let is_beside = (0..ATTEMPTS).any(|_| get_responses_before(&node, &request));
-    assert!(is_beside, "nobody was answered before the bomb was checked");
+    assert!(is_beside, "no response arrived before the bomb was checked");
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn many_decompression_bombs_do_not_use_all_threads() {
     let is_beside = (0..ATTEMPTS).any(|_| get_responses_beside(&node, &request));
     assert!(
         is_beside,
-        "nobody was answered before threads were free again"
+        "no response arrived before threads were free again"
     );
 }
 

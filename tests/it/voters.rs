@@ -129,7 +129,7 @@ fn one_node_grows_to_three_and_shrinks_to_another_one() {
     assert_eq!(
         remove(&first, 1),
         ErrorCode::VoterNotFound.code(),
-        "somebody has to stay"
+        "the last voter cannot be removed"
     );
 
     let second = join(2, &at[1], &at[0], "false");

@@ -242,7 +242,7 @@ def test_one_registry(ctx):
         } == ids, f"ids known to {reader.name}"
     now = fresh.state()
     assert {key: now["schemas"][key] for key in known["schemas"]} == known["schemas"], (
-        "what was there before"
+        "the earlier schemas are unchanged"
     )
     assert registry.state() == now, "the old one knows what the new one read"
 

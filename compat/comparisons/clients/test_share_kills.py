@@ -97,7 +97,7 @@ def test_killed_under_load(ctx):
     }
     given = {offset for reader in readers for offset in offsets(reader, "records_consumed")}
     assert written == given, (
-        f"{len(written - given)} of {len(written)} records came to nobody:"
+        f"{len(written - given)} of {len(written)} records were not delivered:"
         f" {sorted(written - given)[:10]}"
     )
     twice = sorted(offset for offset, times in acknowledged().items() if times > 1)

@@ -122,5 +122,5 @@ def test_by_token(ctx):
     config = safe.client("SCRAM-SHA-256", *token[:2], is_token=True)
     eventually(
         lambda: REFUSED in safe.tool("kafka-topics", config, "--list", rc=None).all,
-        "nobody logs in by it",
+        "logins with the token are refused",
     )

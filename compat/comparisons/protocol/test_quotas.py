@@ -334,7 +334,7 @@ def test_waiting(ctx):
     for is_free in (True, False):
         answers = waits.ask(waits.connections(), "Produce", 11, _produce(30_000))
         assert [answer["ThrottleTimeMs"] == 0 for answer in answers] == [is_free] * 2, (
-            "nobody waits"
+            "whether the responses are throttled"
         )
 
 

@@ -205,14 +205,14 @@ public final class ConsumerProtocol {
       onlyOnce(80, a, b);
       kafka.admin.deleteTopics(List.of(later)).all().get();
       pumpUntil(
-          "the topic that is gone is nobody's",
+          "the deleted topic is assigned to no member",
           () -> isShared(PARTITIONS, a, b) && !union(a, b).contains(later + "-0"),
           a,
           b);
     }
   }
 
-  /** A static member that comes back has what it had, and nobody else notices. */
+  /** A static member that rejoins keeps its assignment, and the others keep theirs. */
   private void staticMember() throws Exception {
     String topic = kafka.create("static", 4, Map.of());
     Member a = new Member("static-g", Map.of("group.instance.id", "a")).on(topic);
@@ -307,8 +307,8 @@ public final class ConsumerProtocol {
   }
 
   /**
-   * Every partition is somebody's, no partition is two members', and nobody has more than one more
-   * than another.
+   * Returns whether each partition is assigned to exactly one member, and the sizes of the
+   * assignments differ by at most one.
    */
   private static boolean isShared(int partitions, Member... members) {
     int most = 0;

@@ -239,7 +239,7 @@ public final class Transactions {
       Check.that(why != null && REFUSALS.contains(why.getClass()), "refused with " + thrown);
       return;
     }
-    throw new AssertionError("whoever was fenced commits");
+    throw new AssertionError("a fenced producer has committed");
   }
 
   private String own(String suffix) {

@@ -446,7 +446,7 @@ impl ScriptedCoordinator {
             let name = self
                 .waiting
                 .remove(&token)
-                .expect("nobody is answered twice");
+                .expect("each request has one response");
             self.learn(&name, &response);
 
             let name = if name.is_empty() {

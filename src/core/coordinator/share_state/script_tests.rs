@@ -214,7 +214,7 @@ impl ScriptedCoordinator {
             let name = self
                 .waiting
                 .remove(&token)
-                .expect("nobody is answered twice");
+                .expect("each request has one response");
 
             let result = match response {
                 Response::Done => "done".to_owned(),

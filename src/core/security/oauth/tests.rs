@@ -111,7 +111,7 @@ fn tokens_are_checked_for_lifetime_and_audience() {
     assert_eq!(
         with(|rules| rules.audiences = Some(Vec::new())),
         claim("aud"),
-        "it is for somebody"
+        "the token names an audience"
     );
     assert_eq!(
         with(|rules| rules.issuer = Some("else".to_owned())),

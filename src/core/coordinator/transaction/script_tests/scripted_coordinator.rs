@@ -447,7 +447,7 @@ impl ScriptedCoordinator {
             let (name, command) = self
                 .waiting
                 .remove(&token)
-                .expect("nobody is answered twice");
+                .expect("each request has one response");
             match response {
                 Response::NeedsProducerId => self.again_with_fresh_id(&name, command),
                 Response::Work(work) => self.accept_work(work),

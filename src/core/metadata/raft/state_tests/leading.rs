@@ -283,7 +283,7 @@ fn one_change_of_the_voters_at_a_time() {
     assert_eq!(
         code(lone.quorum.remove_voter(key(1))),
         ErrorCode::VoterNotFound,
-        "somebody has to stay"
+        "the last voter cannot be removed"
     );
 }
 
@@ -321,7 +321,7 @@ fn a_leader_that_is_removed_leads_until_that_is_committed() {
     assert_eq!(
         node.quorum.check_leader(EPOCH),
         Ok(()),
-        "whoever has fetched gets its answer"
+        "the leader still responds to fetches"
     );
 
     node.pass(0);

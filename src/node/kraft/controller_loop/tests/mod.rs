@@ -533,7 +533,7 @@ async fn changes_are_not_acknowledged_after_a_failed_sync() {
     assert_eq!(*node.handle.leader().borrow(), None);
     assert!(
         node.image.lock().topics.by_name("lost").is_none(),
-        "nobody has seen it"
+        "the uncommitted topic is not published"
     );
 }
 
