@@ -86,7 +86,7 @@ impl Round<'_> {
 
             // A gap beyond `end` is in the segment that was just rewritten: the other replica has
             // compacted it in the meantime. Stop there, as at any gap that cannot be filled.
-            if last.end > end || !self.has_all_records(&gaps)? {
+            if last.end > end || !self.can_fill_gaps(&gaps)? {
                 break;
             }
 
@@ -170,7 +170,7 @@ impl Round<'_> {
     }
 
     /// Returns whether other replicas have a record at each offset of `gaps`.
-    fn has_all_records(&mut self, gaps: &[Range<i64>]) -> Result<bool, Stop> {
+    fn can_fill_gaps(&mut self, gaps: &[Range<i64>]) -> Result<bool, Stop> {
         for gap in gaps {
             if !self.has_records(gap.clone())? {
                 return Ok(false);

@@ -411,7 +411,7 @@ impl Round<'_> {
 
     /// Returns whether a loss in one of `damaged_ranges` is accepted, by the operator or because
     /// the records were not synced.
-    fn has_accepted(&self, damaged_ranges: &[DamagedRange]) -> bool {
+    fn has_accepted_loss(&self, damaged_ranges: &[DamagedRange]) -> bool {
         let is_damaged = |accepted| {
             damaged_ranges
                 .iter()
@@ -475,7 +475,7 @@ impl Round<'_> {
         }
         for (segment, _) in self.log.segments_to_repair() {
             let damaged_ranges = self.damage_in(&segment);
-            if may_combine || damaged_ranges.is_empty() || self.has_accepted(&damaged_ranges) {
+            if may_combine || damaged_ranges.is_empty() || self.has_accepted_loss(&damaged_ranges) {
                 self.rewrite(segment, &Plan::Combination { damaged_ranges })?;
             } else if segment.start < prefix.end {
                 // Report the damage as lost, so that an operator can accept the risk of a

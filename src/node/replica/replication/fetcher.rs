@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::reconciliation::Reconciliation;
+use super::reconciliation::{Reconciliation, RecordsAction};
 use super::schedule::{
     BUSY_WAIT_MAX, FetchSchedule, NextFetch, RequestedPartition, SessionChanges, Step,
 };
@@ -283,7 +283,7 @@ impl Fetcher {
         &self,
         changes: SessionChanges,
     ) -> Result<(Arc<dyn Leader>, Fetched), NextFetch> {
-        let (registration, leader) = self.leader()?;
+        let (registration, leader) = self.connect_to_leader()?;
         let request = self.request(&changes);
         let in_flight = leader.fetch(request, changes.removed, self.settings.response_wait_max);
 
@@ -333,7 +333,7 @@ impl Fetcher {
                     self.may_cancel.store(true, Ordering::Relaxed);
                     return Some(response);
                 }
-                () = self.must_cancel(), if self.may_cancel.load(Ordering::Relaxed) => {
+                () = self.wait_until_cancel_due(), if self.may_cancel.load(Ordering::Relaxed) => {
                     if leader.disconnect() {
                         self.may_cancel.store(false, Ordering::Relaxed);
                         *self.cancelled_at.lock() = Some(Instant::now());
@@ -347,7 +347,7 @@ impl Fetcher {
                     }
 
                     // The connection is still being opened, so there is nothing to close. Restore
-                    // the notification that `must_cancel` has consumed, in order to try again.
+                    // the notification that the wait has consumed, in order to try again.
                     self.added.notify_one();
                 }
             }
@@ -357,7 +357,7 @@ impl Fetcher {
     /// Resolves when newly followed partitions should no longer wait for the response to the
     /// request in flight. A leader without new records responds after `replica.fetch.wait.max.ms`;
     /// meanwhile, their records cannot be committed.
-    async fn must_cancel(&self) {
+    async fn wait_until_cancel_due(&self) {
         self.added.notified().await;
 
         let cancelled_at = *self.cancelled_at.lock();
@@ -373,7 +373,7 @@ impl Fetcher {
     /// A fetch session belongs to one client. If the leader has registered again, this drops the
     /// client and fails once, so that the caller resets the session. The next call creates a new
     /// client.
-    fn leader(&self) -> Result<(Registration, Arc<dyn Leader>), NextFetch> {
+    fn connect_to_leader(&self) -> Result<(Registration, Arc<dyn Leader>), NextFetch> {
         let mut client = self.leader_client.lock();
         let Some(current) = self.registration() else {
             let error = format!(
@@ -480,30 +480,7 @@ impl Fetcher {
             ErrorCode::FencedLeaderEpoch => {
                 Ok(NextFetch::AfterLeaderEpoch(fetch.position.leader_epoch))
             }
-            // Expected until all brokers have received the new metadata.
-            error @ (ErrorCode::NotLeaderOrFollower
-            | ErrorCode::UnknownLeaderEpoch
-            | ErrorCode::UnknownTopicId
-            | ErrorCode::UnknownTopicOrPartition) => {
-                tracing::debug!(
-                    partition = %fetch.partition.name(),
-                    error = error.name(),
-                    "partition fetch failed"
-                );
-                // Double the delay with each attempt. The limit of 16 only keeps the shift from
-                // overflowing.
-                let delay = METADATA_DELAY_MIN.saturating_mul(1 << fetch.delays.min(16));
-                let delay = delay.min(self.settings.backoff);
-                Ok(NextFetch::At(Instant::now() + delay))
-            }
-            error => {
-                tracing::warn!(
-                    partition = %fetch.partition.name(),
-                    error = error.name(),
-                    "partition fetch failed"
-                );
-                Ok(self.after_backoff())
-            }
+            error => Ok(self.handle_other_error(&fetch, error)),
         };
 
         let next_fetch = next_fetch.unwrap_or_else(|error| {
@@ -521,6 +498,42 @@ impl Fetcher {
             .lock()
             .finish_response(fetch.partition.id(), next_fetch);
         self.wake.notify_one();
+    }
+
+    /// Logs an error that only a retry can resolve, and returns when to retry.
+    fn handle_other_error(&self, fetch: &RequestedPartition, error: ErrorCode) -> NextFetch {
+        // These errors are expected until all brokers have received the new metadata.
+        let awaits_metadata = matches!(
+            error,
+            ErrorCode::NotLeaderOrFollower
+                | ErrorCode::UnknownLeaderEpoch
+                | ErrorCode::UnknownTopicId
+                | ErrorCode::UnknownTopicOrPartition
+        );
+
+        if awaits_metadata {
+            tracing::debug!(
+                partition = %fetch.partition.name(),
+                error = error.name(),
+                "partition fetch failed"
+            );
+            self.after_metadata_delay(fetch.delays)
+        } else {
+            tracing::warn!(
+                partition = %fetch.partition.name(),
+                error = error.name(),
+                "partition fetch failed"
+            );
+            self.after_backoff()
+        }
+    }
+
+    /// Returns when to repeat a fetch that waits for new metadata. The delay doubles with each
+    /// attempt.
+    fn after_metadata_delay(&self, previous_delays: u32) -> NextFetch {
+        // The limit of 16 only keeps the shift from overflowing.
+        let delay = METADATA_DELAY_MIN.saturating_mul(1 << previous_delays.min(16));
+        NextFetch::At(Instant::now() + delay.min(self.settings.backoff))
     }
 
     /// Applies a response without an error: appends its records, or truncates the log if it has
@@ -552,10 +565,12 @@ impl Fetcher {
         };
         let fetched_bytes = data.records.len();
 
-        // `may_append` returns false if it has first removed local records that the leader has
-        // compacted away. The next fetch then returns this data again.
-        if partition.has_changes(&data) && self.may_append(fetch, &data).await? {
-            self.append(fetch, data).await?;
+        if partition.has_changes(&data) {
+            match self.reconcile_if_needed(fetch, &data).await? {
+                RecordsAction::Append => self.append(fetch, data).await?,
+                // The position is unchanged, so the next fetch returns these records again.
+                RecordsAction::FetchAgain => {}
+            }
         }
 
         // A replica that the balancer is moving to this node syncs every few megabytes, so that the

@@ -83,20 +83,26 @@ type Batch = (AnyBatch, Bytes);
 /// Complete batches of the leader. `None` follows the last ones.
 type Chunk = Option<Vec<Batch>>;
 
+/// What the follower does with the records of a response.
+pub(super) enum RecordsAction {
+    Append,
+    /// Discards them, because it has reconciled its log since it received them.
+    FetchAgain,
+}
+
 impl Fetcher {
-    /// Reconciles the log if the fetched records require it. Returns true if they may be appended,
-    /// and false if the log has been reconciled and they must be fetched again.
-    pub(super) async fn may_append(
+    /// Reconciles the log if the fetched records require it.
+    pub(super) async fn reconcile_if_needed(
         &self,
         fetch: &RequestedPartition,
         data: &LeaderData,
-    ) -> Result<bool, ReplicaError> {
+    ) -> Result<RecordsAction, ReplicaError> {
         let partition = &fetch.partition;
         let position = &fetch.position;
         let log = partition.log();
         let now_ms = self.cluster.wall_ms();
         if data.records.is_empty() || !log.config().cleanup_compact {
-            return Ok(true);
+            return Ok(RecordsAction::Append);
         }
 
         // The leader retains tombstones and markers for a follower that has been catching up since
@@ -104,37 +110,38 @@ impl Fetcher {
         let batches = split(&data.records);
         let progress = self.take_progress(fetch, now_ms);
         if position.offset == 0 || progress.is_some() {
-            // The entry in `catching_up` is renewed until the follower reaches the high watermark.
             // An outdated response is not appended, so it does not count as progress.
             let is_current = position.offset == log.log_end_offset();
-            let stays_behind = batches
-                .last()
-                .is_some_and(|(last, _)| last.next_offset() < data.high_watermark);
-            if is_current && stays_behind {
-                let at_ms = match progress {
-                    // If the previous append has failed, the leader has seen no progress.
-                    Some(previous) if previous.position.offset == position.offset => previous.at_ms,
-                    _ => now_ms,
-                };
-                self.record_progress(fetch, at_ms);
+            if is_current && ends_before(&batches, data.high_watermark) {
+                self.renew_progress(fetch, progress, now_ms);
             }
-            return Ok(true);
+            return Ok(RecordsAction::Append);
         }
 
         // Without a gap, the follower has missed nothing. With one, it has missed a tombstone or
         // marker only if that can have expired.
         if !has_gap(position.offset, &batches) {
-            return Ok(true);
+            return Ok(RecordsAction::Append);
         }
         let age_check = partition.queue(move || may_have_expired(&log, now_ms));
         let may_have_missed_tombstones = age_check.await.ok_or(ReplicaError::Offline)??;
         if !may_have_missed_tombstones || !self.may_remove_records(partition)? {
-            return Ok(true);
+            return Ok(RecordsAction::Append);
         }
 
         self.reconcile(fetch, data.log_start_offset).await?;
         self.record_progress(fetch, self.cluster.wall_ms());
-        Ok(false)
+        Ok(RecordsAction::FetchAgain)
+    }
+
+    /// Records that a follower is still catching up with the high watermark.
+    fn renew_progress(&self, fetch: &RequestedPartition, previous: Option<Progress>, now_ms: i64) {
+        let at_ms = match previous {
+            // If the previous append has failed, the leader has seen no progress.
+            Some(previous) if previous.position.offset == fetch.position.offset => previous.at_ms,
+            _ => now_ms,
+        };
+        self.record_progress(fetch, at_ms);
     }
 
     /// Removes the recorded progress of a partition. Returns it if the follower may still rely on
@@ -265,61 +272,29 @@ impl Fetcher {
         offset: i64,
     ) -> Result<Chunk, ReplicaError> {
         let partition = &fetch.partition;
-        let id = partition.id();
         let position = FetchPosition {
             offset,
             // This is not the end of the local log, so the leader must not check it for divergence.
             last_fetched_epoch: NO_EPOCH,
             ..fetch.position
         };
-        let changes = SessionChanges {
-            updated: vec![(id, position)],
-            ..SessionChanges::default()
-        };
+        let throttle = &self.cluster.throttles.fetched;
 
         let deadline = Instant::now() + RECORDS_WAIT_MAX;
         while Instant::now() < deadline {
-            let current = partition.fetch_position(self.leader_id);
-            let is_same_epoch =
-                current.is_some_and(|current| current.leader_epoch == position.leader_epoch);
-            if !is_same_epoch || partition.log().is_closed() {
-                return Err(failed("the leader has changed"));
-            }
+            self.check_same_leader(fetch)?;
             if offset >= fetch.position.offset {
                 return Ok(None);
             }
 
-            let throttle = &self.cluster.throttles.fetched;
             if let Some(until) = throttle.closed_until()
                 && partition.is_throttled()
             {
                 sleep_until(until).await;
             }
-
-            // The session of this connection contains only the partition that is being reconciled.
-            let removed = match connection.partition.replace(id) {
-                Some(previous) if previous != id => vec![previous],
-                _ => Vec::new(),
-            };
-            let response = connection.leader.fetch(
-                self.request(&changes),
-                removed,
-                self.settings.response_wait_max,
-            );
-            let response = response.await.map_err(failed)?;
-
-            let fetched = response
-                .partitions
-                .into_iter()
-                .find(|fetched| fetched.partition == id);
-            let (error, records) = match fetched {
-                Some(fetched) => (fetched.error, fetched.records),
-                None => (response.error, Bytes::new()),
-            };
-            if error != ErrorCode::None {
-                return Err(failed(format_args!("{} at offset {offset}", error.name())));
-            }
-
+            let records = self
+                .fetch_records(connection, partition.id(), position)
+                .await?;
             if partition.throttled.as_follower() {
                 throttle.record(records.len());
             }
@@ -333,6 +308,55 @@ impl Fetcher {
         Err(failed(format_args!(
             "the leader sends no records at offset {offset}"
         )))
+    }
+
+    /// Fails unless the replica still follows this leader in the leader epoch of `fetch`.
+    fn check_same_leader(&self, fetch: &RequestedPartition) -> Result<(), ReplicaError> {
+        let current = fetch.partition.fetch_position(self.leader_id);
+        let is_same_epoch =
+            current.is_some_and(|current| current.leader_epoch == fetch.position.leader_epoch);
+        if !is_same_epoch || fetch.partition.log().is_closed() {
+            return Err(failed("the leader has changed"));
+        }
+        Ok(())
+    }
+
+    /// Sends one Fetch request for a partition, and returns its records, which may be empty.
+    async fn fetch_records(
+        &self,
+        connection: &mut Connection,
+        id: TopicIdPartition,
+        position: FetchPosition,
+    ) -> Result<Bytes, ReplicaError> {
+        // The session of this connection contains only the partition that is being reconciled.
+        let previous = connection.partition.replace(id);
+        let removed = match previous {
+            Some(previous) if previous != id => vec![previous],
+            _ => Vec::new(),
+        };
+        let request = self.request(&SessionChanges {
+            updated: vec![(id, position)],
+            ..SessionChanges::default()
+        });
+
+        let in_flight = connection
+            .leader
+            .fetch(request, removed, self.settings.response_wait_max);
+        let response = in_flight.await.map_err(failed)?;
+
+        let fetched = response
+            .partitions
+            .into_iter()
+            .find(|fetched| fetched.partition == id);
+        let (error, records) = match fetched {
+            Some(fetched) => (fetched.error, fetched.records),
+            None => (response.error, Bytes::new()),
+        };
+        if error != ErrorCode::None {
+            let offset = position.offset;
+            return Err(failed(format_args!("{} at offset {offset}", error.name())));
+        }
+        Ok(records)
     }
 }
 
@@ -362,6 +386,13 @@ fn split(records: &Bytes) -> Vec<Batch> {
             (positioned.batch, records.slice(range))
         })
         .collect()
+}
+
+/// Returns whether there are batches, and more offsets lie between their end and `offset`.
+fn ends_before(batches: &[Batch], offset: i64) -> bool {
+    batches
+        .last()
+        .is_some_and(|(last, _)| last.next_offset() < offset)
 }
 
 /// Returns whether an offset between `offset` and the end of the batches has no record. The header

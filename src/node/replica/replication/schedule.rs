@@ -103,6 +103,14 @@ enum Decision {
     Drop,
 }
 
+/// The next request, while the pending partitions are examined.
+#[derive(Default)]
+struct RequestDraft {
+    changes: SessionChanges,
+    /// Whether a partition is left out because it is still processing its previous response.
+    has_busy: bool,
+}
+
 impl FetchSchedule {
     /// Adds a partition that has a new leader or leader epoch. Returns true if it can be fetched at
     /// once, and false if its previous response is still being processed.
@@ -146,44 +154,10 @@ impl FetchSchedule {
             self.check_positions(leader);
         }
 
-        // Only the partitions that wait remain pending.
-        let mut changes = SessionChanges::default();
-        let mut has_busy = false;
-        self.pending.retain(|id| {
-            let Some(state) = self.partitions.get_mut(id) else {
-                return false;
-            };
-
-            match state.decide(leader, now, throttled_until) {
-                Decision::Fetch(position) => {
-                    state.next_fetch = NextFetch::Now;
-                    // The session already has an unchanged position, so it need not be sent.
-                    if state.position != Some(position) {
-                        state.position = Some(position);
-                        self.removed.remove(id);
-                        changes.updated.push((*id, position));
-                    }
-                    false
-                }
-                Decision::Wait(until) => {
-                    // A waiting partition leaves the session. Otherwise, the leader would keep
-                    // sending its records.
-                    if state.position.take().is_some() {
-                        self.removed.insert(*id);
-                    }
-                    changes.until = earliest(changes.until, until);
-                    has_busy |= state.next_fetch == NextFetch::AfterResponse;
-                    true
-                }
-                Decision::Drop => {
-                    if state.position.is_some() {
-                        self.removed.insert(*id);
-                    }
-                    self.partitions.remove(id);
-                    false
-                }
-            }
-        });
+        let RequestDraft {
+            mut changes,
+            has_busy,
+        } = self.examine_pending(leader, now, throttled_until);
         self.debug_assert_invariants();
 
         if self.partitions.is_empty() {
@@ -201,6 +175,44 @@ impl FetchSchedule {
         }
         changes.removed = std::mem::take(&mut self.removed).into_iter().collect();
         Step::Fetch(changes)
+    }
+
+    /// Adds the pending partitions to the session, or takes them out of it. Only those that wait
+    /// remain pending.
+    fn examine_pending(
+        &mut self,
+        leader: i32,
+        now: Instant,
+        throttled_until: Option<Instant>,
+    ) -> RequestDraft {
+        let mut draft = RequestDraft::default();
+
+        self.pending.retain(|id| {
+            let Some(state) = self.partitions.get_mut(id) else {
+                return false;
+            };
+
+            match state.decide(leader, now, throttled_until) {
+                Decision::Fetch(position) => {
+                    state.join_session(*id, position, &mut self.removed, &mut draft.changes);
+                    false
+                }
+                Decision::Wait(until) => {
+                    // In the session, it would keep receiving records from the leader.
+                    state.leave_session(*id, &mut self.removed);
+                    draft.changes.until = earliest(draft.changes.until, until);
+                    draft.has_busy |= state.next_fetch == NextFetch::AfterResponse;
+                    true
+                }
+                Decision::Drop => {
+                    state.leave_session(*id, &mut self.removed);
+                    self.partitions.remove(id);
+                    false
+                }
+            }
+        });
+
+        draft
     }
 
     /// Asserts what holds once [`Self::next`] has examined the pending partitions.
@@ -320,6 +332,32 @@ impl FetchSchedule {
 }
 
 impl PartitionState {
+    /// Makes the next request fetch the partition from `position`.
+    fn join_session(
+        &mut self,
+        id: TopicIdPartition,
+        position: FetchPosition,
+        removed: &mut BTreeSet<TopicIdPartition>,
+        changes: &mut SessionChanges,
+    ) {
+        self.next_fetch = NextFetch::Now;
+
+        // The session already has an unchanged position, so it need not be sent.
+        if self.position != Some(position) {
+            self.position = Some(position);
+            removed.remove(&id);
+            changes.updated.push((id, position));
+        }
+    }
+
+    /// Makes the next request remove the partition from the session, if it is in it.
+    fn leave_session(&mut self, id: TopicIdPartition, removed: &mut BTreeSet<TopicIdPartition>) {
+        if self.position.is_some() {
+            self.position = None;
+            removed.insert(id);
+        }
+    }
+
     fn decide(&self, leader: i32, now: Instant, throttled_until: Option<Instant>) -> Decision {
         // The position is not final while an append may be running. `finish_response` ends this
         // wait.

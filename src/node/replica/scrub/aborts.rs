@@ -165,11 +165,12 @@ impl VerifiedAborts {
             let Some(slice) = &read.slice else {
                 break;
             };
-            let (batches, Some(end)) = transactional_batches(slice) else {
+            let Some((batches, end)) = transactional_batches(slice) else {
                 break;
             };
 
-            for base in wrong_indexes(log, offset..end, &batches, &mut transactions)? {
+            let wrong_segments = check_indexes(log, offset..end, &batches, &mut transactions)?;
+            for base in wrong_segments {
                 self.reject(log, base)?;
             }
 
@@ -235,8 +236,8 @@ fn headers_of(slice: &FileSlice) -> BatchIter<'_> {
 }
 
 /// Returns the transactional batches in a slice with the outcomes of the markers, and the offset
-/// after the last intact batch.
-fn transactional_batches(slice: &FileSlice) -> (Vec<TransactionalBatch>, Option<i64>) {
+/// after the last intact batch. Returns `None` if no batch is intact.
+fn transactional_batches(slice: &FileSlice) -> Option<(Vec<TransactionalBatch>, i64)> {
     let mut headers = headers_of(slice);
     let mut batches = Vec::new();
     let mut next_offset = None;
@@ -258,12 +259,20 @@ fn transactional_batches(slice: &FileSlice) -> (Vec<TransactionalBatch>, Option<
         next_offset = Some(positioned.batch.next_offset());
     }
 
-    (batches, next_offset)
+    Some((batches, next_offset?))
+}
+
+/// An entry of a transaction index.
+struct IndexEntry {
+    /// Base offset of the segment to which the index belongs.
+    segment_base: i64,
+    txn: AbortedTxn,
 }
 
 /// Compares the batches at `offsets`, which are in one segment, with the entries that a fetch would
-/// find for them. Returns the base offsets of the segments whose index is wrong.
-fn wrong_indexes(
+/// find for them, and adds them to `transactions`. Returns the base offsets of the segments whose
+/// index is wrong.
+fn check_indexes(
     log: &Log,
     offsets: Range<i64>,
     batches: &[TransactionalBatch],
@@ -279,8 +288,8 @@ fn wrong_indexes(
     let index = segments.partition_point(|segment| segment.base_offset() <= first.base_offset);
     let segments = segments.get(index.saturating_sub(1)..).unwrap_or_default();
 
-    // Collect the entries as a fetch does, each with the base offset of its segment.
-    let mut entries: Vec<(i64, AbortedTxn)> = Vec::new();
+    // Collect the entries as a fetch does.
+    let mut entries = Vec::new();
     for segment in segments {
         let base = segment.base_offset();
         let mut aborted = Vec::new();
@@ -295,36 +304,58 @@ fn wrong_indexes(
             collected => collected?,
         };
 
-        entries.extend(aborted.into_iter().map(|entry| (base, entry)));
+        entries.extend(aborted.into_iter().map(|txn| IndexEntry {
+            segment_base: base,
+            txn,
+        }));
         if is_last {
             break;
         }
     }
 
-    // Pair each abort marker with its entry. Both are in the order of their offsets.
     let base = segments.first().map_or(0, |segment| segment.base_offset());
+    Ok(match_entries(
+        entries,
+        batches,
+        base,
+        offsets.end,
+        transactions,
+    ))
+}
+
+/// Pairs the abort markers among `batches` with `entries`; both are in the order of their offsets.
+/// The batches are in the segment at `segment_base`, and end before `end_offset`. Returns the base
+/// offsets of the segments whose index is wrong.
+fn match_entries(
+    entries: Vec<IndexEntry>,
+    batches: &[TransactionalBatch],
+    segment_base: i64,
+    end_offset: i64,
+    transactions: &mut Transactions,
+) -> Vec<i64> {
     let mut entries = entries.into_iter().peekable();
     let mut wrong = Vec::new();
+
     for (header, marker) in batches {
-        let entry = entries
-            .next_if(|(_, entry)| is_entry_for(entry, header, *marker))
-            .map(|(_, entry)| entry);
-        if !transactions.check(header, *marker, entry, base) {
-            wrong.push(base);
+        let entry = entries.next_if(|entry| is_entry_for(&entry.txn, header, *marker));
+        let txn = entry.map(|entry| entry.txn);
+        let is_valid = transactions.add_batch(header, *marker, txn, segment_base);
+        if !is_valid {
+            wrong.push(segment_base);
         }
     }
 
     // An entry without a marker among the batches is valid only if its marker comes later in the
     // log, and its transaction starts after the producer's previous marker.
-    for (base, entry) in entries {
-        let lacks_marker = entry.last_offset < offsets.end;
-        if lacks_marker || !transactions.follows_last_marker(&entry) {
-            wrong.push(base);
+    for entry in entries {
+        let lacks_marker = entry.txn.last_offset < end_offset;
+        if lacks_marker || !transactions.follows_last_marker(&entry.txn) {
+            wrong.push(entry.segment_base);
         }
     }
 
     // An earlier entry is wrong, too, if its last stable offset is so high that a fetch would end
     // its search there and miss one of these entries.
     wrong.extend(transactions.hiding_segment.take());
-    Ok(wrong)
+    wrong
 }

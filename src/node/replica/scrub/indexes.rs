@@ -44,7 +44,7 @@ impl<'a, const N: usize> Entries<'a, N> {
         match DirectReader::open(path, u64::MAX, throttle) {
             Ok(reader) => entries.reader = Some(reader),
             Err(error) if error.kind() == ErrorKind::NotFound && !is_required => {}
-            Err(error) => entries.failed(error)?,
+            Err(error) => entries.handle_error(error)?,
         }
 
         entries.advance()?;
@@ -64,12 +64,12 @@ impl<'a, const N: usize> Entries<'a, N> {
                 reader.consume(N);
                 Ok(())
             }
-            Err(error) => self.failed(error),
+            Err(error) => self.handle_error(error),
         }
     }
 
     /// Marks the index as wrong if the error shows damage, and returns any other error.
-    fn failed(&mut self, error: io::Error) -> io::Result<()> {
+    fn handle_error(&mut self, error: io::Error) -> io::Result<()> {
         if !super::reader::is_damage(&error) {
             return Err(error);
         }
@@ -87,12 +87,11 @@ pub(super) struct Indexes<'a> {
     times: Entries<'a, { time_index::ENTRY_BYTES }>,
     aborts: Entries<'a, { txn_index::ENTRY_BYTES }>,
 
-    /// Offset of the last verified entry of the offset index. This field and the next two start at
-    /// -1, which means none.
+    /// Offset of the last verified entry of the offset index, or -1 before the first.
     indexed_offset: i64,
-    /// Timestamp of the last verified entry of the time index.
+    /// Timestamp of the last verified entry of the time index, or -1 before the first.
     indexed_timestamp: i64,
-    /// Largest timestamp of the batches so far.
+    /// Largest timestamp of the batches so far. As in a batch header, -1 means none.
     max_timestamp: i64,
 }
 
@@ -196,7 +195,8 @@ impl<'a> Indexes<'a> {
             self.aborts.advance()?;
         }
 
-        self.aborts.is_wrong |= !transactions.check(header, marker, entry, self.base_offset);
+        let is_valid = transactions.add_batch(header, marker, entry, self.base_offset);
+        self.aborts.is_wrong |= !is_valid;
         Ok(())
     }
 
@@ -286,12 +286,19 @@ pub(super) struct Transactions {
     /// Offset of the latest marker, by producer id.
     last_markers: HashMap<i64, i64>,
 
-    /// The highest last stable offset among the entries so far, and the base offset of the segment
-    /// with that entry.
-    stable: Option<(i64, i64)>,
+    /// The highest last stable offset among the entries so far.
+    highest_stable: Option<StableOffset>,
     /// Base offset of a segment with an entry whose last stable offset is too high, so that it
-    /// hides a later entry from fetches. See the example in `check`.
+    /// hides a later entry from fetches. See the example at `detect_hiding_entry`.
     pub hiding_segment: Option<i64>,
+}
+
+/// The last stable offset of an index entry. Ordered by that offset.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct StableOffset {
+    offset: i64,
+    /// Base offset of the segment with the entry.
+    segment_base: i64,
 }
 
 impl Transactions {
@@ -310,7 +317,7 @@ impl Transactions {
 
     /// Adds a batch. Returns false if it is an abort marker whose `entry` is missing or has a wrong
     /// first offset.
-    pub fn check(
+    pub fn add_batch(
         &mut self,
         header: &BatchHeader,
         marker: Option<EndTxn>,
@@ -322,12 +329,7 @@ impl Transactions {
             return true;
         }
 
-        if self.last_markers.len() >= PRODUCERS_MAX {
-            self.last_markers.clear();
-        }
-        let previous_marker = self
-            .last_markers
-            .insert(header.producer_id, header.base_offset);
+        let previous_marker = self.replace_last_marker(header);
         let first_record = self.open.remove(&header.producer_id);
 
         let Some(entry) = entry else {
@@ -335,22 +337,10 @@ impl Transactions {
             return marker != Some(EndTxn::Abort) || first_record.is_none();
         };
 
-        // The last stable offset of an entry promises that all transactions below it have ended,
-        // and a fetch ends its search there. Suppose that an earlier entry claims 100, but this
-        // transaction started at 90. A fetch of the offsets 90 to 95 stops at the earlier entry,
-        // misses this one, and returns aborted records. The earlier entry is the wrong one.
-        if let Some((stable, segment)) = self.stable
-            && first_record.is_some_and(|first| first < stable)
-        {
-            self.hiding_segment = Some(segment);
+        if let Some(first_record) = first_record {
+            self.detect_hiding_entry(first_record);
         }
-
-        // Followers of Apache Kafka may write a last stable offset far above the marker. Fetches
-        // ignore it.
-        if entry.last_stable_offset <= entry.last_offset.saturating_add(1) {
-            let stable = Some((entry.last_stable_offset, segment_base));
-            self.stable = self.stable.max(stable);
-        }
+        self.record_stable_offset(&entry, segment_base);
 
         // The entry must start after the producer's previous marker, or it would abort records of
         // an earlier transaction. It must not start after the first record, or that record would
@@ -358,6 +348,44 @@ impl Transactions {
         let follows_previous_marker = entry.first_offset > previous_marker.unwrap_or(-1);
         let covers_first_record = entry.first_offset <= first_record.unwrap_or(entry.last_offset);
         follows_previous_marker && covers_first_record
+    }
+
+    /// Remembers the marker of a producer, and returns the offset of its previous one.
+    fn replace_last_marker(&mut self, marker: &BatchHeader) -> Option<i64> {
+        if self.last_markers.len() >= PRODUCERS_MAX {
+            self.last_markers.clear();
+        }
+        self.last_markers
+            .insert(marker.producer_id, marker.base_offset)
+    }
+
+    /// Sets `hiding_segment` if an earlier entry hides the aborted transaction that starts at
+    /// `first_record`.
+    ///
+    /// The last stable offset of an entry promises that all transactions below it have ended,
+    /// and a fetch ends its search there. Suppose that an earlier entry claims 100, but this
+    /// transaction started at 90. A fetch of the offsets 90 to 95 stops at the earlier entry,
+    /// misses this one, and returns aborted records. The earlier entry is the wrong one.
+    fn detect_hiding_entry(&mut self, first_record: i64) {
+        if let Some(stable) = self.highest_stable
+            && first_record < stable.offset
+        {
+            self.hiding_segment = Some(stable.segment_base);
+        }
+    }
+
+    fn record_stable_offset(&mut self, entry: &AbortedTxn, segment_base: i64) {
+        // Followers of Apache Kafka may write a last stable offset far above the marker. Fetches
+        // ignore it.
+        if entry.last_stable_offset > entry.last_offset.saturating_add(1) {
+            return;
+        }
+
+        let stable = StableOffset {
+            offset: entry.last_stable_offset,
+            segment_base,
+        };
+        self.highest_stable = self.highest_stable.max(Some(stable));
     }
 
     /// Opens the producer's transaction at a data batch, unless it is open or the records are

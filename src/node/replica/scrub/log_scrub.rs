@@ -8,6 +8,7 @@
 //! or truncated since.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,6 +34,28 @@ pub(super) struct LogScrub {
     /// Starts of the first and the last offset gap. The repair gets them at the end, so that it
     /// searches the log only once.
     gaps: Option<(i64, i64)>,
+}
+
+/// What has happened to a segment since its extent was taken.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SegmentState {
+    /// At most, records were appended.
+    Unchanged,
+    /// Compaction, truncation or a repair has changed it.
+    Changed,
+    Deleted,
+}
+
+impl SegmentState {
+    fn of(log: &Log, extent: &SegmentExtent) -> Self {
+        if is_deleted(log, extent) {
+            Self::Deleted
+        } else if is_unchanged(log, extent) {
+            Self::Unchanged
+        } else {
+            Self::Changed
+        }
+    }
 }
 
 impl LogScrub {
@@ -80,77 +103,97 @@ impl LogScrub {
     /// compaction, truncation or a repair may change it. The findings in a deleted segment are
     /// discarded. A changed segment with findings is read again.
     pub fn scrub_segment(&mut self, throttle: Throttle<'_>) -> io::Result<Vec<Finding>> {
-        let log = &*self.log;
-        let extent = log.extent_at(self.next_offset);
-        let is_current =
-            |extent: &SegmentExtent| log.extent_at(extent.offsets.start).continues(extent);
+        let extent = self.log.extent_at(self.next_offset);
+        self.prepare_transactions();
+        let verified = self.verify(&extent, throttle);
 
-        // Keep the open transactions of the previous segment only if it is unchanged. Compaction
-        // removes the records of an aborted transaction, and later its index entry. If the scrub
-        // still remembered the records, it would report that entry as missing.
-        let previous = self.previous.take();
-        if !previous.is_some_and(|previous| is_current(&previous)) {
-            self.transactions = Transactions::default();
+        let state = SegmentState::of(&self.log, &extent);
+        let mut by_kind = match state {
+            SegmentState::Deleted => segment::Findings::new(),
+            SegmentState::Unchanged | SegmentState::Changed => verified?,
+        };
+        // The change may have caused the findings, so the next call repeats the segment.
+        if state == SegmentState::Changed && !by_kind.is_empty() {
+            return Ok(Vec::new());
         }
-        self.transactions.log_start_offset = log.local_start_offset();
-
-        // Cancel the read when the segment is deleted, because the open file keeps its disk space
-        // in use.
-        let while_needed = |bytes| {
-            throttle(bytes) && !log.is_closed() && log.local_start_offset() < extent.offsets.end
-        };
-        let appended_to = || log.extent_at(extent.offsets.start).offsets.end;
-        let verified = segment::verify(
-            log,
-            &extent,
-            &mut self.transactions,
-            &while_needed,
-            appended_to,
-        );
-
-        let is_deleted = log.is_closed() || log.local_start_offset() >= extent.offsets.end;
-        let is_obsolete = is_deleted || !is_current(&extent);
-        let segment_findings = match verified {
-            _ if is_deleted => segment::Findings::new(),
-            // The change of the log may have caused the findings, so the next call repeats the
-            // segment.
-            Ok(findings) if is_obsolete && !findings.is_empty() => return Ok(Vec::new()),
-            verified => verified?,
-        };
 
         // Advance by at least one offset, so that the scrub ends even if the extent is empty.
         self.next_offset = extent.offsets.end.max(self.next_offset + 1);
 
-        let finding = |(kind, offsets)| Finding {
-            partition: log.topic_partition().clone(),
-            kind,
-            offsets,
-        };
-        let mut findings: Vec<Finding> = segment_findings.into_iter().map(finding).collect();
-        findings.retain(|finding| !precedes_epoch_reset(log, finding));
+        remove_false_epoch_finding(&self.log, &mut by_kind);
+        let mut findings: Vec<Finding> = by_kind
+            .into_iter()
+            .map(|(kind, offsets)| self.finding(kind, offsets))
+            .collect();
 
-        // A marker in this segment can reveal that an entry in the transaction index of an earlier
-        // one has too high a last stable offset. Fetches end their search at that entry, so it
-        // hides later ones.
         let hiding_segment = self.transactions.hiding_segment.take();
-        if let Some(offset) = hiding_segment
-            && !is_obsolete
-        {
-            let hiding = finding((FindingKind::TransactionIndex, log.extent_at(offset).offsets));
-            if !findings.contains(&hiding) {
-                findings.push(hiding);
+        if state == SegmentState::Unchanged {
+            if let Some(base) = hiding_segment {
+                self.add_hiding_segment(base, &mut findings);
+            }
+            // A segment with findings may lack records or markers, so its open transactions are
+            // unreliable. Without `previous`, the next call discards them.
+            if findings.is_empty() {
+                self.previous = Some(extent.clone());
             }
         }
 
-        // A segment with findings may lack records or markers, so its open transactions are
-        // unreliable. Without `previous`, the next call discards them.
-        if !is_obsolete && findings.is_empty() {
-            self.previous = Some(extent.clone());
-        }
-
-        request_repair(log, &extent, &mut findings);
+        request_repair(&self.log, &extent, &mut findings);
         self.report_gaps(&findings);
         Ok(findings)
+    }
+
+    /// Keeps the open transactions of the previous segment only if it is unchanged.
+    ///
+    /// Compaction removes the records of an aborted transaction, and later its index entry. If the
+    /// scrub still remembered the records, it would report that entry as missing.
+    fn prepare_transactions(&mut self) {
+        let previous = self.previous.take();
+        if !previous.is_some_and(|previous| is_unchanged(&self.log, &previous)) {
+            self.transactions = Transactions::default();
+        }
+        self.transactions.log_start_offset = self.log.local_start_offset();
+    }
+
+    /// Reads a segment and its indexes. Blocks.
+    fn verify(
+        &mut self,
+        extent: &SegmentExtent,
+        throttle: Throttle<'_>,
+    ) -> io::Result<segment::Findings> {
+        let log = &*self.log;
+
+        // Cancel the read when the segment is deleted, because the open file keeps its disk space
+        // in use.
+        let while_needed = |bytes| throttle(bytes) && !is_deleted(log, extent);
+        let appended_to = || log.extent_at(extent.offsets.start).offsets.end;
+        segment::verify(
+            log,
+            extent,
+            &mut self.transactions,
+            &while_needed,
+            appended_to,
+        )
+    }
+
+    /// Adds a finding for the transaction index of the segment with base offset `base`.
+    ///
+    /// A marker has revealed that one of its entries has too high a last stable offset. Fetches end
+    /// their search at that entry, so it hides later ones.
+    fn add_hiding_segment(&self, base: i64, findings: &mut Vec<Finding>) {
+        let offsets = self.log.extent_at(base).offsets;
+        let finding = self.finding(FindingKind::TransactionIndex, offsets);
+        if !findings.contains(&finding) {
+            findings.push(finding);
+        }
+    }
+
+    fn finding(&self, kind: FindingKind, offsets: Range<i64>) -> Finding {
+        Finding {
+            partition: self.log.topic_partition().clone(),
+            kind,
+            offsets,
+        }
     }
 
     /// Notes the offset gap among the findings of a segment. After the last segment, passes the
@@ -173,18 +216,31 @@ impl LogScrub {
     }
 }
 
-/// Returns whether a leader epoch finding is a false alarm.
+fn is_deleted(log: &Log, extent: &SegmentExtent) -> bool {
+    log.is_closed() || log.local_start_offset() >= extent.offsets.end
+}
+
+fn is_unchanged(log: &Log, extent: &SegmentExtent) -> bool {
+    log.extent_at(extent.offsets.start).continues(extent)
+}
+
+/// Removes the leader epoch finding if it is a false alarm. Blocks.
 ///
 /// In an epoch reset, the leader epochs in the log start again from a lower value. The leader epoch
 /// cache says nothing about the batches before a reset, but a follower of Apache Kafka can keep
 /// entries for them. `verify_epochs` removes these entries. If the offset has no entry afterwards,
 /// nothing contradicts its batch.
-fn precedes_epoch_reset(log: &Log, finding: &Finding) -> bool {
+fn remove_false_epoch_finding(log: &Log, findings: &mut segment::Findings) {
     const ALL_EPOCHS: i32 = i32::MIN;
 
-    finding.kind == FindingKind::LeaderEpoch
-        && log.verify_epochs(ALL_EPOCHS, Blocking::Allowed).is_ok()
-        && log.epoch_of(finding.offsets.start).is_none()
+    let Some(offsets) = findings.get(&FindingKind::LeaderEpoch) else {
+        return;
+    };
+
+    let verified = log.verify_epochs(ALL_EPOCHS, Blocking::Allowed);
+    if verified.is_ok() && log.epoch_of(offsets.start).is_none() {
+        findings.remove(&FindingKind::LeaderEpoch);
+    }
 }
 
 /// Passes the findings of a segment to the repair, except for offset gaps, which `report_gaps`

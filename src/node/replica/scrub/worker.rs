@@ -84,7 +84,7 @@ impl Worker {
     pub fn run_due_work(&mut self, command: Command) -> Duration {
         let previous = std::mem::replace(&mut self.command, command);
         let settings = self.scrubber.settings();
-        let mut checkpoint = self.checkpoint();
+        let mut checkpoint = self.load_checkpoint();
 
         if command.request_id != previous.request_id {
             self.run_request(&settings);
@@ -114,15 +114,10 @@ impl Worker {
         settings: &ScrubSettings,
         now_ms: i64,
     ) -> Duration {
-        let wait_ms = match checkpoint.started_ms {
-            _ if !settings.is_enabled || self.dir.is_offline() => IDLE_MAX_MS,
-            // Between passes, wait until an interval has passed since the last start. A start in
-            // the future means that the clock was wrong, and is ignored.
-            Some(started_ms) if checkpoint.next.is_none() && started_ms <= now_ms => {
-                (settings.interval_ms - (now_ms - started_ms)).clamp(0, IDLE_MAX_MS)
-            }
-            // A pass is unfinished, none has run yet, or the last start is in the future.
-            _ => 0,
+        let wait_ms = if settings.is_enabled && !self.dir.is_offline() {
+            remaining_interval_ms(checkpoint, settings, now_ms).clamp(0, IDLE_MAX_MS)
+        } else {
+            IDLE_MAX_MS
         };
         let initial_delay = match self.passes_from {
             Some(from) => from.saturating_duration_since(Instant::now()),
@@ -140,7 +135,7 @@ impl Worker {
         self.publish(&checkpoint);
 
         let size_bytes = self.logs().map(|log| log.size_bytes()).sum();
-        let pace = Pace::new(self, background_rate(size_bytes, settings), None);
+        let paced = PacedScrub::new(self, background_rate(size_bytes, settings), None);
         let interval = Duration::from_millis(settings.interval_ms.unsigned_abs());
         let recent = interval / RECENT_SEGMENT_DIVISOR;
 
@@ -150,7 +145,7 @@ impl Worker {
             let start_offset = if *name == first { offset } else { 0 };
             let scrub = LogScrub::new(log.clone(), start_offset).without_recent_segment(recent);
 
-            let is_complete = pace.scrub_log(name, scrub, |next_offset| {
+            let is_complete = paced.scrub_log(name, scrub, |next_offset| {
                 checkpoint.next = Some((name.clone(), next_offset));
                 if written_at.elapsed() >= CHECKPOINT_INTERVAL {
                     self.write(&checkpoint);
@@ -174,7 +169,7 @@ impl Worker {
             return;
         };
 
-        let pace = Pace::new(self, settings.bytes_per_second_max, Some(id));
+        let paced = PacedScrub::new(self, settings.bytes_per_second_max, Some(id));
         for log in self.logs() {
             let name = log.topic_partition();
             let is_requested = topics.is_empty() || topics.contains(&*name.topic);
@@ -182,11 +177,11 @@ impl Worker {
                 continue;
             }
 
-            let is_complete = pace.scrub_log(name, LogScrub::new(log.clone(), 0), |_| {});
+            let is_complete = paced.scrub_log(name, LogScrub::new(log.clone(), 0), |_| {});
             if !is_complete {
                 return;
             }
-            pace.update_request(|request| request.replicas += 1);
+            paced.update_request(|request| request.replicas += 1);
         }
 
         // A scrub of all topics also counts as a background pass.
@@ -194,7 +189,7 @@ impl Worker {
             self.complete_pass(Some(started_ms));
         }
 
-        pace.update_request(|request| {
+        paced.update_request(|request| {
             request.remaining_dirs -= 1;
             if self.dir.is_offline() {
                 request.failed_dirs.push(self.dir.path().to_owned());
@@ -228,8 +223,9 @@ impl Worker {
         in_dir.into_iter().filter_map(|log| log.upgrade())
     }
 
-    /// Returns the checkpoint of the directory. Only the first call reads the file.
-    fn checkpoint(&self) -> Checkpoint {
+    /// Returns the checkpoint of the directory, and publishes it. Only the first call reads the
+    /// file.
+    fn load_checkpoint(&self) -> Checkpoint {
         let id = self.dir.id();
         let cached = self.scrubber.checkpoints.lock().get(&id).cloned();
         let checkpoint = cached.unwrap_or_else(|| Checkpoint::read(self.dir.path()));
@@ -252,6 +248,21 @@ impl Worker {
     }
 }
 
+/// Returns the time until an interval has passed since the start of the latest pass. It is not
+/// positive if a pass is due.
+fn remaining_interval_ms(checkpoint: &Checkpoint, settings: &ScrubSettings, now_ms: i64) -> i64 {
+    let Some(started_ms) = checkpoint.started_ms else {
+        return 0;
+    };
+
+    // A start in the future means that the clock was wrong, and is ignored.
+    let is_unfinished = checkpoint.next.is_some();
+    if is_unfinished || started_ms > now_ms {
+        return 0;
+    }
+    settings.interval_ms - (now_ms - started_ms)
+}
+
 /// Returns the rate in bytes per second at which a pass takes half of the interval. The other half
 /// allows for downtime and for growing logs. The configured maximum takes precedence over the
 /// lowest rate.
@@ -263,7 +274,7 @@ pub(super) fn background_rate(size_bytes: u64, settings: &ScrubSettings) -> u64 
 }
 
 /// Reads logs at a limited rate, until a new command cancels it.
-struct Pace<'a> {
+struct PacedScrub<'a> {
     worker: &'a Worker,
     bytes_per_second: u64,
     /// The requested scrub that the reads and findings count towards. `None` in a background pass.
@@ -271,7 +282,7 @@ struct Pace<'a> {
     next_read_at: Cell<Instant>,
 }
 
-impl<'a> Pace<'a> {
+impl<'a> PacedScrub<'a> {
     fn new(worker: &'a Worker, bytes_per_second: u64, request_id: Option<i64>) -> Self {
         Self {
             worker,
@@ -291,10 +302,11 @@ impl<'a> Pace<'a> {
     ) -> bool {
         while let Some(next_offset) = scrub.next_offset() {
             before_segment(next_offset);
-            match scrub.scrub_segment(&|bytes| self.before_read(bytes)) {
+            let throttle = |bytes| self.admit_read(bytes);
+            match scrub.scrub_segment(&throttle) {
                 Ok(findings) => {
                     for finding in findings {
-                        self.record(finding);
+                        self.record_finding(finding);
                     }
                 }
                 Err(_) if self.is_cancelled() => return false,
@@ -314,7 +326,7 @@ impl<'a> Pace<'a> {
 
     /// Waits until the rate permits a read, and counts its bytes. Returns false if the scrub is
     /// cancelled.
-    fn before_read(&self, bytes: u64) -> bool {
+    fn admit_read(&self, bytes: u64) -> bool {
         self.sleep_until(self.next_read_at.get());
         if self.is_cancelled() {
             return false;
@@ -341,7 +353,7 @@ impl<'a> Pace<'a> {
         *self.worker.scrubber.command.borrow() != self.worker.command
     }
 
-    fn record(&self, finding: Finding) {
+    fn record_finding(&self, finding: Finding) {
         tracing::warn!(
             partition = %finding.partition,
             kind = finding.kind.name(),

@@ -83,20 +83,8 @@ impl Records {
         settings: &ShareSettings,
         now_ms: i64,
     ) -> Result<Option<u64>, InvalidAcknowledgement> {
-        // Check all batches before the first change. Records before the start offset are finished
-        // or deleted, so their acknowledgements are ignored.
-        let mut acknowledged_until = i64::MIN;
-        for batch in batches {
-            if batch.last_offset < self.start {
-                continue;
-            }
-            // The batches must ascend without overlaps, or a record could be acknowledged twice.
-            if batch.first_offset <= acknowledged_until {
-                return Err(InvalidAcknowledgement::AlreadyAcknowledged);
-            }
-            self.check_acquired(member, batch, settings)?;
-            acknowledged_until = batch.last_offset;
-        }
+        // Check all batches before the first change.
+        self.check_batches(member, batches, settings)?;
 
         let mut must_write = false;
         for batch in batches {
@@ -127,6 +115,31 @@ impl Records {
 
         self.has_unwritten_changes |= has_released;
         has_released.then_some(write)
+    }
+
+    /// Checks that the member may acknowledge all batches of a request.
+    fn check_batches(
+        &self,
+        member: &str,
+        batches: &[AcknowledgedBatch],
+        settings: &ShareSettings,
+    ) -> Result<(), InvalidAcknowledgement> {
+        // Records before the start offset are finished or deleted, so their acknowledgements are
+        // ignored.
+        let unfinished = batches
+            .iter()
+            .filter(|batch| batch.last_offset >= self.start);
+
+        let mut acknowledged_until = i64::MIN;
+        for batch in unfinished {
+            // The batches must ascend without overlaps, or a record could be acknowledged twice.
+            if batch.first_offset <= acknowledged_until {
+                return Err(InvalidAcknowledgement::AlreadyAcknowledged);
+            }
+            self.check_acquired(member, batch, settings)?;
+            acknowledged_until = batch.last_offset;
+        }
+        Ok(())
     }
 
     /// Checks that the member has acquired all records of the batch, and has not acknowledged them

@@ -99,7 +99,7 @@ impl Records {
         }
 
         let acquired = acquisition.acquired;
-        self.without_aborted(acquired, batches)
+        self.archive_aborted(acquired, batches)
     }
 
     /// Returns the last offset that may be acquired, and the maximum number of records.
@@ -189,7 +189,7 @@ impl Records {
 
     /// Archives the acquired records of aborted transactions, which are never delivered. Returns
     /// the other acquired records.
-    fn without_aborted(
+    fn archive_aborted(
         &mut self,
         acquired: Vec<AcquiredRecords>,
         batches: &[LogBatch],
@@ -246,6 +246,38 @@ impl AcquiredRecords {
     }
 }
 
+/// A run whose records can be delivered again. Both offsets are inclusive.
+struct AvailableRun {
+    first: i64,
+    last: i64,
+    /// Number of deliveries so far.
+    delivery_count: i16,
+}
+
+impl AvailableRun {
+    fn is_suspect(&self, settings: &ShareSettings) -> bool {
+        self.delivery_count >= suspicious_delivery_count(settings.delivery_count_max)
+    }
+
+    /// Whether the records must be delivered one by one, because this is their last attempt. That
+    /// does not apply to a delivery limit of 2, with which every redelivery is the last attempt.
+    fn is_delivered_alone(&self, settings: &ShareSettings) -> bool {
+        settings.delivery_count_max > 2 && self.delivery_count == settings.delivery_count_max - 1
+    }
+
+    /// Returns how many of the `batch_len` records of a batch are delivered together once this run
+    /// is suspect: half of them, and half of that with each further attempt.
+    ///
+    /// With a delivery limit of 5, a batch of 100 records is delivered whole three times, then 50
+    /// records at a time, and finally one by one.
+    fn suspect_limit(&self, batch_len: i64, settings: &ShareSettings) -> i64 {
+        let suspect_from = suspicious_delivery_count(settings.delivery_count_max);
+        // The limit of 62 only keeps the shift from overflowing.
+        let halvings = (self.delivery_count - suspect_from + 1).min(62);
+        (batch_len >> halvings).max(1)
+    }
+}
+
 /// State of one acquisition by a member.
 struct Acquisition<'a> {
     records: &'a mut Records,
@@ -287,8 +319,13 @@ impl Acquisition<'_> {
             return;
         }
 
-        // Start a new acquired batch at the first boundary of the log's batches after every
-        // `batch_size` offsets.
+        self.acquire_whole_batches(first, last);
+        self.remaining -= last - first + 1;
+    }
+
+    /// Acquires all offsets from `first` to `last`. A new acquired batch starts at the first
+    /// boundary of the log's batches after every `batch_size` offsets.
+    fn acquire_whole_batches(&mut self, first: i64, last: i64) {
         let batch_size = self.request.batch_size.max(1);
         let mut begin = first;
         if last - first >= batch_size {
@@ -304,7 +341,6 @@ impl Acquisition<'_> {
         }
 
         self.acquire_new_batch((begin, last), last);
-        self.remaining -= last - first + 1;
     }
 
     /// Creates an acquired batch with the first and last offset in `batch`. The member acquires its
@@ -359,69 +395,17 @@ impl Acquisition<'_> {
     /// Acquires the available records of a batch that was delivered before. Breaks if the response
     /// must contain no further records, because some are suspected of crashing their consumers.
     fn reacquire(&mut self, batch_first: i64, batch_last: i64) -> ControlFlow<()> {
-        let first = batch_first.max(self.first);
-        let last = batch_last.min(self.last);
-        let available: Vec<(i64, i64, i16)> = self
-            .records
-            .runs
-            .within(first, last)
-            .filter(|(_, _, run)| run.is_available())
-            .map(|(first, last, run)| (first, last, run.delivery_count))
-            .collect();
+        let available = self.available_runs(batch_first, batch_last);
 
         // Suspect records do not share a response with the records of other batches.
-        let delivery_count_max = self.settings.delivery_count_max;
-        let suspect_from = suspicious_delivery_count(delivery_count_max);
-        let has_suspects = available.iter().any(|(_, _, count)| *count >= suspect_from);
+        let has_suspects = available.iter().any(|run| run.is_suspect(self.settings));
         if has_suspects && !self.acquired.is_empty() {
             return ControlFlow::Break(());
         }
 
-        // Without a strict limit, the member gets all available records of the batch.
-        let mut limit = if self.request.counts_records {
-            self.remaining
-        } else {
-            i64::MAX
-        };
-        let mut has_shrunk = false;
-        let mut taken = 0;
-        let batch_index = self.acquired.len();
-
-        for (first, last, delivery_count) in available {
-            // The first suspect record lowers the limit to half of the batch, and to half of that
-            // with each further attempt. With a delivery limit of 5, a batch of 100 records is
-            // delivered whole three times, then 50 records at a time, and finally one by one.
-            if delivery_count >= suspect_from && !has_shrunk {
-                has_shrunk = true;
-                let batch_size = batch_last - batch_first + 1;
-                // The limit of 62 only keeps the shift from overflowing.
-                let halvings = (delivery_count - suspect_from + 1).min(62);
-                limit = limit.min((batch_size >> halvings).max(1));
-            }
-
-            // In its last attempt, a record is delivered alone. This does not apply to a delivery
-            // limit of 2, with which every redelivery is the last attempt.
-            let is_last_attempt =
-                delivery_count_max > 2 && delivery_count == delivery_count_max - 1;
-            if taken >= limit || (is_last_attempt && taken > 0) {
-                break;
-            }
-
-            let allowed = if is_last_attempt { 1 } else { limit - taken };
-            let last_taken = last.min(first.saturating_add(allowed - 1));
-            self.acquire_range(
-                first,
-                last_taken,
-                delivery_count.saturating_add(1),
-                batch_index,
-            );
-            taken += last_taken - first + 1;
-            if is_last_attempt || last_taken < last {
-                break;
-            }
-        }
-
+        let taken = self.acquire_runs(&available, batch_last - batch_first + 1);
         self.remaining -= taken;
+
         if has_suspects && taken > 0 {
             ControlFlow::Break(())
         } else {
@@ -429,11 +413,73 @@ impl Acquisition<'_> {
         }
     }
 
-    /// Acquires the offsets from `first` to `last`, and adds them to the response.
+    /// Returns the available runs of a batch, clipped to the offsets that may be acquired.
+    fn available_runs(&self, batch_first: i64, batch_last: i64) -> Vec<AvailableRun> {
+        let first = batch_first.max(self.first);
+        let last = batch_last.min(self.last);
+
+        self.records
+            .runs
+            .within(first, last)
+            .filter(|(_, _, run)| run.is_available())
+            .map(|(first, last, run)| AvailableRun {
+                first,
+                last,
+                delivery_count: run.delivery_count,
+            })
+            .collect()
+    }
+
+    /// Acquires records from the available runs of a batch of `batch_len` offsets. Returns their
+    /// number.
+    fn acquire_runs(&mut self, runs: &[AvailableRun], batch_len: i64) -> i64 {
+        let settings = self.settings;
+        let batch_index = self.acquired.len();
+        let first_suspect = runs.iter().position(|run| run.is_suspect(settings));
+
+        // Without a strict limit, the member gets all available records of the batch.
+        let mut limit = if self.request.counts_records {
+            self.remaining
+        } else {
+            i64::MAX
+        };
+        let mut taken = 0;
+
+        for (index, run) in runs.iter().enumerate() {
+            if first_suspect == Some(index) {
+                limit = limit.min(run.suspect_limit(batch_len, settings));
+            }
+            if taken >= limit {
+                break;
+            }
+
+            if run.is_delivered_alone(settings) {
+                if taken == 0 {
+                    taken = self.acquire_from_run(run, 1, batch_index);
+                }
+                break;
+            }
+            taken += self.acquire_from_run(run, limit - taken, batch_index);
+        }
+
+        taken
+    }
+
+    /// Acquires up to `count_max` records from the start of a run, and adds them to the response.
+    /// Returns their number.
     ///
     /// The entries of `self.acquired` from `batch_index` on belong to the current batch. Only such
     /// an entry is extended, so that no range in the response spans two batches.
-    fn acquire_range(&mut self, first: i64, last: i64, delivery_count: i16, batch_index: usize) {
+    fn acquire_from_run(
+        &mut self,
+        available: &AvailableRun,
+        count_max: i64,
+        batch_index: usize,
+    ) -> i64 {
+        let first = available.first;
+        let last = available.last.min(first.saturating_add(count_max - 1));
+        let delivery_count = available.delivery_count.saturating_add(1);
+
         let state = self.acquired_state();
         self.records.runs.change(first, last, |run| {
             debug_assert!(run.is_available(), "only available records may be acquired");
@@ -457,6 +503,8 @@ impl Acquisition<'_> {
                 delivery_count,
             });
         }
+
+        last - first + 1
     }
 }
 

@@ -22,6 +22,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use ottla_base::{Clock, ErrorCode, poison};
 use ottla_config::ShareOffsetReset;
+use ottla_storage::Log;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::sleep;
@@ -50,7 +51,7 @@ pub struct SharePartition {
     partition: Weak<Partition>,
     leader_epoch: i32,
 
-    states: Arc<dyn ShareStates>,
+    coordinator: Arc<dyn ShareStates>,
     dead_letters: Arc<dyn DeadLetterQueues>,
     clock: Arc<dyn Clock>,
     /// Registry from which this share partition is removed when it ends.
@@ -78,12 +79,31 @@ struct Active {
     state_epoch: i32,
     /// Settings from the latest request.
     settings: ShareSettings,
-    /// Requests that wait for a write, with the number of the write.
-    waiting: Vec<(u64, oneshot::Sender<Result<(), ErrorCode>>)>,
+    /// Requests that wait until their changes are persisted.
+    write_waiters: Vec<WriteWaiter>,
     /// Time at which the expiry task checks the locks, if one is running.
     next_expiry_check_ms: Option<i64>,
     /// The group has no members left on this node. The share partition ends after the last write.
     is_abandoned: bool,
+}
+
+impl Active {
+    /// Sends the result of write `number` to the requests that wait for it.
+    fn notify_write_waiters(&mut self, number: u64, result: Result<(), ErrorCode>) {
+        for waiter in self
+            .write_waiters
+            .extract_if(.., |waiter| waiter.number == number)
+        {
+            let _ = waiter.sender.send(result);
+        }
+    }
+}
+
+/// A request that waits for a write to the coordinator.
+struct WriteWaiter {
+    /// Number of the write.
+    number: u64,
+    sender: oneshot::Sender<Result<(), ErrorCode>>,
 }
 
 /// Receives the result of a write to the coordinator.
@@ -120,7 +140,7 @@ impl SharePartition {
             key,
             partition: Arc::downgrade(partition),
             leader_epoch,
-            states: Arc::clone(&registry.states),
+            coordinator: Arc::clone(&registry.states),
             dead_letters: Arc::clone(&registry.dead_letters),
             clock: Arc::clone(&registry.clock),
             registry: Arc::downgrade(registry),
@@ -349,7 +369,7 @@ impl SharePartition {
     /// ended.
     async fn load_state(self: Arc<Self>, settings: ShareSettings) {
         let read = self
-            .states
+            .coordinator
             .clone()
             .read(self.key.clone(), self.leader_epoch);
         let loaded = match read.await {
@@ -403,7 +423,7 @@ impl SharePartition {
             records,
             state_epoch: stored.state_epoch,
             settings,
-            waiting: Vec::new(),
+            write_waiters: Vec::new(),
             next_expiry_check_ms: None,
             is_abandoned: false,
         })
@@ -456,7 +476,7 @@ impl SharePartition {
 
         let now_ms = self.clock.monotonic_ms();
         let has_expired = active.records.expire(now_ms, &active.settings);
-        self.write(active);
+        self.start_write(active);
 
         let next_ms = active.records.next_expiry_ms();
         active.next_expiry_check_ms = next_ms;
@@ -471,15 +491,15 @@ impl SharePartition {
     /// Starts a write if none is in flight, and returns a receiver for the result of write
     /// `number`.
     fn request_write(self: &Arc<Self>, active: &mut Active, number: u64) -> WriteReceiver {
-        let (sender, written) = oneshot::channel();
-        active.waiting.push((number, sender));
-        self.write(active);
-        written
+        let (sender, receiver) = oneshot::channel();
+        active.write_waiters.push(WriteWaiter { number, sender });
+        self.start_write(active);
+        receiver
     }
 
     /// Sends pending changes to the coordinator. If a write is in flight, they wait until it
     /// finishes.
-    fn write(self: &Arc<Self>, active: &mut Active) {
+    fn start_write(self: &Arc<Self>, active: &mut Active) {
         let Some(write) = active.records.take_write() else {
             return;
         };
@@ -491,19 +511,19 @@ impl SharePartition {
             delivery_complete_count: write.delivery_complete_count,
             batches: write.batches,
         };
-        let written = self.states.clone().write(self.key.clone(), change);
-        self.spawn(Arc::clone(self).await_write(write.number, written));
+        let response = self.coordinator.clone().write(self.key.clone(), change);
+        self.spawn(Arc::clone(self).await_write(write.number, response));
     }
 
     /// Waits for the coordinator's response to a write, and applies it.
     async fn await_write(
         self: Arc<Self>,
         number: u64,
-        written: BoxFuture<'static, Result<(), ErrorCode>>,
+        response: BoxFuture<'static, Result<(), ErrorCode>>,
     ) {
-        let written = written.await.map_err(member_error);
+        let result = response.await.map_err(member_error);
 
-        let has_ended = self.end_write(number, written);
+        let has_ended = self.end_write(number, result);
         if has_ended && let Some(registry) = self.registry.upgrade() {
             registry.remove(&self);
         }
@@ -512,19 +532,16 @@ impl SharePartition {
 
     /// Completes a write and notifies the waiting requests. Returns true if the share partition has
     /// ended.
-    fn end_write(self: &Arc<Self>, number: u64, written: Result<(), ErrorCode>) -> bool {
+    fn end_write(self: &Arc<Self>, number: u64, result: Result<(), ErrorCode>) -> bool {
         let mut state = self.lock_state();
         let State::Active(active) = &mut *state else {
             return false;
         };
 
-        active.records.written(number, written.is_ok());
-        let is_complete = |(write, _): &mut (u64, _)| *write == number;
-        for (_, waiting) in active.waiting.extract_if(.., is_complete) {
-            let _ = waiting.send(written);
-        }
+        active.records.written(number, result.is_ok());
+        active.notify_write_waiters(number, result);
 
-        if let Err(error) = written
+        if let Err(error) = result
             && means_outdated_state(error)
         {
             *state = State::Ended(error);
@@ -534,7 +551,7 @@ impl SharePartition {
         // Start the work that has waited for this write. If the write has failed, its
         // acknowledgements are void and the members still hold the records, so these locks must be
         // watched again.
-        self.write(active);
+        self.start_write(active);
         self.write_dead_letters(active);
         self.watch_locks(active);
 
@@ -571,7 +588,7 @@ impl SharePartition {
             self.retire_and_remove();
         } else if let State::Active(active) = &mut *self.lock_state() {
             active.records.dead_letters_written();
-            self.write(active);
+            self.start_write(active);
             self.write_dead_letters(active);
         }
     }
@@ -584,25 +601,26 @@ async fn first_offset(
     now_ms: i64,
 ) -> Result<i64, ReplicaError> {
     let log = partition.log();
-    let duration_ms = match reset {
-        ShareOffsetReset::Earliest => return Ok(log.log_start_offset()),
-        ShareOffsetReset::Latest => None,
-        ShareOffsetReset::ByDuration { duration_ms } => Some(duration_ms),
-    };
+    match reset {
+        ShareOffsetReset::Earliest => Ok(log.log_start_offset()),
+        ShareOffsetReset::Latest => checked_high_watermark(partition, &log),
+        ShareOffsetReset::ByDuration { duration_ms } => {
+            let end = checked_high_watermark(partition, &log)?;
+            let since_ms = now_ms.saturating_sub(duration_ms);
+            let found = partition.offset_for_timestamp(since_ms).await?;
 
-    // The high watermark of a new leader may still be behind that of the previous one, so the group
-    // would start too early.
+            // Start at the high watermark if no record is recent enough, or if the first such
+            // record is not committed yet.
+            Ok(found.map_or(end, |found| found.offset.min(end)))
+        }
+    }
+}
+
+/// Returns the high watermark. Fails while that of a new leader may still be behind that of the
+/// previous one, because the group would start too early.
+fn checked_high_watermark(partition: &Partition, log: &Log) -> Result<i64, ReplicaError> {
     partition.check_offsets_available()?;
-    let end = log.high_watermark();
-    let Some(duration_ms) = duration_ms else {
-        return Ok(end);
-    };
-
-    let since_ms = now_ms.saturating_sub(duration_ms);
-    let offset = partition.offset_for_timestamp(since_ms).await?;
-    // Start at the high watermark if no record is recent enough, or if the first such record is not
-    // committed yet.
-    Ok(offset.map_or(end, |offset| offset.offset.min(end)))
+    Ok(log.high_watermark())
 }
 
 async fn wait_written(written: WriteReceiver) -> Result<(), ErrorCode> {

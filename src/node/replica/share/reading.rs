@@ -22,7 +22,7 @@ use super::acquire::{AcquireRequest, AcquiredRecords, LogBatch};
 use super::partition::SharePartition;
 use super::settings::ShareSettings;
 use crate::error::ReplicaError;
-use crate::partition::ReadRequest;
+use crate::partition::{Partition, ReadRequest};
 use crate::remote::RemoteReader;
 
 /// Limits of a read.
@@ -135,21 +135,8 @@ impl SharePartition {
             records_max: Some(read.records_max),
             response_bytes: read.response_bytes,
         };
-        let result = match partition.read(&request) {
-            Err(ReplicaError::Read(ReadError::Tiered)) => {
-                match partition.read_remote(&request.options, reader) {
-                    // The fetch waits, usually for a download, which wakes it when it ends.
-                    Err(ReplicaError::RemotePending) => return Ok(None),
-                    result => result?,
-                }
-            }
-            // Either the log start offset has advanced, which is taken into account before the next
-            // read, or the log was truncated and will reach this offset again.
-            Err(error) if error.code() == ErrorCode::OffsetOutOfRange => return Ok(None),
-            // The batches are damaged or missing here, but are expected to arrive from another
-            // replica or from remote storage. The fetch waits instead of failing.
-            Err(error) if partition.awaits_repair(&error) => return Ok(None),
-            result => result?,
+        let Some(result) = read_local_or_remote(&partition, &request, reader)? else {
+            return Ok(None);
         };
 
         // `reach` is the number of offsets that are worth parsing. The member needs `records_max`
@@ -157,6 +144,31 @@ impl SharePartition {
         // members.
         let reach = settings.record_locks_max.saturating_add(read.records_max);
         UnacquiredBatches::of(from, reach, result, read.blocking)
+    }
+}
+
+/// Reads from the local log or from remote storage. Returns `None` if the fetch must wait.
+fn read_local_or_remote(
+    partition: &Arc<Partition>,
+    request: &ReadRequest<'_>,
+    reader: RemoteReader,
+) -> Result<Option<ReadResult>, ReplicaError> {
+    match partition.read(request) {
+        Ok(result) => Ok(Some(result)),
+        Err(ReplicaError::Read(ReadError::Tiered)) => {
+            match partition.read_remote(&request.options, reader) {
+                // The fetch waits, usually for a download, which wakes it when it ends.
+                Err(ReplicaError::RemotePending) => Ok(None),
+                result => result.map(Some),
+            }
+        }
+        // Either the log start offset has advanced, which is taken into account before the next
+        // read, or the log was truncated and will reach this offset again.
+        Err(error) if error.code() == ErrorCode::OffsetOutOfRange => Ok(None),
+        // The batches are damaged or missing here, but are expected to arrive from another
+        // replica or from remote storage. The fetch waits instead of failing.
+        Err(error) if partition.awaits_repair(&error) => Ok(None),
+        Err(error) => Err(error),
     }
 }
 
@@ -202,22 +214,13 @@ impl UnacquiredBatches {
                 Err(BatchIterError::Io { .. }) => return Err(ReplicaError::Offline),
             };
 
-            let last = positioned.batch.last_offset();
-            let first = match positioned.batch {
-                AnyBatch::Current(header) => header.base_offset,
-                // The first field of a legacy batch contains the offset of its last record. Its
-                // first record is assumed to follow the previous batch, or to be the requested one.
-                AnyBatch::Legacy(_) => match batches.last() {
-                    Some(previous) => last.min(previous.last + 1),
-                    None => last.min(from),
-                },
-            };
-
-            let is_aborted = aborted.contains(&positioned.batch);
+            let batch = &positioned.batch;
+            let last = batch.last_offset();
+            aborted.advance(batch);
             batches.push(LogBatch {
-                first,
+                first: first_offset_of(batch, batches.last(), from),
                 last,
-                is_aborted,
+                is_aborted: aborted.contains(batch),
             });
             ends.push(positioned.end());
 
@@ -269,6 +272,19 @@ impl UnacquiredBatches {
     }
 }
 
+/// Returns the first offset of a batch in a read that starts at offset `from`.
+fn first_offset_of(batch: &AnyBatch, previous: Option<&LogBatch>, from: i64) -> i64 {
+    match batch {
+        AnyBatch::Current(header) => header.base_offset,
+        // The first field of a legacy batch contains the offset of its last record. Its
+        // first record is assumed to follow the previous batch, or to be the requested one.
+        AnyBatch::Legacy(_) => {
+            let expected = previous.map_or(from, |previous| previous.last + 1);
+            expected.min(batch.last_offset())
+        }
+    }
+}
+
 /// Tracks the producers with an aborted transaction during a scan of the log.
 struct Aborted {
     /// Aborted transactions that start later in the log, in reverse order.
@@ -285,10 +301,11 @@ impl Aborted {
         }
     }
 
-    /// Whether the next batch belongs to an aborted transaction. The transaction marker does not.
-    fn contains(&mut self, batch: &AnyBatch) -> bool {
+    /// Moves on to the next batch: opens the transactions that have started, and ends that of a
+    /// marker.
+    fn advance(&mut self, batch: &AnyBatch) {
         let AnyBatch::Current(header) = batch else {
-            return false;
+            return;
         };
 
         let has_started = |range: &mut AbortedRange| range.first_offset <= header.last_offset();
@@ -298,9 +315,15 @@ impl Aborted {
 
         if header.is_control() {
             self.producers.remove(&header.producer_id);
-            false
-        } else {
-            header.is_transactional() && self.producers.contains(&header.producer_id)
         }
+    }
+
+    /// Whether the batch of the last [`Self::advance`] belongs to an aborted transaction. A marker
+    /// does not, because it has ended the transaction.
+    fn contains(&self, batch: &AnyBatch) -> bool {
+        let AnyBatch::Current(header) = batch else {
+            return false;
+        };
+        header.is_transactional() && self.producers.contains(&header.producer_id)
     }
 }
