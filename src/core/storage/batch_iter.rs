@@ -91,17 +91,19 @@ pub fn headers_in(batches: &[u8]) -> impl Iterator<Item = Result<PositionedBatch
             return None;
         }
 
-        let source = match AnyBatch::parse(rest) {
-            Ok(batch) if batch.size_bytes() <= rest.len() => {
-                let positioned = PositionedBatch { batch, position };
-                next_position = Some(positioned.end());
-                return Some(Ok(positioned));
-            }
-            Ok(_) => BatchError::Truncated,
-            Err(error) => error,
-        };
-        Some(Err(BatchIterError::Batch { position, source }))
+        let parsed = parse_in_memory(rest).map(|batch| PositionedBatch { batch, position });
+        next_position = parsed.as_ref().ok().map(PositionedBatch::end);
+        Some(parsed.map_err(|source| BatchIterError::Batch { position, source }))
     })
+}
+
+/// Parses the header of a batch that must be completely within `bytes`.
+fn parse_in_memory(bytes: &[u8]) -> Result<AnyBatch, BatchError> {
+    let batch = AnyBatch::parse(bytes)?;
+    if batch.size_bytes() > bytes.len() {
+        return Err(BatchError::Truncated);
+    }
+    Ok(batch)
 }
 
 /// Iterates over the batches up to `end`. An error ends the iteration.
@@ -196,11 +198,13 @@ impl<'a> BatchIter<'a> {
             return Ok(false);
         }
 
-        // The caller only tests a guess at the position, so invalid or unreadable bytes mean "no".
-        // `WouldBlock` is passed on, because a blocking retry can still answer the question.
-        match self.parse() {
+        match self.peek() {
+            Ok(next) => Ok(next.first_offset() == offset),
+            // A blocking retry can still answer the question.
             Err(BatchIterError::WouldBlock) => Err(BatchIterError::WouldBlock),
-            next => Ok(next.is_ok_and(|next| next.first_offset() == offset)),
+            // The caller only tests a guess at the position, so invalid or unreadable bytes mean
+            // "no".
+            Err(BatchIterError::Io { .. } | BatchIterError::Batch { .. }) => Ok(false),
         }
     }
 
@@ -212,23 +216,34 @@ impl<'a> BatchIter<'a> {
             return Ok(true);
         }
 
-        let next = self.parse()?;
+        let next = self.peek()?;
         let is_cut_off = next.first_offset() == offset && next.end() > self.end;
+        if !is_cut_off {
+            return Ok(false);
+        }
+
         // If the remaining bytes match the checksum, the batch is complete and only its length is
         // wrong.
-        Ok(is_cut_off && !self.crc_is_valid_in_file(&next)?)
+        let is_complete = self.verify_crc_in_file(&next)?;
+        Ok(!is_complete)
     }
 
     /// Returns the next header. The complete batch ends at or before `end`.
     pub fn next_header(&mut self) -> Option<Result<PositionedBatch, BatchIterError>> {
         self.skip_damage();
-        (self.position < self.end).then(|| self.read_header())
+        if self.position >= self.end {
+            return None;
+        }
+        Some(self.read_header())
     }
 
     /// Returns the next complete batch with a verified checksum.
     pub fn next_complete(&mut self) -> Option<Result<(PositionedBatch, &[u8]), BatchIterError>> {
         self.skip_damage();
-        (self.position < self.end).then(|| self.read_complete())
+        if self.position >= self.end {
+            return None;
+        }
+        Some(self.read_complete())
     }
 
     /// Returns the first `len` bytes of the last returned batch, without verifying the checksum.
@@ -239,7 +254,8 @@ impl<'a> BatchIter<'a> {
         len: usize,
     ) -> Result<&[u8], BatchIterError> {
         let len = len.min(last.batch.size_bytes());
-        self.bytes_at(last.position, len)?;
+        self.position = last.position;
+        self.fill(len)?;
         let start = self.offset_in_chunk();
 
         self.position = last.end();
@@ -247,25 +263,18 @@ impl<'a> BatchIter<'a> {
     }
 
     fn read_header(&mut self) -> Result<PositionedBatch, BatchIterError> {
-        let positioned = self.parse()?;
-        if positioned.end() > self.end {
-            return Err(self.error(BatchError::Truncated));
-        }
-
+        let positioned = self.peek_within_end()?;
         self.position = positioned.end();
         Ok(positioned)
     }
 
     fn read_complete(&mut self) -> Result<(PositionedBatch, &[u8]), BatchIterError> {
-        let positioned = self.parse()?;
-        if positioned.end() > self.end {
-            return Err(self.error(BatchError::Truncated));
-        }
+        let positioned = self.peek_within_end()?;
 
         // Verify a very large batch in chunks first, so that a damaged length cannot cause a huge
         // allocation.
         let size_bytes = positioned.batch.size_bytes();
-        if size_bytes > UNVERIFIED_BYTES_MAX && !self.crc_is_valid_in_file(&positioned)? {
+        if size_bytes > UNVERIFIED_BYTES_MAX && !self.verify_crc_in_file(&positioned)? {
             return Err(self.error(BatchError::BadCrc));
         }
 
@@ -281,9 +290,9 @@ impl<'a> BatchIter<'a> {
         }
     }
 
-    /// Verifies the checksum of a batch one chunk at a time. Ignores the part of its length that
-    /// exceeds the end of the iteration.
-    fn crc_is_valid_in_file(&self, positioned: &PositionedBatch) -> Result<bool, BatchIterError> {
+    /// Reads a batch one chunk at a time, and returns whether its checksum is valid. Ignores the
+    /// part of its length that exceeds the end of the iteration.
+    fn verify_crc_in_file(&self, positioned: &PositionedBatch) -> Result<bool, BatchIterError> {
         // Magic 2 uses CRC-32C from the attributes on. Magic 0 and 1 use CRC-32 from the magic on.
         let (algorithm, crc_from, expected_crc) = match positioned.batch {
             AnyBatch::Current(batch) => (CrcAlgorithm::Crc32Iscsi, header::CRC_FROM, batch.crc),
@@ -313,8 +322,17 @@ impl<'a> BatchIter<'a> {
         }
     }
 
-    /// Parses the header at the current position. Does not advance the iterator.
-    fn parse(&mut self) -> Result<PositionedBatch, BatchIterError> {
+    /// Like [`Self::peek`], but fails if the batch extends beyond `end`.
+    fn peek_within_end(&mut self) -> Result<PositionedBatch, BatchIterError> {
+        let positioned = self.peek()?;
+        if positioned.end() > self.end {
+            return Err(self.error(BatchError::Truncated));
+        }
+        Ok(positioned)
+    }
+
+    /// Reads the header at the current position. Does not advance the iterator.
+    fn peek(&mut self) -> Result<PositionedBatch, BatchIterError> {
         self.fill(HEADER_BYTES)?;
         let bytes = self.chunk.get(self.offset_in_chunk()..).unwrap_or_default();
         let batch = AnyBatch::parse(bytes).map_err(|source| self.error(source))?;

@@ -42,7 +42,7 @@ pub(crate) struct EpochCache {
     entries: Arc<Vec<EpochStart>>,
     /// Number of entries, from the first one on, that the file contains. After them, the file may
     /// contain outdated entries.
-    persisted: usize,
+    persisted_count: usize,
 }
 
 impl EpochCache {
@@ -51,7 +51,7 @@ impl EpochCache {
         Self {
             dir: partition_dir,
             entries: Arc::default(),
-            persisted: 0,
+            persisted_count: 0,
         }
     }
 
@@ -73,7 +73,7 @@ impl EpochCache {
                 start_offset,
             });
         }
-        cache.persisted = cache.entries.len();
+        cache.persisted_count = cache.entries.len();
         Ok(cache)
     }
 
@@ -110,7 +110,7 @@ impl EpochCache {
 
     /// Returns whether the file contains all epochs that started before `offset`.
     pub fn is_persisted(&self, offset: i64) -> bool {
-        let first_unwritten = self.entries.get(self.persisted);
+        let first_unwritten = self.entries.get(self.persisted_count);
         first_unwritten.is_none_or(|entry| entry.start_offset >= offset)
     }
 
@@ -126,23 +126,21 @@ impl EpochCache {
 
     /// Removes the epochs that started at or after `offset`.
     pub fn truncate_from_end(&mut self, offset: i64) -> Result<()> {
-        if self.drop_from_end(offset) {
-            self.write()
-        } else {
-            Ok(())
+        let has_changed = self.drop_from_end(offset);
+        if has_changed {
+            self.write()?;
         }
+        Ok(())
     }
 
     /// Removes the epochs that ended before `offset`. The epoch that contains `offset` then starts
     /// there.
     pub fn truncate_from_start(&mut self, offset: i64) -> Result<()> {
-        if self.drop_to_start(offset) {
-            // If the write fails, the next flush repeats it.
-            self.persisted = 0;
-            self.write()
-        } else {
-            Ok(())
+        let has_changed = self.drop_from_start(offset);
+        if has_changed {
+            self.write_changed_entries()?;
         }
+        Ok(())
     }
 
     /// Replaces all entries that start before `offsets.end` by `starts`, and writes the file.
@@ -154,11 +152,9 @@ impl EpochCache {
         for entry in starts.iter().chain(later) {
             self.insert(*entry);
         }
-        self.drop_to_start(offsets.start);
+        self.drop_from_start(offsets.start);
 
-        // Any entry may have changed, so none counts as written until the write succeeds.
-        self.persisted = 0;
-        match self.write() {
+        match self.write_changed_entries() {
             Err(error) if error.is_disk_full() => Ok(()),
             result => result,
         }
@@ -176,7 +172,7 @@ impl EpochCache {
     pub fn confine(&mut self, log_start: i64, log_end: i64) -> Option<i32> {
         let latest_epoch = self.latest().map(|entry| entry.epoch);
         let is_latest_removed = self.drop_from_end(log_end);
-        self.drop_to_start(log_start);
+        self.drop_from_start(log_start);
 
         if is_latest_removed {
             latest_epoch
@@ -190,35 +186,7 @@ impl EpochCache {
     /// the cache lacks. Does nothing if the resulting epochs would decrease or be negative, because
     /// look-ups rely on increasing, valid epochs.
     pub fn correct(&mut self, offsets: Range<i64>, starts: &[EpochStart]) -> Result<()> {
-        let before = self
-            .entries
-            .iter()
-            .filter(|entry| entry.start_offset < offsets.start);
-        let after = self
-            .entries
-            .iter()
-            .filter(|entry| entry.start_offset > offsets.end);
-
-        // `after` omits an entry that starts exactly at `offsets.end`, and the epoch of the record
-        // there may also have started inside the replaced range. If that epoch is greater than
-        // those in `starts`, it needs a new entry at `offsets.end`.
-        let last_epoch = starts.last().map(|last| last.epoch);
-        let at_end = epoch_of(&self.entries, offsets.end)
-            .filter(|epoch| Some(*epoch) > last_epoch)
-            .map(|epoch| EpochStart {
-                epoch,
-                start_offset: offsets.end,
-            });
-
-        let mut entries: Vec<_> = before
-            .chain(starts)
-            .chain(&at_end)
-            .chain(after)
-            .copied()
-            .collect();
-        // An epoch that began before the range appears in `starts` again. Keep its earliest start.
-        entries.dedup_by_key(|entry| entry.epoch);
-
+        let entries = splice_epochs(&self.entries, offsets, starts);
         let is_valid = entries.is_sorted_by_key(|entry| entry.epoch)
             && entries.iter().all(|entry| entry.epoch >= 0);
         if !is_valid {
@@ -226,22 +194,20 @@ impl EpochCache {
         }
 
         self.entries = Arc::new(entries);
-        // If the write fails, the next flush repeats it.
-        self.persisted = 0;
-        self.write()
+        self.write_changed_entries()
     }
 
     /// Like [`Self::truncate_from_end`], in memory only. Returns whether the entries have changed.
     fn drop_from_end(&mut self, offset: i64) -> bool {
         let count_before = self.entries.len();
         Arc::make_mut(&mut self.entries).retain(|entry| entry.start_offset < offset);
-        self.persisted = self.persisted.min(self.entries.len());
+        self.persisted_count = self.persisted_count.min(self.entries.len());
         self.entries.len() < count_before
     }
 
     /// Like [`Self::truncate_from_start`], in memory only. Returns whether the entries have
     /// changed.
-    fn drop_to_start(&mut self, offset: i64) -> bool {
+    fn drop_from_start(&mut self, offset: i64) -> bool {
         // `floor` is the epoch that contains `offset`. Without one, all epochs start later and
         // stay.
         let is_at_or_before = |entry: &EpochStart| entry.start_offset <= offset;
@@ -250,17 +216,17 @@ impl EpochCache {
         };
 
         let entries = Arc::make_mut(&mut self.entries);
-        // `persisted` counts from the first entry, so it shrinks by the number of dropped entries.
-        let dropped = entries.drain(..floor).count();
-        self.persisted = self.persisted.saturating_sub(dropped);
+        entries.drain(..floor);
+        // The count begins at the first entry, so it shrinks by the number of dropped entries.
+        self.persisted_count = self.persisted_count.saturating_sub(floor);
 
-        match entries.first_mut() {
-            Some(first) if first.start_offset < offset => {
-                first.start_offset = offset;
-                true
-            }
-            _ => dropped > 0,
+        if let Some(first) = entries.first_mut()
+            && first.start_offset < offset
+        {
+            first.start_offset = offset;
+            return true;
         }
+        floor > 0
     }
 
     /// Appends an entry. First removes the conflicting entries, whose epoch or start offset is at
@@ -281,8 +247,15 @@ impl EpochCache {
 
         let entries = Arc::make_mut(&mut self.entries);
         entries.retain(|entry| entry.epoch < new.epoch && entry.start_offset < new.start_offset);
-        self.persisted = self.persisted.min(entries.len());
+        self.persisted_count = self.persisted_count.min(entries.len());
         entries.push(new);
+    }
+
+    /// Writes the file after any of its entries may have changed. None counts as persisted until
+    /// the write succeeds, so the next flush repeats a failed write.
+    fn write_changed_entries(&mut self) -> Result<()> {
+        self.persisted_count = 0;
+        self.write()
     }
 
     /// Writes and syncs all epochs.
@@ -301,13 +274,46 @@ impl EpochCache {
         self.dir
             .disk
             .replace_with(&self.path(), text.as_bytes(), durability)?;
-        self.persisted = self.entries.len();
+        self.persisted_count = self.entries.len();
         Ok(())
     }
 
     fn path(&self) -> PathBuf {
         self.dir.path().join(FILE_NAME)
     }
+}
+
+/// Returns `entries` with `starts` in place of the epochs for `offsets`. The epochs of the result
+/// may decrease.
+fn splice_epochs(
+    entries: &[EpochStart],
+    offsets: Range<i64>,
+    starts: &[EpochStart],
+) -> Vec<EpochStart> {
+    let before = entries
+        .iter()
+        .filter(|entry| entry.start_offset < offsets.start);
+    let mut spliced: Vec<EpochStart> = before.chain(starts).copied().collect();
+
+    // The epoch of the record at `offsets.end` starts there or earlier, so `after` omits it. It
+    // needs a new entry if it is greater than the epochs in `starts`.
+    if let Some(epoch) = epoch_of(entries, offsets.end)
+        && starts.last().is_none_or(|last| epoch > last.epoch)
+    {
+        spliced.push(EpochStart {
+            epoch,
+            start_offset: offsets.end,
+        });
+    }
+
+    let after = entries
+        .iter()
+        .filter(|entry| entry.start_offset > offsets.end);
+    spliced.extend(after);
+
+    // An epoch that began before the range appears in `starts` again. Keep its earliest start.
+    spliced.dedup_by_key(|entry| entry.epoch);
+    spliced
 }
 
 /// Returns the largest known epoch that is not greater than `epoch`, and its end offset, as

@@ -105,19 +105,19 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         self.dir.file(E::KIND, self.base_offset)
     }
 
+    /// Returns the number of entries. The first call may wait for the disk.
     pub fn count(&self) -> usize {
-        self.count_of(&self.generation.load())
+        let generation = self.generation.load();
+        self.ensure_counted(&generation);
+        generation.count()
     }
 
-    /// Returns the number of entries, and counts them on first use. A partial entry at the end of
-    /// the file is ignored.
-    fn count_of(&self, generation: &Generation<N>) -> usize {
-        match generation.count.load(Ordering::Acquire) {
-            NOT_COUNTED => {
-                let size_bytes = usize::try_from(file_size(&self.path())).unwrap_or(0);
-                generation.init_count(size_bytes / N)
-            }
-            count => count,
+    /// Derives the number of entries from the size of the file, unless it is already known. A
+    /// partial entry at the end of the file is ignored.
+    fn ensure_counted(&self, generation: &Generation<N>) {
+        if !generation.is_counted() {
+            let size_bytes = usize::try_from(file_size(&self.path())).unwrap_or(0);
+            generation.init_count(size_bytes / N);
         }
     }
 
@@ -163,7 +163,7 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         }
 
         self.flush_buffer()?;
-        self.file(&self.generation.load(), OpenMode::Create)?;
+        self.open_file(&self.generation.load(), OpenMode::Create)?;
         Ok(())
     }
 
@@ -176,19 +176,18 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         };
 
         let generation = self.generation.load();
-        let count = self.count_of(&generation);
-        if !generation.is_draft {
-            // Create the file together with the first entry: if the file descriptor limit is
-            // reached, this append must fail, not a later one.
-            self.file(&generation, OpenMode::Create)?;
+        self.ensure_counted(&generation);
+        if generation.is_draft {
+            // A draft stays in memory until `finish_rebuild`.
+            generation.push(entry.encode(relative_offset));
+            return Ok(());
         }
 
-        let mut buffered = generation.buffered.lock();
-        buffered.push(entry.encode(relative_offset));
-        generation.count.store(count + 1, Ordering::Release);
-        let is_full = !generation.is_draft && buffered.len() >= BUFFERED_MAX;
-        drop(buffered);
-        if !is_full {
+        // Create the file together with the first entry: if the file descriptor limit is reached,
+        // this append must fail, not a later one.
+        self.open_file(&generation, OpenMode::Create)?;
+        let buffered_count = generation.push(entry.encode(relative_offset));
+        if buffered_count < BUFFERED_MAX {
             return Ok(());
         }
 
@@ -205,15 +204,15 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     pub fn flush_buffer(&self) -> Result<()> {
         let generation = self.generation.load();
         // Write a copy, so that lookups can read the buffer without waiting for the disk.
-        let (written, entries) = generation.snapshot();
-        if entries.is_empty() {
+        let snapshot = generation.snapshot();
+        if snapshot.buffered.is_empty() {
             return Ok(());
         }
 
         let disk = &self.dir.disk;
-        let file = self.file(&generation, OpenMode::Create)?;
-        let position = (written * N) as u64;
-        let parts = &mut [IoSlice::new(entries.as_flattened())];
+        let file = self.open_file(&generation, OpenMode::Create)?;
+        let position = snapshot.written_bytes() as u64;
+        let parts = &mut [IoSlice::new(snapshot.buffered.as_flattened())];
         if let Err(error) = disk.write_at(file, &|| self.path(), position, parts) {
             // If the disk is full, part of the entries may have been written. Truncating the file
             // is safe, because no reader accesses this part.
@@ -240,33 +239,18 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     /// Returns the last entry for which `is_before` returns true and the first for which it returns
     /// false. All entries with true must precede those with false.
     pub fn split_at(&self, blocking: Blocking, is_before: impl Fn(&E) -> bool) -> Result<Split<E>> {
-        let reader = self.reader(blocking)?;
-        let entry_at = |index| -> Result<_> {
-            let bytes = reader.get(index, self)?;
-            Ok(bytes.map(|bytes| self.decode(bytes)))
+        let mut reader = self.reader(blocking)?;
+        let count = reader.partition_point(is_before)?;
+
+        let before = match count.checked_sub(1) {
+            Some(last_before) => reader.read_entry(last_before)?,
+            None => None,
         };
-        let is_before_at =
-            |index| entry_at(index).map(|entry| entry.is_some_and(|entry| is_before(&entry)));
-
-        let mut low = 0;
-        let mut high = reader.count;
-        // Most lookups are at the end of the index, so compare with the last entry first.
-        if high > 0 && is_before_at(high - 1)? {
-            low = high;
-        }
-        while low < high {
-            let middle = low + (high - low) / 2;
-            if is_before_at(middle)? {
-                low = middle + 1;
-            } else {
-                high = middle;
-            }
-        }
-
+        let after = reader.read_entry(count)?;
         Ok(Split {
-            count: low,
-            before: if low > 0 { entry_at(low - 1)? } else { None },
-            after: entry_at(low)?,
+            count,
+            before,
+            after,
         })
     }
 
@@ -283,24 +267,19 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
 
         let path = self.path();
         let generation = self.generation.load();
-        let (written, _) = generation.snapshot();
+        let snapshot = generation.snapshot();
         // The file can stay if all its entries are kept and it contains nothing else. It is longer
-        // than `written` entries if it ends with a partial entry, or if a failed write has left
+        // than the written entries if it ends with a partial entry, or if a failed write has left
         // entries in it that still count as buffered. The next start would count such entries
         // again.
-        if kept_count >= written && file_size(&path) == (written * N) as u64 {
-            generation.truncate_buffer(kept_count - written);
+        let keeps_written = kept_count >= snapshot.written_count;
+        if keeps_written && file_size(&path) == snapshot.written_bytes() as u64 {
+            generation.truncate_buffer(kept_count - snapshot.written_count);
             return Ok(());
         }
 
         // Readers may have mapped the file, so it must not shrink.
-        let reader = self.reader(Blocking::Allowed)?;
-        let mut kept = Vec::with_capacity(kept_count);
-        for index in 0..kept_count {
-            // The zero entry is never used: the log is locked, so all `kept_count` entries still
-            // exist.
-            kept.push(reader.get(index, self)?.unwrap_or([0; N]));
-        }
+        let kept = self.reader(Blocking::Allowed)?.read_first(kept_count)?;
         self.replace(&kept, Durability::Unsynced)
     }
 
@@ -328,27 +307,26 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     /// Updates the file if it differs from the rebuilt entries. After most crashes it is correct,
     /// so thousands of logs can be recovered without writing their indexes.
     pub fn finish_rebuild(&self, durability: Durability) -> Result<()> {
-        let (_, entries) = self.generation.load().snapshot();
-
-        // A file that equals the entries stays. If it only lacks entries at its end, they are
-        // appended, unless the caller needs a sync: `flush_buffer` does not sync, but `replace`
-        // can. A file with other content is always replaced.
-        let written = match self.matching_entries(&entries)? {
-            Some(written) if written == entries.len() || durability == Durability::Unsynced => {
-                written
-            }
-            _ => return self.replace(&entries, durability),
+        let entries = self.generation.load().snapshot().buffered;
+        let Some(written_count) = self.compare_with_file(&entries)? else {
+            return self.replace(&entries, durability);
         };
 
-        let missing = entries.get(written..).unwrap_or_default().to_vec();
-        let finished = Generation::new(entries.len(), missing);
+        // Entries that the file lacks at its end are appended, unless the caller needs a sync:
+        // `flush_buffer` does not sync, but `replace` can.
+        let missing = entries.get(written_count..).unwrap_or_default();
+        if !missing.is_empty() && durability != Durability::Unsynced {
+            return self.replace(&entries, durability);
+        }
+
+        let finished = Generation::new(entries.len(), missing.to_vec());
         self.generation.store(Arc::new(finished));
         self.flush_buffer()
     }
 
     /// Returns the number of entries in the file if they equal the first ones of `entries`,
     /// otherwise `None`.
-    fn matching_entries(&self, entries: &[[u8; N]]) -> Result<Option<usize>> {
+    fn compare_with_file(&self, entries: &[[u8; N]]) -> Result<Option<usize>> {
         // A missing file is treated like an empty one: all entries remain to be appended.
         if !self.exists() {
             return Ok(Some(0));
@@ -379,7 +357,7 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         }
 
         let generation = self.generation.load();
-        let file = self.file(&generation, OpenMode::Existing)?;
+        let file = self.open_file(&generation, OpenMode::Existing)?;
         self.dir.disk.sync(file, &self.path())
     }
 
@@ -395,13 +373,17 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
         // A `OnceLock` cannot be emptied while it is shared, so start a generation without the
         // file. The descriptor and the map close when the last lookup drops the old one.
         let buffered = generation.buffered.lock().clone();
-        let count = generation.count.load(Ordering::Acquire);
+        let count = generation.count();
         self.generation
             .store(Arc::new(Generation::new(count, buffered)));
     }
 
     /// Returns the file of `generation`, and opens it on first use.
-    fn file<'a>(&self, generation: &'a Generation<N>, mode: OpenMode) -> Result<&'a Arc<File>> {
+    fn open_file<'a>(
+        &self,
+        generation: &'a Generation<N>,
+        mode: OpenMode,
+    ) -> Result<&'a Arc<File>> {
         if let Some(file) = generation.file.get() {
             return Ok(file);
         }
@@ -419,77 +401,83 @@ impl<E: Entry<N>, const N: usize> Index<E, N> {
     }
 
     /// Returns a view of the current entries, which later appends and truncations do not change.
-    fn reader(&self, blocking: Blocking) -> Result<Reader<N>> {
+    fn reader(&self, blocking: Blocking) -> Result<Reader<'_, E, N>> {
         loop {
             let generation = self.generation.load_full();
-            // Called for its side effect: on first use, it replaces `NOT_COUNTED` by the real
-            // count, from which `snapshot` derives the number of written entries.
-            self.count_of(&generation);
-            let (written, buffered) = generation.snapshot();
+            self.ensure_counted(&generation);
+            let snapshot = generation.snapshot();
 
-            // An index without written entries may have no file, so it is not opened or mapped.
-            let source = match written {
-                0 => Some(Source::File),
-                _ => self.source(&generation, written * N, blocking)?,
-            };
-            if let Some(source) = source {
-                return Ok(Reader {
-                    count: written + buffered.len(),
-                    written,
-                    generation,
-                    source,
-                    buffered,
-                    blocking,
-                    resident: ResidentPages::default(),
-                });
-            }
-
-            // There is no source, so the file has fewer than `written` entries. If there is a newer
-            // generation, a truncation has replaced the file before it was opened here: try again.
-            // Otherwise, the file has lost data.
-            if Arc::ptr_eq(&generation, &self.generation.load_full()) {
-                return Err(StorageError::corrupt(
-                    &self.path(),
-                    "it is shorter than it was",
-                ));
+            match self.prepare_access(&generation, snapshot.written_bytes(), blocking)? {
+                Access::Ready(source) => {
+                    return Ok(Reader {
+                        index: self,
+                        generation,
+                        snapshot,
+                        source,
+                        blocking,
+                        resident: ResidentPages::default(),
+                    });
+                }
+                Access::FileTooShort => {
+                    // If a truncation has replaced the file before it was opened here, try again
+                    // with the new generation. Otherwise, the file has lost data.
+                    let is_current = Arc::ptr_eq(&generation, &self.generation.load_full());
+                    if is_current {
+                        return Err(self.shrunk_error());
+                    }
+                }
             }
         }
     }
 
-    /// Returns the source for reading the first `bytes` of the file, and maps them if necessary.
-    /// Returns `None` if the file is shorter.
-    fn source(
+    /// Opens and maps the file as far as necessary to read its first `written_bytes`.
+    fn prepare_access(
         &self,
         generation: &Generation<N>,
-        bytes: usize,
+        written_bytes: usize,
         blocking: Blocking,
-    ) -> Result<Option<Source>> {
+    ) -> Result<Access> {
+        // An index without written entries may have no file, so it is not opened or mapped.
+        if written_bytes == 0 {
+            return Ok(Access::Ready(Source::File));
+        }
         if let Some(map) = generation.map.load_full()
-            && map.len() >= bytes
+            && map.len() >= written_bytes
         {
-            return Ok(Some(Source::Map(map)));
+            return Ok(Access::Ready(Source::Map(map)));
         }
 
         // Opening a file may wait for the disk.
         if generation.file.get().is_none() {
             blocking.check()?;
         }
-        let file = self.file(generation, OpenMode::Existing)?;
+        let file = self.open_file(generation, OpenMode::Existing)?;
         let metadata = file
             .metadata()
             .map_err(|error| StorageError::io("read", &self.path())(error))?;
-        if metadata.len() < bytes as u64 {
-            return Ok(None);
+        if metadata.len() < written_bytes as u64 {
+            return Ok(Access::FileTooShort);
         }
 
         // Mapping can fail, because the kernel limits the number of memory maps.
-        let Ok(map) = map_file(file, bytes) else {
-            return Ok(Some(Source::File));
+        let Ok(map) = map_file(file, written_bytes) else {
+            return Ok(Access::Ready(Source::File));
         };
         let map = Arc::new(map);
         generation.map.store(Some(Arc::clone(&map)));
-        Ok(Some(Source::Map(map)))
+        Ok(Access::Ready(Source::Map(map)))
     }
+
+    fn shrunk_error(&self) -> StorageError {
+        StorageError::corrupt(&self.path(), "it is shorter than it was")
+    }
+}
+
+/// Result of [`Index::prepare_access`].
+enum Access {
+    Ready(Source),
+    /// The file has fewer entries than the generation has written.
+    FileTooShort,
 }
 
 /// Whether opening the index file may create it.
@@ -524,45 +512,76 @@ impl<const N: usize> Generation<N> {
         }
     }
 
-    /// Stores the number of entries, unless another thread has already stored it. The log may have
-    /// grown since then, so the stored number is returned.
-    fn init_count(&self, count: usize) -> usize {
-        match self
-            .count
-            .compare_exchange(NOT_COUNTED, count, Ordering::AcqRel, Ordering::Acquire)
-        {
-            Ok(_) => count,
-            Err(stored) => stored,
-        }
+    fn is_counted(&self) -> bool {
+        self.count() != NOT_COUNTED
     }
 
-    /// Returns the number of entries in the file and a copy of the buffered entries. Requires that
-    /// the total count is already known (`count_of`).
-    fn snapshot(&self) -> (usize, Vec<[u8; N]>) {
+    /// Returns the number of entries. Requires [`Index::ensure_counted`].
+    fn count(&self) -> usize {
+        self.count.load(Ordering::Acquire)
+    }
+
+    /// Stores the number of entries, unless another thread has already stored it. That number
+    /// stays, because the log may have grown since then.
+    fn init_count(&self, count: usize) {
+        let _ =
+            self.count
+                .compare_exchange(NOT_COUNTED, count, Ordering::AcqRel, Ordering::Acquire);
+    }
+
+    /// Adds an entry to the buffer, and returns the number of buffered entries. Requires
+    /// [`Index::ensure_counted`].
+    fn push(&self, entry: [u8; N]) -> usize {
+        let mut buffered = self.buffered.lock();
+        buffered.push(entry);
+        self.count.store(self.count() + 1, Ordering::Release);
+        buffered.len()
+    }
+
+    /// Copies the buffer. The number of written entries is only valid after
+    /// [`Index::ensure_counted`].
+    fn snapshot(&self) -> Snapshot<N> {
         let buffered = self.buffered.lock();
-        let count = self.count.load(Ordering::Acquire);
-        (count - buffered.len(), buffered.clone())
+        Snapshot {
+            written_count: self.count() - buffered.len(),
+            buffered: buffered.clone(),
+        }
     }
 
     /// Drops all buffered entries except the first `kept`.
     fn truncate_buffer(&self, kept: usize) {
         let mut buffered = self.buffered.lock();
-        let written = self.count.load(Ordering::Acquire) - buffered.len();
+        let written_count = self.count() - buffered.len();
         buffered.truncate(kept);
         self.count
-            .store(written + buffered.len(), Ordering::Release);
+            .store(written_count + buffered.len(), Ordering::Release);
     }
 }
 
-/// Consistent view of a generation for one lookup.
-struct Reader<const N: usize> {
-    count: usize,
+/// The entries of a generation at one point in time.
+struct Snapshot<const N: usize> {
     /// Number of entries in the file.
-    written: usize,
-    generation: Arc<Generation<N>>,
-    source: Source,
+    written_count: usize,
     /// Copy of the entries after those in the file.
     buffered: Vec<[u8; N]>,
+}
+
+impl<const N: usize> Snapshot<N> {
+    fn count(&self) -> usize {
+        self.written_count + self.buffered.len()
+    }
+
+    fn written_bytes(&self) -> usize {
+        self.written_count * N
+    }
+}
+
+/// Consistent view of a generation for one lookup. Entries are numbered from 0.
+struct Reader<'a, E, const N: usize> {
+    index: &'a Index<E, N>,
+    generation: Arc<Generation<N>>,
+    snapshot: Snapshot<N>,
+    source: Source,
     blocking: Blocking,
     resident: ResidentPages,
 }
@@ -573,32 +592,74 @@ enum Source {
     File,
 }
 
-impl<const N: usize> Reader<N> {
-    /// Returns an entry from the buffer, the memory map or the file, or `None` after the last
-    /// entry.
-    fn get(&self, index: usize, owner: &Index<impl Entry<N>, N>) -> Result<Option<[u8; N]>> {
-        if let Some(index) = index.checked_sub(self.written) {
-            return Ok(self.buffered.get(index).copied());
+impl<E: Entry<N>, const N: usize> Reader<'_, E, N> {
+    /// Returns the number of leading entries for which `is_before` returns true, by binary search.
+    fn partition_point(&mut self, is_before: impl Fn(&E) -> bool) -> Result<usize> {
+        let count = self.snapshot.count();
+        if count == 0 {
+            return Ok(0);
         }
 
-        let position = index * N;
+        // Most lookups are at the end of the index, so compare with the last entry first.
+        let last = self.read_entry(count - 1)?;
+        if last.as_ref().is_some_and(&is_before) {
+            return Ok(count);
+        }
+
+        let mut low = 0;
+        let mut high = count;
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let entry = self.read_entry(middle)?;
+            if entry.as_ref().is_some_and(&is_before) {
+                low = middle + 1;
+            } else {
+                high = middle;
+            }
+        }
+        Ok(low)
+    }
+
+    /// Returns the first `count` entries, encoded. They must exist.
+    fn read_first(&mut self, count: usize) -> Result<Vec<[u8; N]>> {
+        let mut entries = Vec::with_capacity(count);
+        for number in 0..count {
+            let entry = self.read_encoded(number)?;
+            entries.push(entry.ok_or_else(|| self.index.shrunk_error())?);
+        }
+        Ok(entries)
+    }
+
+    /// Returns an entry, or `None` after the last one.
+    fn read_entry(&mut self, number: usize) -> Result<Option<E>> {
+        let encoded = self.read_encoded(number)?;
+        Ok(encoded.map(|bytes| self.index.decode(bytes)))
+    }
+
+    /// Returns an entry from the buffer, the memory map or the file, or `None` after the last one.
+    fn read_encoded(&mut self, number: usize) -> Result<Option<[u8; N]>> {
+        if let Some(number_in_buffer) = number.checked_sub(self.snapshot.written_count) {
+            return Ok(self.snapshot.buffered.get(number_in_buffer).copied());
+        }
+
+        let position = number * N;
         // Use the map only for pages in memory. A page fault would block, and on a bad sector it
         // would kill the process with SIGBUS, whereas the read below returns an error.
         if let Source::Map(map) = &self.source {
-            let written = map.get(..self.written * N).unwrap_or_default();
-            // An entry can span two pages.
-            let first_and_last_byte = [position, position + N - 1];
-            let is_resident = |byte| self.resident.contains(written, byte);
-            if first_and_last_byte.into_iter().all(is_resident) {
+            let written = map.get(..self.snapshot.written_bytes()).unwrap_or_default();
+            // An entry can span two pages, so check its first and its last byte.
+            let is_resident = self.resident.probe(written, position)
+                && self.resident.probe(written, position + N - 1);
+            if is_resident {
                 let entry = written.get(position..).and_then(|rest| rest.first_chunk());
                 return Ok(entry.copied());
             }
         }
 
         let mut entry = [0; N];
-        let file = owner.file(&self.generation, OpenMode::Existing)?;
+        let file = self.index.open_file(&self.generation, OpenMode::Existing)?;
         reads::read_exact_at(file, &mut entry, position as u64, self.blocking)
-            .map_err(|error| StorageError::read(&owner.path())(error))?;
+            .map_err(|error| StorageError::read(&self.index.path())(error))?;
         Ok(Some(entry))
     }
 }

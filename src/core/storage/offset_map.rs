@@ -13,7 +13,7 @@ use uuid::Uuid;
 pub(crate) const SLOT_BYTES: usize = 24;
 
 /// The hash that marks a free slot. No key has it.
-const FREE: (u64, u64) = (0, 0);
+const FREE: KeyHash = KeyHash { low: 0, high: 0 };
 /// Minimum number of slots, whatever the memory limit.
 const SLOTS_MIN: usize = 16;
 
@@ -26,16 +26,29 @@ const LOAD_FACTOR_MAX: f64 = 0.95;
 /// memory.
 const LOAD_FACTOR_GROWING: f64 = 0.7;
 
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Slot {
-    /// [`FREE`] for a free slot.
-    hash: (u64, u64),
+    hash: KeyHash,
     offset: i64,
+}
+
+impl Slot {
+    const EMPTY: Self = Self {
+        hash: FREE,
+        offset: 0,
+    };
+
+    fn is_occupied(&self) -> bool {
+        self.hash != FREE
+    }
 }
 
 /// Hash of a key in one map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyHash((u64, u64));
+pub struct KeyHash {
+    low: u64,
+    high: u64,
+}
 
 /// The map is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,8 +77,8 @@ impl OffsetMap {
         // A log with few keys does not allocate the whole memory limit. The extra slots make up for
         // rounding down, so that `keys_max` keys fit.
         let slots_needed = (keys_max as f64 / load_factor) as usize + SLOTS_MIN;
-        let slots = slots_within(memory_bytes).min(slots_needed);
-        Self::with_slots(slots, slots, load_factor)
+        let slot_count = slots_within(memory_bytes).min(slots_needed);
+        Self::with_slots(slot_count, slot_count, load_factor)
     }
 
     /// Creates a small map that grows up to `memory_bytes`, for logs with an unknown number of
@@ -74,16 +87,13 @@ impl OffsetMap {
         Self::with_slots(SLOTS_MIN, slots_within(memory_bytes), LOAD_FACTOR_GROWING)
     }
 
-    fn with_slots(slots: usize, slots_max: usize, load_factor: f64) -> Self {
-        let count_max = (slots as f64 * load_factor) as usize;
-        debug_assert!(count_max < slots, "a search must end at a free slot");
-
+    fn with_slots(slot_count: usize, slots_max: usize, load_factor: f64) -> Self {
         Self {
-            slots: vec![Slot::default(); slots],
+            slots: vec![Slot::EMPTY; slot_count],
             slots_max,
             load_factor,
             count: 0,
-            count_max,
+            count_max: keys_within(slot_count, load_factor),
             secret: Uuid::new_v4().as_u64_pair(),
             latest_offset: None,
         }
@@ -98,49 +108,46 @@ impl OffsetMap {
         self.replace(self.hash(key), offset).is_ok()
     }
 
-    /// Sets the last offset of `key` like [`Self::put`], and returns its previous offset.
-    pub fn replace(&mut self, key: KeyHash, offset: i64) -> Result<Option<i64>, MapFull> {
+    /// Like [`Self::put`], for the key with this hash. Returns its previous offset.
+    pub fn replace(&mut self, hash: KeyHash, offset: i64) -> Result<Option<i64>, MapFull> {
         if self.is_full() && self.slots.len() < self.slots_max {
             self.grow();
         }
 
-        let index = self.find(key.0);
+        let index = self.find_slot(hash);
         let is_full = self.is_full();
         let slot = self.slots.get_mut(index).ok_or(MapFull)?;
         // A full map still updates the keys that it contains.
-        if slot.hash != FREE {
-            return Ok(Some(std::mem::replace(&mut slot.offset, offset)));
+        if slot.is_occupied() {
+            let previous_offset = std::mem::replace(&mut slot.offset, offset);
+            return Ok(Some(previous_offset));
         }
         if is_full {
             return Err(MapFull);
         }
 
-        *slot = Slot {
-            hash: key.0,
-            offset,
-        };
+        *slot = Slot { hash, offset };
         self.count += 1;
         Ok(None)
     }
 
     /// Prefetches the slots of these keys, so that cache misses overlap.
-    pub fn touch(&self, keys: impl Iterator<Item = KeyHash>) {
+    pub fn touch(&self, hashes: impl Iterator<Item = KeyHash>) {
         // The result is unused. `black_box` keeps the compiler from removing the loads.
-        let combined = keys
-            .filter_map(|key| self.slots.get(self.first_slot(key.0)))
+        let combined = hashes
+            .filter_map(|hash| self.slots.get(self.first_slot(hash)))
             .fold(0, |combined, slot| combined ^ slot.offset);
         std::hint::black_box(combined);
     }
 
     /// Doubles the number of slots, up to the limit, and inserts all keys again.
     fn grow(&mut self) {
-        let slots = (self.slots.len() * 2).min(self.slots_max);
-        let old_slots = std::mem::replace(&mut self.slots, vec![Slot::default(); slots]);
-        self.count_max = (slots as f64 * self.load_factor) as usize;
-        debug_assert!(self.count_max < slots, "a search must end at a free slot");
+        let slot_count = (self.slots.len() * 2).min(self.slots_max);
+        let old_slots = std::mem::replace(&mut self.slots, vec![Slot::EMPTY; slot_count]);
+        self.count_max = keys_within(slot_count, self.load_factor);
 
-        for old_slot in old_slots.into_iter().filter(|slot| slot.hash != FREE) {
-            let index = self.find(old_slot.hash);
+        for old_slot in old_slots.into_iter().filter(Slot::is_occupied) {
+            let index = self.find_slot(old_slot.hash);
             if let Some(slot) = self.slots.get_mut(index) {
                 *slot = old_slot;
             }
@@ -149,9 +156,9 @@ impl OffsetMap {
 
     /// Returns the last offset of `key`.
     pub fn get(&self, key: &[u8]) -> Option<i64> {
-        let index = self.find(self.hash(key).0);
+        let index = self.find_slot(self.hash(key));
         let slot = self.slots.get(index)?;
-        (slot.hash != FREE).then_some(slot.offset)
+        slot.is_occupied().then_some(slot.offset)
     }
 
     pub fn latest_offset(&self) -> Option<i64> {
@@ -166,34 +173,46 @@ impl OffsetMap {
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         let mut hasher = SipHasher13::new_with_keys(self.secret.0, self.secret.1);
         hasher.write(key);
-        let hash = hasher.finish128();
+        let digest = hasher.finish128();
+        let hash = KeyHash {
+            low: digest.h1,
+            high: digest.h2,
+        };
 
-        match (hash.h1, hash.h2) {
-            // This value is reserved for free slots.
-            FREE => KeyHash((0, 1)),
-            hash => KeyHash(hash),
+        // One value is reserved for free slots.
+        if hash == FREE {
+            KeyHash { low: 0, high: 1 }
+        } else {
+            hash
         }
     }
 
     /// Returns the slot at which the search for a hash starts.
-    fn first_slot(&self, hash: (u64, u64)) -> usize {
+    fn first_slot(&self, hash: KeyHash) -> usize {
         // The high bits of the product distribute hashes over any number of slots without a
         // division.
-        ((u128::from(hash.0) * self.slots.len() as u128) >> 64) as usize
+        ((u128::from(hash.low) * self.slots.len() as u128) >> 64) as usize
     }
 
     /// Returns the slot of the hash, or the free slot for it. The map always has free slots.
-    fn find(&self, hash: (u64, u64)) -> usize {
+    fn find_slot(&self, hash: KeyHash) -> usize {
         let len = self.slots.len();
         let mut index = self.first_slot(hash);
         while let Some(slot) = self.slots.get(index)
-            && slot.hash != FREE
+            && slot.is_occupied()
             && slot.hash != hash
         {
             index = if index + 1 == len { 0 } else { index + 1 };
         }
         index
     }
+}
+
+/// Returns the number of keys that `slot_count` slots may hold.
+fn keys_within(slot_count: usize, load_factor: f64) -> usize {
+    let key_count = (slot_count as f64 * load_factor) as usize;
+    debug_assert!(key_count < slot_count, "a search must end at a free slot");
+    key_count
 }
 
 fn slots_within(memory_bytes: usize) -> usize {

@@ -59,6 +59,15 @@ impl Reason {
     }
 }
 
+/// How a file gets into the quarantine.
+#[derive(Clone, Copy)]
+enum Transfer {
+    /// A hard link, or a copy of the whole file if that fails.
+    Link,
+    /// A copy of the bytes from `position` on.
+    Copy { position: u64 },
+}
+
 /// Adds files of one partition to the quarantine. The files are durable when a method returns. On a
 /// full disk, it keeps no copy and succeeds, because the operation may be the one that frees space.
 #[derive(Clone, Copy)]
@@ -75,18 +84,21 @@ impl Quarantine<'_> {
         reason: Reason,
         files: impl IntoIterator<Item = PathBuf>,
     ) -> Result<Vec<PathBuf>> {
-        // Some network file systems have no hard links.
-        self.add(reason, files, |from, to| {
-            fs::hard_link(from, to).or_else(|_| self.copy_file(from, 0, to))
-        })
+        self.add(reason, files, Transfer::Link)
     }
 
     /// Keeps the bytes from `position` on of a file that the caller is about to truncate. Blocks.
     pub fn copy(self, reason: Reason, file: PathBuf, position: u64) -> Result<()> {
-        self.add(reason, [file], |from, to| {
-            self.copy_file(from, position, to)
-        })?;
+        self.add(reason, [file], Transfer::Copy { position })?;
         Ok(())
+    }
+
+    fn transfer_file(self, from: &Path, to: &Path, transfer: Transfer) -> Result<()> {
+        match transfer {
+            // Some network file systems have no hard links.
+            Transfer::Link => fs::hard_link(from, to).or_else(|_| self.copy_file(from, 0, to)),
+            Transfer::Copy { position } => self.copy_file(from, position, to),
+        }
     }
 
     /// Copies `from`, starting at `position`. Fails without writing if the disk lacks the space.
@@ -99,13 +111,13 @@ impl Quarantine<'_> {
         self.disk.write_copy(&source, position, to)
     }
 
-    /// Calls `keep` with the old and the new path of each file that is not empty. Returns the paths
-    /// of the files that have reached the quarantine.
+    /// Transfers each file that is not empty. Returns the paths of the files that have reached the
+    /// quarantine.
     fn add(
         self,
         reason: Reason,
         files: impl IntoIterator<Item = PathBuf>,
-        keep: impl Fn(&Path, &Path) -> Result<()>,
+        transfer: Transfer,
     ) -> Result<Vec<PathBuf>> {
         let has_data = |path: &PathBuf| path.metadata().is_ok_and(|file| file.len() > 0);
         let files: Vec<PathBuf> = files.into_iter().filter(has_data).collect();
@@ -115,7 +127,7 @@ impl Quarantine<'_> {
         }
 
         let dir = self.next_operation_dir(reason);
-        let result = self.write_files(&dir, &files, keep);
+        let result = self.write_files(&dir, &files, transfer);
         // Some files may have been kept before a failure.
         let added = self.register_files(&dir);
 
@@ -160,15 +172,10 @@ impl Quarantine<'_> {
     }
 
     /// Creates the directory of an operation, puts the files into it, and syncs it.
-    fn write_files(
-        self,
-        dir: &Path,
-        files: &[PathBuf],
-        keep: impl Fn(&Path, &Path) -> Result<()>,
-    ) -> Result<()> {
+    fn write_files(self, dir: &Path, files: &[PathBuf], transfer: Transfer) -> Result<()> {
         self.disk.create_dir(dir)?;
         for file in files {
-            keep(file, &dir.join(file_name(file)))?;
+            self.transfer_file(file, &dir.join(file_name(file)), transfer)?;
         }
 
         // The directories of the operation, the partition and the quarantine may all be new, so

@@ -7,7 +7,6 @@
 //! the look-up. If data is missing, the look-up fails with `StorageError::WouldBlock`, and the
 //! request repeats it on a thread that may block.
 
-use std::cell::Cell;
 use std::fs::{DirEntry, File};
 use std::io;
 use std::os::unix::fs::FileExt;
@@ -172,37 +171,46 @@ const WINDOW_PAGES: usize = 64;
 /// window.
 #[derive(Default)]
 pub(crate) struct ResidentPages {
-    /// The number of the window, and a bitmap with one bit for each of its pages.
-    last_window: Cell<Option<(usize, u64)>>,
+    last_window: Option<Window>,
+}
+
+/// The result of one `mincore` call.
+#[derive(Clone, Copy)]
+struct Window {
+    number: usize,
+    /// One bit for each page, as returned by [`resident_pages`].
+    bitmap: u64,
 }
 
 impl ResidentPages {
-    /// Returns whether the byte at `at` is in memory.
-    pub fn contains(&self, map: &[u8], at: usize) -> bool {
-        self.contains_with(map, at, page_size_bytes(), resident_pages)
+    /// Returns whether the byte at `at` is in memory. Makes a system call, unless the previous
+    /// probe was in the same window.
+    pub fn probe(&mut self, map: &[u8], at: usize) -> bool {
+        self.probe_with(map, at, page_size_bytes(), resident_pages)
     }
 
     /// Tests replace the page size and the system call, to simulate other kernels.
-    fn contains_with(
-        &self,
+    fn probe_with(
+        &mut self,
         map: &[u8],
         at: usize,
         page_bytes: usize,
-        check: impl Fn(&[u8]) -> u64,
+        mincore: impl Fn(&[u8]) -> u64,
     ) -> bool {
         let page = at / page_bytes;
-        let window = page / WINDOW_PAGES;
+        let number = page / WINDOW_PAGES;
 
-        let bitmap = match self.last_window.get() {
-            Some((last_window, bitmap)) if last_window == window => bitmap,
+        let window = match self.last_window {
+            Some(window) if window.number == number => window,
             _ => {
-                let window_start = window * WINDOW_PAGES * page_bytes;
-                check(map.get(window_start..).unwrap_or_default())
+                let start = number * WINDOW_PAGES * page_bytes;
+                let bitmap = mincore(map.get(start..).unwrap_or_default());
+                Window { number, bitmap }
             }
         };
-        self.last_window.set(Some((window, bitmap)));
+        self.last_window = Some(window);
 
-        (bitmap >> (page % WINDOW_PAGES)) & 1 == 1
+        (window.bitmap >> (page % WINDOW_PAGES)) & 1 == 1
     }
 }
 
@@ -282,8 +290,8 @@ mod tests {
         // SAFETY: no other code has access to the file.
         let map = unsafe { Mmap::map(&file) }.unwrap();
         std::hint::black_box(map[700_000]);
-        assert!(ResidentPages::default().contains(&map, 700_001));
-        assert!(ResidentPages::default().contains(&map, 1 << 30));
+        assert!(ResidentPages::default().probe(&map, 700_001));
+        assert!(ResidentPages::default().probe(&map, 1 << 30));
     }
 
     #[test]
@@ -318,10 +326,10 @@ mod tests {
                     .sum()
             };
 
-            let resident = ResidentPages::default();
+            let mut resident = ResidentPages::default();
             for page in 0..FILE_PAGES {
                 for at in [page * page_bytes, (page + 1) * page_bytes - 1] {
-                    let found = resident.contains_with(&map, at, page_bytes, mincore);
+                    let found = resident.probe_with(&map, at, page_bytes, mincore);
                     assert_eq!(found, in_memory.contains(&page), "{page_bytes} {at}");
                 }
             }

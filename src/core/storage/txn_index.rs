@@ -79,20 +79,37 @@ impl AbortedTxn {
             return Err(UnknownVersionError);
         }
 
-        let mut values = fields.chunks_exact(size_of::<i64>()).map(|field| {
-            let mut bytes = [0; size_of::<i64>()];
-            bytes.copy_from_slice(field);
-            i64::from_be_bytes(bytes)
-        });
-        // An entry has exactly four values, so the fallback is never used.
-        let mut next = || values.next().unwrap_or(-1);
-
+        // The size of an entry is fixed, so the pattern always matches.
+        let (&[producer_id, first_offset, last_offset, last_stable_offset], _) =
+            fields.as_chunks::<8>()
+        else {
+            return Err(UnknownVersionError);
+        };
         Ok(Self {
-            producer_id: next(),
-            first_offset: next(),
-            last_offset: next(),
-            last_stable_offset: next(),
+            producer_id: i64::from_be_bytes(producer_id),
+            first_offset: i64::from_be_bytes(first_offset),
+            last_offset: i64::from_be_bytes(last_offset),
+            last_stable_offset: i64::from_be_bytes(last_stable_offset),
         })
+    }
+
+    /// Returns whether this entry proves that no later one starts before `offset`. All transactions
+    /// that started before its last stable offset had ended by then.
+    fn rules_out_starts_before(&self, offset: i64) -> bool {
+        // A last stable offset beyond the end of the marker may be damaged. Trusting it could hide
+        // later aborts, whereas continuing the search only costs time.
+        let is_plausible = self.last_stable_offset <= self.last_offset + 1;
+        is_plausible && self.last_stable_offset >= offset
+    }
+
+    /// Returns whether the transaction has a producer id, no negative offsets, and starts at or
+    /// before its marker.
+    fn has_valid_fields(&self) -> bool {
+        // The last stable offset has no upper bound here: in the log of an Apache Kafka follower,
+        // it may be far above the marker.
+        self.producer_id >= 0
+            && (0..=self.last_offset).contains(&self.first_offset)
+            && self.last_stable_offset >= 0
     }
 }
 
@@ -172,16 +189,8 @@ impl TxnIndex {
         reads::read_exact_at(&file, &mut bytes, first * ENTRY_BYTES as u64, blocking)
             .map_err(StorageError::read(&path))?;
 
-        // Entries beyond the list of checksums have not been loaded by this process and pass
-        // unchecked.
         let (entries, _) = bytes.as_chunks::<ENTRY_BYTES>();
-        let checksums = self.checksums.read();
-        let has_changed = checksums
-            .iter()
-            .skip(first as usize)
-            .zip(entries)
-            .any(|(expected, entry)| *expected != checksum(entry));
-        if has_changed {
+        if !self.checksums_match(first, entries) {
             return Err(damaged("an entry has changed"));
         }
 
@@ -189,6 +198,17 @@ impl TxnIndex {
             .iter()
             .map(|entry| AbortedTxn::decode(entry).map_err(|error| damaged(&error.to_string())))
             .collect()
+    }
+
+    /// Compares `entries`, which start at index `first`, with their checksums. Entries beyond the
+    /// list of checksums have not been loaded by this process and pass unchecked.
+    fn checksums_match(&self, first: u64, entries: &[[u8; ENTRY_BYTES]]) -> bool {
+        let checksums = self.checksums.read();
+        checksums
+            .iter()
+            .skip(first as usize)
+            .zip(entries)
+            .all(|(expected, entry)| *expected == checksum(entry))
     }
 
     /// Replaces the checksums from index `first` on by those of `entries`. Does nothing if an
@@ -237,21 +257,14 @@ impl TxnIndex {
 
         let count = self.size_bytes.load(Ordering::Acquire) / ENTRY_BYTES as u64;
         // Skip the transactions that ended before `from`.
-        let mut next = self.first_ending_at_or_after(from, count, blocking)?;
-        while next < count {
-            let entries = self.read(next, ENTRIES_PER_READ.min(count - next), blocking)?;
-            next += ENTRIES_PER_READ;
-
+        let start = self.first_ending_at_or_after(from, count, blocking)?;
+        for first in (start..count).step_by(ENTRIES_PER_READ as usize) {
+            let entries = self.read(first, ENTRIES_PER_READ.min(count - first), blocking)?;
             for txn in entries {
                 if txn.last_offset >= from && txn.first_offset < upper {
                     found.push(txn);
                 }
-                // All transactions that started before an entry's last stable offset had ended by
-                // then. So once that offset reaches `upper`, no later entry can overlap the range.
-                // A last stable offset beyond the end of the marker may be damaged. Trusting it
-                // could hide later aborts, whereas continuing the search only costs time.
-                let is_plausible = txn.last_stable_offset <= txn.last_offset + 1;
-                if is_plausible && txn.last_stable_offset >= upper {
+                if txn.rules_out_starts_before(upper) {
                     return Ok(true);
                 }
             }
@@ -267,24 +280,21 @@ impl TxnIndex {
         let entries = self.entries()?;
         self.set_checksums_from(0, &entries);
 
-        let mut previous_marker = i64::MIN;
+        let mut previous_marker = None;
         for txn in entries {
-            if txn.last_offset < self.file.base_offset || txn.last_offset <= previous_marker {
+            let follows_previous =
+                previous_marker.is_none_or(|marker: i64| txn.last_offset > marker);
+            if txn.last_offset < self.file.base_offset || !follows_previous {
                 let what = format!("the abort at offset {} is out of order", txn.last_offset);
                 return Err(StorageError::corrupt(&self.file.path(), what));
             }
 
-            // The last stable offset has no upper bound here: in the log of an Apache Kafka
-            // follower, it may be far above the marker.
-            let is_possible = txn.producer_id >= 0
-                && (0..=txn.last_offset).contains(&txn.first_offset)
-                && txn.last_stable_offset >= 0;
-            if !is_possible {
+            if !txn.has_valid_fields() {
                 let what = format!("the abort at offset {} has invalid values", txn.last_offset);
                 return Err(StorageError::corrupt(&self.file.path(), what));
             }
 
-            previous_marker = txn.last_offset;
+            previous_marker = Some(txn.last_offset);
         }
         Ok(())
     }

@@ -176,37 +176,43 @@ pub fn rewrite(
         return Ok(seal(header, &[]));
     }
 
+    set_timestamps(&mut header, kept, delete_horizon_ms);
+    let records = encode_records(&header, kept)?;
+    let target = Compression::of(original.codec()?);
+    let body = compression::compress(target, &mut records.as_slice())?;
+    Ok(seal(header, &body))
+}
+
+/// Adjusts the timestamps of `header` to the records that remain in its batch.
+fn set_timestamps(header: &mut BatchHeader, kept: &[Record], delete_horizon_ms: Option<i64>) {
     // The delete horizon is the time after which compaction may remove the tombstones or the marker
     // of the batch (KIP-534). It is stored in place of the base timestamp. An existing horizon
     // stays unless the caller passes a new one.
-    let horizon_ms = delete_horizon_ms.or(original.delete_horizon_ms());
-    if horizon_ms.is_some() {
+    if let Some(horizon_ms) = delete_horizon_ms.or(header.delete_horizon_ms()) {
         header.attributes = with_delete_horizon(header.attributes);
+        header.base_timestamp = horizon_ms;
+    } else {
+        header.base_timestamp = kept.first().map_or(NO_TIMESTAMP, |first| first.timestamp);
     }
-    let first_timestamp = kept.first().map_or(NO_TIMESTAMP, |first| first.timestamp);
-    header.base_timestamp = horizon_ms.unwrap_or(first_timestamp);
 
     // With LogAppendTime, the maximum timestamp is the time of the append and applies to all
     // records.
-    if original.timestamp_type() == TimestampType::CreateTime {
-        header.max_timestamp = kept
-            .iter()
-            .map(|record| record.timestamp)
-            .max()
-            .unwrap_or(NO_TIMESTAMP);
+    if header.timestamp_type() == TimestampType::CreateTime {
+        let timestamps = kept.iter().map(|record| record.timestamp);
+        header.max_timestamp = timestamps.max().unwrap_or(NO_TIMESTAMP);
     }
+}
 
-    let mut records = RecordWriter::default();
-    for record in kept {
-        let offset_delta = i32::try_from(record.offset - original.base_offset)
-            .map_err(|_| BatchError::BadCount)?;
+/// Encodes `records` relative to the base offset and the base timestamp of `header`.
+fn encode_records(header: &BatchHeader, records: &[Record]) -> Result<Vec<u8>, BatchError> {
+    let mut writer = RecordWriter::default();
+    for record in records {
+        let offset_delta =
+            i32::try_from(record.offset - header.base_offset).map_err(|_| BatchError::BadCount)?;
         let timestamp_delta = record.timestamp.wrapping_sub(header.base_timestamp);
-        records.put_record(timestamp_delta, offset_delta, record);
+        writer.put_record(timestamp_delta, offset_delta, record);
     }
-
-    let target = Compression::of(original.codec()?);
-    let body = compression::compress(target, &mut records.out.as_slice())?;
-    Ok(seal(header, &body))
+    Ok(writer.out)
 }
 
 /// Sets length and checksum in `header` and joins it with `body`.

@@ -164,26 +164,30 @@ pub(super) fn records(
     let compressed = outer.value.ok_or(BatchError::BadLength(-1))?;
     // With magic 0, Kafka computed the checksum of the LZ4 frame descriptor over the wrong bytes
     // (KIP-57). A standard decoder rejects the frame until that is corrected.
-    let decompressed = if codec == Codec::Lz4 && header.magic == 0 {
+    let set = if codec == Codec::Lz4 && header.magic == 0 {
         let repaired = compression::repair_lz4_descriptor(&compressed);
         compression::decompress(codec, &repaired, bytes_max)?
     } else {
         compression::decompress(codec, &compressed, bytes_max)?
     };
 
-    let mut set = Bytes::from(decompressed);
-    let mut inner = Vec::new();
-    // A message set may end with a partial message, which is ignored.
-    while let Some(message) = split_message(&mut set)? {
-        let (inner_header, record) = read_message(&message)?;
-        // Like Kafka, reject nested compression, and inner messages of another magic than the set.
-        if inner_header.codec()? != Codec::None || inner_header.magic != header.magic {
-            return Err(BatchError::UnsupportedMagic(inner_header.magic));
-        }
-        inner.push(record);
-    }
-
+    let inner = read_inner_messages(Bytes::from(set), header.magic)?;
     resolve_inner_offsets(header, inner)
+}
+
+/// Returns the messages of a decompressed set, with their offsets as stored. A partial message at
+/// the end is ignored.
+fn read_inner_messages(mut set: Bytes, outer_magic: i8) -> Result<Vec<Record>, BatchError> {
+    let mut records = Vec::new();
+    while let Some(message) = split_message(&mut set)? {
+        let (header, record) = read_message(&message)?;
+        // Like Kafka, reject nested compression, and inner messages of another magic than the set.
+        if header.codec()? != Codec::None || header.magic != outer_magic {
+            return Err(BatchError::UnsupportedMagic(header.magic));
+        }
+        records.push(record);
+    }
+    Ok(records)
 }
 
 /// Gives the inner records their absolute offsets, and their timestamp if the set uses

@@ -55,17 +55,25 @@ pub fn find_record(
     bytes_max: usize,
     wanted: impl Fn(i64, i64) -> bool,
 ) -> Result<Option<(i64, i64)>, BatchError> {
-    let header = match AnyBatch::parse(batch)? {
-        AnyBatch::Current(header) => header,
+    match AnyBatch::parse(batch)? {
+        AnyBatch::Current(header) => find_in_stream(&header, batch, bytes_max, wanted),
         AnyBatch::Legacy(header) => {
             let records = legacy::records(&header, batch, bytes_max)?;
             let first_match = records
                 .iter()
                 .find(|record| wanted(record.offset, record.timestamp));
-            return Ok(first_match.map(|record| (record.offset, record.timestamp)));
+            Ok(first_match.map(|record| (record.offset, record.timestamp)))
         }
-    };
+    }
+}
 
+/// Like [`find_record`], for a batch of magic 2.
+fn find_in_stream(
+    header: &BatchHeader,
+    batch: &[u8],
+    bytes_max: usize,
+    wanted: impl Fn(i64, i64) -> bool,
+) -> Result<Option<(i64, i64)>, BatchError> {
     let blob = header.body_of(batch)?;
     let stream = compression::decoder(header.codec()?, blob, bytes_max)
         .map_err(|error| compression::stream_error(&error))?;
@@ -89,14 +97,16 @@ pub fn find_record(
 pub struct Records(Inner);
 
 enum Inner {
-    Current {
-        header: BatchHeader,
-        /// The decompressed bytes of the remaining records.
-        blob: Bytes,
-        /// Number of remaining records.
-        remaining: usize,
-    },
+    Current(CurrentRecords),
     Legacy(std::vec::IntoIter<Record>),
+}
+
+/// The remaining records of a batch of magic 2, which are parsed one at a time.
+struct CurrentRecords {
+    header: BatchHeader,
+    /// The decompressed bytes of the remaining records.
+    blob: Bytes,
+    remaining_count: usize,
 }
 
 impl Records {
@@ -104,7 +114,7 @@ impl Records {
     /// they share with their batch.
     pub fn memory_bytes(&self) -> usize {
         match &self.0 {
-            Inner::Current { blob, .. } => blob.len(),
+            Inner::Current(records) => records.blob.len(),
             Inner::Legacy(records) => {
                 let records = records.as_slice();
                 size_of_val(records) + records.iter().map(Record::data_bytes).sum::<usize>()
@@ -113,11 +123,13 @@ impl Records {
     }
 
     pub(super) fn of(header: &BatchHeader, blob: Bytes) -> Result<Self, BatchError> {
-        Ok(Self(Inner::Current {
+        let remaining_count =
+            usize::try_from(header.record_count).map_err(|_| BatchError::BadCount)?;
+        Ok(Self(Inner::Current(CurrentRecords {
             header: *header,
             blob,
-            remaining: usize::try_from(header.record_count).map_err(|_| BatchError::BadCount)?,
-        }))
+            remaining_count,
+        })))
     }
 }
 
@@ -125,36 +137,37 @@ impl Iterator for Records {
     type Item = Result<Record, BatchError>;
 
     fn next(&mut self) -> Option<Self::Item> {
-        let (header, blob, remaining) = match &mut self.0 {
-            Inner::Legacy(records) => return records.next().map(Ok),
-            Inner::Current {
-                header,
-                blob,
-                remaining,
-            } => (header, blob, remaining),
-        };
+        match &mut self.0 {
+            Inner::Current(records) => records.parse_next().transpose(),
+            Inner::Legacy(records) => records.next().map(Ok),
+        }
+    }
+}
 
-        // All announced records have been returned, so any bytes that are left are an error.
-        if *remaining == 0 {
+impl CurrentRecords {
+    /// Returns the next record, or `None` after the last one or after an error.
+    #[inline]
+    fn parse_next(&mut self) -> Result<Option<Record>, BatchError> {
+        if self.remaining_count == 0 {
             // Take the bytes, so that the error is returned only once.
-            let trailing = std::mem::take(blob);
-            if trailing.is_empty() {
-                return None;
+            let trailing = std::mem::take(&mut self.blob);
+            if !trailing.is_empty() {
+                return Err(BatchError::TrailingBytes);
             }
-            return Some(Err(BatchError::TrailingBytes));
+            return Ok(None);
         }
 
-        *remaining -= 1;
-        match Record::parse(header, blob) {
+        match Record::parse(&self.header, &self.blob) {
             Ok((record, size_bytes)) => {
-                blob.advance(size_bytes);
-                Some(Ok(record))
+                self.remaining_count -= 1;
+                self.blob.advance(size_bytes);
+                Ok(Some(record))
             }
             Err(error) => {
                 // The start of the next record is unknown, so end the iteration.
-                *remaining = 0;
-                blob.clear();
-                Some(Err(error))
+                self.remaining_count = 0;
+                self.blob.clear();
+                Err(error)
             }
         }
     }

@@ -36,9 +36,6 @@ pub(crate) struct Scanner<R, const IS_LIMITED: bool> {
     pause_at: usize,
     /// Size of the current record, if the scanner has read its length field but not its body.
     pending_body_bytes: Option<usize>,
-    /// Remaining bytes of the current record. A field that extends beyond them makes the record
-    /// invalid.
-    remaining_bytes: usize,
 }
 
 impl<R: BufRead> Scanner<R, false> {
@@ -64,7 +61,6 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
             read_bytes: 0,
             pause_at,
             pending_body_bytes: None,
-            remaining_bytes: 0,
         }
     }
 
@@ -120,17 +116,16 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
             return Ok(None);
         }
 
-        self.remaining_bytes = body_bytes;
-        let record = self.read_body()?;
+        let record = FieldReader::new(&mut self.stream, body_bytes).read_body()?;
         self.read_bytes += body_bytes;
         Ok(Some(record))
     }
 
     /// Reads the length field of a record, and checks it against the size limit.
     fn read_length(&mut self) -> Result<usize, BatchError> {
-        // The length field is not part of the body, so no record size limits it.
-        self.remaining_bytes = usize::MAX;
-        let size_bytes = usize::try_from(self.varint()?).map_err(|_| BatchError::NegativeLength)?;
+        let mut length_field = FieldReader::new(&mut self.stream, VARINT_BYTES_MAX as usize);
+        let size_bytes =
+            usize::try_from(length_field.varint()?).map_err(|_| BatchError::NegativeLength)?;
 
         let max_bytes = self.body_bytes_max;
         if size_bytes > max_bytes {
@@ -140,6 +135,30 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
             });
         }
         Ok(size_bytes)
+    }
+
+    /// Returns whether the stream ends after the last record.
+    pub fn is_at_end(&mut self) -> Result<bool, BatchError> {
+        self.stream
+            .fill_buf()
+            .map(<[u8]>::is_empty)
+            .map_err(|error| stream_error(&error))
+    }
+}
+
+/// Slow path: reads fields byte by byte from a limited part of the stream.
+struct FieldReader<'a, R> {
+    stream: &'a mut R,
+    /// A field that extends beyond these bytes makes the record invalid.
+    remaining_bytes: usize,
+}
+
+impl<'a, R: BufRead> FieldReader<'a, R> {
+    fn new(stream: &'a mut R, remaining_bytes: usize) -> Self {
+        Self {
+            stream,
+            remaining_bytes,
+        }
     }
 
     /// Reads the fields of a record, which must fill exactly `remaining_bytes`.
@@ -171,14 +190,6 @@ impl<R: BufRead, const IS_LIMITED: bool> Scanner<R, IS_LIMITED> {
             offset_delta,
             has_key,
         })
-    }
-
-    /// Returns whether the stream ends after the last record.
-    pub fn is_at_end(&mut self) -> Result<bool, BatchError> {
-        self.stream
-            .fill_buf()
-            .map(<[u8]>::is_empty)
-            .map_err(|error| stream_error(&error))
     }
 
     /// Skips a nullable field: a length and that many bytes. Returns false for null, which is any

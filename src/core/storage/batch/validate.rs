@@ -24,7 +24,7 @@ use ottla_base::limits::DECOMPRESSED_BATCH_BYTES_MAX;
 use super::compression::{self, Compression, CompressionType};
 use super::cursor::{Cursor, put_varint, put_varlong};
 use super::header::{CRC_FROM, NO_TIMESTAMP, attributes};
-use super::scan::Scanner;
+use super::scan::{ScannedRecord, Scanner};
 use super::work_budget::{LongWork, WorkBudget};
 use super::{BatchError, BatchHeader, Codec, HEADER_BYTES, TimestampType};
 
@@ -166,13 +166,7 @@ pub fn validate(
     };
     let needs_rebuild = source != target.codec || !summary.is_sequential;
     if needs_rebuild {
-        let mut work = || rebuild(&mut valid, source, target, &summary);
-        let rebuilt = if summary.records_bytes > quick_rebuild_bytes_max(target.codec) {
-            budget.run_long(work).ok_or(ValidationError::Postponed)?
-        } else {
-            work()
-        };
-        rebuilt.map_err(|error| malformed(&error))?;
+        rebuild_within_budget(&mut valid, source, target, &summary, budget)?;
         // The batch may be larger with the new codec.
         check_size(valid.size_bytes(), rules)?;
     }
@@ -317,15 +311,21 @@ fn check_records(
     let mut checker = RecordChecker::new(header, scanner, rules, now_ms);
 
     // The decompressed size is not known in advance, so every batch starts as quick work.
-    let is_complete = checker.check_up_to_pause()?;
+    let progress = checker.check_up_to_pause()?;
     budget.spend(checker.scanner.read_bytes());
-    if is_complete {
-        checker.finish()
-    } else {
-        budget
+    match progress {
+        Progress::Complete => checker.finish(),
+        Progress::Paused => budget
             .run_long(|| checker.finish())
-            .unwrap_or(Err(ValidationError::Postponed))
+            .unwrap_or(Err(ValidationError::Postponed)),
     }
+}
+
+/// How far a [`RecordChecker`] has come.
+enum Progress {
+    Complete,
+    /// The scanner has reached the limit for quick work before the last record.
+    Paused,
 }
 
 /// Checks the records of one batch. It can pause between two records and continue later.
@@ -376,48 +376,50 @@ impl<'a, R: BufRead, const IS_LIMITED: bool> RecordChecker<'a, R, IS_LIMITED> {
         }
 
         self.summary.records_bytes = self.scanner.read_bytes();
-        self.rejected.into_result().map(|()| self.summary)
+        self.rejected.into_result()?;
+        Ok(self.summary)
     }
 
-    /// Checks records until the scanner pauses. Returns true if all records have been checked.
-    fn check_up_to_pause(&mut self) -> Result<bool, ValidationError> {
-        let header = self.header;
-        let timestamps = &self.timestamps;
-        let summary = &mut self.summary;
-
-        for index in self.next_index..header.record_count {
+    /// Checks records until none is left or the scanner pauses.
+    fn check_up_to_pause(&mut self) -> Result<Progress, ValidationError> {
+        for index in self.next_index..self.header.record_count {
             let record = self
                 .scanner
                 .next_record()
                 .map_err(|error| malformed(&error))?;
             let Some(record) = record else {
                 self.next_index = index;
-                return Ok(false);
+                return Ok(Progress::Paused);
             };
-
-            // In a batch that is marked LogAppendTime, the maximum timestamp applies to all
-            // records.
-            let timestamp = if timestamps.claims_log_append_time {
-                header.max_timestamp
-            } else {
-                header.base_timestamp.wrapping_add(record.timestamp_delta)
-            };
-
-            // A rejected record does not end the check, because the response lists all of them
-            // (KIP-467).
-            if self.rules.compact && !record.has_key {
-                self.rejected.add(index, MISSING_KEY.into());
-            } else if !timestamps.accept(timestamp) {
-                self.rejected.has_bad_timestamp = true;
-                self.rejected.add(index, timestamps.error(timestamp));
-            }
-
-            summary.is_sequential &= record.offset_delta == index;
-            summary.max_timestamp = summary.max_timestamp.max(timestamp);
+            self.check_record(index, record);
         }
 
-        self.next_index = header.record_count;
-        Ok(true)
+        self.next_index = self.header.record_count;
+        Ok(Progress::Complete)
+    }
+
+    /// Adds a record to the summary and, if it is invalid, to the rejected records. That does not
+    /// end the check, because the response lists all of them (KIP-467).
+    #[inline(always)]
+    fn check_record(&mut self, index: i32, record: ScannedRecord) {
+        // In a batch that is marked LogAppendTime, the maximum timestamp applies to all records.
+        let timestamp = if self.timestamps.claims_log_append_time {
+            self.header.max_timestamp
+        } else {
+            self.header
+                .base_timestamp
+                .wrapping_add(record.timestamp_delta)
+        };
+
+        if self.rules.compact && !record.has_key {
+            self.rejected.add(index, MISSING_KEY.into());
+        } else if !self.timestamps.accept(timestamp) {
+            self.rejected.has_bad_timestamp = true;
+            self.rejected.add(index, self.timestamps.error(timestamp));
+        }
+
+        self.summary.is_sequential &= record.offset_delta == index;
+        self.summary.max_timestamp = self.summary.max_timestamp.max(timestamp);
     }
 }
 
@@ -490,21 +492,46 @@ impl RejectedRecords {
     /// Fails if any record was rejected. As in Kafka, an invalid timestamp takes precedence over
     /// other errors.
     fn into_result(self) -> Result<(), ValidationError> {
-        let errors = self.errors;
-        match self.count {
-            0 => Ok(()),
-            _ if self.has_bad_timestamp => Err(ValidationError::InvalidTimestamp {
+        let Self {
+            errors,
+            count,
+            has_bad_timestamp,
+        } = self;
+        if count == 0 {
+            return Ok(());
+        }
+
+        if has_bad_timestamp {
+            return Err(ValidationError::InvalidTimestamp {
                 errors,
                 message: "One or more records have been rejected due to invalid timestamp".into(),
-            }),
-            count => Err(ValidationError::InvalidRecord {
-                errors,
-                message: format!(
-                    "One or more records have been rejected due to {count} record errors in total"
-                ),
-            }),
+            });
         }
+        Err(ValidationError::InvalidRecord {
+            errors,
+            message: format!(
+                "One or more records have been rejected due to {count} record errors in total"
+            ),
+        })
     }
+}
+
+/// Rebuilds a small batch directly, and a larger one as long work.
+fn rebuild_within_budget(
+    valid: &mut ValidBatch,
+    source: Codec,
+    target: Compression,
+    summary: &RecordsSummary,
+    budget: &WorkBudget<impl LongWork>,
+) -> Result<(), ValidationError> {
+    let result = if summary.records_bytes <= quick_rebuild_bytes_max(target.codec) {
+        rebuild(valid, source, target, summary)
+    } else {
+        budget
+            .run_long(|| rebuild(valid, source, target, summary))
+            .ok_or(ValidationError::Postponed)?
+    };
+    result.map_err(|error| malformed(&error))
 }
 
 /// Returns the maximum decompressed size for recompressing as quick work, which then takes about
