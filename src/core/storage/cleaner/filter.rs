@@ -13,7 +13,6 @@
 
 #![deny(clippy::indexing_slicing)]
 
-use std::cell::Cell;
 use std::collections::HashMap;
 
 use bytes::Bytes;
@@ -60,7 +59,7 @@ impl BatchRetention {
     }
 }
 
-/// Inputs of the compaction of a batch.
+/// Compacts the batches that form one new segment.
 pub(super) struct Filter<'a> {
     pub map: &'a OffsetMap,
     /// The last record of each active producer, by producer id.
@@ -84,9 +83,9 @@ pub(super) struct Filter<'a> {
     pub segment_base: i64,
     /// First offset in the offset map.
     pub first_dirty: i64,
-    /// The offset at which the next compaction starts. `filter_data` lowers it if it finds a
-    /// tombstone before `first_dirty` that no compaction has processed.
-    pub cleaned_to: &'a Cell<i64>,
+    /// The offset at which the next compaction starts. [`Self::filter_batch`] lowers it if it finds
+    /// a tombstone before `first_dirty` that no compaction has processed.
+    pub cleaned_to: i64,
 }
 
 /// The records of a batch that compaction retains.
@@ -98,11 +97,24 @@ struct Selection {
     has_retained_tombstone: bool,
 }
 
+impl Selection {
+    /// Adds the decision about the next record of the batch.
+    fn push(&mut self, record: &RecordView<'_>, is_retained: bool) {
+        self.is_retained.push(is_retained);
+        self.retained_count += usize::from(is_retained);
+        self.has_retained_tombstone |= is_retained && record.value.is_none();
+    }
+
+    fn retains_all(&self) -> bool {
+        self.retained_count == self.is_retained.len()
+    }
+}
+
 impl Filter<'_> {
     /// Determines whether a complete batch is retained, rewritten or removed. For the marker of an
     /// aborted transaction, also returns the entry for the new transaction index.
     pub fn filter_batch(
-        &self,
+        &mut self,
         batch: &AnyBatch,
         bytes: &[u8],
         transactions: &mut TransactionTracker,
@@ -117,7 +129,7 @@ impl Filter<'_> {
     }
 
     fn filter_data(
-        &self,
+        &mut self,
         header: &BatchHeader,
         bytes: &[u8],
         transactions: &mut TransactionTracker,
@@ -132,34 +144,42 @@ impl Filter<'_> {
             .is_none_or(|horizon_ms| !self.is_expired(horizon_ms));
         let records = PlainRecords::of(header, bytes, DECOMPRESSED_BATCH_BYTES_MAX)?;
         let mut selection = Selection::default();
-        records.visit(|record| self.select(&record, keeps_tombstones, &mut selection))?;
+        records.visit(|record| {
+            selection.push(&record, self.should_retain(&record, keeps_tombstones));
+        })?;
         if selection.retained_count == 0 {
             return self.remove_all_records(header);
         }
 
-        let mut sets_horizon =
+        let lacks_horizon =
             selection.has_retained_tombstone && header.delete_horizon_ms().is_none();
-        if sets_horizon && header.last_offset() < self.first_dirty {
-            // The batch is in the range that counts as compacted, but a compaction would have given
-            // its tombstone a horizon. So the cleaner checkpoint is too high, and older records of
-            // the key may remain. This compaction cannot remove them, because its offset map starts
-            // at `first_dirty`. If the tombstone expired, the deleted key would return. Leave it
-            // without a horizon, and make the next compaction start at this batch.
-            self.cleaned_to
-                .update(|offset| offset.min(header.base_offset));
-            sets_horizon = false;
-        }
+        let new_horizon_ms = if !lacks_horizon {
+            None
+        } else if header.last_offset() >= self.first_dirty {
+            Some(self.new_horizon_ms())
+        } else {
+            self.postpone_horizon(header);
+            None
+        };
 
-        let retains_all = selection.retained_count == selection.is_retained.len();
-        if retains_all && !sets_horizon {
+        if selection.retains_all() && new_horizon_ms.is_none() {
             return Ok(BatchRetention::Keep);
         }
 
         let retained = retained_records(records.into_records()?, &selection)?;
-        let horizon_ms = sets_horizon.then(|| self.new_horizon_ms());
-        Ok(BatchRetention::Replace(rewrite(
-            header, &retained, horizon_ms,
-        )?))
+        let new_bytes = rewrite(header, &retained, new_horizon_ms)?;
+        Ok(BatchRetention::Replace(new_bytes))
+    }
+
+    /// Makes the next compaction start at a batch before `first_dirty` whose tombstone has no
+    /// delete horizon.
+    ///
+    /// The batch counts as compacted, but a compaction would have given it a horizon. So the
+    /// cleaner checkpoint is too high, and older records of the key may remain. This compaction
+    /// cannot remove them, because its offset map starts at `first_dirty`. It must not set a
+    /// horizon either: if the tombstone expired, the deleted key would return.
+    fn postpone_horizon(&mut self, header: &BatchHeader) {
+        self.cleaned_to = self.cleaned_to.min(header.base_offset);
     }
 
     fn filter_control(
@@ -250,20 +270,12 @@ impl Filter<'_> {
         let keeps_tombstones = self.keeps_legacy_tombstones || self.retains_expired;
         let mut selection = Selection::default();
         visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
-            self.select(&record, keeps_tombstones, &mut selection)
+            selection.push(&record, self.should_retain(&record, keeps_tombstones));
         })?;
 
         let records = batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?;
         let retained = retained_records(records, &selection)?;
         convert_legacy(legacy, retained, self.segment_base)
-    }
-
-    /// Adds the decision about the next record of a batch to `selection`.
-    fn select(&self, record: &RecordView<'_>, keeps_tombstones: bool, selection: &mut Selection) {
-        let is_retained = self.should_retain(record, keeps_tombstones);
-        selection.is_retained.push(is_retained);
-        selection.retained_count += usize::from(is_retained);
-        selection.has_retained_tombstone |= is_retained && record.value.is_none();
     }
 
     fn should_retain(&self, record: &RecordView<'_>, keeps_tombstones: bool) -> bool {

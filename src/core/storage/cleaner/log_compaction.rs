@@ -8,7 +8,6 @@
 
 #![deny(clippy::indexing_slicing)]
 
-use std::cell::Cell;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -65,6 +64,14 @@ pub struct Cleaned {
     /// Bytes read to rewrite segments.
     pub bytes_read: u64,
     pub bytes_written: u64,
+}
+
+/// State of the offset map after keys were added to it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum MapState {
+    HasRoom,
+    /// A key did not fit, so the first pass ends.
+    Full,
 }
 
 /// State of one compaction.
@@ -204,10 +211,10 @@ impl<'a> LogCompaction<'a> {
         transactions.add_aborted(self.aborted_txns_in(self.dirty.clone())?);
 
         for segment in self.segments_in(self.dirty.start, self.dirty.end) {
-            let has_capacity = self
+            let state = self
                 .map_segment(&segment, &mut map, &mut transactions)
                 .map_err(|error| self.classify_error(error, std::slice::from_ref(&segment)))?;
-            if !has_capacity {
+            if state == MapState::Full {
                 break;
             }
 
@@ -219,13 +226,13 @@ impl<'a> LogCompaction<'a> {
         Ok(map)
     }
 
-    /// Adds the keys of a segment to the offset map. Returns false if the map is full.
+    /// Adds the keys of a segment to the offset map, until that is full.
     fn map_segment(
         &mut self,
         segment: &Segment,
         map: &mut OffsetMap,
         transactions: &mut TransactionTracker,
-    ) -> Result<bool, CleanError> {
+    ) -> Result<MapState, CleanError> {
         // The dirty range may start inside the segment.
         let floor_entry = segment
             .offset_index()
@@ -243,17 +250,17 @@ impl<'a> LogCompaction<'a> {
             self.result.bytes_indexed += bytes.len() as u64;
             apply_throttle(self.throttle, bytes.len() as u64)?;
 
-            let has_capacity = add_keys(batch, bytes, self.dirty.start, map, transactions)
+            let state = add_keys(batch, bytes, self.dirty.start, map, transactions)
                 .map_err(|error| unreadable(segment, batch, &error))?;
-            if !has_capacity {
-                return Ok(false);
+            if state == MapState::Full {
+                return Ok(MapState::Full);
             }
             if batch.last_offset() >= self.dirty.start {
                 map.raise_latest_offset(batch.last_offset());
             }
         }
 
-        Ok(true)
+        Ok(MapState::HasRoom)
     }
 
     /// Returns a time limit for tombstones of magic 0 and 1: they may be removed from segments that
@@ -293,7 +300,6 @@ impl<'a> LogCompaction<'a> {
         )?;
 
         let last_records = self.log.last_records();
-        let cleaned_to = Cell::new(self.result.cleaned_to);
         let mut filter = Filter {
             map,
             last_records: &last_records,
@@ -304,16 +310,16 @@ impl<'a> LogCompaction<'a> {
             keeps_legacy_tombstones: true,
             segment_base: base_offset,
             first_dirty: self.dirty.start,
-            cleaned_to: &cleaned_to,
+            cleaned_to: self.result.cleaned_to,
         };
 
         // Combining segments is a change even if no record is removed.
         let mut is_changed = group.len() > 1;
         for segment in group {
             filter.keeps_legacy_tombstones = segment.modified_ms()? > legacy_horizon_ms;
-            is_changed |= self.filter_segment(segment, &filter, &mut output, transactions)?;
+            is_changed |= self.filter_segment(segment, &mut filter, &mut output, transactions)?;
         }
-        self.result.cleaned_to = cleaned_to.get();
+        self.result.cleaned_to = filter.cleaned_to;
 
         if !is_changed {
             self.result.bytes_written += output.bytes_written();
@@ -338,7 +344,7 @@ impl<'a> LogCompaction<'a> {
     fn filter_segment(
         &mut self,
         segment: &Segment,
-        filter: &Filter<'_>,
+        filter: &mut Filter<'_>,
         output: &mut Output,
         transactions: &mut TransactionTracker,
     ) -> Result<bool, CleanError> {
@@ -376,39 +382,43 @@ impl<'a> LogCompaction<'a> {
     }
 }
 
-/// Adds the keys of a batch to the offset map, starting at offset `from`. Returns false if the map
-/// is full.
+/// Adds the keys of a batch to the offset map, from offset `from` on and until the map is full.
 fn add_keys(
     batch: &AnyBatch,
     bytes: &[u8],
     from: i64,
     map: &mut OffsetMap,
     transactions: &mut TransactionTracker,
-) -> Result<bool, BatchError> {
+) -> Result<MapState, BatchError> {
     if let AnyBatch::Current(header) = batch {
         if header.is_control() {
             let kind = control::end_txn_of(header, bytes)?.map(|(kind, _)| kind);
             transactions.on_marker(header, kind);
-            return Ok(true);
+            return Ok(MapState::HasRoom);
         }
 
         // An aborted record must not supersede a committed one.
         let is_aborted = transactions.on_data(header);
         if is_aborted {
-            return Ok(true);
+            return Ok(MapState::HasRoom);
         }
     }
 
-    let mut has_capacity = true;
+    // The visitor cannot stop early, so it ignores the records after the first key that does not
+    // fit.
+    let mut state = MapState::HasRoom;
     visit_records(bytes, DECOMPRESSED_BATCH_BYTES_MAX, |record| {
         if let Some(key) = record.key
             && record.offset >= from
-            && has_capacity
+            && state == MapState::HasRoom
         {
-            has_capacity = map.put(key, record.offset);
+            let is_added = map.put(key, record.offset);
+            if !is_added {
+                state = MapState::Full;
+            }
         }
     })?;
-    Ok(has_capacity)
+    Ok(state)
 }
 
 /// Reports `bytes` of I/O to the throttle, which may block or cancel the compaction.

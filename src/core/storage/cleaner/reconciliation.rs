@@ -33,9 +33,9 @@ const BUFFER_BYTES: usize = 256 << 10;
 struct Reconciliation<'a, I: Iterator> {
     log: &'a Log,
     /// The offsets that the leader still has, in ascending order.
-    retained: Peekable<I>,
+    leader_offsets: Peekable<I>,
     /// Last offset of the last remaining transactional batch of each producer.
-    last_offsets: HashMap<i64, i64>,
+    last_txn_offsets: HashMap<i64, i64>,
     /// Number of truncations of the log at the start. A later truncation cancels the replacement.
     truncations: u64,
     now_ms: i64,
@@ -72,8 +72,8 @@ impl Log {
 
         let mut pass = Reconciliation {
             log: self,
-            retained: retained.peekable(),
-            last_offsets: HashMap::new(),
+            leader_offsets: retained.peekable(),
+            last_txn_offsets: HashMap::new(),
             truncations: self.truncations(),
             now_ms,
         };
@@ -81,31 +81,34 @@ impl Log {
         // The active segment cannot be replaced, so all records must be in completed segments.
         self.roll_now(now_ms)?;
         let end = self.log_end_offset();
-        self.rewrite_before(end, || {
-            // The producer snapshots describe records that may be removed now.
-            self.remove_snapshots_before(end)?;
-
-            // The loop consumes the list, so that each replaced segment frees its disk space
-            // immediately.
-            let segments = self.segments().to_vec();
-            for segment in segments
-                .into_iter()
-                .filter(|segment| segment.base_offset() < end)
-            {
-                let outcome = pass.filter_segment(&segment);
-                // An unchanged segment or a failure leaves output files behind.
-                Output::remove(self, segment.base_offset())?;
-                outcome?;
-            }
-
-            // If all records of an open transaction are gone, the leader may have removed its
-            // marker, too. The transaction would then hold back the last stable offset forever.
-            Ok(self.end_empty_transactions(&pass.last_offsets)?)
-        })
+        self.rewrite_before(end, || pass.run(end))
     }
 }
 
 impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
+    /// Reconciles the segments before `end`, and then the producer state.
+    fn run(&mut self, end: i64) -> Result<(), CleanError> {
+        // The producer snapshots describe records that may be removed now.
+        self.log.remove_snapshots_before(end)?;
+
+        // The loop consumes the list, so that each replaced segment frees its disk space
+        // immediately.
+        let segments = self.log.segments().to_vec();
+        let completed = segments
+            .into_iter()
+            .filter(|segment| segment.base_offset() < end);
+        for segment in completed {
+            let outcome = self.filter_segment(&segment);
+            // An unchanged segment or a failure leaves output files behind.
+            Output::remove(self.log, segment.base_offset())?;
+            outcome?;
+        }
+
+        // If all records of an open transaction are gone, the leader may have removed its
+        // marker, too. The transaction would then hold back the last stable offset forever.
+        Ok(self.log.end_empty_transactions(&self.last_txn_offsets)?)
+    }
+
     /// Replaces a segment if it has records to remove. The quarantine keeps the old file.
     fn filter_segment(&mut self, segment: &Arc<Segment>) -> Result<(), CleanError> {
         let mut output =
@@ -122,7 +125,7 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
                 .map_err(|error| unreadable(segment, batch, &error))?;
 
             // If the offsets of the leader have ended early, it is unknown which records it has.
-            if self.retained.peek().is_none() {
+            if self.leader_offsets.peek().is_none() {
                 return Err(CleanError::Aborted);
             }
 
@@ -167,7 +170,7 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
         let mut records =
             batch::records(bytes, DECOMPRESSED_BATCH_BYTES_MAX)?.collect::<Result<Vec<_>, _>>()?;
         let original_count = records.len();
-        records.retain(|record| self.leader_has(record.offset));
+        records.retain(|record| self.advance_to(record.offset) == Some(record.offset));
         if records.is_empty() {
             return Ok(BatchRetention::Drop);
         }
@@ -175,12 +178,14 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
         if let AnyBatch::Current(header) = batch
             && header.is_transactional()
         {
-            self.last_offsets
+            self.last_txn_offsets
                 .insert(header.producer_id, header.last_offset());
         }
 
+        if records.len() == original_count {
+            return Ok(BatchRetention::Keep);
+        }
         match batch {
-            _ if records.len() == original_count => Ok(BatchRetention::Keep),
             AnyBatch::Current(header) => {
                 Ok(BatchRetention::Replace(rewrite(header, &records, None)?))
             }
@@ -188,10 +193,9 @@ impl<I: Iterator<Item = i64>> Reconciliation<'_, I> {
         }
     }
 
-    /// Returns whether the leader has a record at `offset`. Consumes the lower offsets, so the
-    /// calls must be in ascending order.
-    fn leader_has(&mut self, offset: i64) -> bool {
-        while self.retained.next_if(|next| *next < offset).is_some() {}
-        self.retained.peek() == Some(&offset)
+    /// Consumes the offsets of the leader below `offset`, and returns the next one.
+    fn advance_to(&mut self, offset: i64) -> Option<i64> {
+        while self.leader_offsets.next_if(|next| *next < offset).is_some() {}
+        self.leader_offsets.peek().copied()
     }
 }

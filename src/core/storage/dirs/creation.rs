@@ -72,17 +72,22 @@ impl LogDirs {
 
         loop {
             let dir = self.choose_dir(wanted, preferred)?;
-            match self.create_log_in(&dir, partition, topic_id, config.clone(), now_ms) {
-                // The failure has taken the directory offline, so try another one.
-                Err(_) if dir.is_offline() && is_unassigned(wanted) => {}
-                // Disk space, file descriptors or memory are exhausted, and the caller may try
-                // again.
-                Err(error) if error.is_transient() => {
-                    remove_unfinished(&dir, partition);
-                    return Err(error);
-                }
-                created => return created,
+            let error = match self.create_log_in(&dir, partition, topic_id, config.clone(), now_ms)
+            {
+                Ok(log) => return Ok(log),
+                Err(error) => error,
+            };
+
+            // If the failure has taken the directory offline, try another one.
+            if dir.is_offline() && is_unassigned(wanted) {
+                continue;
             }
+
+            // If disk space, file descriptors or memory are exhausted, the caller may try again.
+            if error.is_transient() {
+                remove_unfinished(&dir, partition);
+            }
+            return Err(error);
         }
     }
 
@@ -206,7 +211,7 @@ impl LogDirs {
             (
                 dir.is_cordoned(),
                 Some(dir.id()) != preferred,
-                fullness(dir.path()),
+                Fullness::of(dir.path()),
                 dir.log_count.load(Ordering::Relaxed),
             )
         };
@@ -219,20 +224,30 @@ impl LogDirs {
     }
 }
 
-/// Returns 0 if at least 10 % of a file system are free or its space is unknown, 1 if at least 1 %,
-/// and otherwise 2. This ranks before the number of logs, so with finer steps all new logs would go
-/// to the emptiest directory.
-fn fullness(path: &Path) -> usize {
-    let Ok(space) = platform::disk_space(path) else {
-        return 0;
-    };
+/// How full a file system is, from the best to the worst. This ranks before the number of logs, so
+/// with finer steps all new logs would go to the emptiest directory.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Fullness {
+    /// At least 10 % are free, or the space is unknown.
+    Normal,
+    /// At least 1 % is free.
+    High,
+    Critical,
+}
 
-    if space.usable_bytes >= space.total_bytes / 10 {
-        0
-    } else if space.usable_bytes >= space.total_bytes / 100 {
-        1
-    } else {
-        2
+impl Fullness {
+    fn of(path: &Path) -> Self {
+        let Ok(space) = platform::disk_space(path) else {
+            return Self::Normal;
+        };
+
+        if space.usable_bytes >= space.total_bytes / 10 {
+            Self::Normal
+        } else if space.usable_bytes >= space.total_bytes / 100 {
+            Self::High
+        } else {
+            Self::Critical
+        }
     }
 }
 

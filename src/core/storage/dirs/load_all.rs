@@ -18,6 +18,7 @@ use crate::checkpoints::{self, Offsets};
 use crate::config::LogConfig;
 use crate::disk::Durability;
 use crate::error::{Result, StorageError};
+use crate::log::Log;
 use crate::log::load::Checkpointed;
 use crate::names::{PartitionDirName, suffixed_dir_name};
 use crate::partition_dir::PartitionDir;
@@ -199,35 +200,51 @@ impl LogDirs {
         // A checkpoint entry is above the log end if the process has crashed after a truncation, or
         // a power failure has removed records. It must be lowered before the log reuses these
         // offsets.
-        let highest_entry = checkpointed
-            .recovery_point
-            .max(checkpointed.high_watermark)
-            .max(checkpointed.cleaned_to.unwrap_or(0));
-        if highest_entry > log.log_end_offset() {
+        if highest_entry(&checkpointed) > log.log_end_offset() {
             log.invalidate_checkpoints();
         }
 
-        // A replicated log keeps the ranges that a power failure has damaged, and repairs them from
-        // another replica. The only replica of a partition cannot be repaired, so it drops them.
-        let is_only_replica = || {
-            let assignment = (options.assignment)(partition, Some(topic_id));
-            assignment.is_some_and(|assignment| assignment.is_only_replica)
-        };
-        if !checkpointed.clean_shutdown
-            && is_only_replica()
-            && let Err(error) =
-                log.drop_unsynced_damage(checkpointed.high_watermark, options.now_ms)
-        {
-            // On a full disk, the intact records are still served.
-            tracing::error!(
-                %partition,
-                %error,
-                "failed to drop damaged records after an unclean shutdown"
-            );
-            dir.disk().check()?;
+        if !checkpointed.clean_shutdown {
+            drop_unrepairable_damage(&log, checkpointed.high_watermark, options)?;
         }
         Ok(())
     }
+}
+
+/// Returns the highest of the checkpointed offsets that a truncation must lower.
+fn highest_entry(checkpointed: &Checkpointed) -> i64 {
+    checkpointed
+        .recovery_point
+        .max(checkpointed.high_watermark)
+        .max(checkpointed.cleaned_to.unwrap_or(0))
+}
+
+/// Drops the ranges that a power failure has damaged, if `log` is the only replica of its
+/// partition. A replicated log keeps them, and repairs them from another replica.
+///
+/// Fails only if the directory has gone offline. On a full disk, the intact records are still
+/// served.
+fn drop_unrepairable_damage(
+    log: &Arc<Log>,
+    high_watermark: i64,
+    options: &LoadOptions<'_>,
+) -> Result<()> {
+    let partition = log.topic_partition();
+    let assignment = (options.assignment)(partition, Some(log.topic_id()));
+    let is_only_replica = assignment.is_some_and(|assignment| assignment.is_only_replica);
+    if !is_only_replica {
+        return Ok(());
+    }
+
+    if let Err(error) = log.drop_unsynced_damage(high_watermark, options.now_ms) {
+        tracing::error!(
+            %partition,
+            %error,
+            "failed to drop damaged records after an unclean shutdown"
+        );
+        log.disk().check()?;
+    }
+    Ok(())
 }
 
 /// Renames the directory of a stray partition, or removes it if it is left over from an interrupted

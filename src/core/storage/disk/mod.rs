@@ -260,24 +260,37 @@ impl Disk {
     pub fn rename(&self, from: &Path, to: &Path) -> Result<()> {
         self.check()?;
 
-        let ends_with = |path: &Path, suffix| path.to_string_lossy().ends_with(suffix);
-        while let Err(error) = self
-            .inject(DiskOp::Rename, from)
-            .and_then(|()| fs::rename(from, to))
-        {
-            match error.kind() {
-                io::ErrorKind::StorageFull if self.release_reserve() => {}
-                io::ErrorKind::StorageFull if ends_with(to, DELETED_SUFFIX) => {
-                    return self.remove(from);
-                }
-                // For the caller, this is the same as a failed write to the temporary file.
-                io::ErrorKind::StorageFull if ends_with(from, TEMPORARY_SUFFIX) => {
-                    return Err(StorageError::io("rename", from)(error));
-                }
-                _ => return Err(self.failed(DiskOp::Rename, "rename", from, error)),
+        loop {
+            let renamed = self
+                .inject(DiskOp::Rename, from)
+                .and_then(|()| fs::rename(from, to));
+            let Err(error) = renamed else {
+                return Ok(());
+            };
+            if error.kind() != io::ErrorKind::StorageFull {
+                return Err(self.failed(DiskOp::Rename, "rename", from, error));
+            }
+
+            let has_freed_space = self.release_reserve();
+            if !has_freed_space {
+                return self.handle_rename_without_space(from, to, error);
             }
         }
-        Ok(())
+    }
+
+    /// Handles a rename that has failed on a full disk whose reserve is used up.
+    fn handle_rename_without_space(&self, from: &Path, to: &Path, error: io::Error) -> Result<()> {
+        if to.to_string_lossy().ends_with(DELETED_SUFFIX) {
+            return self.remove(from);
+        }
+
+        // For the caller, this is the same as a failed write to the temporary file, so the
+        // directory stays online.
+        if from.to_string_lossy().ends_with(TEMPORARY_SUFFIX) {
+            return Err(StorageError::io("rename", from)(error));
+        }
+
+        Err(self.failed(DiskOp::Rename, "rename", from, error))
     }
 
     /// Removes a file. A missing file is not an error.
@@ -396,14 +409,16 @@ impl Disk {
     /// must not fail halfway. Uses a temporary file at `path`. If the disk is full, it deletes
     /// files of the quarantine until the check succeeds.
     pub(crate) fn check_resources(&self, path: &Path, bytes: usize) -> Result<()> {
-        let probe = || self.probe_resources(path, bytes);
-        match probe() {
-            Err(error) if error.is_disk_full() && !self.quarantined_files().is_empty() => {
-                self.evict(|_| probe().is_err_and(|error| error.is_disk_full()))?;
-                probe()
-            }
-            probed => probed,
+        let probed = self.probe_resources(path, bytes);
+        if !is_disk_full(&probed) || self.quarantined_files().is_empty() {
+            return probed;
         }
+
+        self.evict_while(|_| {
+            let probed = self.probe_resources(path, bytes);
+            is_disk_full(&probed)
+        })?;
+        self.probe_resources(path, bytes)
     }
 
     /// Opens a temporary file [`FILES_PER_CHANGE_MAX`] times, writes `bytes` zeros to it, and
@@ -426,22 +441,28 @@ impl Disk {
     /// concurrent appends. Deletes files of the quarantine if that is sufficient. Succeeds if the
     /// free space is unknown.
     pub fn check_free_space(&self, bytes: u64) -> Result<()> {
-        let missing_bytes = || match self.free_and_total_bytes() {
-            Some((free_bytes, _)) => (bytes + bytes / 4).saturating_sub(free_bytes),
-            None => 0,
-        };
+        let needed_bytes = bytes + bytes / 4;
 
-        if missing_bytes() > 0 {
-            // Delete files only while space is missing and the rest of the quarantine can provide
-            // it.
-            self.evict(|quarantined_bytes| (1..=quarantined_bytes).contains(&missing_bytes()))?;
+        if self.measure_shortfall(needed_bytes).is_some() {
+            // Delete files only while the rest of the quarantine can provide the missing space.
+            self.evict_while(|quarantined_bytes| {
+                let shortfall = self.measure_shortfall(needed_bytes);
+                shortfall.is_some_and(|missing_bytes| missing_bytes <= quarantined_bytes)
+            })?;
         }
 
-        if missing_bytes() > 0 {
+        if self.measure_shortfall(needed_bytes).is_some() {
             let source = io::ErrorKind::StorageFull.into();
             return Err(StorageError::io("write to", &self.root)(source));
         }
         Ok(())
+    }
+
+    /// Returns by how many bytes the free space is below `needed_bytes`, or `None` if it is
+    /// sufficient or unknown. Blocks.
+    fn measure_shortfall(&self, needed_bytes: u64) -> Option<u64> {
+        let (free_bytes, _) = self.free_and_total_bytes()?;
+        (free_bytes < needed_bytes).then(|| needed_bytes - free_bytes)
     }
 
     /// Returns the available space and the size of the file system, or `None` if they are unknown.
@@ -545,6 +566,10 @@ fn is_dead(error: &io::Error) -> bool {
         error.raw_os_error().map(Errno::from_raw),
         Some(Errno::EIO | Errno::EROFS | Errno::ENODEV | Errno::ENXIO)
     )
+}
+
+fn is_disk_full(result: &Result<()>) -> bool {
+    result.as_ref().is_err_and(StorageError::is_disk_full)
 }
 
 fn ignore_not_found(result: io::Result<()>) -> io::Result<()> {

@@ -31,6 +31,57 @@ pub struct QuarantineLimits {
     pub retention_bytes: u64,
 }
 
+/// The order in which files are evicted: always the oldest file of the partition that uses the
+/// most space, so that one large operation does not displace the files of the others.
+struct EvictionQueue<'a> {
+    partitions: BinaryHeap<PartitionFiles<'a>>,
+    /// Size of the files that are still in the queue.
+    total_bytes: u64,
+}
+
+/// The quarantined files of one partition. Partitions are ordered by their size first.
+#[derive(Default, PartialEq, Eq, PartialOrd, Ord)]
+struct PartitionFiles<'a> {
+    total_bytes: u64,
+    /// The size and the path of each file.
+    newest_first: Vec<(u64, &'a Path)>,
+}
+
+impl<'a> EvictionQueue<'a> {
+    fn new(oldest_first: &'a [QuarantinedFile]) -> Self {
+        let mut partitions: BTreeMap<_, PartitionFiles<'a>> = BTreeMap::new();
+        for file in oldest_first.iter().rev() {
+            let partition = partitions.entry(&file.partition).or_default();
+            partition.total_bytes += file.size_bytes;
+            partition
+                .newest_first
+                .push((file.size_bytes, file.path.as_path()));
+        }
+
+        Self {
+            partitions: partitions.into_values().collect(),
+            total_bytes: oldest_first.iter().map(|file| file.size_bytes).sum(),
+        }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.partitions.is_empty()
+    }
+
+    /// Removes the next file to evict from the queue, and returns its path.
+    fn pop(&mut self) -> Option<&'a Path> {
+        let mut largest = self.partitions.pop()?;
+        let (size_bytes, path) = largest.newest_first.pop()?;
+        largest.total_bytes -= size_bytes;
+        self.total_bytes -= size_bytes;
+
+        if !largest.newest_first.is_empty() {
+            self.partitions.push(largest);
+        }
+        Some(path)
+    }
+}
+
 impl Disk {
     /// Returns the files in the quarantine, the oldest first. Does not access the disk, so changes
     /// by other processes appear after the next [`Disk::limit_quarantine`].
@@ -47,7 +98,9 @@ impl Disk {
             .filter(|file| now_ms.saturating_sub(file.added_ms) > limits.retention_ms);
         self.delete_quarantined(expired.map(|file| file.path.as_path()))?;
 
-        self.evict(|total_bytes| total_bytes > limits.retention_bytes || self.is_almost_full())
+        self.evict_while(|total_bytes| {
+            total_bytes > limits.retention_bytes || self.is_almost_full()
+        })
     }
 
     /// Returns whether the logs need the space of the quarantine. Blocks.
@@ -58,38 +111,22 @@ impl Disk {
             })
     }
 
-    /// Deletes files while `is_due` returns true for the size of all files. It takes the oldest
-    /// file of the partition that uses the most space, so that one large operation does not
-    /// displace the files of the others. Blocks.
-    pub(crate) fn evict(&self, is_due: impl Fn(u64) -> bool) -> Result<()> {
+    /// Deletes files in the order of [`EvictionQueue`]. Before each deletion, it calls
+    /// `needs_space` with the size of the remaining files, and stops if that returns false. The
+    /// callback may access the disk. Blocks.
+    pub(crate) fn evict_while(&self, needs_space: impl Fn(u64) -> bool) -> Result<()> {
         let files = self.quarantined_files();
+        let mut queue = EvictionQueue::new(&files);
 
-        // The total size and the files of each partition.
-        let mut partitions: BTreeMap<_, (u64, Vec<_>)> = BTreeMap::new();
-        for file in files.iter().rev() {
-            let (bytes, newest_first) = partitions.entry(&file.partition).or_default();
-            *bytes += file.size_bytes;
-            newest_first.push((file.size_bytes, file.path.as_path()));
-        }
-
-        let mut largest_first: BinaryHeap<_> = partitions.into_values().collect();
-        let mut total_bytes = files.iter().map(|file| file.size_bytes).sum();
-
-        // The iterator is lazy, so `is_due` sees the space that the previous deletion has freed.
-        let next_to_delete = || {
-            let (partition_bytes, mut newest_first) = largest_first.pop()?;
-            if !is_due(total_bytes) {
+        // The iterator is lazy, so `needs_space` sees the space that the previous deletion has
+        // freed.
+        let paths = std::iter::from_fn(|| {
+            if queue.is_empty() || !needs_space(queue.total_bytes) {
                 return None;
             }
-
-            let (size_bytes, path) = newest_first.pop()?;
-            total_bytes -= size_bytes;
-            if !newest_first.is_empty() {
-                largest_first.push((partition_bytes - size_bytes, newest_first));
-            }
-            Some(path)
-        };
-        self.delete_quarantined(std::iter::from_fn(next_to_delete))
+            queue.pop()
+        });
+        self.delete_quarantined(paths)
     }
 
     /// Deletes files of the quarantine. Takes each path after the previous file is deleted. Blocks.

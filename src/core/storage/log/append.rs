@@ -30,6 +30,12 @@ struct Batches<'a> {
     bytes: &'a [u8],
 }
 
+/// The batches that share one write.
+struct WriteSize {
+    batch_count: usize,
+    size_bytes: usize,
+}
+
 /// Result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendInfo {
@@ -286,36 +292,10 @@ impl Log {
         let marker = Marker::of(first, first_bytes)?;
         let segment = self.segment_for(writer, config, first.size_bytes() as u64, first, now_ms)?;
 
-        // Add the following batches to the write, as long as they fit into this segment.
-        let mut last = first;
-        let mut count = 1;
-        let mut size_bytes = first.size_bytes();
-        for next in headers.iter().skip(1) {
-            let total_bytes = size_bytes + next.size_bytes();
-            if !may_share_write(last, next) {
-                break;
-            }
-            let fits = fits_without_roll(
-                writer,
-                config,
-                &segment,
-                count + 1,
-                total_bytes as u64,
-                next,
-                now_ms,
-            )?;
-            if !fits {
-                break;
-            }
-
-            last = next;
-            count += 1;
-            size_bytes = total_bytes;
-        }
-
-        let (headers, other_headers) = headers.split_at(count);
+        let write = next_write_size(writer, config, &segment, headers, now_ms)?;
+        let (headers, other_headers) = headers.split_at(write.batch_count);
         let (bytes, other_bytes) = bytes
-            .split_at_checked(size_bytes)
+            .split_at_checked(write.size_bytes)
             .ok_or(BatchError::Truncated)?;
         let parts = &mut [IoSlice::new(bytes)];
         let limits = SegmentLimits::of(config);
@@ -325,7 +305,7 @@ impl Log {
             headers: other_headers,
             bytes: other_bytes,
         };
-        Ok(last)
+        Ok(headers.last().unwrap_or(first))
     }
 
     /// Writes batches of one leader epoch and updates indexes, producer state and offsets. A batch
@@ -549,6 +529,47 @@ fn count_until_epoch_reset(headers: &[BatchHeader], log_epoch: Option<i32>) -> u
         latest_epoch = latest_epoch.max(header.leader_epoch);
     }
     headers.len()
+}
+
+/// Determines how many of the batches a follower appends to `segment` with one write: the first
+/// one, and the following ones as long as they may share the write and need no roll.
+fn next_write_size(
+    writer: &Writer,
+    config: &LogConfig,
+    segment: &Segment,
+    headers: &[BatchHeader],
+    now_ms: i64,
+) -> Result<WriteSize> {
+    let mut write = WriteSize {
+        batch_count: 1,
+        size_bytes: headers.first().map_or(0, |first| first.size_bytes()),
+    };
+
+    for (previous, next) in headers.iter().zip(headers.iter().skip(1)) {
+        if !may_share_write(previous, next) {
+            break;
+        }
+
+        let batch_count = write.batch_count + 1;
+        let size_bytes = write.size_bytes + next.size_bytes();
+        let fits = fits_without_roll(
+            writer,
+            config,
+            segment,
+            batch_count,
+            size_bytes as u64,
+            next,
+            now_ms,
+        )?;
+        if !fits {
+            break;
+        }
+        write = WriteSize {
+            batch_count,
+            size_bytes,
+        };
+    }
+    Ok(write)
 }
 
 /// Returns whether `next` can be written together with the batch before it. Control batches and new

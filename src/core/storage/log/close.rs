@@ -43,7 +43,8 @@ impl Log {
     pub(crate) fn sync_sealed(&self) -> Result<()> {
         let end = self.log_end_offset();
         if let Some(active) = self.segments.active() {
-            active.sync(true)?;
+            let with_indexes = true;
+            active.sync(with_indexes)?;
         }
         self.flush()?;
 

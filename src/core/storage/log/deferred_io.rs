@@ -12,7 +12,7 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::Log;
 use crate::disk::{Disk, SYNC_ALL_FROM};
@@ -70,10 +70,9 @@ impl DeferredIo {
     /// created, so that they share one sync. Continuous syncs of the file system would delay those
     /// of the metadata log.
     pub fn start_dir_syncs(&self) {
-        let has_new_dirs = !self.lists.lock().dirs_to_sync.is_empty();
-        if has_new_dirs {
-            // The directories are already in the list, so this only calls `wake`.
-            self.add(|_| {});
+        let lists = self.lists.lock();
+        if !lists.dirs_to_sync.is_empty() {
+            unlock_and_wake(lists);
         }
     }
 
@@ -165,15 +164,7 @@ impl DeferredIo {
 
     /// Deletes the files of a disk whose delay has expired. Blocks.
     pub fn run_unlinks(&self, disk: &Arc<Disk>, now_ms: i64) {
-        let is_due = |unlink: &mut Unlink| {
-            // If the clock was set back, deletion times may be far in the future. Limit them to the
-            // normal delay from now on.
-            unlink.due_ms = unlink.due_ms.min(now_ms.saturating_add(unlink.delay_ms));
-            unlink.due_ms <= now_ms && Arc::ptr_eq(&unlink.disk, disk)
-        };
-        let unlinks: Vec<_> = self.lists.lock().unlinks.extract_if(.., is_due).collect();
-
-        for unlink in unlinks {
+        for unlink in self.take_due_unlinks(disk, now_ms) {
             let removed = if unlink.path.is_dir() {
                 unlink.disk.remove_dir_all(&unlink.path)
             } else {
@@ -192,16 +183,36 @@ impl DeferredIo {
         }
     }
 
-    /// Changes the lists, and then calls the callback for new work without holding the lock.
-    fn add(&self, put: impl FnOnce(&mut Lists)) {
-        let wake = {
-            let mut lists = self.lists.lock();
-            put(&mut lists);
-            lists.wake.clone()
-        };
-        if let Some(wake) = wake {
-            wake();
+    /// Takes the deletions of a disk whose delay has expired from the queue.
+    fn take_due_unlinks(&self, disk: &Arc<Disk>, now_ms: i64) -> Vec<Unlink> {
+        let mut lists = self.lists.lock();
+
+        // If the clock was set back, deletion times may be far in the future. Limit them to the
+        // normal delay from now on.
+        for unlink in &mut lists.unlinks {
+            unlink.due_ms = unlink.due_ms.min(now_ms.saturating_add(unlink.delay_ms));
         }
+
+        let is_due =
+            |unlink: &mut Unlink| unlink.due_ms <= now_ms && Arc::ptr_eq(&unlink.disk, disk);
+        lists.unlinks.extract_if(.., is_due).collect()
+    }
+
+    /// Adds work to the lists, and reports it.
+    fn add(&self, put: impl FnOnce(&mut Lists)) {
+        let mut lists = self.lists.lock();
+        put(&mut lists);
+        unlock_and_wake(lists);
+    }
+}
+
+/// Calls the callback for new work, without holding the lock.
+fn unlock_and_wake(lists: MutexGuard<'_, Lists>) {
+    let wake = lists.wake.clone();
+    drop(lists);
+
+    if let Some(wake) = wake {
+        wake();
     }
 }
 

@@ -478,6 +478,17 @@ impl Log {
     }
 }
 
+/// What the neighbours of a batch and the checkpoint say about its stored epoch.
+enum Verdict {
+    /// The stored epoch counts.
+    Plausible,
+    /// The stored epoch contradicts both neighbours, and must be corrected to `likely_epoch`.
+    Damaged { likely_epoch: i32 },
+    /// Like `Damaged`, but the stored epoch is right if a reset follows. The cache gets
+    /// `likely_epoch`, and the segment stays unchanged.
+    Ambiguous { likely_epoch: i32 },
+}
+
 /// Builds the entries of the leader epoch cache from the batches, in offset order.
 struct EpochRebuild<'a> {
     log: &'a Log,
@@ -510,7 +521,17 @@ impl<'a> EpochRebuild<'a> {
     fn add(&mut self, batch: LocatedBatch, next_epoch: i32) {
         let start_offset = batch.first_offset();
         let previous_epoch = self.entries.last().map_or(0, |last| last.epoch);
-        let epoch = self.checked_epoch(batch, previous_epoch, next_epoch);
+        let epoch = match self.judge(&batch, previous_epoch, next_epoch) {
+            Verdict::Plausible => {
+                self.record_if_contradicting(&batch);
+                batch.epoch()
+            }
+            Verdict::Damaged { likely_epoch } => {
+                self.corrections.push((batch, likely_epoch));
+                likely_epoch
+            }
+            Verdict::Ambiguous { likely_epoch } => likely_epoch,
+        };
         self.previous_offset = start_offset;
 
         // A lower epoch is an epoch reset. The earlier entries would contradict the batches that
@@ -526,8 +547,7 @@ impl<'a> EpochRebuild<'a> {
         }
     }
 
-    /// Returns the epoch of a batch, or the most likely one if it contradicts both neighbours.
-    /// Records whether the batch needs a correction or a repair.
+    /// Judges the stored epoch of a batch.
     ///
     /// An epoch normally lies between the epochs of the previous and the next batch. With the
     /// batch in the middle:
@@ -539,7 +559,7 @@ impl<'a> EpochRebuild<'a> {
     /// 3 9 3   intact if the checkpoint starts epoch 3 after the batch, which proves a reset
     /// 5 9 0   the neighbours themselves decrease, so they prove nothing
     /// ```
-    fn checked_epoch(&mut self, batch: LocatedBatch, previous_epoch: i32, next_epoch: i32) -> i32 {
+    fn judge(&self, batch: &LocatedBatch, previous_epoch: i32, next_epoch: i32) -> Verdict {
         let stored = EpochStart {
             epoch: batch.epoch(),
             start_offset: batch.first_offset(),
@@ -552,27 +572,30 @@ impl<'a> EpochRebuild<'a> {
 
         let plausible = previous_epoch..=next_epoch;
         let contradicts_neighbours = !plausible.is_empty() && !plausible.contains(&stored.epoch);
-        if !is_intact && contradicts_neighbours {
-            // Take the cached epoch, as far as it lies between those of the neighbours. Without
-            // one, this gives the epoch of the previous batch.
-            let cached = self.log.epoch_of(stored.start_offset).unwrap_or(0);
-            let epoch = cached.clamp(previous_epoch, next_epoch);
-            // The stored epoch may be right if a reset follows, so the segment then stays
-            // unchanged.
-            if !is_ambiguous {
-                self.corrections.push((batch, epoch));
-            }
-            return epoch;
+        if is_intact || !contradicts_neighbours {
+            return Verdict::Plausible;
         }
 
+        // Take the cached epoch, as far as it lies between those of the neighbours. Without
+        // one, this gives the epoch of the previous batch.
+        let cached = self.log.epoch_of(stored.start_offset).unwrap_or(0);
+        let likely_epoch = cached.clamp(previous_epoch, next_epoch);
+        if is_ambiguous {
+            Verdict::Ambiguous { likely_epoch }
+        } else {
+            Verdict::Damaged { likely_epoch }
+        }
+    }
+
+    /// Adds a plausible batch to `contradicting` if the cache has another epoch for it.
+    fn record_if_contradicting(&mut self, batch: &LocatedBatch) {
         if self.contradicting.len() < 2
-            && let Some(cached) = self.log.epoch_of(stored.start_offset)
-            && cached != stored.epoch
+            && let Some(cached) = self.log.epoch_of(batch.first_offset())
+            && cached != batch.epoch()
         {
             self.contradicting
-                .push(stored.start_offset..batch.next_offset());
+                .push(batch.first_offset()..batch.next_offset());
         }
-        stored.epoch
     }
 }
 

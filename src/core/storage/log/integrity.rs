@@ -32,6 +32,9 @@ use crate::segment::{Segment, index_of};
 /// Maximum number of bytes that are read at a time.
 const CHUNK_BYTES_MAX: u64 = 256 << 10;
 
+/// As the end of a range of checked positions, includes the rest of the file.
+const END_OF_FILE: u64 = u64::MAX;
+
 /// File in the partition directory with the base offsets of the segments that startup must recover,
 /// one per line. Apache Kafka ignores it.
 pub(super) const DAMAGED_SEGMENTS_FILE_NAME: &str = "damaged-segments";
@@ -66,6 +69,7 @@ enum Scope {
 }
 
 /// Result of checking the part of a read that is in one segment.
+#[derive(PartialEq, Eq)]
 enum Outcome {
     /// The read starts in this segment, and its batches are checked.
     Checked,
@@ -110,23 +114,33 @@ impl Log {
         mut scope: Scope,
         blocking: Blocking,
     ) -> Result<()> {
-        'reload: loop {
-            let segments = self.segments.load_full();
-            // Compaction may have removed the end of a segment, so the batch may be in a later one.
-            for segment in segments.iter().skip(index_of(&segments, offset)) {
-                match self.check_segment(segment, offset, max_bytes as u64, scope, blocking)? {
-                    Outcome::Checked => break,
-                    Outcome::NotInSegment => {}
-                    Outcome::Retry => {
-                        // The segment has just been scanned or replaced, so the next attempt need
-                        // not repeat any checks.
-                        scope = Scope::Unchecked;
-                        continue 'reload;
-                    }
-                }
+        loop {
+            match self.try_check_read(offset, max_bytes as u64, scope, blocking)? {
+                Outcome::Checked | Outcome::NotInSegment => return Ok(()),
+                // The segment has just been scanned or replaced, so the next attempt need
+                // not repeat any checks.
+                Outcome::Retry => scope = Scope::Unchecked,
             }
-            return Ok(());
         }
+    }
+
+    /// A single attempt of [`Log::check_read`].
+    fn try_check_read(
+        &self,
+        offset: i64,
+        max_bytes: u64,
+        scope: Scope,
+        blocking: Blocking,
+    ) -> Result<Outcome> {
+        let segments = self.segments.load_full();
+        // Compaction may have removed the end of a segment, so the batch may be in a later one.
+        for segment in segments.iter().skip(index_of(&segments, offset)) {
+            let outcome = self.check_segment(segment, offset, max_bytes, scope, blocking)?;
+            if outcome != Outcome::NotInSegment {
+                return Ok(outcome);
+            }
+        }
+        Ok(Outcome::NotInSegment)
     }
 
     /// Checks all batches of the segments that contain `offsets`, and adds any damage to
@@ -233,70 +247,20 @@ impl Log {
         let is_end_damaged = damaged_ranges
             .iter()
             .any(|range| range.next_offset >= end_offset);
-        let mut walk =
+        let walk =
             BatchIter::batches_by(&file, start, size, chunk_bytes).skipping_damage(damaged_ranges);
 
-        let corrupt = |what: &str| StorageError::corrupt(&segment.log().path(), what);
-        // In a log that was never compacted, an offset gap may mean that the base offset of the
-        // batch after it is damaged. Only a scan of the whole segment can tell, and one scan covers
-        // all its gaps.
-        let suspects_gaps = || self.is_uncompacted() && segment.integrity().suspects_offset_gap();
-
-        let mut next_offset = segment.base_offset();
-        // The position at which the read ends. It is known once the walk has reached `offset`.
-        let mut read_end = None;
-        loop {
-            // An offset that is too high is only detected by the header of the following batch, so
-            // the walk continues for one header after the read.
-            let position = walk.position();
-            let is_after_read = read_end.is_some_and(|end| position >= end);
-            let Some(positioned) = next_batch(segment, &mut walk, is_after_read)? else {
-                break;
-            };
-
-            let first_offset = positioned.first_offset();
-            let is_in_order =
-                first_offset >= next_offset && positioned.batch.next_offset() <= end_offset;
-            // If the walk starts at an index entry, the offset before its first batch is unknown.
-            let follows_gap = first_offset > next_offset && (position > start || start == 0);
-            if !is_in_order || (follows_gap && suspects_gaps()) {
-                return Err(corrupt("the offsets of its batches are out of order"));
-            }
-
-            if is_after_read {
-                segment.integrity().raise_checked_end_offset(next_offset);
-                segment.integrity().add_checked(start..position);
-                return Ok(Outcome::Checked);
-            }
-
-            next_offset = positioned.batch.next_offset();
-            // A follower rejects a batch with a wrong epoch, and would otherwise wait for the
-            // scrubber.
-            if scope == Scope::All
-                && self.has_wrong_epoch(first_offset, positioned.batch.leader_epoch())
-            {
-                self.request_rewrite(first_offset..next_offset);
-            }
-            if read_end.is_none() && next_offset > offset {
-                read_end = Some(position.saturating_add(max_bytes));
-            }
-        }
-
-        // The walk has reached the end of the file. Offsets that are missing at the end may have
-        // been compacted away, or be known as damaged. They are a new loss only if an index still
-        // refers to them.
-        let ends_early = next_offset < end_offset && !is_end_damaged;
-        if ends_early && segment.indexes_refer_to(next_offset, end_offset)? {
-            return Err(corrupt("its last batches are missing"));
-        }
-
-        segment.integrity().raise_checked_end_offset(next_offset);
-        // `u64::MAX` stands for the end of the file.
-        segment.integrity().add_checked(start..u64::MAX);
-        match read_end {
-            Some(_) => Ok(Outcome::Checked),
-            None => Ok(Outcome::NotInSegment),
-        }
+        let check = BatchCheck {
+            log: self,
+            segment,
+            scope,
+            walk,
+            start,
+            next_offset: segment.base_offset(),
+            end_offset,
+            is_end_damaged,
+        };
+        check.run(offset, max_bytes)
     }
 
     /// Returns the known damaged ranges of a segment.
@@ -410,7 +374,7 @@ impl Log {
         let mut damaged_ranges = self.damage.ranges().to_vec();
         merge(&mut damaged_ranges, segment, scanned?);
         self.set_damaged_ranges(damaged_ranges);
-        segment.integrity().add_checked(0..u64::MAX);
+        segment.integrity().add_checked(0..END_OF_FILE);
         Ok(())
     }
 
@@ -497,20 +461,139 @@ impl Log {
     }
 }
 
-/// Returns the next batch of a walk through `segment`. Verifies its checksum unless
-/// `is_header_only`.
-fn next_batch(
-    segment: &Segment,
-    walk: &mut BatchIter<'_>,
-    is_header_only: bool,
-) -> Result<Option<PositionedBatch>> {
-    let next = if is_header_only {
-        walk.next_header().transpose()
-    } else {
-        let complete = walk.next_complete().transpose();
-        complete.map(|batch| batch.map(|(positioned, _)| positioned))
-    };
-    next.map_err(|error| segment.walk_failed(error))
+/// A walk that verifies the checksums and the offsets of the batches of one read. An error of the
+/// kind [`StorageError::Corrupt`] means that the segment must be searched for damage.
+struct BatchCheck<'a> {
+    log: &'a Log,
+    segment: &'a Segment,
+    scope: Scope,
+
+    walk: BatchIter<'a>,
+    /// Position at which the walk has started: that of an index entry, or 0.
+    start: u64,
+    /// Offset after the last verified batch. Before the first one, the base offset of the segment.
+    next_offset: i64,
+
+    /// Offset at which the segment ends.
+    end_offset: i64,
+    /// Whether a known damaged range reaches `end_offset`.
+    is_end_damaged: bool,
+}
+
+impl BatchCheck<'_> {
+    /// Verifies the batches up to the end of a read of `max_bytes` from `offset`, and marks them as
+    /// checked.
+    fn run(mut self, offset: i64, max_bytes: u64) -> Result<Outcome> {
+        // Walk up to and including the first batch of the read.
+        let read_start = loop {
+            let Some(position) = self.verify_next_batch()? else {
+                self.finish_at_end_of_file()?;
+                return Ok(Outcome::NotInSegment);
+            };
+            if self.next_offset > offset {
+                break position;
+            }
+        };
+
+        let read_end = read_start.saturating_add(max_bytes);
+        while self.walk.position() < read_end {
+            let verified = self.verify_next_batch()?;
+            if verified.is_none() {
+                self.finish_at_end_of_file()?;
+                return Ok(Outcome::Checked);
+            }
+        }
+
+        self.finish_after_read()?;
+        Ok(Outcome::Checked)
+    }
+
+    /// Verifies the next batch. Returns the position of the walk before it, or `None` at the end of
+    /// the file.
+    fn verify_next_batch(&mut self) -> Result<Option<u64>> {
+        let position = self.walk.position();
+        let Some(next) = self.walk.next_complete() else {
+            return Ok(None);
+        };
+        let (positioned, _) = next.map_err(|error| self.segment.walk_failed(error))?;
+        self.check_order(&positioned, position)?;
+        self.next_offset = positioned.batch.next_offset();
+
+        // A follower rejects a batch with a wrong epoch, and would otherwise wait for the scrubber.
+        let first_offset = positioned.first_offset();
+        let epoch = positioned.batch.leader_epoch();
+        if self.scope == Scope::All && self.log.has_wrong_epoch(first_offset, epoch) {
+            self.log.request_rewrite(first_offset..self.next_offset);
+        }
+        Ok(Some(position))
+    }
+
+    /// Fails unless the offsets of a batch continue those of the verified ones. `position` is that
+    /// of the walk before the batch. Records an offset gap in the segment.
+    fn check_order(&self, positioned: &PositionedBatch, position: u64) -> Result<()> {
+        let out_of_order = || self.corrupt("the offsets of its batches are out of order");
+        let first_offset = positioned.first_offset();
+        if first_offset < self.next_offset || positioned.batch.next_offset() > self.end_offset {
+            return Err(out_of_order());
+        }
+
+        // If the walk starts at an index entry, the offset before its first batch is unknown.
+        let knows_previous_offset = position > self.start || self.start == 0;
+        let follows_gap = knows_previous_offset && first_offset > self.next_offset;
+
+        // In a log that was never compacted, an offset gap may mean that the base offset of the
+        // batch after it is damaged. Only a scan of the whole segment can tell, and one scan covers
+        // all its gaps.
+        if follows_gap && self.log.is_uncompacted() {
+            let needs_scan = self.segment.integrity().suspects_offset_gap();
+            if needs_scan {
+                return Err(out_of_order());
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks the header after the read, because only that reveals an offset in the last batch that
+    /// is too high. Then marks the verified batches as checked.
+    fn finish_after_read(&mut self) -> Result<()> {
+        let position = self.walk.position();
+        let Some(next) = self.walk.next_header() else {
+            return self.finish_at_end_of_file();
+        };
+        let positioned = next.map_err(|error| self.segment.walk_failed(error))?;
+        self.check_order(&positioned, position)?;
+
+        self.mark_checked(position);
+        Ok(())
+    }
+
+    /// Fails if the last batches of the segment are lost. Otherwise marks the rest of the file as
+    /// checked.
+    fn finish_at_end_of_file(&self) -> Result<()> {
+        // Offsets that are missing at the end may have been compacted away, or be known as damaged.
+        // They are a new loss only if an index still refers to them.
+        let ends_early = self.next_offset < self.end_offset && !self.is_end_damaged;
+        if ends_early
+            && self
+                .segment
+                .indexes_refer_to(self.next_offset, self.end_offset)?
+        {
+            return Err(self.corrupt("its last batches are missing"));
+        }
+
+        self.mark_checked(END_OF_FILE);
+        Ok(())
+    }
+
+    fn mark_checked(&self, end_position: u64) {
+        let integrity = self.segment.integrity();
+        integrity.raise_checked_end_offset(self.next_offset);
+        integrity.add_checked(self.start..end_position);
+    }
+
+    fn corrupt(&self, what: &str) -> StorageError {
+        StorageError::corrupt(&self.segment.log().path(), what)
+    }
 }
 
 /// Returns the outcome for a read whose batches are all checked already, otherwise `None`.
@@ -539,7 +622,7 @@ fn previous_outcome(
         }
     }
 
-    Ok(is_checked_to(u64::MAX).then_some(Outcome::NotInSegment))
+    Ok(is_checked_to(END_OF_FILE).then_some(Outcome::NotInSegment))
 }
 
 /// Reads the file that [`Log::mark_damaged_segments`] has written.

@@ -183,13 +183,13 @@ impl UnrecoveredLog {
             &mut epochs,
             *checkpointed,
         );
-        recovery.has_skipped_damage = marked.has_skipped_damage;
+        recovery.is_state_incomplete = marked.has_skipped_damage;
         let mut segments = recovery.run(self.segments.clone(), &marked.segments)?;
         let Recovery {
             mut damaged_ranges,
             mut end_offset,
             mut may_have_removed,
-            has_skipped_damage,
+            is_state_incomplete,
             ..
         } = recovery;
 
@@ -220,7 +220,7 @@ impl UnrecoveredLog {
 
         Ok(Recovered {
             segments,
-            has_skipped_damage: has_skipped_damage && !damaged_ranges.is_empty(),
+            has_skipped_damage: is_state_incomplete && !damaged_ranges.is_empty(),
             damaged_ranges,
             marked_segments: marked.segments.clone(),
             may_have_removed,
@@ -357,8 +357,6 @@ impl UnrecoveredLog {
             .entries()
             .first()
             .map_or(0, |first| first.start_offset);
-        // The repair of the metadata log removes `.log` files and leaves their indexes.
-        let is_metadata_log = self.is_metadata_log();
 
         // Start with the last one, so that a restored segment gives the end of the one before it.
         let mut lost = Vec::new();
@@ -366,18 +364,7 @@ impl UnrecoveredLog {
             let index = self
                 .segments
                 .partition_point(|segment| segment.base_offset() < base);
-            let previous = index
-                .checked_sub(1)
-                .and_then(|previous| self.segments.get(previous));
-            let next = self.segments.get(index);
-
-            // Compaction may have merged the records into the previous segment.
-            let is_merged =
-                previous.is_some_and(|previous| previous.next_offset().is_ok_and(|end| end > base));
-            // The segment is needed only if it had offsets from the log start on. The last one
-            // reached at least the recovery point.
-            let end = next.map_or(checkpointed.recovery_point, |next| next.base_offset());
-            let is_needed = !is_merged && !is_metadata_log && end > base.max(log_start);
+            let is_needed = self.needs_orphan(base, index, log_start, checkpointed);
 
             match self.indexes_modified(base) {
                 Some(modified) if is_needed => {
@@ -389,6 +376,33 @@ impl UnrecoveredLog {
             }
         }
         Ok(lost)
+    }
+
+    /// Returns whether the log needs the segment at `base`, of which only indexes are left. `index`
+    /// is the place that it would have in the segment list. Reads the end of the previous segment.
+    fn needs_orphan(
+        &self,
+        base: i64,
+        index: usize,
+        log_start: i64,
+        checkpointed: &Checkpointed,
+    ) -> bool {
+        // Compaction may have merged the records into the previous segment.
+        let previous = index
+            .checked_sub(1)
+            .and_then(|previous| self.segments.get(previous));
+        let is_merged =
+            previous.is_some_and(|previous| previous.next_offset().is_ok_and(|end| end > base));
+        // The repair of the metadata log removes `.log` files and leaves their indexes.
+        if is_merged || self.is_metadata_log() {
+            return false;
+        }
+
+        // The segment is needed only if it had offsets from the log start on. The last one
+        // reached at least the recovery point.
+        let next = self.segments.get(index);
+        let end = next.map_or(checkpointed.recovery_point, |next| next.base_offset());
+        end > base.max(log_start)
     }
 
     /// Returns the modification time of the time index at `base`, or `None` if that or the offset

@@ -133,13 +133,19 @@ impl Log {
         // A segment without aborted transactions needs no transaction index. One whose content is
         // lost is created empty, and rejected so that lookups fail until it is rebuilt.
         let lacks_txn_index = !segment.txn_index().is_empty() && !txn_file.exists();
-        if lacks_txn_index && !self.write_again(txn_file)? {
-            txn_file.open_or_create()?;
-            segment.reject_txn_index();
+        if lacks_txn_index {
+            let is_restored = self.restore_from_descriptor(txn_file)?;
+            if !is_restored {
+                txn_file.open_or_create()?;
+                segment.reject_txn_index();
+            }
         }
 
-        if !log_file.exists() && !self.write_again(log_file)? {
-            self.replace_lost_log_file(segment, next)?;
+        if !log_file.exists() {
+            let is_restored = self.restore_from_descriptor(log_file)?;
+            if !is_restored {
+                self.replace_lost_log_file(segment, next)?;
+            }
         }
 
         segment.replace_missing_indexes()
@@ -172,7 +178,7 @@ impl Log {
 
     /// Copies the content of a removed file to its path. Returns false if the file is not open.
     /// Requires the lock of the log.
-    fn write_again(&self, file: &LazyFile) -> Result<bool> {
+    fn restore_from_descriptor(&self, file: &LazyFile) -> Result<bool> {
         let Ok(open) = file.open(Blocking::Forbidden) else {
             return Ok(false);
         };
@@ -248,9 +254,11 @@ impl Log {
             return self.raise_log_start(&writer, offset);
         }
 
-        // All missing offsets are skipped, so remove the one oldest segment, which is the
-        // placeholder. It has no remote copy (`false`), so the log start offset advances.
-        self.remove_oldest(&writer, false, 1, now_ms)
+        // All missing offsets are skipped, so remove the placeholder, which is the oldest segment.
+        // Without a remote copy, that advances the log start offset.
+        let has_remote_copies = false;
+        let segment_count = 1;
+        self.remove_oldest(&writer, has_remote_copies, segment_count, now_ms)
     }
 
     /// Asks the repair to search the other replicas for the offset gap that starts at `offset`. The

@@ -186,49 +186,61 @@ impl Log {
     /// Reads up to `max_bytes` from the batch that contains `offset`, below `bound`. Never skips a
     /// known damaged range.
     pub fn read(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
+        let mut options = *options;
+        loop {
+            let result = self.read_recording_damage(&options)?;
+            let skipped = options.offset..result.first_offset;
+            if skipped.is_empty() {
+                return Ok(result);
+            }
+
+            if self.may_be_remote(skipped) {
+                return Err(ReadError::RemoteUnknown);
+            }
+            if options.verify {
+                return Ok(result);
+            }
+
+            // A damaged index entry or base offset skips records in the same way as compaction.
+            // Repeat the read with verification if it has relied on an unchecked index, or if the
+            // log was never compacted.
+            let was_index_trusted = self.distrust_index_at(options.offset);
+            if !was_index_trusted && !self.is_uncompacted() {
+                return Ok(result);
+            }
+            options.verify = true;
+        }
+    }
+
+    /// Like [`Log::try_read`]. If a file turns out to be damaged or removed, records that and
+    /// repeats the read.
+    #[inline]
+    fn read_recording_damage(&self, options: &ReadOptions<'_>) -> Result<ReadResult, ReadError> {
         let is_gone =
             |error: &ReadError| matches!(error, ReadError::Storage(error) if error.is_not_found());
 
-        let mut options = *options;
         loop {
-            match retry_if_deleted(|| self.try_read(&options), is_gone) {
-                // A file was damaged or removed. Repeat the read now that the damage is known.
-                Err(ReadError::Storage(error))
-                    if self.record_new_damage(&error, options.blocking)? => {}
+            let error = match retry_if_deleted(|| self.try_read(options), is_gone) {
+                Err(ReadError::Storage(error)) => error,
+                outcome => return outcome,
+            };
 
-                // The read has skipped offsets that remote storage may have.
-                Ok(read)
-                    if read.first_offset > options.offset
-                        && self.may_be_remote(options.offset..read.first_offset) =>
-                {
-                    return Err(ReadError::RemoteUnknown);
-                }
-
-                // The read has skipped offsets, possibly because of damage. Repeat it with
-                // verification.
-                Ok(read)
-                    if read.first_offset > options.offset
-                        && !options.verify
-                        && self.suspects_gap(options.offset) =>
-                {
-                    options.verify = true;
-                }
-
-                read => return read,
+            let is_new_damage = self.record_new_damage(&error, options.blocking)?;
+            if !is_new_damage {
+                return Err(ReadError::Storage(error));
             }
         }
     }
 
-    /// Returns whether a read must be verified because it has found no batch at `offset`. A damaged
-    /// index entry or base offset would skip records in the same way as compaction.
+    /// Makes later lookups check the index entries of the segment that contains `offset`. Returns
+    /// whether they have trusted the entries until now.
     #[cold]
-    fn suspects_gap(&self, offset: i64) -> bool {
+    fn distrust_index_at(&self, offset: i64) -> bool {
         let segments = self.segments.load();
-        let segment = segments.get(index_of(&segments, offset));
-        // Verify if the lookup has relied on an unchecked index, or if the log was never compacted.
-        // `distrust_index` also makes later lookups check the entries, so it returns true only
-        // once.
-        segment.is_some_and(|segment| segment.integrity().distrust_index()) || self.is_uncompacted()
+        match segments.get(index_of(&segments, offset)) {
+            Some(segment) => segment.integrity().distrust_index(),
+            None => false,
+        }
     }
 
     /// A single attempt of [`Log::read`].

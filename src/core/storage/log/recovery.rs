@@ -42,6 +42,17 @@ use crate::quarantine::{Quarantine, Reason};
 use crate::segment::{Segment, SegmentLimits, Segments, index_of};
 use crate::txn_index::AbortedTxn;
 
+/// What follows the last intact batch of a segment.
+enum Tail {
+    /// Nothing. The segment ends at `end_offset`, possibly after offsets that compaction has
+    /// removed.
+    Intact { end_offset: i64 },
+    /// The batches up to `end_offset` are corrupt or lost.
+    Damaged { end_offset: i64 },
+    /// Invalid bytes that are not known to have been synced.
+    Torn,
+}
+
 /// The recovery of one log. [`Recovery::run`] processes the segments in offset order, and leaves
 /// its results in the public fields.
 pub(super) struct Recovery<'a> {
@@ -60,16 +71,16 @@ pub(super) struct Recovery<'a> {
     checkpointed: Checkpointed,
     /// The log start offset, if it can be below the first segment.
     tiered_start: Option<i64>,
-    /// Base offset of the first segment that is recovered because of an unclean shutdown. The
-    /// segments before it are synced. `i64::MAX` if that applies to all of them.
-    unclean_from: i64,
+    /// The segments with a lower base offset were synced before the shutdown. The others are
+    /// recovered because it was unclean.
+    synced_below: i64,
 
     /// Whether segments or producer snapshots may have been removed.
     pub may_have_removed: bool,
     pub damaged_ranges: Vec<DamagedRange>,
     /// Whether the producer state or a transaction index was built without the damaged batches, by
     /// this process or an earlier one.
-    pub has_skipped_damage: bool,
+    pub is_state_incomplete: bool,
     /// End offset of the last processed segment.
     pub end_offset: i64,
 }
@@ -91,11 +102,11 @@ impl<'a> Recovery<'a> {
             syncs_each_batch: config.flush_messages == 1,
             checkpointed,
             tiered_start: config.remote.map(|_| checkpointed.log_start),
-            unclean_from: i64::MAX,
+            synced_below: i64::MAX,
             producers: ProducerState::default(),
             may_have_removed: false,
             damaged_ranges: Vec::new(),
-            has_skipped_damage: false,
+            is_state_incomplete: false,
             end_offset: 0,
         }
     }
@@ -105,9 +116,9 @@ impl<'a> Recovery<'a> {
     /// of segments with known damage.
     pub fn run(&mut self, mut segments: Segments, marked: &BTreeSet<i64>) -> Result<Segments> {
         let trusted = trusted_count(&segments, &self.checkpointed);
-        self.unclean_from = segments
-            .get(trusted)
-            .map_or(i64::MAX, |first| first.base_offset());
+        if let Some(first_unsynced) = segments.get(trusted) {
+            self.synced_below = first_unsynced.base_offset();
+        }
         self.remove_torn_segments(&mut segments)?;
 
         for (index, segment) in segments.iter().enumerate() {
@@ -127,7 +138,7 @@ impl<'a> Recovery<'a> {
             if self.producers.end_offset() != base || self.producers.has_skipped_damage {
                 self.may_have_removed = true;
                 let up_to_segment = segments.get(..=index).unwrap_or_default();
-                let is_synced = base < self.unclean_from;
+                let is_synced = self.is_synced(segment);
                 self.producers = at_last_segment(
                     self.dir,
                     up_to_segment,
@@ -140,6 +151,10 @@ impl<'a> Recovery<'a> {
             self.recover_segment(segment, next_base, is_marked)?;
         }
         Ok(segments)
+    }
+
+    fn is_synced(&self, segment: &Segment) -> bool {
+        segment.base_offset() < self.synced_below
     }
 
     /// Returns the end offset of a trusted segment, or `None` if it is the last one and needs
@@ -170,7 +185,7 @@ impl<'a> Recovery<'a> {
         // Go backwards over the segments without a valid batch, as long as the segment before them
         // is unsynced. They are removed only once a segment with a lost end is found before them.
         while let Some([previous, last]) = segments.get(..count).and_then(|rest| rest.last_chunk())
-            && previous.base_offset() >= self.unclean_from
+            && !self.is_synced(previous)
             && !self.has_valid_batch(last)?
         {
             count -= 1;
@@ -239,8 +254,6 @@ impl<'a> Recovery<'a> {
         is_marked: bool,
     ) -> Result<()> {
         tracing::debug!(segment = %segment.log().path().display(), "recovering segment");
-        let size = segment.size_bytes();
-        let is_synced = segment.base_offset() < self.unclean_from;
 
         let known_end = match next_base {
             Some(_) => next_base,
@@ -252,29 +265,24 @@ impl<'a> Recovery<'a> {
             has_valid_tail,
         } = self.scan(segment, known_end)?;
 
-        // Anything after the last intact batch is damage if the segment is known to end later, and
-        // otherwise a torn tail.
-        let has_invalid_end = end.position < size;
-        let expected_end =
-            known_end.or_else(|| self.end_of_synced_records(end.offset, has_invalid_end));
-        if let Some(end_offset) = expected_end {
-            // If the file ends cleanly but before `end_offset`, compaction may have removed the
-            // last batches. The gap is damage only with further evidence: a crash can have torn the
-            // segment, it is marked, it is the last one, or its indexes refer to the missing
-            // offsets.
-            let may_be_torn =
-                self.is_uncompacted && !is_synced && self.checkpointed.recovery_point > 0;
-            let may_be_lost = may_be_torn || is_marked || next_base.is_none();
-            let has_lost_batches = !has_invalid_end
-                && end.offset < end_offset
-                && (may_be_lost || segment.indexes_refer_to(end.offset, end_offset)?);
-            if has_invalid_end || has_lost_batches {
-                damaged_ranges.push(damaged(segment, end.position..size, end.offset..end_offset));
+        // If the segment is marked or the last one, or a crash can have torn it, missing offsets at
+        // its end need no further evidence of a loss.
+        let is_synced = self.is_synced(segment);
+        let may_be_torn = self.is_uncompacted && !is_synced && self.checkpointed.recovery_point > 0;
+        let is_gap_loss = may_be_torn || is_marked || next_base.is_none();
+
+        match self.classify_tail(segment, end, known_end, is_gap_loss)? {
+            Tail::Intact { end_offset } => self.end_offset = end_offset,
+            Tail::Damaged { end_offset } => {
+                let positions = end.position..segment.size_bytes();
+                damaged_ranges.push(damaged(segment, positions, end.offset..end_offset));
+                self.end_offset = end_offset;
             }
-        } else if has_invalid_end {
-            self.truncate_torn_tail(segment, end, has_valid_tail)?;
+            Tail::Torn => {
+                self.truncate_torn_tail(segment, end, has_valid_tail)?;
+                self.end_offset = end.offset;
+            }
         }
-        self.end_offset = expected_end.unwrap_or(end.offset);
 
         let aborts = self.rebuild(segment, damaged_ranges)?;
 
@@ -292,6 +300,39 @@ impl<'a> Recovery<'a> {
             Durability::Unsynced
         };
         segment.finish_rebuild(&aborts, is_closed, durability)
+    }
+
+    /// Classifies the part of a segment after `end`, the end of its last intact batch. `known_end`
+    /// is the offset at which the next segment or a clean shutdown says that it ends.
+    ///
+    /// If the file ends cleanly but too early, compaction may have removed the last batches. That
+    /// gap is damage only if `is_gap_loss`, or if the indexes refer to the missing offsets.
+    fn classify_tail(
+        &self,
+        segment: &Segment,
+        end: Boundary,
+        known_end: Option<i64>,
+        is_gap_loss: bool,
+    ) -> Result<Tail> {
+        let has_invalid_bytes = end.position < segment.size_bytes();
+        let expected_end =
+            known_end.or_else(|| self.end_of_synced_records(end.offset, has_invalid_bytes));
+
+        // Invalid bytes are damage if the segment is known to end later, and otherwise a torn tail.
+        if has_invalid_bytes {
+            return Ok(match expected_end {
+                Some(end_offset) => Tail::Damaged { end_offset },
+                None => Tail::Torn,
+            });
+        }
+
+        let end_offset = expected_end.unwrap_or(end.offset);
+        let has_gap = end.offset < end_offset;
+        if has_gap && (is_gap_loss || segment.indexes_refer_to(end.offset, end_offset)?) {
+            Ok(Tail::Damaged { end_offset })
+        } else {
+            Ok(Tail::Intact { end_offset })
+        }
     }
 
     /// Truncates the bytes after `end`, which is the end of the last intact batch.
@@ -374,8 +415,8 @@ impl<'a> Recovery<'a> {
 
         // A synced transaction index has the entries of the damaged markers, too, unless it was
         // itself rebuilt after the damage.
-        let is_complete = segment.base_offset() < self.unclean_from
-            && !self.has_skipped_damage
+        let has_all_aborts = self.is_synced(segment)
+            && !self.is_state_incomplete
             && old_aborts.is_ok()
             && segment.has_all_indexes();
         let mut old_aborts = old_aborts.unwrap_or_default();
@@ -387,7 +428,7 @@ impl<'a> Recovery<'a> {
         for range in damaged_ranges {
             self.replay_intact(segment, position..range.position, &mut aborts)?;
 
-            let first_undecided_offset = if is_complete {
+            let first_undecided_offset = if has_all_aborts {
                 range.first_offset
             } else {
                 self.first_undecided_offset(&old_aborts, &range)
@@ -401,16 +442,16 @@ impl<'a> Recovery<'a> {
         }
         self.replay_intact(segment, position..segment.size_bytes(), &mut aborts)?;
 
-        if !self.producers.has_skipped_damage && !self.has_skipped_damage {
+        if !self.producers.has_skipped_damage && !self.is_state_incomplete {
             return Ok(aborts);
         }
 
         // The replay may have missed abort markers, so the old entries are kept.
         old_aborts.retain(|txn| txn.last_offset < self.end_offset);
-        if is_complete {
+        if has_all_aborts {
             return Ok(old_aborts);
         }
-        self.has_skipped_damage = true;
+        self.is_state_incomplete = true;
         Ok(AbortedTxn::merged(old_aborts, aborts))
     }
 
@@ -452,7 +493,7 @@ impl<'a> Recovery<'a> {
         // If the old index was built without the damaged markers, an entry that ends after the
         // range may wrongly span a transaction that was committed inside it. Only entries that end
         // inside the range count then.
-        let end = if self.has_skipped_damage {
+        let end = if self.is_state_incomplete {
             range.next_offset
         } else {
             i64::MAX

@@ -59,6 +59,16 @@ struct Decoder<'a> {
     output_bytes: usize,
 }
 
+impl Decoder<'_> {
+    /// Ends the stream after its last frame, and keeps the context for reuse if it is small.
+    fn finish(&mut self) {
+        // The output size matters too, because only the used part of the window occupies memory.
+        let is_short = self.output_bytes <= SHORT_BYTES_MAX;
+        let finished = self.context.take();
+        DECODER.set(finished.filter(|context| is_short && context.sizeof() <= CONTEXT_BYTES_MAX));
+    }
+}
+
 impl Read for Decoder<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let mut output = OutBuffer::around(buffer);
@@ -79,12 +89,7 @@ impl Read for Decoder<'_> {
             // All input is consumed. If the frame is incomplete, the context may still have
             // buffered output for the next read. If it has none, the input was truncated.
             if is_frame_complete {
-                // Keep the context for reuse only if it is small. The output size matters too,
-                // because only the used part of the window occupies memory.
-                let is_small =
-                    self.output_bytes <= SHORT_BYTES_MAX && context.sizeof() <= CONTEXT_BYTES_MAX;
-                let finished = self.context.take();
-                DECODER.set(if is_small { finished } else { None });
+                self.finish();
             } else if output.pos() == 0 {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
