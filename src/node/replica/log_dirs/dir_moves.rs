@@ -17,7 +17,7 @@ use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_base::{ErrorCode, TopicPartition, Uuid};
+use ottla_base::{ErrorCode, FileSlice, TopicPartition, Uuid};
 use ottla_storage::batch::AnyBatch;
 use ottla_storage::{AppendError, Log, ReadBound, ReadError, ReadOptions, StorageError};
 use tokio::time::Instant;
@@ -259,14 +259,9 @@ impl Move {
     /// the original. `truncations` is the truncation count of the original for which the copy is
     /// valid.
     fn copy_and_replace(&self, current: &Arc<Log>, truncations: u64) -> Result<Step, ReplicaError> {
-        let is_aborted = || self.future.is_closed() || current.is_closed();
-
-        loop {
-            if is_aborted() {
-                return Ok(Step::Aborted);
-            }
+        while !self.is_aborted(current) {
             if self.is_almost_copied(current)? {
-                break;
+                return self.replace_original(current, truncations);
             }
 
             // The rate limit for moves between log directories is exceeded.
@@ -276,16 +271,27 @@ impl Move {
                 continue;
             }
 
-            if !self.copy_chunk(current)? {
-                break;
+            let has_copied = self.copy_chunk(current)?;
+            if !has_copied {
+                return self.replace_original(current, truncations);
             }
         }
+        Ok(Step::Aborted)
+    }
 
+    /// Returns whether the move was cancelled, or the original was closed.
+    fn is_aborted(&self, current: &Log) -> bool {
+        self.future.is_closed() || current.is_closed()
+    }
+
+    /// Blocks appends, copies the remaining records and replaces the original, unless it was
+    /// truncated since it had the count `truncations`.
+    fn replace_original(&self, current: &Arc<Log>, truncations: u64) -> Result<Step, ReplicaError> {
         // Flush now, so that less is left to flush while appends are blocked.
         self.future.flush()?;
 
         let _changes = self.manager.changes.lock();
-        if is_aborted() {
+        if self.is_aborted(current) {
             return Ok(Step::Aborted);
         }
 
@@ -386,16 +392,7 @@ impl Move {
             }
             return Ok(false);
         };
-
-        let mut batches = vec![0; slice.len];
-        slice
-            .file
-            .read_exact_at(&mut batches, slice.position)
-            .map_err(|source| StorageError::Io {
-                action: "read",
-                path: current.path(),
-                source,
-            })?;
+        let batches = read_batches(current, &slice)?;
 
         if from == local_start {
             // This is the first local batch of the original, so the copy must continue exactly
@@ -418,6 +415,20 @@ impl Move {
 
         Ok(self.future.log_end_offset() > copied_to)
     }
+}
+
+/// Reads a slice of a segment of `log` into memory.
+fn read_batches(log: &Log, slice: &FileSlice) -> Result<Vec<u8>, StorageError> {
+    let mut batches = vec![0; slice.len];
+    slice
+        .file
+        .read_exact_at(&mut batches, slice.position)
+        .map_err(|source| StorageError::Io {
+            action: "read",
+            path: log.path(),
+            source,
+        })?;
+    Ok(batches)
 }
 
 #[cfg(test)]

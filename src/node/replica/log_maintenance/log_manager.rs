@@ -83,7 +83,7 @@ impl Default for Intervals {
 
 /// The running log maintenance tasks.
 pub struct LogManager {
-    stop: watch::Sender<bool>,
+    stop_sender: watch::Sender<bool>,
     tasks: Vec<JoinHandle<()>>,
 }
 
@@ -115,28 +115,28 @@ impl LogManager {
         clock: Arc<dyn Clock>,
         intervals: Intervals,
     ) -> Self {
-        let (stop, stopped) = watch::channel(false);
-        let (wake, woken) = watch::channel(());
+        let (stop_sender, stop_requested) = watch::channel(false);
+        let (new_io_sender, new_io) = watch::channel(());
         dirs.deferred_io()
-            .set_wake(Arc::new(move || wake.send_replace(())));
+            .set_wake(Arc::new(move || new_io_sender.send_replace(())));
 
         let mut tasks = Vec::new();
         for dir in dirs.dirs() {
             for &task in kinds {
                 let schedule =
                     JobSchedule::new(dirs.clone(), dir.clone(), clock.clone(), intervals);
-                let rounds = run(task, schedule, woken.clone(), stopped.clone());
+                let rounds = run(task, schedule, new_io.clone(), stop_requested.clone());
                 tasks.push(tokio::spawn(critical("log manager", rounds)));
             }
         }
 
-        Self { stop, tasks }
+        Self { stop_sender, tasks }
     }
 
     /// Waits for the current rounds and stops the tasks. Deleted files whose delay has not expired
     /// yet are unlinked at the next startup.
     pub async fn stop(self) {
-        let _ = self.stop.send(true);
+        let _ = self.stop_sender.send(true);
         for task in self.tasks {
             if let Err(error) = task.await {
                 tracing::error!(%error, "log manager task failed");
@@ -156,20 +156,20 @@ enum Task {
     Unlinks,
 }
 
-/// Runs the rounds of a task until the log manager stops. `woken` signals new syncs or unlinks.
+/// Runs the rounds of a task until the log manager stops. `new_io` signals new syncs or unlinks.
 async fn run(
     task: Task,
     mut schedule: JobSchedule,
-    mut woken: watch::Receiver<()>,
-    mut stopped: watch::Receiver<bool>,
+    mut new_io: watch::Receiver<()>,
+    mut stop_requested: watch::Receiver<bool>,
 ) {
     loop {
         let idle_ms = u64::try_from(schedule.idle_ms(task)).unwrap_or(0);
         let sleep = Duration::from_millis(idle_ms);
         tokio::select! {
             () = tokio::time::sleep(sleep) => {}
-            Ok(()) = woken.changed(), if task != Task::Periodic => {}
-            _ = stopped.changed() => return,
+            Ok(()) = new_io.changed(), if task != Task::Periodic => {}
+            _ = stop_requested.changed() => return,
         }
 
         // The blocking thread owns the schedule during the round.

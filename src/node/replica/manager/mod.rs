@@ -14,7 +14,7 @@
 //!
 //! Locks: `changes` is held while a delta is applied and while a replica moves between log
 //! directories, `hosted` only to look up or replace an entry. Requests only take the read lock of
-//! `hosted`. `deleted` is taken before `hosted`.
+//! `hosted`. `removed_traffic` is taken before `hosted`.
 
 pub(crate) mod cluster_view;
 pub(crate) mod report;
@@ -57,7 +57,7 @@ pub struct ReplicaManager {
     retries: Mutex<HashSet<TopicIdPartition>>,
     /// Traffic of partitions that were removed from this node. It is included in the totals, which
     /// must never decrease.
-    deleted: Mutex<TrafficCounts>,
+    removed_traffic: Mutex<TrafficCounts>,
 
     pub(super) cluster: Arc<Cluster>,
     /// Replica fetchers; see [`crate::replication`].
@@ -188,7 +188,7 @@ impl ReplicaManager {
             clock,
             hosted: ShardedLock::default(),
             changes: Mutex::new(()),
-            deleted: Mutex::default(),
+            removed_traffic: Mutex::default(),
             retries: Mutex::default(),
             capacity: Mutex::default(),
             intact_at_start: Mutex::default(),
@@ -285,7 +285,7 @@ impl ReplicaManager {
     }
 
     /// Returns the partition, even if its log directory has failed.
-    fn hosted(&self, id: &TopicIdPartition) -> Option<Arc<Partition>> {
+    fn get_even_if_offline(&self, id: &TopicIdPartition) -> Option<Arc<Partition>> {
         match self.hosted.read().entry(id) {
             Some(Entry::Online(partition)) => Some(partition.clone()),
             Some(Entry::Offline) | None => None,
@@ -313,8 +313,8 @@ impl ReplicaManager {
     /// one of the two.
     pub fn all_and_deleted(&self) -> (Vec<Arc<Partition>>, TrafficCounts) {
         // A partition is removed under this lock, so none is counted twice or not at all.
-        let deleted = self.deleted.lock();
-        (self.all(), *deleted)
+        let removed_traffic = self.removed_traffic.lock();
+        (self.all(), *removed_traffic)
     }
 
     /// Returns the bytes per second of throttled replicas: those sent as the leader, and those
@@ -476,7 +476,7 @@ impl ReplicaManager {
         image: &Image,
     ) -> Result<Option<Follower>, ReplicaError> {
         let name = &change.topic.name;
-        let partition = match self.hosted(&id) {
+        let partition = match self.get_even_if_offline(&id) {
             Some(partition) => partition,
             None => {
                 tiered::check_new_replica(image, name, change.state, self.config.load().node())?;
@@ -547,13 +547,13 @@ impl ReplicaManager {
         Ok(partition)
     }
 
-    /// Adds or replaces a partition. The traffic of a replaced partition moves to `deleted`, so
-    /// that the totals do not decrease when a partition goes offline.
+    /// Adds or replaces a partition. The traffic of a replaced partition moves to
+    /// `removed_traffic`, so that the totals do not decrease when a partition goes offline.
     fn host(&self, id: TopicIdPartition, name: &Arc<str>, entry: Entry) {
-        let mut deleted = self.deleted.lock();
+        let mut removed_traffic = self.removed_traffic.lock();
         let replaced = self.hosted.write().put(id, name, entry);
         if let Some(Entry::Online(replaced)) = replaced {
-            *deleted += replaced.traffic_counts();
+            *removed_traffic += replaced.traffic_counts();
         }
     }
 
@@ -583,15 +583,15 @@ impl ReplicaManager {
         let id = id_of(topic, index);
         self.retries.lock().remove(&id);
 
-        let mut deleted = self.deleted.lock();
+        let mut removed_traffic = self.removed_traffic.lock();
         // Release `hosted` at once: every request needs it, and `retire` waits for an append whose
         // disk may hang.
         let entry = self.hosted.write().remove(&id);
 
         match entry {
             Some(Entry::Online(partition)) => {
-                *deleted += partition.traffic_counts();
-                drop(deleted);
+                *removed_traffic += partition.traffic_counts();
+                drop(removed_traffic);
 
                 let is_topic_deleted = self.image().topics.by_id(topic.id).is_none();
                 partition.retire(is_topic_deleted);
@@ -677,42 +677,54 @@ impl ReplicaManager {
     /// Applies only configuration changes, for nodes that host no partitions. [`Self::apply`]
     /// includes this.
     pub fn apply_configs(&self, image: &Image, delta: &Delta) {
-        // The resource with the empty name contains the defaults of all brokers.
-        let node_name = self.node_id().to_string();
-        let is_ours = |name: &str| name.is_empty() || name == node_name;
-        let broker_changed = delta
-            .configs
-            .iter()
-            .any(|resource| resource.kind == ConfigKind::Broker && is_ours(&resource.name));
-        if broker_changed {
-            self.set_config(effective(&self.config.load(), image));
+        if self.is_broker_config_in(delta) {
+            self.reconfigure_broker(image);
+            return;
         }
 
         let broker = self.config.load();
-        if broker_changed && let Some(fetchers) = self.fetchers.get() {
+        for resource in &delta.configs {
+            if resource.kind == ConfigKind::Topic {
+                self.reconfigure_topic(&resource.name, &broker, image);
+            }
+        }
+    }
+
+    /// Returns whether the delta changes the dynamic configuration of this broker.
+    fn is_broker_config_in(&self, delta: &Delta) -> bool {
+        // The resource with the empty name contains the defaults of all brokers.
+        let node_name = self.node_id().to_string();
+        let is_ours = |name: &str| name.is_empty() || name == node_name;
+        delta
+            .configs
+            .iter()
+            .any(|resource| resource.kind == ConfigKind::Broker && is_ours(&resource.name))
+    }
+
+    /// Applies the broker configuration in the image to this node and all its partitions.
+    fn reconfigure_broker(&self, image: &Image) {
+        self.set_config(effective(&self.config.load(), image));
+
+        let broker = self.config.load();
+        if let Some(fetchers) = self.fetchers.get() {
             fetchers.spread(broker.get(keys::NUM_REPLICA_FETCHERS));
         }
 
         // Every topic inherits its defaults from the broker.
-        let changed_topics: Vec<Arc<str>> = if broker_changed {
-            self.hosted.read().ids.keys().cloned().collect()
-        } else {
-            delta
-                .configs
-                .iter()
-                .filter(|resource| resource.kind == ConfigKind::Topic)
-                .map(|resource| resource.name.as_str().into())
-                .collect()
-        };
+        let topics: Vec<Arc<str>> = self.hosted.read().ids.keys().cloned().collect();
+        for name in topics {
+            self.reconfigure_topic(&name, &broker, image);
+        }
+    }
 
-        for name in changed_topics {
-            // The topic may have no partitions on this node.
-            let config = LazyCell::new(|| Arc::new(log_config(&broker, image, &name)));
-            for partition in self.of_topic(&name) {
-                partition.log().set_config(Arc::clone(&config));
-                partition.settings_changed();
-                self.update_throttled(&partition, image);
-            }
+    /// Applies the configuration of a topic in the image to its partitions on this node.
+    fn reconfigure_topic(&self, name: &str, broker: &EffectiveConfig, image: &Image) {
+        // The topic may have no partitions on this node.
+        let config = LazyCell::new(|| Arc::new(log_config(broker, image, name)));
+        for partition in self.of_topic(name) {
+            partition.log().set_config(Arc::clone(&config));
+            partition.settings_changed();
+            self.update_throttled(&partition, image);
         }
     }
 }

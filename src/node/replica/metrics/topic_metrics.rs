@@ -82,10 +82,11 @@ fn add(counter: &AtomicU64, amount: usize) {
     counter.fetch_add(amount as u64, Ordering::Relaxed);
 }
 
-/// Like [`add`]. Returns whether the average must be updated.
-fn add_averaged(counter: &AtomicU64, bytes: usize) -> bool {
-    let before = counter.fetch_add(bytes as u64, Ordering::Relaxed);
-    before % AVERAGE_STEP_BYTES + bytes as u64 >= AVERAGE_STEP_BYTES
+/// Adds bytes to a counter from which the average is computed. Returns whether the counter has
+/// passed a multiple of [`AVERAGE_STEP_BYTES`].
+fn add_averaged(counter: &AtomicU64, bytes: u64) -> bool {
+    let before = counter.fetch_add(bytes, Ordering::Relaxed);
+    before % AVERAGE_STEP_BYTES + bytes >= AVERAGE_STEP_BYTES
 }
 
 impl TrafficCounters {
@@ -112,7 +113,7 @@ impl TrafficCounters {
     pub(crate) fn lead(&self, log_end: i64) {
         // The average counts consumers only for the time as the leader, so it must be up to date
         // before the role changes.
-        self.update_average(0, 0);
+        self.refresh_average();
         self.leader_traffic
             .lock()
             .since_offset
@@ -123,7 +124,7 @@ impl TrafficCounters {
     /// truncated.
     pub(crate) fn resign(&self, log_end: i64) {
         // As in `lead`, attribute the time so far to the role that ends.
-        self.update_average(0, 0);
+        self.refresh_average();
 
         let mut leader_traffic = self.leader_traffic.lock();
         leader_traffic.earlier_records = leader_traffic.count(log_end);
@@ -147,11 +148,7 @@ impl TrafficCounters {
         add(&self.produce_requests, 1);
 
         match error {
-            None => {
-                if add_averaged(&self.bytes_in, bytes) {
-                    self.update_average(bytes, 0);
-                }
-            }
+            None => self.add_produced(&self.bytes_in, bytes as u64),
             Some(error) => self.record_failure(&self.failed_produce_requests, error),
         }
     }
@@ -180,8 +177,13 @@ impl TrafficCounters {
     /// Counts bytes that were sent to a consumer or a share group member. Kafka has a separate
     /// counter for share fetches, but counts their bytes together with other fetches.
     pub fn consumed(&self, bytes: usize) {
-        if add_averaged(&self.bytes_out, bytes) {
-            self.update_average(0, bytes);
+        let consumed = bytes as u64;
+        let is_update_due = add_averaged(&self.bytes_out, consumed);
+        if is_update_due {
+            self.update_average(ClientBytes {
+                produced: 0,
+                consumed,
+            });
         }
     }
 
@@ -209,10 +211,18 @@ impl TrafficCounters {
         let produced_offsets = end.saturating_sub(known_end);
         let appended_offsets = offsets.end.saturating_sub(offsets.start).max(1);
         let ratio = produced_offsets as f64 / appended_offsets as f64;
-        let produced = (bytes as f64 * ratio).round() as u32 as usize;
+        let produced = (bytes as f64 * ratio).round() as u32;
+        self.add_produced(&self.followed_bytes_in, u64::from(produced));
+    }
 
-        if add_averaged(&self.followed_bytes_in, produced) {
-            self.update_average(produced, 0);
+    /// Adds bytes of producers to `counter`, and updates the average if that is due.
+    fn add_produced(&self, counter: &AtomicU64, produced: u64) {
+        let is_update_due = add_averaged(counter, produced);
+        if is_update_due {
+            self.update_average(ClientBytes {
+                produced,
+                consumed: 0,
+            });
         }
     }
 
@@ -224,24 +234,25 @@ impl TrafficCounters {
 
     /// Returns the average traffic of clients.
     pub fn rates(&self) -> TrafficRates {
-        self.update_average(0, 0);
+        self.refresh_average();
         self.average.lock().rates()
     }
 
-    /// Adds the growth of the counters to the average. The arguments are the bytes that the current
-    /// request has added to them, or 0 if the caller only brings the average up to date.
+    /// Brings the average up to date outside of a request.
+    fn refresh_average(&self) {
+        self.update_average(ClientBytes::default());
+    }
+
+    /// Adds the growth of the counters to the average. `latest` is the part that the current
+    /// request has added.
     #[cold]
-    fn update_average(&self, produced: usize, consumed: usize) {
+    fn update_average(&self, latest: ClientBytes) {
         let leader_traffic = self.leader_traffic.lock();
         let mut average = self.average.lock();
 
         let totals = ClientBytes {
             produced: self.produced_bytes(),
             consumed: self.bytes_out.load(Ordering::Relaxed),
-        };
-        let latest = ClientBytes {
-            produced: produced as u64,
-            consumed: consumed as u64,
         };
         let was_leader = leader_traffic.since_offset.is_some();
         average.update(totals, latest, was_leader, self.clock.monotonic_ms());

@@ -46,11 +46,48 @@ struct Average {
     measured_s: f64,
 }
 
+/// The weights for the time between two updates.
+struct Interval {
+    /// Factor by which the weight of everything before the interval decreases.
+    decay_factor: f64,
+    /// Integral of the weight over the interval.
+    weighted_s: f64,
+    /// Weight of bytes that are spread evenly over the interval.
+    mean_weight: f64,
+}
+
+impl Interval {
+    fn new(elapsed_s: f64) -> Self {
+        let decay_factor = (-elapsed_s / DECAY_S).exp();
+        let weighted_s = DECAY_S * (1.0 - decay_factor);
+        let mean_weight = if elapsed_s > 0.0 {
+            weighted_s / elapsed_s
+        } else {
+            1.0
+        };
+
+        Self {
+            decay_factor,
+            weighted_s,
+            mean_weight,
+        }
+    }
+}
+
 impl Average {
-    /// Reduces the weight of everything that was measured so far.
-    fn decay(&mut self, factor: f64) {
-        self.bytes *= factor;
-        self.measured_s *= factor;
+    /// Reduces the weight of everything that was measured before the interval.
+    fn decay(&mut self, interval: &Interval) {
+        self.bytes *= interval.decay_factor;
+        self.measured_s *= interval.decay_factor;
+    }
+
+    /// Adds the `bytes` of an interval, of which `latest` were transferred at its end.
+    fn record(&mut self, interval: &Interval, bytes: u64, latest: u64) {
+        // The latest bytes have the full weight of 1. They can exceed `bytes` if a concurrent
+        // update has already counted them.
+        let earlier = bytes.saturating_sub(latest);
+        self.bytes += earlier as f64 * interval.mean_weight + (bytes - earlier) as f64;
+        self.measured_s += interval.weighted_s;
     }
 }
 
@@ -78,32 +115,17 @@ impl TrafficAverage {
         let before = std::mem::replace(&mut self.totals, totals);
         self.updated_ms = now_ms;
 
-        let decay_factor = (-elapsed_s / DECAY_S).exp();
-        self.produced.decay(decay_factor);
-        self.consumed.decay(decay_factor);
-
-        // The elapsed time decays, too: `weighted_s` is the integral of the weight over it. Bytes
-        // that are spread over this time get its mean weight.
-        let weighted_s = DECAY_S * (1.0 - decay_factor);
-        let mean_weight = if elapsed_s > 0.0 {
-            weighted_s / elapsed_s
-        } else {
-            1.0
-        };
-        let add = |average: &mut Average, bytes: u64, latest: u64| {
-            // The latest bytes have the full weight of 1. They can exceed the growth if a
-            // concurrent update has already counted them.
-            let earlier = bytes.saturating_sub(latest);
-            average.bytes += earlier as f64 * mean_weight + (bytes - earlier) as f64;
-            average.measured_s += weighted_s;
-        };
+        let interval = Interval::new(elapsed_s);
+        self.produced.decay(&interval);
+        self.consumed.decay(&interval);
 
         let produced = totals.produced.saturating_sub(before.produced);
-        add(&mut self.produced, produced, latest.produced);
+        self.produced.record(&interval, produced, latest.produced);
+
         // Time as a follower must not count as time without consumers.
         if was_leader {
             let consumed = totals.consumed.saturating_sub(before.consumed);
-            add(&mut self.consumed, consumed, latest.consumed);
+            self.consumed.record(&interval, consumed, latest.consumed);
         }
     }
 

@@ -44,6 +44,13 @@ pub struct LeaderData {
     pub records: Bytes,
 }
 
+/// A leader epoch of a log, and the offset after its last record.
+#[derive(Clone, Copy)]
+struct EpochEnd {
+    epoch: i32,
+    end_offset: i64,
+}
+
 /// How a follower continues after [`Partition::truncate_damage`].
 #[derive(PartialEq, Eq)]
 enum NextStep {
@@ -66,15 +73,15 @@ impl Partition {
         };
 
         let log = self.log.load();
-        let (last_fetched_epoch, offset) = fetched_end(&log, *epoch);
+        let fetched = fetched_end(&log, *epoch);
         if *current_leader != leader || log.is_offline() {
             return None;
         }
 
         Some(FetchPosition {
             leader_epoch: *epoch,
-            offset,
-            last_fetched_epoch,
+            offset: fetched.end_offset,
+            last_fetched_epoch: fetched.epoch,
             log_start_offset: log.log_start_offset(),
         })
     }
@@ -87,9 +94,7 @@ impl Partition {
 
     /// Starts an fsync of the log, and does not wait for it.
     pub(crate) fn start_sync(self: &Arc<Self>) {
-        if self.commits.request_round().is_first {
-            self.threads.syncers.submit(self.clone());
-        }
+        self.request_sync();
     }
 
     fn is_in_isr(&self) -> bool {
@@ -124,7 +129,8 @@ impl Partition {
                 apply_leader_offsets(log, data)?;
                 return Ok(None);
             }
-            if self.truncate_damage(log, position, data)? == NextStep::FetchAgain {
+            let next_step = self.truncate_damage(log, position, data)?;
+            if next_step == NextStep::FetchAgain {
                 return Ok(None);
             }
 
@@ -218,18 +224,19 @@ impl Partition {
         position: &FetchPosition,
         diverging: (i32, i64),
     ) -> Result<(), ReplicaError> {
+        let (epoch, end_offset) = diverging;
+
         self.if_unchanged(position, |log| {
-            let (diverging_epoch, _) = diverging;
             // The leader epoch cache has no checksum, so compare it with the batches before it
             // decides about a truncation.
-            let was_rebuilt = log.verify_epochs(diverging_epoch, Blocking::Allowed)?;
+            let was_rebuilt = log.verify_epochs(epoch, Blocking::Allowed)?;
             if was_rebuilt {
                 // The request had its last epoch from the faulty cache, so the response may be
                 // wrong. Fetch again.
                 return Ok(());
             }
 
-            let to = common_end(log, diverging);
+            let to = common_end(log, EpochEnd { epoch, end_offset });
             tracing::info!(
                 partition = %self.name,
                 ?position,
@@ -237,26 +244,37 @@ impl Partition {
                 to,
                 "log diverged from the leader; truncating"
             );
-
-            // A truncation first copies records that may be committed to the quarantine. If the
-            // same truncation repeats, the records were fetched from this leader since the first
-            // one. The leader still has them, so another copy is not needed.
-            let cause = StallCause::Truncation { offset: to };
-            let removes_records = to < log.log_end_offset();
-            if removes_records && self.stall.is_repeated(position, cause) {
-                log.truncate_without_copy(to)?;
-            } else {
-                log.truncate_to(to)?;
-            }
-
-            // Record the truncation only after it has succeeded. A failed attempt may have left no
-            // copy, and its retry must not skip the copy as a repetition.
-            if removes_records {
-                self.stall.record(position, cause);
-            }
-            Ok(())
+            self.truncate_and_record_stall(log, position, to)
         })?;
 
+        Ok(())
+    }
+
+    /// Truncates a diverged log to `to`. If that removes records, it counts towards a stall.
+    fn truncate_and_record_stall(
+        &self,
+        log: &Log,
+        position: &FetchPosition,
+        to: i64,
+    ) -> Result<(), ReplicaError> {
+        if to >= log.log_end_offset() {
+            log.truncate_to(to)?;
+            return Ok(());
+        }
+
+        // A truncation first copies records that may be committed to the quarantine. If the
+        // same truncation repeats, the records were fetched from this leader since the first
+        // one. The leader still has them, so another copy is not needed.
+        let cause = StallCause::Truncation { offset: to };
+        if self.stall.is_repeated(position, cause) {
+            log.truncate_without_copy(to)?;
+        } else {
+            log.truncate_to(to)?;
+        }
+
+        // Record the truncation only after it has succeeded. A failed attempt may have left no
+        // copy, and its retry must not skip the copy as a repetition.
+        self.stall.record(position, cause);
         Ok(())
     }
 
@@ -338,8 +356,7 @@ impl Partition {
         if !is_same_epoch {
             return Ok(None);
         }
-        let (_, end_offset) = fetched_end(&log, position.leader_epoch);
-        if end_offset != position.offset {
+        if fetched_end(&log, position.leader_epoch).end_offset != position.offset {
             return Ok(None);
         }
 
@@ -360,14 +377,6 @@ impl Partition {
     /// thread.
     pub(crate) fn append_may_sync(&self, position: &FetchPosition, data: &LeaderData) -> bool {
         let log = self.log.load();
-        // `leader-epoch-checkpoint` is synced in two cases: it still lists a later epoch that a
-        // truncation has removed, or the first batch has a lower epoch than the log (an epoch
-        // reset).
-        let rewrites_epochs = || {
-            (!data.records.is_empty() && log.precedes_removed_epoch(position.last_fetched_epoch))
-                || AnyBatch::parse(&data.records)
-                    .is_ok_and(|first| log.is_epoch_reset(first.leader_epoch()))
-        };
         let deletes_records = || data.log_start_offset > log.log_start_offset();
         // The two cases of `truncate_damage`.
         let truncates_damage =
@@ -375,7 +384,7 @@ impl Partition {
 
         // After a truncation, the next append first rewrites the checkpoint files.
         log.has_outdated_checkpoints()
-            || rewrites_epochs()
+            || rewrites_epochs(&log, position, data)
             || deletes_records()
             || truncates_damage()
     }
@@ -390,21 +399,35 @@ impl Partition {
     }
 }
 
+/// Returns whether appending `data` first syncs `leader-epoch-checkpoint`.
+fn rewrites_epochs(log: &Log, position: &FetchPosition, data: &LeaderData) -> bool {
+    // The file still lists a later epoch that a truncation has removed.
+    if !data.records.is_empty() && log.precedes_removed_epoch(position.last_fetched_epoch) {
+        return true;
+    }
+
+    // In an epoch reset, the first batch has a lower epoch than the log.
+    AnyBatch::parse(&data.records).is_ok_and(|first| log.is_epoch_reset(first.leader_epoch()))
+}
+
 /// Returns the last leader epoch and the end offset from which the follower continues to fetch.
 ///
 /// Usually these are the latest epoch and the end of the log. But the checksum of a batch does not
 /// cover its epoch, so damage can raise the epoch unnoticed. A follower never appends batches of a
 /// later epoch than `leader_epoch`, so it treats such a batch as damaged and fetches from before
 /// it. The batch stays in the log until its replacement arrives.
-fn fetched_end(log: &Log, leader_epoch: i32) -> (i32, i64) {
+fn fetched_end(log: &Log, leader_epoch: i32) -> EpochEnd {
     let latest = log.latest_epoch().unwrap_or(NO_EPOCH);
     if latest > leader_epoch
-        && let Some(before_damage) = log.end_offset_for_epoch(leader_epoch)
+        && let Some((epoch, end_offset)) = log.end_offset_for_epoch(leader_epoch)
     {
-        return before_damage;
+        return EpochEnd { epoch, end_offset };
     }
 
-    (latest, log.log_end_offset())
+    EpochEnd {
+        epoch: latest,
+        end_offset: log.log_end_offset(),
+    }
 }
 
 /// Adopts the leader's high watermark and log start offset, as far as this log reaches.
@@ -494,14 +517,14 @@ fn first_batch_reaches(records: &[u8], offset: i64) -> bool {
 }
 
 /// Returns the offset up to which both logs are identical, as far as the response shows.
-fn common_end(log: &Log, (epoch, leader_end): (i32, i64)) -> i64 {
-    let common = match log.end_offset_for_epoch(epoch) {
+fn common_end(log: &Log, leader: EpochEnd) -> i64 {
+    let common = match log.end_offset_for_epoch(leader.epoch) {
         // Both logs have the epoch, and agree until the first of them leaves it.
-        Some((local_epoch, end)) if local_epoch == epoch => end.min(leader_end),
+        Some((local_epoch, end)) if local_epoch == leader.epoch => end.min(leader.end_offset),
         // This log does not contain the epoch. The next response covers the epoch before it.
         Some((_, end)) => end,
         // This log has neither that epoch nor a later one, so only the leader's offset is known.
-        None => leader_end,
+        None => leader.end_offset,
     };
     common.min(log.log_end_offset())
 }

@@ -70,27 +70,27 @@ impl Partition {
 
         let cluster = self.cluster.now();
         let mut isr = leadership.isr.lock();
-        let moved = isr.fetched(fetch, leader_end, &cluster)?;
+        let changed = isr.fetched(fetch, leader_end, &cluster)?;
         let high_watermark = self.log.load().high_watermark();
 
-        // A follower that is catching up may have copied a value, but not yet its tombstone or
-        // abort marker. If the cleaner removed these now, the follower would keep the value
-        // forever.
-        let is_catching_up = moved.log_end
+        let is_catching_up = changed.log_end
             && fetch.offset < high_watermark
             && !isr.members().contains(&fetch.replica_id);
         if is_catching_up {
-            let until_ms = self.cluster.wall_ms() + TOMBSTONES_RETAINED_MS;
-            self.log.load().retain_tombstones_until(until_ms);
+            self.retain_tombstones();
         }
 
         let joins_isr = isr.propose_joining(fetch.replica_id, high_watermark, &cluster);
         drop(isr);
 
-        let has_advanced = moved.log_end && self.raise_high_watermark(leadership);
+        let has_advanced = if changed.log_end {
+            self.raise_high_watermark(leadership)
+        } else {
+            false
+        };
         drop(role);
 
-        if moved.log_start {
+        if changed.log_start {
             // DeleteRecords requests wait for the log start offsets of the followers.
             self.waiters.wake();
         } else if has_advanced {
@@ -105,6 +105,19 @@ impl Partition {
             self.cluster.isr_changes.submit(self.clone());
         }
         Ok(())
+    }
+
+    /// Keeps the cleaner from removing tombstones and abort markers for a while. A follower that is
+    /// catching up may have copied a value, but not yet its tombstone or abort marker. If the
+    /// cleaner removed these now, the follower would keep the value forever.
+    fn retain_tombstones(&self) {
+        let until_ms = self.cluster.wall_ms() + TOMBSTONES_RETAINED_MS;
+        self.log.load().retain_tombstones_until(until_ms);
+    }
+
+    /// Undoes [`Self::retain_tombstones`], by setting a time that has always passed.
+    fn release_tombstones(&self) {
+        self.log.load().retain_tombstones_until(i64::MIN);
     }
 
     /// Reports changes after the read with this `result` to `watcher`, so that the follower's fetch
@@ -144,9 +157,8 @@ impl Partition {
 
         let isr = leadership.isr.lock();
         if isr.is_complete() {
-            // No follower is catching up, so end the retention that `follower_fetched` has started.
-            // `i64::MIN` is a time that has always passed.
-            self.log.load().retain_tombstones_until(i64::MIN);
+            // No follower is catching up.
+            self.release_tombstones();
         }
         drop(isr);
 

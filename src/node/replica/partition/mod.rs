@@ -45,7 +45,7 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use self::group_commit::{GroupCommit, Syncers};
+use self::group_commit::{GroupCommit, Round, Syncers};
 use self::isr::{Isr, LeaderEnd};
 use self::purgatory::{Change, DelayedRequests, Purgatory, Registration, WaitingReader};
 use self::role::{Leadership, Role, check_epoch};
@@ -508,7 +508,12 @@ impl Partition {
         self: &Arc<Self>,
         info: &AppendInfo,
     ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<> {
-        self.sync_before(info.last_offset + 1, info.flush_due)
+        let round = if info.flush_due {
+            Some(self.request_sync())
+        } else {
+            None
+        };
+        self.clone().wait_synced(round, info.last_offset + 1)
     }
 
     /// Makes all records durable if the partition has no other replica.
@@ -519,36 +524,44 @@ impl Partition {
             .read_role()
             .leadership()
             .is_ok_and(|leadership| leadership.is_only_replica);
-        self.sync_before(self.log.load().log_end_offset(), is_only_replica)
+        let end = self.log.load().log_end_offset();
+
+        let round = if is_only_replica {
+            Some(self.request_sync())
+        } else {
+            None
+        };
+        self.clone().wait_synced(round, end)
     }
 
-    /// Requests a sync if `is_due`. The future then waits until the records before `end` are
-    /// durable.
-    fn sync_before(
-        self: &Arc<Self>,
-        end: i64,
-        is_due: bool,
-    ) -> impl Future<Output = Result<(), ReplicaError>> + Send + use<> {
-        let round = is_due.then(|| self.commits.request_round());
+    /// Requests a sync of all records in the log, and returns the round that will run it.
+    fn request_sync(self: &Arc<Self>) -> Round {
+        let round = self.commits.request_round();
         // Otherwise the partition is already with a sync thread, which also runs this round.
-        if round.is_some_and(|round| round.is_first) {
+        if round.is_first {
             self.threads.syncers.submit(self.clone());
         }
+        round
+    }
 
-        let partition = self.clone();
-        async move {
-            let Some(round) = round else { return Ok(()) };
+    /// Waits for `round`, if a sync was requested. Fails if the records before `end` are not
+    /// durable afterwards.
+    async fn wait_synced(
+        self: Arc<Self>,
+        round: Option<Round>,
+        end: i64,
+    ) -> Result<(), ReplicaError> {
+        let Some(round) = round else { return Ok(()) };
 
-            partition.commits.wait(round).await;
-            if partition.log.load().recovery_point() >= end {
-                return Ok(());
-            }
-
-            // The append is still not on disk. Either this node is no longer the leader and the
-            // records may have been truncated, or the sync has failed.
-            partition.read_role().leadership()?;
-            Err(ReplicaError::Offline)
+        self.commits.wait(round).await;
+        if self.log.load().recovery_point() >= end {
+            return Ok(());
         }
+
+        // The append is still not on disk. Either this node is no longer the leader and the
+        // records may have been truncated, or the sync has failed.
+        self.read_role().leadership()?;
+        Err(ReplicaError::Offline)
     }
 
     /// Runs one sync for all waiting appends and raises the high watermark. Returns true if another
@@ -598,7 +611,7 @@ impl Partition {
     fn raise_high_watermark(&self, leadership: &Leadership) -> bool {
         let log = self.log.load();
         if leadership.is_only_replica {
-            return self.lift_high_watermark(&log, log.replicated_end());
+            return self.set_high_watermark_nonblocking(&log, log.replicated_end());
         }
 
         // The ISR stays locked until the high watermark is raised; see `Leadership::isr`.
@@ -610,21 +623,27 @@ impl Partition {
         let min_insync_replicas = log.setting(|config| config.min_insync_replicas);
         let allowed = isr.high_watermark(leader_end, min_insync_replicas, &self.cluster.now());
 
-        allowed.is_some_and(|to| self.lift_high_watermark(&log, to))
+        match allowed {
+            Some(to) => self.set_high_watermark_nonblocking(&log, to),
+            None => false,
+        }
     }
 
     /// Sets the high watermark to `to` if that is higher, and returns whether it has changed.
     ///
     /// Never waits for the disk. The caller may be a runtime thread that handles a follower's
     /// fetch, while an append whose disk hangs holds the log's lock.
-    fn lift_high_watermark(&self, log: &Arc<Log>, to: i64) -> bool {
+    fn set_high_watermark_nonblocking(&self, log: &Arc<Log>, to: i64) -> bool {
         let before = log.high_watermark();
         let (after, is_settled) = log.lift_high_watermark(to);
 
         // Unless `is_settled`, transactions are open and the last stable offset may have to follow.
         // That requires the log's lock, so the update is queued if the lock is not free soon.
-        if !is_settled && !log.try_advance_last_stable_offset(LOCK_WAIT_MAX) {
-            self.queue_last_stable_offset_update(log);
+        if !is_settled {
+            let is_updated = log.try_advance_last_stable_offset(LOCK_WAIT_MAX);
+            if !is_updated {
+                self.queue_last_stable_offset_update(log);
+            }
         }
 
         after > before

@@ -100,8 +100,31 @@ struct ReaderState {
 /// a closed connection.
 struct Wait<'a>(&'a WaitingReader);
 
-/// The first reader of a chain, which is woken after the chain is complete.
-type ChainHead = Option<Arc<WaitingReader>>;
+/// The chain that one change builds.
+#[derive(Default)]
+struct Chain {
+    /// The first reader, which is woken after the chain is complete.
+    head: Option<Arc<WaitingReader>>,
+}
+
+impl Chain {
+    /// Returns whether a reader in this state can become the head.
+    fn accepts(&self, reader: &ReaderState) -> bool {
+        if !reader.is_waiting {
+            return false;
+        }
+
+        // A reader has only one successor, and replacing it would leave that successor asleep. An
+        // existing link is harmless only if it already points to the head. That happens when a
+        // Produce request appends to several partitions, and its previous append has built the same
+        // chain.
+        match (&reader.next, &self.head) {
+            (None, _) => true,
+            (Some(next), Some(head)) => Arc::ptr_eq(next, head),
+            (Some(_), None) => false,
+        }
+    }
+}
 
 /// Collects the partitions of a follower's fetch session that change, so that the next fetch can
 /// skip the others. Unlike a reader, it stays registered between the fetches of the session.
@@ -146,7 +169,7 @@ impl WaitingReader {
 
     /// Wakes the reader or adds it to the chain. Returns false, and does neither, if the change
     /// makes no records readable for this reader.
-    fn notify(self: &Arc<Self>, change: Change<'_>, head: &mut ChainHead) -> bool {
+    fn notify(self: &Arc<Self>, change: Change<'_>, chain: &mut Chain) -> bool {
         let is_readable = match self.bound {
             ReadBound::LogEnd => change.is_append,
             ReadBound::HighWatermark | ReadBound::LastStable => change.high_watermark.is_some(),
@@ -155,36 +178,26 @@ impl WaitingReader {
             return false;
         }
 
-        let is_chained = match change.batch {
-            Some(batch) => self.receive(batch, head),
-            None => false,
-        };
-        if !is_chained {
-            self.wake();
+        match change.batch {
+            Some(batch) => self.deliver(batch, chain),
+            None => self.wake(),
         }
         true
     }
 
-    /// Stores the batch. Returns whether this reader has become the head of the chain.
-    fn receive(self: &Arc<Self>, new: &NewBatch, head: &mut ChainHead) -> bool {
+    /// Stores the batch, and then inserts this reader at the front of the chain or wakes it.
+    fn deliver(self: &Arc<Self>, new: &NewBatch, chain: &mut Chain) {
         let mut state = self.state.lock();
         state.batch = Some(new.clone());
 
-        // A reader has only one successor, and replacing it would leave that successor asleep. An
-        // existing link is harmless only if it already points to the head. That happens when a
-        // Produce request appends to several partitions, and its previous append has built the same
-        // chain.
-        let is_head = |next| head.as_ref().is_some_and(|head| Arc::ptr_eq(head, next));
-        let joins_chain = self.bound == ReadBound::LogEnd
-            && new.batch.size_bytes() <= CHAINED_BYTES_MAX
-            && state.is_waiting
-            && state.next.as_ref().is_none_or(is_head);
-
-        if joins_chain {
-            // Insert this reader at the front of the chain.
-            state.next = head.replace(self.clone());
+        let is_follower = self.bound == ReadBound::LogEnd;
+        let is_small = new.batch.size_bytes() <= CHAINED_BYTES_MAX;
+        if is_follower && is_small && chain.accepts(&state) {
+            state.next = chain.head.replace(self.clone());
+        } else {
+            drop(state);
+            self.wake();
         }
-        joins_chain
     }
 }
 
@@ -210,16 +223,14 @@ impl PartitionWatcher {
     }
 
     /// Records the change, and passes it on to the reader. Returns whether that wakes the reader.
-    fn notify(
-        &self,
-        partition: TopicIdPartition,
-        change: Change<'_>,
-        head: &mut ChainHead,
-    ) -> bool {
+    fn notify(&self, partition: TopicIdPartition, change: Change<'_>, chain: &mut Chain) -> bool {
         self.changed.lock().insert(partition);
 
         let reader = self.reader.lock().upgrade();
-        reader.is_some_and(|reader| reader.notify(change, head))
+        match reader {
+            Some(reader) => reader.notify(change, chain),
+            None => false,
+        }
     }
 }
 
@@ -291,21 +302,12 @@ impl Purgatory {
     /// Wakes the waiters that depend on the change. Returns whether a task was woken.
     pub(crate) fn wake_for(&self, change: Change<'_>) -> bool {
         let mut has_woken = false;
-        let mut head = None;
+        let mut chain = Chain::default();
 
+        // This runs for every append, so one pass both notifies the waiters and removes the
+        // watchers.
         self.list.lock().retain(|waiter| {
-            has_woken |= match waiter {
-                // `None`, an unchanged high watermark, is less than any offset.
-                Waiter::Commit(_, offset) if change.high_watermark <= Some(*offset) => false,
-                Waiter::Any(waiter) | Waiter::Commit(waiter, _) => {
-                    waiter.notify_one();
-                    true
-                }
-                Waiter::Reader(reader) => reader.notify(change, &mut head),
-                Waiter::Watcher(watcher, partition) => {
-                    watcher.notify(*partition, change, &mut head)
-                }
-            };
+            has_woken |= waiter.notify(change, &mut chain);
 
             // The watcher has now marked this partition as changed, so further reports would add
             // nothing. Remove it, because its fetch session may have been abandoned.
@@ -316,7 +318,7 @@ impl Purgatory {
             !has_ended
         });
 
-        if let Some(head) = head {
+        if let Some(head) = chain.head {
             head.wake();
         }
         has_woken
@@ -382,6 +384,25 @@ impl Drop for Registration {
 }
 
 impl Waiter {
+    /// Passes the change on if this waiter depends on it. Returns whether that wakes a task.
+    fn notify(&self, change: Change<'_>, chain: &mut Chain) -> bool {
+        match self {
+            Self::Any(waiter) => {
+                waiter.notify_one();
+                true
+            }
+            Self::Commit(waiter, offset) => {
+                let is_committed = change.high_watermark.is_some_and(|end| end > *offset);
+                if is_committed {
+                    waiter.notify_one();
+                }
+                is_committed
+            }
+            Self::Reader(reader) => reader.notify(change, chain),
+            Self::Watcher(watcher, partition) => watcher.notify(*partition, change, chain),
+        }
+    }
+
     fn receives_batches(&self) -> bool {
         matches!(self, Self::Reader(_) | Self::Watcher(..))
     }

@@ -83,52 +83,56 @@ impl Partition {
         }
 
         let log = self.log.load();
-        let mut options = request.options;
-        let diverging_epoch = diverging_epoch(&log, request)?;
-        if diverging_epoch.is_some() {
-            // Read no data, only the current offsets.
-            options.offset = log.log_end_offset();
-            options.max_bytes = 0;
-            options.min_one_batch = false;
-        }
+        match diverging_epoch(&log, request)? {
+            None => self.read_records(&log, request, request.options, role.epoch()),
+            Some(diverging) => {
+                // Read no data, only the current offsets.
+                let options = ReadOptions {
+                    offset: log.log_end_offset(),
+                    max_bytes: 0,
+                    min_one_batch: false,
+                    ..request.options
+                };
+                let mut result = self.read_records(&log, request, options, role.epoch())?;
 
+                // The response has no records, and so no list of aborted transactions.
+                result.aborted = None;
+                result.diverging_epoch = Some(diverging);
+                Ok(result)
+            }
+        }
+    }
+
+    /// Reads with `options`, and with the checks for damage that the reader of `request` needs.
+    /// `leader_epoch` is the current epoch of the partition.
+    fn read_records(
+        &self,
+        log: &Log,
+        request: &ReadRequest<'_>,
+        mut options: ReadOptions<'_>,
+        leader_epoch: i32,
+    ) -> Result<ReadResult, ReplicaError> {
         // Within a leader epoch, the log is never truncated and each offset is assigned only once.
         // A batch in memory is therefore still valid if it has the current epoch.
         options.new_batch = options
             .new_batch
-            .filter(|new| new.header.leader_epoch == role.epoch());
-        let mut result = match options.bound {
+            .filter(|new| new.header.leader_epoch == leader_epoch);
+
+        let result = match options.bound {
             // A `read_committed` consumer relies on the transaction index, so this path verifies
             // the index before it returns the aborted transactions.
-            ReadBound::LastStable => self.repair.verified_aborts.read(&log, &options)?,
+            ReadBound::LastStable => self.repair.verified_aborts.read(log, &options)?,
             _ => log.read(&options)?,
         };
 
-        // Before a follower copies committed batches, read them again with verification. The
-        // follower cannot detect a corrupt offset, and may be replacing an intact replica. In-sync
-        // followers read above the high watermark, so they never pay for this. The first read has
-        // shown whether the batch fits into the response; otherwise, verifying it would be wasted.
+        // In-sync followers read above the high watermark, so they never pay for a verification.
+        // It would also be wasted on a batch that does not fit into the response.
         let copies_committed_batches = options.bound == ReadBound::LogEnd
             && options.offset < result.high_watermark
             && !result.first_batch_too_large;
         if copies_committed_batches {
-            options.verify = true;
-            result = log.read(&options)?;
-
-            // The checksum of a batch does not cover its leader epoch, so a follower would copy a
-            // damaged one. A repair, which does not set `leader_only`, compares the epochs itself.
-            if request.leader_only
-                && let Some(slice) = &result.slice
-            {
-                log.correct_damaged_epochs(slice, options.blocking)?;
-            }
+            return read_verified(log, request, options);
         }
-
-        // A response with a diverging epoch has no records, and so no list of aborted transactions.
-        if diverging_epoch.is_some() {
-            result.aborted = None;
-        }
-        result.diverging_epoch = diverging_epoch;
         Ok(result)
     }
 
@@ -179,6 +183,28 @@ impl Partition {
             batch,
         })
     }
+}
+
+/// Reads committed batches for another replica, and verifies them. That replica cannot detect a
+/// corrupt offset, and may be replacing an intact one.
+fn read_verified(
+    log: &Log,
+    request: &ReadRequest<'_>,
+    options: ReadOptions<'_>,
+) -> Result<ReadResult, ReplicaError> {
+    let result = log.read(&ReadOptions {
+        verify: true,
+        ..options
+    })?;
+
+    // The checksum of a batch does not cover its leader epoch, so a follower would copy a
+    // damaged one. A repair, which does not set `leader_only`, compares the epochs itself.
+    if request.leader_only
+        && let Some(slice) = &result.slice
+    {
+        log.correct_damaged_epochs(slice, options.blocking)?;
+    }
+    Ok(result)
 }
 
 /// Returns the diverging epoch and its end offset if the reader's last epoch conflicts with this

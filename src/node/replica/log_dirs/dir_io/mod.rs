@@ -75,8 +75,8 @@ struct DirQueue {
     dir: Uuid,
     /// Number of runtime threads that are writing to the directory, if it has a limit.
     inline_writers: CachePadded<AtomicUsize>,
-    /// The writes of runtime threads that the last call of [`DirIo::is_hanging`] has seen, and when
-    /// a call first saw each.
+    /// The writes of runtime threads that the last call of [`DirIo::is_hanging`] has seen, and
+    /// when a call first saw each.
     seen_writes: Mutex<HashMap<WriteId, Instant>>,
     queue: Arc<Queue>,
     /// Permits for [`DirIo::cold_read`]. Each directory has its own, because lookups on a hanging
@@ -190,9 +190,9 @@ impl DirIo {
         task.await.ok()
     }
 
-    /// Returns whether one write to the directory has been running for `timeout`. Runtime threads
-    /// do not read the clock, so the time of their writes counts from the first call that sees
-    /// them.
+    /// Records the running writes to the directory, and returns whether one has lasted for
+    /// `timeout`. Runtime threads do not read the clock, so the time of their writes counts from
+    /// the first call that sees them.
     pub fn is_hanging(&self, dir: Uuid, timeout: Duration, now: Instant) -> bool {
         let number = self.number_of(dir);
         let dir_queue = &self.queues[number];
@@ -231,8 +231,9 @@ impl DirIo {
         };
         if let Some(writers_max) = self.inline_writers_max {
             // The guard decrements the counter, also if the limit is exceeded.
-            let writers = guard.writers.insert(&dir_queue.inline_writers);
-            if writers.fetch_add(1, Ordering::AcqRel) >= writers_max {
+            guard.writers = Some(&dir_queue.inline_writers);
+            let other_writers = dir_queue.inline_writers.fetch_add(1, Ordering::AcqRel);
+            if other_writers >= writers_max {
                 return None;
             }
         }

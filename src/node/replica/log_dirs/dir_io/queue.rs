@@ -112,7 +112,7 @@ impl Queue {
         let started = std::thread::Builder::new()
             .name(self.thread_name.clone())
             .stack_size(state.stack_bytes)
-            .spawn(move || while queue.run_jobs() {});
+            .spawn(move || queue.run_until_idle());
 
         match started {
             Ok(_) => state.thread = QueueThread::Busy,
@@ -133,34 +133,42 @@ impl Queue {
         }
     }
 
-    /// Runs the queued jobs. Returns false if the thread was idle for too long and must exit.
-    fn run_jobs(&self) -> bool {
+    /// Main loop of the thread.
+    fn run_until_idle(&self) {
+        while let Some(jobs) = self.wait_for_jobs() {
+            for job in jobs {
+                self.run_job(&*job);
+            }
+        }
+    }
+
+    /// Waits for jobs and takes all of them. Returns `None` if the thread was idle for too long and
+    /// must exit.
+    fn wait_for_jobs(&self) -> Option<VecDeque<Arc<dyn Job>>> {
         let mut state = self.state.lock();
         while state.waiting.is_empty() {
             state.thread = QueueThread::Asleep;
             let timed_out = self.wake.wait_for(&mut state, IDLE_MAX).timed_out();
             if timed_out && state.waiting.is_empty() {
                 state.thread = QueueThread::Absent;
-                return false;
+                return None;
             }
         }
 
         state.thread = QueueThread::Busy;
-        let ready = std::mem::take(&mut state.waiting);
-        drop(state);
+        Some(std::mem::take(&mut state.waiting))
+    }
 
-        for job in ready {
-            *self.last_progress.lock() = Instant::now();
+    fn run_job(&self, job: &dyn Job) {
+        *self.last_progress.lock() = Instant::now();
 
-            // A job that panics while it changes a log has taken the directory offline.
-            let outcome = catch_unwind(AssertUnwindSafe(|| job.run()));
-            if outcome.is_err() {
-                tracing::error!(thread = %self.thread_name, "log directory write panicked");
-            }
-
-            self.unfinished.fetch_sub(1, Ordering::AcqRel);
+        // A job that panics while it changes a log has taken the directory offline.
+        let outcome = catch_unwind(AssertUnwindSafe(|| job.run()));
+        if outcome.is_err() {
+            tracing::error!(thread = %self.thread_name, "log directory write panicked");
         }
-        true
+
+        self.unfinished.fetch_sub(1, Ordering::AcqRel);
     }
 }
 

@@ -63,6 +63,22 @@ pub(super) struct Watch {
     runtime: Option<Handle>,
 }
 
+/// What a check of the slots has found.
+#[derive(PartialEq, Eq)]
+enum Activity {
+    /// A slot is occupied, or was used since the previous check.
+    Busy,
+    Idle,
+}
+
+/// Why the sleep of the watchdog has ended.
+#[derive(PartialEq, Eq)]
+enum Wakeup {
+    SlotTaken,
+    /// No thread has written for [`REST_MAX`], and the watchdog thread must exit.
+    TimedOut,
+}
+
 /// An occupied slot.
 pub(super) struct Slot<'a>(&'a AtomicU64);
 
@@ -100,7 +116,7 @@ impl Watch {
             .iter()
             .map(|slot| slot.load(Ordering::Acquire))
             .enumerate()
-            .filter(move |(_, value)| value & DIR_MASK == dir as u64 + 1)
+            .filter(move |(_, value)| dir_of(*value) == Some(dir))
             .map(|(slot, value)| WriteId { slot, value })
     }
 
@@ -163,10 +179,34 @@ impl Watch {
     fn run(&self) {
         // The values of the slots at the previous check.
         let mut seen = vec![0; self.slots.len()];
-        let mut idle_checks = 0;
 
         loop {
-            let is_any_occupied = seen.iter().any(|slot| slot & DIR_MASK != 0);
+            self.watch_until_idle(&mut seen);
+
+            // Check once more: a thread that has just taken a slot may have seen the watchdog as
+            // active, and then does not wake it.
+            self.is_watching.store(false, Ordering::SeqCst);
+            let activity = self.check_slots(&mut seen);
+            if activity == Activity::Busy {
+                // A thread that took a slot after `is_watching` was cleared may already have set it
+                // again.
+                self.is_watching.store(true, Ordering::SeqCst);
+                continue;
+            }
+
+            let wakeup = self.sleep_until_used();
+            if wakeup == Wakeup::TimedOut {
+                return;
+            }
+        }
+    }
+
+    /// Checks the slots periodically, until they are idle in [`IDLE_CHECKS_MAX`] consecutive
+    /// checks.
+    fn watch_until_idle(&self, seen: &mut [u64]) {
+        let mut idle_checks = 0;
+        while idle_checks < IDLE_CHECKS_MAX {
+            let is_any_occupied = seen.iter().any(|value| dir_of(*value).is_some());
             let pause_ms = if is_any_occupied {
                 BUSY_CHECK_MS
             } else {
@@ -174,52 +214,40 @@ impl Watch {
             };
             thread::sleep(Duration::from_millis(pause_ms));
 
-            let is_busy = self.update_stuck_dirs(&mut seen);
-            idle_checks = if is_busy { 0 } else { idle_checks + 1 };
-            if idle_checks < IDLE_CHECKS_MAX {
-                continue;
-            }
-
-            idle_checks = 0;
-
-            // Check once more: a thread that has just taken a slot may have seen the watchdog as
-            // active, and then does not wake it.
-            self.is_watching.store(false, Ordering::SeqCst);
-            if self.update_stuck_dirs(&mut seen) {
-                // A thread that took a slot after `is_watching` was cleared may already have set it
-                // again.
-                self.is_watching.store(true, Ordering::SeqCst);
-            } else if self.sleep_until_used() {
-                return;
+            match self.check_slots(seen) {
+                Activity::Busy => idle_checks = 0,
+                Activity::Idle => idle_checks += 1,
             }
         }
     }
 
-    /// Updates the set of stuck directories. Returns false if no slot is occupied and none was used
-    /// since the last check.
-    fn update_stuck_dirs(&self, seen: &mut [u64]) -> bool {
-        let mut is_busy = false;
+    /// Compares the slots with their values in `seen`, publishes which directories are stuck, and
+    /// stores the new values in `seen`.
+    fn check_slots(&self, seen: &mut [u64]) -> Activity {
+        let mut activity = Activity::Idle;
         let mut stuck = vec![false; self.stuck.len()];
+
         for (slot, seen) in self.slots.iter().zip(seen) {
             let value = slot.load(Ordering::SeqCst);
-            let is_unchanged = value == *seen;
-            *seen = value;
-
-            // `None` if the slot is free.
-            let dir = usize::try_from(value & DIR_MASK)
-                .unwrap_or(0)
-                .checked_sub(1);
-            is_busy |= !is_unchanged || dir.is_some();
-            // Every write increments the usage count, so an occupied slot with the same value means
-            // that one write has lasted since the previous check.
-            if is_unchanged
-                && let Some(dir) = dir
-                && let Some(is_stuck) = stuck.get_mut(dir)
-            {
-                *is_stuck = true;
+            if value != *seen {
+                *seen = value;
+                activity = Activity::Busy;
+            } else if let Some(dir) = dir_of(value) {
+                // Every write increments the usage count, so an occupied slot with the same value
+                // means that one write has lasted since the previous check.
+                activity = Activity::Busy;
+                if let Some(is_stuck) = stuck.get_mut(dir) {
+                    *is_stuck = true;
+                }
             }
         }
 
+        self.publish_stuck(&stuck);
+        activity
+    }
+
+    /// Sets the flag of each directory, and wakes a runtime thread if one is stuck.
+    fn publish_stuck(&self, stuck: &[bool]) {
         for (is_stuck, flag) in stuck.iter().zip(&self.stuck) {
             flag.store(*is_stuck, Ordering::Release);
         }
@@ -230,13 +258,10 @@ impl Watch {
         {
             wake_idle_thread(runtime);
         }
-
-        is_busy
     }
 
-    /// Sleeps until a thread takes a slot. Returns true if the sleep lasted so long that the
-    /// watchdog thread must exit.
-    fn sleep_until_used(&self) -> bool {
+    /// Sleeps until a thread takes a slot, or for [`REST_MAX`].
+    fn sleep_until_used(&self) -> Wakeup {
         let started_at = Instant::now();
         while !self.is_watching.load(Ordering::SeqCst) {
             thread::park_timeout(REST_MAX);
@@ -246,11 +271,17 @@ impl Watch {
             let mut thread = self.thread.lock();
             if !self.is_watching.load(Ordering::SeqCst) && started_at.elapsed() >= REST_MAX {
                 *thread = None;
-                return true;
+                return Wakeup::TimedOut;
             }
         }
-        false
+        Wakeup::SlotTaken
     }
+}
+
+/// Returns the directory to which the thread in a slot writes, or `None` if the slot is free.
+fn dir_of(slot_value: u64) -> Option<usize> {
+    let dir_number = usize::try_from(slot_value & DIR_MASK).ok()?;
+    dir_number.checked_sub(1)
 }
 
 /// Occupies `slot` for the directory and increments its usage count. Returns false if it is not

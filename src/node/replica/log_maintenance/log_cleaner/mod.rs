@@ -82,7 +82,7 @@ pub type ReadSettings = Arc<dyn Fn() -> CleanerSettings + Send + Sync>;
 
 /// The running cleaner threads.
 pub struct LogCleaner {
-    stop: watch::Sender<bool>,
+    stop_sender: watch::Sender<bool>,
     task: JoinHandle<()>,
     shared: Arc<Shared>,
 }
@@ -96,13 +96,14 @@ struct Shared {
     metrics: CleanerMetrics,
     /// Progress of the verification of transaction indexes, by topic id and partition.
     verified_aborts: Mutex<HashMap<(Uuid, TopicPartition), Arc<VerifiedAborts>>>,
-    is_stopping: AtomicBool,
+    /// Set at shutdown, so that the cleanings on the blocking threads end early.
+    interrupted: AtomicBool,
 }
 
 impl LogCleaner {
     /// Starts the threads. `dirs` must already be loaded.
     pub fn spawn(dirs: Arc<LogDirs>, clock: Arc<dyn Clock>, settings: ReadSettings) -> Self {
-        let (stop, stopped) = watch::channel(false);
+        let (stop_sender, stop_requested) = watch::channel(false);
         let shared = Arc::new(Shared {
             dirs,
             clock,
@@ -110,12 +111,16 @@ impl LogCleaner {
             throttle: Throttle::default(),
             metrics: CleanerMetrics::default(),
             verified_aborts: Mutex::default(),
-            is_stopping: AtomicBool::new(false),
+            interrupted: AtomicBool::new(false),
         });
 
-        let threads = manage_threads(Arc::clone(&shared), stopped);
+        let threads = manage_threads(Arc::clone(&shared), stop_requested);
         let task = tokio::spawn(critical("log cleaner", threads));
-        Self { stop, task, shared }
+        Self {
+            stop_sender,
+            task,
+            shared,
+        }
     }
 
     /// Returns a function that reads the values of Kafka's log cleaner metrics.
@@ -126,7 +131,7 @@ impl LogCleaner {
 
     /// Interrupts the current cleanings and waits for their threads.
     pub async fn stop(self) {
-        let _ = self.stop.send(true);
+        let _ = self.stop_sender.send(true);
         if let Err(error) = self.task.await {
             tracing::error!(%error, "log cleaner thread failed");
         }
@@ -134,35 +139,35 @@ impl LogCleaner {
 }
 
 /// Keeps the number of threads at `log.cleaner.threads`. Surplus threads end by themselves.
-async fn manage_threads(shared: Arc<Shared>, mut stopped: watch::Receiver<bool>) {
+async fn manage_threads(shared: Arc<Shared>, mut stop_requested: watch::Receiver<bool>) {
     let mut workers = JoinSet::new();
     loop {
         let settings = (shared.settings)();
         shared.metrics.set_configured_threads(settings.threads);
         for number in workers.len()..settings.threads {
-            let worker = run_thread(Arc::clone(&shared), number, stopped.clone());
+            let worker = run_thread(Arc::clone(&shared), number, stop_requested.clone());
             workers.spawn(critical("log cleaner thread", worker));
         }
 
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(settings.backoff_ms)) => {}
             _ = workers.join_next(), if !workers.is_empty() => {}
-            _ = stopped.changed() => break,
+            _ = stop_requested.changed() => break,
         }
     }
 
-    shared.is_stopping.store(true, Ordering::Release);
+    shared.interrupted.store(true, Ordering::Release);
     while workers.join_next().await.is_some() {}
 }
 
 /// Cleans one log after the other, until the cleaner stops or has too many threads for this
 /// `number`.
-async fn run_thread(shared: Arc<Shared>, number: usize, mut stopped: watch::Receiver<bool>) {
+async fn run_thread(shared: Arc<Shared>, number: usize, mut stop_requested: watch::Receiver<bool>) {
     let _active = shared.metrics.count_active_thread();
 
     loop {
         let settings = (shared.settings)();
-        if number >= settings.threads || *stopped.borrow() {
+        if number >= settings.threads || *stop_requested.borrow() {
             return;
         }
 
@@ -183,7 +188,7 @@ async fn run_thread(shared: Arc<Shared>, number: usize, mut stopped: watch::Rece
 
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(settings.backoff_ms)) => {}
-            _ = stopped.changed() => return,
+            _ = stop_requested.changed() => return,
         }
     }
 }
@@ -281,22 +286,29 @@ impl Shared {
     /// Sleeps as long as the rate limit requires after `bytes` were read or written. Returns false
     /// if the cleaning must stop. See [`cleaner::CleanerThrottle`].
     fn wait_for_throttle(&self, bytes: u64, bytes_per_second_max: f64) -> bool {
-        let is_stopping = || self.is_stopping.load(Ordering::Acquire);
         if bytes_per_second_max >= UNLIMITED_BYTES_PER_SECOND {
-            return !is_stopping();
+            return !self.is_interrupted();
         }
 
-        let wait = self.throttle.wait_for(bytes, bytes_per_second_max);
-        let until = Instant::now() + wait;
+        let wait = self.throttle.charge(bytes, bytes_per_second_max);
         // A skipped wait is not lost: the throttle adds it to the next one.
         if wait >= WAIT_MIN {
-            while !is_stopping() && Instant::now() < until {
-                let remaining = until.saturating_duration_since(Instant::now());
-                std::thread::sleep(remaining.min(WAIT_MAX));
-            }
+            self.sleep_unless_interrupted(wait);
         }
 
-        !is_stopping()
+        !self.is_interrupted()
+    }
+
+    fn sleep_unless_interrupted(&self, duration: Duration) {
+        let until = Instant::now() + duration;
+        while !self.is_interrupted() && Instant::now() < until {
+            let remaining = until.saturating_duration_since(Instant::now());
+            std::thread::sleep(remaining.min(WAIT_MAX));
+        }
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.interrupted.load(Ordering::Acquire)
     }
 }
 
@@ -308,8 +320,8 @@ struct Throttle {
 }
 
 impl Throttle {
-    /// Returns how long a thread that has processed `bytes` has to wait.
-    fn wait_for(&self, bytes: u64, bytes_per_second_max: f64) -> Duration {
+    /// Charges `bytes` to the shared rate limit. Returns how long the calling thread has to wait.
+    fn charge(&self, bytes: u64, bytes_per_second_max: f64) -> Duration {
         let cost_s = bytes as f64 / bytes_per_second_max.max(1.0);
         let cost = Duration::try_from_secs_f64(cost_s).unwrap_or(Duration::ZERO);
         let now = Instant::now();
@@ -448,9 +460,9 @@ mod tests {
         let throttle = Throttle::default();
         // The waits are slightly shorter than 1000 and 2000 seconds, because time passes between
         // the calls.
-        assert!(throttle.wait_for(1_000_000, 1e3) > Duration::from_secs(990));
-        assert!(throttle.wait_for(1_000_000, 1e3) > Duration::from_secs(1980));
-        assert!(Throttle::default().wait_for(1000, f64::MAX) < Duration::from_millis(1));
+        assert!(throttle.charge(1_000_000, 1e3) > Duration::from_secs(990));
+        assert!(throttle.charge(1_000_000, 1e3) > Duration::from_secs(1980));
+        assert!(Throttle::default().charge(1000, f64::MAX) < Duration::from_millis(1));
     }
 
     #[test]
