@@ -48,7 +48,8 @@ impl Source<'_> {
         // tiered storage. A snapshot is usable from the lower of the two on.
         let first_base = self.segments.first().map_or(0, |first| first.base_offset());
         let start = first_base.min(self.log_start);
-        let mut producers = newest_snapshot(self.dir, self.snapshots, start, offset)?;
+        self.remove_snapshots_after(offset)?;
+        let mut producers = self.load_latest_snapshot(start)?;
 
         // First replay the batches below the log start offset. They are deleted, but their
         // producers can still send a retry (KIP-360), so the sequence numbers are needed.
@@ -65,6 +66,49 @@ impl Source<'_> {
 
         self.advance(&mut producers, offset, offset, at_segment)?;
         Ok(producers)
+    }
+
+    fn remove_snapshots_after(&mut self, offset: i64) -> Result<()> {
+        while let Some(latest) = self.snapshots.last().copied()
+            && latest > offset
+        {
+            self.remove_snapshot(latest)?;
+        }
+        Ok(())
+    }
+
+    /// Loads the latest valid snapshot, and removes the invalid ones after it. Without one, the
+    /// state is empty at `start`. A snapshot before `start` is not used, because the batches that
+    /// follow it are gone.
+    fn load_latest_snapshot(&mut self, start: i64) -> Result<ProducerState> {
+        while let Some(offset) = self.snapshots.last().copied()
+            && offset >= start
+        {
+            let path = self.dir.file(FileKind::Snapshot, offset);
+            let bytes = std::fs::read(&path).map_err(StorageError::io("read", &path))?;
+            match ProducerState::from_snapshot(&bytes, offset) {
+                Ok(producers) => return Ok(producers),
+                Err(error) => {
+                    tracing::warn!(
+                        path = %path.display(),
+                        %error,
+                        "discarded invalid producer snapshot"
+                    );
+                    self.remove_snapshot(offset)?;
+                }
+            }
+        }
+
+        let mut producers = ProducerState::default();
+        producers.set_end_offset(start);
+        Ok(producers)
+    }
+
+    fn remove_snapshot(&mut self, offset: i64) -> Result<()> {
+        let path = self.dir.file(FileKind::Snapshot, offset);
+        self.dir.disk.remove(&path)?;
+        self.snapshots.remove(&offset);
+        Ok(())
     }
 
     /// Applies the batches from the end of `producers` up to `offset`. The last segment ends at
@@ -91,7 +135,7 @@ impl Source<'_> {
 
             let next = segments.get(index + 1);
             let end_offset = next.map_or(log_end, |next| next.base_offset());
-            self.replay(segment, end_offset, offset, producers)?;
+            self.check_and_replay(segment, end_offset, offset, producers)?;
         }
 
         producers.set_end_offset(offset);
@@ -101,7 +145,7 @@ impl Source<'_> {
     /// Applies the batches of a segment that `producers` lacks, up to the offset `until`. The
     /// segment ends at `end_offset`. The replay reads only headers and would not notice a wrong
     /// checksum, so unchecked batches are scanned first.
-    fn replay(
+    fn check_and_replay(
         &mut self,
         segment: &Segment,
         end_offset: i64,
@@ -117,9 +161,10 @@ impl Source<'_> {
             }
         }
 
-        // `false`: the log may be compacted, so an offset gap is no sign of damage. The scan covers
-        // the whole file, so all positions count as checked afterwards.
-        let scanned = find_damage(segment, size, end_offset, false)?;
+        // The log may be compacted, so an offset gap is no sign of damage. The scan covers the
+        // whole file, so all positions count as checked afterwards.
+        let is_uncompacted = false;
+        let scanned = find_damage(segment, size, end_offset, is_uncompacted)?;
         merge(self.damaged_ranges, segment, scanned);
         segment.integrity().add_checked(0..u64::MAX);
 
@@ -185,7 +230,7 @@ pub(super) fn at_last_segment(
         dir: partition_dir,
         segments,
         damaged_ranges,
-        log_start: first_base.min(tiered_start.unwrap_or(i64::MAX)),
+        log_start: tiered_start.map_or(first_base, |start| start.min(first_base)),
         snapshots: &mut snapshots,
     };
     source.producers_at(last_base, |_, _| Ok(()))
@@ -249,69 +294,29 @@ pub(super) fn replay(
 /// Like [`replay`], for positions that may contain damaged ranges.
 pub(super) fn replay_around(
     segment: &Segment,
-    mut positions: Range<u64>,
+    positions: Range<u64>,
     until: i64,
     damaged_ranges: &[DamagedRange],
     producers: &mut ProducerState,
     aborts: &mut Vec<AbortedTxn>,
 ) -> Result<()> {
-    let start = positions.start;
-    let is_ahead = |range: &&DamagedRange| {
-        range.segment_base == segment.base_offset() && range.position >= start
-    };
+    let ranges_ahead = damaged_ranges.iter().filter(|range| {
+        range.segment_base == segment.base_offset() && range.position >= positions.start
+    });
 
-    for range in damaged_ranges.iter().filter(is_ahead) {
-        let intact = positions.start..range.position;
+    let mut intact_from = positions.start;
+    for range in ranges_ahead {
+        let intact = intact_from..range.position;
         replay(segment, intact, until, producers, aborts, |_| Ok(()))?;
         // The damage starts after the requested offsets, so the state lacks nothing.
         if range.first_offset >= until {
             return Ok(());
         }
 
-        positions.start = range.end;
+        intact_from = range.end;
         producers.has_skipped_damage = true;
     }
 
-    replay(segment, positions, until, producers, aborts, |_| Ok(()))
-}
-
-/// Loads the latest valid snapshot from `start` to `end`; without one, the state is empty at
-/// `start`. Removes the invalid snapshots that it tries, and those after `end`.
-fn newest_snapshot(
-    partition_dir: &PartitionDir,
-    snapshots: &mut BTreeSet<i64>,
-    start: i64,
-    end: i64,
-) -> Result<ProducerState> {
-    while let Some(offset) = snapshots.last().copied() {
-        let path = partition_dir.file(FileKind::Snapshot, offset);
-        if offset > end {
-            partition_dir.disk.remove(&path)?;
-            snapshots.remove(&offset);
-            continue;
-        }
-        // The batches between this snapshot and `start` are gone, so no replay can continue from
-        // it.
-        if offset < start {
-            break;
-        }
-
-        let bytes = std::fs::read(&path).map_err(StorageError::io("read", &path))?;
-        match ProducerState::from_snapshot(&bytes, offset) {
-            Ok(producers) => return Ok(producers),
-            Err(error) => {
-                tracing::warn!(
-                    path = %path.display(),
-                    %error,
-                    "discarded invalid producer snapshot"
-                );
-                partition_dir.disk.remove(&path)?;
-                snapshots.remove(&offset);
-            }
-        }
-    }
-
-    let mut producers = ProducerState::default();
-    producers.set_end_offset(start);
-    Ok(producers)
+    let intact = intact_from..positions.end;
+    replay(segment, intact, until, producers, aborts, |_| Ok(()))
 }

@@ -67,19 +67,7 @@ impl Log {
     pub fn apply_retention(&self, now_ms: i64) -> Result<u32> {
         let config = self.config();
 
-        // Another process may have removed segment files, which the steps below must be able to
-        // open.
-        match self.replace_missing_files_if_changed() {
-            // Retention must work on a full disk.
-            Err(error) if error.is_disk_full() => {}
-            replaced => replaced?,
-        }
-        match self.check_expired_timestamps(&config, now_ms) {
-            // Compaction, a truncation or the deletion of the topic has removed a segment in the
-            // meantime.
-            Err(error) if error.is_not_found() => {}
-            checked => checked?,
-        }
+        self.check_before_retention(&config, now_ms)?;
 
         let mut writer = self.lock_writer();
         if self.is_closed() {
@@ -92,21 +80,16 @@ impl Log {
         }
 
         let segments = self.segments.load_full();
-        let mut deletable = self.count_expired(&segments, &config, now_ms)?;
+        let expired = self.count_expired(&segments, &config, now_ms)?;
         let needs_copies = self.needs_remote_copies(&config);
-        if needs_copies {
-            if deletable == segments.len() {
-                // The active segment has expired too, but can only be copied after a roll. If the
-                // disk is full, the next run tries again, and this one still frees the segments
-                // that have a copy.
-                if let Err(error) = self.roll(&mut writer, self.log_end_offset(), now_ms)
-                    && !error.is_disk_full()
-                {
-                    return Err(error);
-                }
+        let deletable = if needs_copies {
+            if expired == segments.len() {
+                self.roll_to_copy(&mut writer, now_ms)?;
             }
-            deletable = deletable.min(self.count_without_pending_copy());
-        }
+            expired.min(self.count_without_pending_copy())
+        } else {
+            expired
+        };
         if deletable == 0 {
             return Ok(0);
         }
@@ -118,6 +101,35 @@ impl Log {
         }
         self.remove_oldest(&writer, needs_copies, deletable, now_ms)?;
         Ok(u32::try_from(deletable).unwrap_or(u32::MAX))
+    }
+
+    /// Replaces missing files and corrects wrong timestamps, on which retention would otherwise
+    /// rely. The caller must not hold the lock of the log.
+    fn check_before_retention(&self, config: &LogConfig, now_ms: i64) -> Result<()> {
+        // Another process may have removed segment files, which retention must be able to open.
+        // A full disk is no reason to stop, because retention frees space.
+        if let Err(error) = self.replace_missing_files_if_changed()
+            && !error.is_disk_full()
+        {
+            return Err(error);
+        }
+
+        match self.check_expired_timestamps(config, now_ms) {
+            // Compaction, a truncation or the deletion of the topic has removed a segment in the
+            // meantime.
+            Err(error) if error.is_not_found() => Ok(()),
+            checked => checked,
+        }
+    }
+
+    /// Completes an expired active segment, which cannot be copied to remote storage before that.
+    fn roll_to_copy(&self, writer: &mut Writer, now_ms: i64) -> Result<()> {
+        match self.roll(writer, self.log_end_offset(), now_ms) {
+            Ok(_) => Ok(()),
+            // The next run tries again, and this one still frees the segments that have a copy.
+            Err(error) if error.is_disk_full() => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Returns the number of oldest segments that need no remote copy any more: they have one, or

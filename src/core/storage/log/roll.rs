@@ -27,6 +27,14 @@ use crate::names::FileKind;
 use crate::producer_state::ProducerState;
 use crate::segment::{OFFSET_SPAN_MAX, Segment, index_of};
 
+/// The offsets below which a flush has made the log durable.
+struct Synced {
+    /// The next recovery point.
+    records_end: i64,
+    /// The next indexed point.
+    indexes_end: i64,
+}
+
 impl Log {
     /// Returns the segment for the next batch: the active one, or a new one if a roll is due.
     pub(super) fn segment_for(
@@ -37,17 +45,16 @@ impl Log {
         header: &BatchHeader,
         now_ms: i64,
     ) -> Result<Arc<Segment>> {
-        match self.segments.active() {
-            Some(active) if !must_roll(writer, config, &active, size_bytes, header, now_ms)? => {
-                Ok(active)
-            }
-            _ => {
-                // On a follower of a compacted log, the batch may start far after the log end. The
-                // segment starts near the batch, so that its indexes can address the offsets.
-                let base_offset = self.log_end_offset().max(lowest_offset(header));
-                self.roll(writer, base_offset, now_ms)
-            }
+        if let Some(active) = self.segments.active()
+            && !must_roll(writer, config, &active, size_bytes, header, now_ms)?
+        {
+            return Ok(active);
         }
+
+        // On a follower of a compacted log, the batch may start far after the log end. The segment
+        // starts near the batch, so that its indexes can address the offsets.
+        let base_offset = self.log_end_offset().max(lowest_offset(header));
+        self.roll(writer, base_offset, now_ms)
     }
 
     /// Completes the active segment and starts a new one at `base_offset`, unless the active one
@@ -169,47 +176,57 @@ impl Log {
         // Startup does not accept records without their topic id.
         self.dir.sync_new_dir()?;
 
-        let recovery_point = self.recovery_point();
-        // Read the log end before the segment list: if the log rolls in between, the list contains
-        // one more segment, but always the one with this log end.
-        let end = self.offsets.end();
-        let segments = self.segments.load_full();
+        let synced = self.sync_segments_before(offset)?;
 
-        // Sync only the segments before `offset`. Deferred I/O passes the base offset of the active
-        // segment, which it does not sync.
-        let count = segments.partition_point(|segment| segment.base_offset() < offset);
-        // A segment below the recovery point still needs a sync if it was completed after its
-        // records were synced.
-        let unsynced_from = recovery_point.min(self.flush_state.indexed_point());
-        let first = index_of(&segments, unsynced_from);
-        let mut indexed_point = unsynced_from;
-        for (index, segment) in segments.iter().enumerate().take(count).skip(first) {
-            let next = segments.get(index + 1);
-            self.sync_segment(segment, next.is_some(), recovery_point)?;
-            // The indexes of the active segment were not synced, so the point stops at its start.
-            indexed_point = next.unwrap_or(segment).base_offset();
-        }
-
-        let synced_end = match segments.get(count) {
-            Some(next) => next.base_offset(),
-            None => end.offset,
-        };
         // Recovery does not read the synced batches again, so leader epochs must be durable before
         // the recovery point advances.
-        self.epochs.persist(synced_end, Durability::Synced)?;
-        self.flush_state.advance(indexed_point, synced_end);
+        self.epochs
+            .persist(synced.records_end, Durability::Synced)?;
+        self.flush_state
+            .advance(synced.indexes_end, synced.records_end);
         Ok(())
     }
 
-    /// Syncs a segment, and its indexes if it `is_finished`. A segment that was never synced also
+    /// Syncs the segments that start before `offset` and have unsynced records or indexes. Requires
+    /// the flush lock.
+    fn sync_segments_before(&self, offset: i64) -> Result<Synced> {
+        let recovery_point = self.recovery_point();
+        // Read the log end before the segment list: if the log rolls in between, the list contains
+        // one more segment, but always the one with this log end.
+        let log_end = self.offsets.end().offset;
+        let segments = self.segments.load_full();
+
+        // A segment below the recovery point still needs a sync if it was completed after its
+        // records were synced.
+        let mut indexes_end = recovery_point.min(self.flush_state.indexed_point());
+        let first = index_of(&segments, indexes_end);
+        // Deferred I/O passes the base offset of the active segment, which it does not sync.
+        let count = segments.partition_point(|segment| segment.base_offset() < offset);
+
+        for (index, segment) in segments.iter().enumerate().take(count).skip(first) {
+            let next = segments.get(index + 1);
+            let is_completed = next.is_some();
+            self.sync_segment(segment, is_completed, recovery_point)?;
+            // The indexes of the active segment were not synced, so this stops at its start.
+            indexes_end = next.unwrap_or(segment).base_offset();
+        }
+
+        let first_unsynced = segments.get(count);
+        Ok(Synced {
+            records_end: first_unsynced.map_or(log_end, |segment| segment.base_offset()),
+            indexes_end,
+        })
+    }
+
+    /// Syncs a segment, and its indexes if it `is_completed`. A segment that was never synced also
     /// needs its producer snapshot and its name to be durable.
     fn sync_segment(
         &self,
         segment: &Segment,
-        is_finished: bool,
+        is_completed: bool,
         recovery_point: i64,
     ) -> Result<()> {
-        match segment.sync(is_finished) {
+        match segment.sync(is_completed) {
             // Retention has removed the segment in the meantime, so there is nothing to sync.
             Err(error) if error.is_not_found() => return Ok(()),
             synced => synced?,
@@ -221,7 +238,7 @@ impl Log {
         }
 
         // Completing the segment may have created an index file, so the directory must be synced.
-        if is_new || is_finished {
+        if is_new || is_completed {
             self.disk().sync_dir(&self.dir.path())?;
         }
         Ok(())
@@ -289,20 +306,16 @@ impl Log {
         }
 
         let end = self.offsets.end();
-        let old_end = writer.replace_previous_end(end.offset);
-        // `old_end` is the log end offset of the last call. A completed segment that starts below
-        // it is marked with its indexes, the active one without them. Newer segments stay trusted.
+        let previous_end = writer.replace_previous_end(end.offset);
         for segment in self.segments.load().iter() {
-            if segment.base_offset() < end.segment_base.min(old_end) {
-                segment.integrity().set_unchecked(segment.size_bytes());
-            } else if segment.base_offset() < old_end {
-                // Checking the index would slow down the reads at the log end.
-                segment.integrity().set_unchecked_batches(end.position);
+            let predates_last_call = segment.base_offset() < previous_end;
+            if predates_last_call {
+                mark_unchecked(segment, end);
             }
             segment.close_files_if_unused()?;
         }
 
-        self.damage.raise_unchecked_end(old_end);
+        self.damage.raise_unchecked_end(previous_end);
         Ok(())
     }
 
@@ -312,6 +325,17 @@ impl Log {
             .path()
             .to_str()
             .is_some_and(|path| path.ends_with("-delete"))
+    }
+}
+
+/// Makes reads check the batches of a segment again, and its indexes if it is completed.
+fn mark_unchecked(segment: &Segment, log_end: End) {
+    let is_completed = segment.base_offset() < log_end.segment_base;
+    if is_completed {
+        segment.integrity().set_unchecked(segment.size_bytes());
+    } else {
+        // Checking the index would slow down the reads at the log end.
+        segment.integrity().set_unchecked_batches(log_end.position);
     }
 }
 

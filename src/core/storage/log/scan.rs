@@ -52,15 +52,30 @@ struct Run {
 }
 
 impl Run {
+    /// Returns whether this run is one batch whose offset is too high for both of its neighbours:
+    /// the run that ends at the offset `previous_end`, and the batch `next` directly after it.
+    ///
+    /// Suppose that three adjacent batches have the offsets 10..20, 900..910 and 30..40. The middle
+    /// one follows an offset gap, and the third starts before its end. The middle one has a damaged
+    /// offset.
+    fn is_outlier(&self, previous_end: i64, next: &Self) -> bool {
+        let follows_gap = previous_end < self.offsets.start;
+        let next_goes_back =
+            previous_end < next.offsets.start && next.offsets.start < self.offsets.end;
+        self.is_single_batch && self.is_adjacent_to(next) && follows_gap && next_goes_back
+    }
+
+    /// Returns whether `next` starts at the position where this run ends.
+    fn is_adjacent_to(&self, next: &Self) -> bool {
+        self.positions.end == next.positions.start
+    }
+
     /// Returns whether the damage before this run appears to have zeroed the high bytes of its
     /// offset. `next_offset` is the first offset after the run.
     ///
     /// A batch starts with its big-endian base offset. Zeros that reach into this field turn
     /// 0x012345 into 0x45 or 0x2345, and the checksum remains valid.
-    fn has_zeroed_offset(&self, next_offset: Option<i64>) -> bool {
-        let Some(next_offset) = next_offset else {
-            return false;
-        };
+    fn has_zeroed_offset(&self, next_offset: i64) -> bool {
         // A second batch in the run confirms the offset. So does a next run that follows without a
         // gap.
         if !self.is_single_batch || next_offset <= self.offsets.end {
@@ -102,12 +117,20 @@ pub(super) struct Scanned {
     pub has_valid_tail: bool,
 }
 
+/// The batches of a file that have a valid checksum.
+struct ValidBatches {
+    /// The batches whose offsets can be in the segment.
+    runs: Vec<Run>,
+    /// Position after the last batch, even if that is in no run.
+    end_position: u64,
+}
+
 impl Scan<'_> {
     /// Reads the complete file. Unreadable sectors count as invalid bytes. Blocks.
     pub fn run(&self) -> crate::error::Result<Scanned> {
         let file = self.segment.open_log()?;
-        let (runs, valid_end) = self
-            .runs(&file)
+        let valid = self
+            .read_valid_batches(&file)
             .map_err(|error| self.segment.walk_failed(error))?;
 
         let mut damaged_ranges = Vec::new();
@@ -115,37 +138,15 @@ impl Scan<'_> {
             position: 0,
             offset: self.segment.base_offset(),
         };
-        let mut runs = largest_increasing(&runs).into_iter().peekable();
-        while let Some(run) = runs.next() {
-            let next = runs.peek().copied();
-            let follows_damage = run.positions.start > end.position;
-            let skipped_offsets = run.offsets.start.abs_diff(end.offset);
-
-            // No later batch confirms the offset of the last batch. In a log without compaction,
-            // each skipped offset needs at least one byte in the damage before the batch. If more
-            // offsets are skipped, the offset of the batch is itself damaged.
-            let is_unconfirmed = next.is_none() && run.is_single_batch && self.end_offset.is_none();
-            if is_unconfirmed
-                && self.is_uncompacted
-                && skipped_offsets > run.positions.start - end.position
-            {
-                break;
-            }
-
-            let next_offset = next.map(|next| next.offsets.start).or(self.end_offset);
-            if follows_damage && run.has_zeroed_offset(next_offset) {
+        let mut chosen = largest_increasing(&valid.runs).into_iter().peekable();
+        while let Some(run) = chosen.next() {
+            let next = chosen.peek().copied();
+            if self.has_damaged_offset(end, run, next) {
                 continue;
             }
 
-            // A write to the wrong position can overwrite batches with valid ones that have later
-            // offsets. No invalid bytes then precede the run: the signs are an offset gap before it
-            // and invalid bytes after it. The skipped offsets are reported as damaged.
-            let precedes_damage = match next {
-                Some(next) => next.positions.start > run.positions.end,
-                None => self.end_offset.is_some() && self.size > run.positions.end,
-            };
-            let is_misplaced = self.is_uncompacted && skipped_offsets > 0 && precedes_damage;
-            if follows_damage || is_misplaced {
+            let follows_damage = run.positions.start > end.position;
+            if follows_damage || self.is_misplaced(end, run, next) {
                 let positions = end.position..run.positions.start;
                 let offsets = end.offset..run.offsets.start;
                 damaged_ranges.push(damaged(self.segment, positions, offsets));
@@ -160,22 +161,51 @@ impl Scan<'_> {
         Ok(Scanned {
             damaged_ranges,
             end,
-            has_valid_tail: valid_end > end.position,
+            has_valid_tail: valid.end_position > end.position,
         })
     }
 
-    /// Returns all valid batches whose offsets can be in this segment, and the position after the
-    /// last valid batch.
-    fn runs(&self, file: &File) -> Result<(Vec<Run>, u64)> {
-        let mut runs = Vec::new();
-        let mut position = 0;
-        let mut valid_end = 0;
-        let mut invalid_bytes = 0;
+    /// Returns whether the offset of `run` is implausible between the last intact batch, which ends
+    /// at `previous`, and the `next` run.
+    fn has_damaged_offset(&self, previous: Boundary, run: &Run, next: Option<&Run>) -> bool {
+        let skipped_bytes = run.positions.start - previous.position;
+        let skipped_offsets = run.offsets.start.abs_diff(previous.offset);
 
-        loop {
+        match next.map(|next| next.offsets.start).or(self.end_offset) {
+            Some(next_offset) => skipped_bytes > 0 && run.has_zeroed_offset(next_offset),
+            // Nothing confirms the offset of the last batch. In a log without compaction, each
+            // skipped offset needs at least one byte in the damage before the batch.
+            None => run.is_single_batch && self.is_uncompacted && skipped_offsets > skipped_bytes,
+        }
+    }
+
+    /// Returns whether a write to the wrong position appears to have put `run` over the batches
+    /// after `previous`. No invalid bytes then precede the run: the signs are an offset gap before
+    /// it and invalid bytes after it.
+    fn is_misplaced(&self, previous: Boundary, run: &Run, next: Option<&Run>) -> bool {
+        let follows_gap = run.offsets.start != previous.offset;
+        let precedes_damage = match next {
+            Some(next) => next.positions.start > run.positions.end,
+            None => self.end_offset.is_some() && self.size > run.positions.end,
+        };
+        self.is_uncompacted && follows_gap && precedes_damage
+    }
+
+    /// Reads the file from start to end, and skips its invalid bytes.
+    fn read_valid_batches(&self, file: &File) -> Result<ValidBatches> {
+        let mut search = Search {
+            scan: self,
+            file,
+            failed_checksum_bytes: 0,
+        };
+        let mut runs = Vec::new();
+        let mut end_position = 0;
+
+        let mut next_valid = Some(0);
+        while let Some(position) = next_valid {
             let mut walk = BatchIter::batches(file, position, self.size).tolerating_read_errors();
             while let Some((positioned, bytes)) = none_if_invalid(walk.next_complete())? {
-                valid_end = positioned.end();
+                end_position = positioned.end();
                 if self.fits(&positioned) {
                     self.add(&mut runs, &positioned, bytes);
                 }
@@ -183,82 +213,75 @@ impl Scan<'_> {
 
             let invalid = walk.position();
             if invalid == self.size {
-                return Ok((runs, valid_end));
+                break;
             }
+            next_valid = search.skip_invalid(invalid, self.expected_offset(&runs, invalid))?;
+        }
 
-            // The header of the invalid batch is trusted only if all bytes before it are intact: it
-            // is the first of the file, or follows a single run that starts the file. After earlier
-            // damage, this position could be inside a record.
-            let expected = match runs.as_slice() {
-                [] if invalid == 0 => Some(self.segment.base_offset()),
-                [only] if only.positions == (0..invalid) => Some(only.offsets.end),
-                _ => None,
-            };
-            match self.next_valid(file, invalid, expected, &mut invalid_bytes)? {
-                Some(next) => position = next,
-                None => return Ok((runs, valid_end)),
-            }
+        Ok(ValidBatches { runs, end_position })
+    }
+
+    /// Returns the offset of the batch at `position`, if all bytes before it are intact: it is the
+    /// first of the file, or follows a single run that starts the file. After earlier damage, the
+    /// position could be inside a record.
+    fn expected_offset(&self, runs: &[Run], position: u64) -> Option<i64> {
+        match runs {
+            [] if position == 0 => Some(self.segment.base_offset()),
+            [only] if only.positions == (0..position) => Some(only.offsets.end),
+            _ => None,
         }
     }
 
     /// Appends a valid batch to the last run, or starts a new run with it.
     fn add(&self, runs: &mut Vec<Run>, positioned: &PositionedBatch, bytes: &[u8]) {
+        let base_offset = self.segment.base_offset();
         // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before
         // the base offset.
-        let first = positioned
-            .batch
-            .first_offset(bytes)
-            .max(self.segment.base_offset());
-        let next = positioned.batch.next_offset();
+        let first_offset = positioned.batch.first_offset(bytes).max(base_offset);
+        let batch = Run {
+            positions: positioned.position..positioned.end(),
+            offsets: first_offset..positioned.batch.next_offset(),
+            is_single_batch: true,
+        };
+
         let is_full = runs.len() >= RUNS_MAX;
-        // End offset of the run before the last one.
-        let end_before_last = runs
-            .iter()
-            .nth_back(1)
-            .map_or(self.segment.base_offset(), |run| run.offsets.end);
+        let before_last = runs.iter().nth_back(1);
+        let end_before_last = before_last.map_or(base_offset, |run| run.offsets.end);
+        runs.pop_if(|last| last.is_outlier(end_before_last, &batch));
 
-        // Suppose that three adjacent batches have the offsets 10..20, 900..910 and 30..40. The
-        // middle one follows an offset gap, and the third starts before its end. The middle one has
-        // a damaged offset, so its run is dropped.
-        runs.pop_if(|last| {
-            let is_previous_batch =
-                last.is_single_batch && last.positions.end == positioned.position;
-            let follows_gap = end_before_last < last.offsets.start;
-            is_previous_batch
-                && follows_gap
-                && (end_before_last + 1..last.offsets.end).contains(&first)
-        });
-
-        // The file name confirms the offsets of a run at the start of the file, so no later batch
-        // can replace it.
-        if let Some(run) = runs.first()
-            && run.positions.start == 0
-            && run.offsets.start == self.segment.base_offset()
-            && first < run.offsets.end
-        {
+        if self.precedes_confirmed_end(runs, first_offset) {
             return;
         }
 
-        let continues = |last: &Run| {
-            let is_adjacent = last.positions.end == positioned.position;
-            let is_consecutive = last.offsets.end == first || (is_full && last.offsets.end < first);
-            // Suppose that a misplaced copy of the batches 10..20 precedes the real batches 10..40.
-            // Splitting the real run at 20, the end of the previous run, lets `largest_increasing`
-            // choose either copy of 10..20 and keep 20..40.
-            is_adjacent && is_consecutive && first != end_before_last
+        let is_continued = |last: &Run| {
+            let is_consecutive = last.offsets.end == first_offset;
+            let is_ignored_gap = is_full && last.offsets.end < first_offset;
+            last.is_adjacent_to(&batch) && (is_consecutive || is_ignored_gap)
         };
+        // Suppose that a misplaced copy of the batches 10..20 precedes the real batches 10..40.
+        // Splitting the real run at 20, the end of the previous run, lets `largest_increasing`
+        // choose either copy of 10..20 and keep 20..40.
+        let must_split = first_offset == end_before_last;
+
         match runs.last_mut() {
-            Some(last) if continues(last) => {
-                last.positions.end = positioned.end();
-                last.offsets.end = next;
+            Some(last) if is_continued(last) && !must_split => {
+                last.positions.end = batch.positions.end;
+                last.offsets.end = batch.offsets.end;
                 last.is_single_batch = false;
             }
-            _ => runs.push(Run {
-                positions: positioned.position..positioned.end(),
-                offsets: first..next,
-                is_single_batch: true,
-            }),
+            _ => runs.push(batch),
         }
+    }
+
+    /// Returns whether `offset` is below the end of a run that starts the file with the base
+    /// offset. The file name confirms the offsets of that run, so no later batch can replace it.
+    fn precedes_confirmed_end(&self, runs: &[Run], offset: i64) -> bool {
+        let Some(first) = runs.first() else {
+            return false;
+        };
+        let is_confirmed =
+            first.positions.start == 0 && first.offsets.start == self.segment.base_offset();
+        is_confirmed && offset < first.offsets.end
     }
 
     /// Returns whether the offsets of a batch can be in this segment: not below its base offset,
@@ -275,19 +298,24 @@ impl Scan<'_> {
             && i32::try_from(last - base).is_ok()
             && self.end_offset.is_none_or(|end| last < end)
     }
+}
 
-    /// Returns the position of the first valid batch after the invalid one at `invalid`, which
-    /// should have the offset `expected`.
-    fn next_valid(
-        &self,
-        file: &File,
-        invalid: u64,
-        expected: Option<i64>,
-        invalid_bytes: &mut u64,
-    ) -> Result<Option<u64>> {
-        let mut reader = BatchIter::one(file, invalid, self.size).tolerating_read_errors();
+/// The search for the valid batches that follow the invalid parts of a file.
+struct Search<'a> {
+    scan: &'a Scan<'a>,
+    file: &'a File,
+    /// Total size of the candidates with a wrong checksum: see [`INVALID_BYTES_FACTOR_MAX`].
+    failed_checksum_bytes: u64,
+}
+
+impl Search<'_> {
+    /// Returns the position of the first valid batch after the invalid one at `invalid`. The header
+    /// of the invalid batch is trusted only if it has the `expected_offset`.
+    fn skip_invalid(&mut self, invalid: u64, expected_offset: Option<i64>) -> Result<Option<u64>> {
+        let file = self.file;
+        let mut reader = BatchIter::one(file, invalid, self.scan.size).tolerating_read_errors();
         // `damaged_size` needs the records too, but is called only for a trusted header.
-        let front_bytes = if expected.is_some() {
+        let front_bytes = if expected_offset.is_some() {
             SKIPPED_BYTES_MAX
         } else {
             HEADER_BYTES
@@ -299,12 +327,12 @@ impl Scan<'_> {
             // contain them verbatim. Only the position after this message is tried.
             Ok(AnyBatch::Legacy(message)) => {
                 let next = invalid + message.size_bytes() as u64;
-                if self.is_valid_at(file, next)? {
+                if self.is_valid_at(next)? {
                     return Ok(Some(next));
                 }
                 None
             }
-            Ok(AnyBatch::Current(header)) if Some(header.base_offset) == expected => {
+            Ok(AnyBatch::Current(header)) if Some(header.base_offset) == expected_offset => {
                 damaged_size(&header, front)
             }
             _ => None,
@@ -312,20 +340,12 @@ impl Scan<'_> {
 
         // If the size of the invalid batch is unknown, the next batch can start at any later byte.
         let from = invalid + skipped_bytes.unwrap_or(1) as u64;
-        self.search(file, &mut reader, from, invalid_bytes)
+        self.try_each_position(&mut reader, from)
     }
 
-    /// Tries each position from `from` on, and returns the first one with a valid batch of magic 2.
-    /// `invalid_bytes` is the total size of the candidates with a wrong checksum: see
-    /// [`INVALID_BYTES_FACTOR_MAX`].
-    fn search(
-        &self,
-        file: &File,
-        reader: &mut BatchIter<'_>,
-        from: u64,
-        invalid_bytes: &mut u64,
-    ) -> Result<Option<u64>> {
-        for start in (from..self.size).step_by(SEARCH_CHUNK_BYTES) {
+    /// Returns the first position from `from` on that has a valid batch of magic 2.
+    fn try_each_position(&mut self, reader: &mut BatchIter<'_>, from: u64) -> Result<Option<u64>> {
+        for start in (from..self.scan.size).step_by(SEARCH_CHUNK_BYTES) {
             // The chunks overlap, so that each header is complete in one of them.
             let chunk = reader.bytes_at(start, SEARCH_CHUNK_BYTES + HEADER_BYTES - 1)?;
             let with_magic = (start..)
@@ -336,25 +356,29 @@ impl Scan<'_> {
                 let Ok(batch) = AnyBatch::parse(window) else {
                     continue;
                 };
-                let candidate = PositionedBatch { batch, position };
-                let size_bytes = batch.size_bytes() as u64;
-                let is_too_expensive = size_bytes > LARGE_BATCH_BYTES
-                    && *invalid_bytes > self.size * INVALID_BYTES_FACTOR_MAX;
-                if !self.fits(&candidate) || candidate.end() > self.size || is_too_expensive {
+                if !self.is_worth_checking(&PositionedBatch { batch, position }) {
                     continue;
                 }
 
-                if self.is_valid_at(file, position)? {
+                if self.is_valid_at(position)? {
                     return Ok(Some(position));
                 }
-                *invalid_bytes += size_bytes;
+                self.failed_checksum_bytes += batch.size_bytes() as u64;
             }
         }
         Ok(None)
     }
 
-    fn is_valid_at(&self, file: &File, position: u64) -> Result<bool> {
-        let mut walk = BatchIter::one(file, position, self.size).tolerating_read_errors();
+    /// Returns whether `candidate` can be a batch of the segment, and its checksum is affordable.
+    fn is_worth_checking(&self, candidate: &PositionedBatch) -> bool {
+        let is_too_expensive = candidate.batch.size_bytes() as u64 > LARGE_BATCH_BYTES
+            && self.failed_checksum_bytes > self.scan.size * INVALID_BYTES_FACTOR_MAX;
+        self.scan.fits(candidate) && candidate.end() <= self.scan.size && !is_too_expensive
+    }
+
+    /// Reads the batch at `position`, and returns whether its checksum is valid.
+    fn is_valid_at(&self, position: u64) -> Result<bool> {
+        let mut walk = BatchIter::one(self.file, position, self.scan.size).tolerating_read_errors();
         Ok(none_if_invalid(walk.next_complete())?.is_some())
     }
 }

@@ -54,17 +54,9 @@ impl Log {
         // transaction index is valid.
         self.disk().sync_dir(&self.dir.path())?;
 
-        // Rename from the last segment to the first. Startup discards every `.swap` file at or
-        // after the base offset of a `.cleaned` file, so the final rename commits all segments at
-        // once.
-        //
         // The renames run without the lock, so they can also fail because the partition was deleted
         // meanwhile. `prepare_swap` therefore checks the log before it reports their error.
-        let committed = bases
-            .iter()
-            .rev()
-            .try_for_each(|base| self.rename_files(*base, CLEANED_SUFFIX, SWAP_SUFFIX))
-            .and_then(|()| self.disk().sync_dir(&self.dir.path()));
+        let committed = self.commit_cleaned(bases);
 
         let writer = self.lock_writer();
         if let Err(error) = self.prepare_swap(old, truncations, committed) {
@@ -82,6 +74,16 @@ impl Log {
         self.deferred_io
             .unlink_later(self.disk(), old_files, now_ms, delay_ms);
         Ok(synced?)
+    }
+
+    /// Renames the `.cleaned` files to `.swap`, from the last segment to the first. Startup
+    /// discards every `.swap` file at or after the base offset of a `.cleaned` file, so the final
+    /// rename commits all segments at once.
+    fn commit_cleaned(&self, bases: &[i64]) -> Result<()> {
+        for base in bases.iter().rev() {
+            self.rename_files(*base, CLEANED_SUFFIX, SWAP_SUFFIX)?;
+        }
+        self.disk().sync_dir(&self.dir.path())
     }
 
     /// Opens the files of the `old` segments for their readers. Fails if the log has changed, or
@@ -115,37 +117,36 @@ impl Log {
     }
 
     /// Like [`Log::exchange_segments`], for old segments that are already in the quarantine, at the
-    /// paths `kept`. If the exchange does not take place, the old segments stay in the log, so
-    /// their files in the quarantine are deleted again.
+    /// paths `quarantined`. If the exchange does not take place, the old segments stay in the log,
+    /// so their files in the quarantine are deleted again.
     pub(crate) fn exchange_kept_segments(
         &self,
         old: &[Arc<Segment>],
-        kept: &[PathBuf],
+        quarantined: &[PathBuf],
         bases: &[i64],
         truncations: u64,
         now_ms: i64,
     ) -> Result<(), CleanError> {
-        let exchanged = self.exchange_segments(old, bases, truncations, now_ms);
-
-        let is_unchanged = match exchanged {
-            Ok(()) => false,
-            Err(CleanError::Aborted) => true,
-            // The error may have occurred before or after the commit, which is the rename of the
-            // first segment. If its `.cleaned` file still exists, nothing was replaced.
-            Err(_) => {
-                let is_uncommitted = |base: &i64| {
-                    with_suffix(&self.dir.file(FileKind::Log, *base), CLEANED_SUFFIX).exists()
-                };
-                bases.first().is_some_and(is_uncommitted)
-            }
+        let Err(error) = self.exchange_segments(old, bases, truncations, now_ms) else {
+            return Ok(());
         };
-        if is_unchanged {
+
+        // Other errors than an abort may have occurred before or after the commit.
+        if matches!(error, CleanError::Aborted) || self.has_uncommitted_files(bases) {
             // If this deletion fails, the files expire like the others in the quarantine.
-            let paths = kept.iter().map(PathBuf::as_path);
+            let paths = quarantined.iter().map(PathBuf::as_path);
             drop(self.disk().delete_quarantined(paths));
         }
+        Err(error)
+    }
 
-        exchanged
+    /// Returns whether the first new segment is still a `.cleaned` file on the disk. Its rename is
+    /// the commit, so nothing was replaced then. Blocks.
+    fn has_uncommitted_files(&self, bases: &[i64]) -> bool {
+        let Some(first) = bases.first() else {
+            return false;
+        };
+        with_suffix(&self.dir.file(FileKind::Log, *first), CLEANED_SUFFIX).exists()
     }
 
     /// Removes the producer snapshots before `offset`, because the log will be compacted there. The
@@ -176,12 +177,7 @@ impl Log {
         let mut new = Vec::new();
         for base in bases {
             self.rename_files(*base, SWAP_SUFFIX, "")?;
-            let exists = |kind| self.dir.file(kind, *base).exists();
-            let segment = Segment::open(&self.dir, *base, self.limits(), now_ms, exists);
-            // This loads the checksums of the entries. An index that cannot be read fails again
-            // when it is used.
-            drop(segment.txn_index().sanity_check());
-            new.push(Arc::new(segment));
+            new.push(Arc::new(self.open_replacement(*base, now_ms)));
         }
 
         let is_replaced = self.segments.replace(old, new);
@@ -196,6 +192,17 @@ impl Log {
             });
         }
         Ok(old_files)
+    }
+
+    /// Opens a new segment whose files have their final names.
+    fn open_replacement(&self, base_offset: i64, now_ms: i64) -> Segment {
+        let exists = |kind| self.dir.file(kind, base_offset).exists();
+        let segment = Segment::open(&self.dir, base_offset, self.limits(), now_ms, exists);
+
+        // This loads the checksums of the entries. An index that cannot be read fails again when it
+        // is used.
+        drop(segment.txn_index().sanity_check());
+        segment
     }
 
     /// Returns an error if segments in `old` were removed by retention, the log was truncated, or

@@ -89,41 +89,59 @@ impl Log {
         }
 
         let writer = self.lock_writer();
-        let segments = self.segments();
         let tiered_end = self.tiered_end();
 
-        // Remote storage can fill a gap if the readable part of the gap starts below the tiered
-        // end. A gap that ends within the compacted part of the log is explained by compaction, and
-        // stays.
-        let is_remote = |gap: &&Range<i64>| {
-            let starts_in_remote = gap.start.max(self.local_start_offset()) < tiered_end;
-            starts_in_remote
-                && self
-                    .cleaned_to()
-                    .is_none_or(|cleaned_to| gap.end > cleaned_to)
-        };
-        // Handling the last such gap also removes the earlier ones. The segments before it may go
-        // only if all their records have a remote copy: since startup, a repair or a truncation may
-        // have put new records into the gap.
-        if let Some(gap) = gaps.iter().rfind(is_remote)
-            && let Some(before @ [.., last]) = segments.get(..index_of(&segments, gap.end))
-            && !self.is_closed()
-            && last.next_offset()? <= tiered_end
-        {
-            tracing::warn!(
-                partition = %self.topic_partition(),
-                offsets = ?gap,
-                "log has an offset gap between two segments; serving the offsets up to its end \
-                 from remote storage"
-            );
-            let has_copies = true;
-            self.remove_oldest(&writer, has_copies, before.len(), now_ms)?;
-            // The high watermark must not be below the first local offset.
-            self.offsets.raise_high_watermark(self.local_start_offset());
+        // Removing the segments before the last such gap also removes the earlier gaps.
+        let last_remote = gaps.iter().rfind(|gap| self.is_remote_gap(gap, tiered_end));
+        if let Some(gap) = last_remote {
+            self.remove_before_gap(&writer, gap, tiered_end, now_ms)?;
         }
 
         self.suspect_missing_segments(&gaps);
         self.gaps.clear_uncompared();
+        Ok(())
+    }
+
+    /// Returns whether remote storage can fill `gap`: its readable part starts below `tiered_end`,
+    /// and compaction does not explain it.
+    fn is_remote_gap(&self, gap: &Range<i64>, tiered_end: i64) -> bool {
+        let readable_start = gap.start.max(self.local_start_offset());
+        let is_compacted = self
+            .cleaned_to()
+            .is_some_and(|cleaned_to| gap.end <= cleaned_to);
+        readable_start < tiered_end && !is_compacted
+    }
+
+    /// Removes the segments before `gap`, if all their records are below `tiered_end`.
+    fn remove_before_gap(
+        &self,
+        writer: &Writer,
+        gap: &Range<i64>,
+        tiered_end: i64,
+        now_ms: i64,
+    ) -> Result<()> {
+        let segments = self.segments();
+        let count = index_of(&segments, gap.end);
+        let Some([.., last]) = segments.get(..count) else {
+            return Ok(());
+        };
+        // Since startup, a repair or a truncation may have put new records into the gap, and those
+        // have no remote copy.
+        if self.is_closed() || last.next_offset()? > tiered_end {
+            return Ok(());
+        }
+
+        tracing::warn!(
+            partition = %self.topic_partition(),
+            offsets = ?gap,
+            "log has an offset gap between two segments; serving the offsets up to its end from \
+             remote storage"
+        );
+        let has_copies = true;
+        self.remove_oldest(writer, has_copies, count, now_ms)?;
+
+        // The high watermark must not be below the first local offset.
+        self.offsets.raise_high_watermark(self.local_start_offset());
         Ok(())
     }
 

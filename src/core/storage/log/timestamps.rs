@@ -46,34 +46,23 @@ impl Log {
         timestamp: i64,
         blocking: Blocking,
     ) -> Result<Option<FoundTimestamp>> {
-        let find = || {
-            retry_if_deleted(
-                || self.find_timestamp(timestamp, blocking),
-                StorageError::is_not_found,
-            )
-        };
-        // If the search runs into unknown damage, record its range and search once more, now
-        // skipping it.
-        let found = match find() {
-            Err(error) if self.record_new_damage(&error, blocking)? => find()?,
-            found => found?,
-        };
+        let intact = self.find_intact_timestamp(timestamp, blocking)?;
 
         // An exact match is returned even if damage precedes it.
-        if found.is_some_and(|found| found.timestamp == timestamp) {
-            return Ok(found);
+        if intact.is_some_and(|intact| intact.timestamp == timestamp) {
+            return Ok(intact);
         }
 
         // The match is newer than requested, or there is none. Damage that ends at the match, or at
         // the log end, may hide a better one. Its real timestamp is unknown, so the requested one
         // is reported.
         let damaged_ranges = self.damage.ranges();
-        let next_offset = found.map_or(self.log_end_offset(), |found| found.offset);
+        let next_offset = intact.map_or(self.log_end_offset(), |intact| intact.offset);
         let directly_before = damaged_ranges
             .iter()
             .filter(|range| range.next_offset == next_offset);
         let Some(offset) = first_damaged_offset(directly_before, self.local_start_offset()) else {
-            return Ok(found);
+            return Ok(intact);
         };
 
         Ok(Some(FoundTimestamp {
@@ -81,6 +70,28 @@ impl Log {
             timestamp,
             leader_epoch: self.epoch_of(offset).unwrap_or(NO_LEADER_EPOCH),
         }))
+    }
+
+    /// Like [`Log::find_timestamp`]. If the search runs into unknown damage, records its range and
+    /// searches once more, now skipping it.
+    fn find_intact_timestamp(
+        &self,
+        timestamp: i64,
+        blocking: Blocking,
+    ) -> Result<Option<FoundTimestamp>> {
+        let search = || {
+            retry_if_deleted(
+                || self.find_timestamp(timestamp, blocking),
+                StorageError::is_not_found,
+            )
+        };
+        let error = match search() {
+            Ok(found) => return Ok(found),
+            Err(error) => error,
+        };
+
+        let is_new_damage = self.record_new_damage(&error, blocking)?;
+        if is_new_damage { search() } else { Err(error) }
     }
 
     /// Returns the first record with the maximum timestamp of the log.
@@ -153,24 +164,22 @@ impl Log {
 
     /// A single attempt of [`Log::max_timestamp_offset`].
     fn find_max_timestamp(&self, blocking: Blocking) -> Result<Option<FoundTimestamp>> {
-        let mut newest: Option<(i64, Arc<Segment>)> = None;
-        for segment in self.segments.load_full().iter() {
+        let segments = self.segments.load_full();
+
+        // Of several segments with the maximum, the first one wins.
+        let mut newest: Option<(i64, &Arc<Segment>)> = None;
+        for segment in segments.iter() {
             let timestamp = segment.largest_timestamp(blocking)?.timestamp;
-            if newest
-                .as_ref()
-                .is_none_or(|(largest, _)| timestamp > *largest)
-            {
-                newest = Some((timestamp, Arc::clone(segment)));
+            // A negative maximum means that no record of the segment has a timestamp.
+            if timestamp >= 0 && newest.is_none_or(|(largest, _)| timestamp > largest) {
+                newest = Some((timestamp, segment));
             }
         }
 
-        // A negative maximum means that no record has a timestamp.
-        match newest {
-            Some((timestamp, segment)) if timestamp >= 0 => {
-                self.find_in_segment(&segment, timestamp, self.local_start_offset(), blocking)
-            }
-            _ => Ok(None),
-        }
+        let Some((timestamp, segment)) = newest else {
+            return Ok(None);
+        };
+        self.find_in_segment(segment, timestamp, self.local_start_offset(), blocking)
     }
 
     /// Returns the first record of a segment from `log_start` on whose timestamp is at least
@@ -182,21 +191,7 @@ impl Log {
         log_start: i64,
         blocking: Blocking,
     ) -> Result<Option<FoundTimestamp>> {
-        // An entry below `timestamp` shows that all batches up to its offset are older. An entry
-        // with exactly `timestamp` may refer to the batch to return.
-        let split = segment
-            .time_index()
-            .split_at(blocking, |entry| entry.timestamp < timestamp);
-        let split = segment.unless_truncated(split, blocking)?;
-        let floor = split
-            .before
-            .map_or(segment.base_offset(), |entry| entry.offset);
-
-        // The time index gets an entry whenever the offset index does and the maximum timestamp has
-        // risen. So the search can skip ahead to the last offset index entry before the next time
-        // entry: no batch up to there is newer than the one at `floor`. This saves reading
-        // thousands of batches with the same timestamp.
-        let last_older = split.after.map_or(floor, |next| floor.max(next.offset - 1));
+        let last_older = last_older_offset(segment, timestamp, blocking)?;
 
         let file = segment.open_log_with(blocking)?;
         let damaged_ranges = self.damage.ranges();
@@ -228,6 +223,27 @@ impl Log {
         }
         Ok(None)
     }
+}
+
+/// Returns the offset at which the time index lets a search for `timestamp` start.
+fn last_older_offset(segment: &Segment, timestamp: i64, blocking: Blocking) -> Result<i64> {
+    // An entry below `timestamp` shows that all batches up to its offset are older. An entry with
+    // exactly `timestamp` may refer to the batch to return.
+    let lookup = segment
+        .time_index()
+        .split_at(blocking, |entry| entry.timestamp < timestamp);
+    let entries = segment.unless_truncated(lookup, blocking)?;
+    let floor = entries
+        .before
+        .map_or(segment.base_offset(), |entry| entry.offset);
+
+    // The time index gets an entry whenever the offset index does and the maximum timestamp has
+    // risen. So the search can skip ahead to the last offset index entry before the next time
+    // entry: no batch up to there is newer than the one at `floor`. This saves reading thousands of
+    // batches with the same timestamp.
+    Ok(entries
+        .after
+        .map_or(floor, |next| floor.max(next.offset - 1)))
 }
 
 /// Like [`Log::find_in_segment`], in the batch whose header `walk` has just returned.

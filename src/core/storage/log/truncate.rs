@@ -32,9 +32,6 @@ use crate::segment::Segment;
 
 /// Disk space for the leader epoch checkpoint and the producer snapshot that a truncation writes.
 const SMALL_FILES_BYTES: usize = 64 << 10;
-/// An offset before all segments. With it, `check_resources` counts no space for index copies,
-/// because no segment remains.
-const NO_SEGMENT: i64 = -1;
 
 impl Log {
     /// Removes all records from `offset` on, also for concurrent readers. Batches are removed as a
@@ -70,7 +67,7 @@ impl Log {
                 .change(|epochs| epochs.truncate_from_end(self.log_end_offset()));
         }
 
-        self.check_resources(offset)?;
+        self.check_resources(self.copied_index_bytes(offset))?;
         self.segments.count_truncation();
         let outcome = self.cut_to(&mut writer, offset);
         self.complete_or_offline(outcome)
@@ -100,41 +97,51 @@ impl Log {
         }
 
         let segments = self.segments();
-        let (kept, cut) = split_after(&segments, offset);
-        if let Some(last) = kept.last() {
-            // An intact segment is copied from the first removed batch on, or not at all if it has
-            // none. If it is damaged or the lookup fails, the cut may come earlier, so the whole
-            // file is copied.
-            let position = match last.find(offset, last.size_bytes(), &[], Blocking::Allowed) {
-                Ok(first) if self.damage_in(last).is_empty() => first.map(|first| first.position),
-                _ => Some(0),
-            };
-            if let Some(position) = position {
-                self.quarantine()
-                    .copy(Reason::Truncation, last.log().path(), position)?;
-            }
+        let (remaining, removed) = split_after(&segments, offset);
+        if let Some(last) = remaining.last()
+            && let Some(position) = self.earliest_cut_position(last, offset)
+        {
+            self.quarantine()
+                .copy(Reason::Truncation, last.log().path(), position)?;
         }
 
         // The later segments are removed whole, so hard links keep them without a copy.
-        let paths = cut.iter().map(|segment| segment.log().path());
+        let paths = removed.iter().map(|segment| segment.log().path());
         self.quarantine().link(Reason::Truncation, paths)?;
         Ok(())
     }
 
-    /// Fails if there is too little disk space or there are too few file descriptors to truncate at
-    /// `offset`. The log is then unchanged and the caller can retry, whereas a failure during the
-    /// truncation takes the directory offline.
-    fn check_resources(&self, offset: i64) -> Result<()> {
-        let segments = self.segments.load();
-        let last = segments
-            .iter()
-            .rfind(|segment| segment.base_offset() <= offset);
+    /// Returns the first position of `segment` that a truncation to `offset` may remove, or `None`
+    /// if the segment ends before `offset`. Blocks.
+    fn earliest_cut_position(&self, segment: &Segment, offset: i64) -> Option<u64> {
+        let lookup = segment.find(offset, segment.size_bytes(), &[], Blocking::Allowed);
+        match lookup {
+            Ok(first_removed) if self.damage_in(segment).is_empty() => {
+                first_removed.map(|batch| batch.position)
+            }
+            // The segment is damaged or the lookup has failed, so the cut may be anywhere.
+            _ => Some(0),
+        }
+    }
 
-        // The indexes of the last remaining segment are copied.
-        let index_bytes = last.map_or(0, |last| {
-            last.offset_index().size_bytes() + last.time_index().size_bytes()
-        });
-        self.check_writable(usize::try_from(index_bytes).unwrap_or(0) + SMALL_FILES_BYTES)
+    /// Returns the size of the indexes that a truncation to `offset` copies: those of the last
+    /// remaining segment.
+    fn copied_index_bytes(&self, offset: i64) -> usize {
+        let segments = self.segments.load();
+        let (remaining, _) = split_after(&segments, offset);
+        let Some(last) = remaining.last() else {
+            return 0;
+        };
+
+        let index_bytes = last.offset_index().size_bytes() + last.time_index().size_bytes();
+        usize::try_from(index_bytes).unwrap_or(0)
+    }
+
+    /// Fails if there is too little disk space or there are too few file descriptors for a
+    /// truncation that copies `index_bytes`. The log is then unchanged and the caller can retry,
+    /// whereas a failure during the truncation takes the directory offline.
+    fn check_resources(&self, index_bytes: usize) -> Result<()> {
+        self.check_writable(index_bytes + SMALL_FILES_BYTES)
     }
 
     /// Checks that files can be created in the directory of the log, and that `bytes` can be
@@ -167,8 +174,8 @@ impl Log {
     /// Removes the segments after `offset`, and truncates the one that contains it.
     fn cut_to(&self, writer: &mut Writer, offset: i64) -> Result<()> {
         let segments = self.segments.load_full();
-        let (kept, cut) = split_after(&segments, offset);
-        let Some(last) = kept.last() else {
+        let (remaining, removed) = split_after(&segments, offset);
+        let Some(last) = remaining.last() else {
             // `offset` precedes all local segments, so the log starts again empty. With tiered
             // storage, the records before `offset` may be remote, and their producer state is not
             // on this disk. The log therefore restarts at its log start offset, from which a
@@ -178,9 +185,9 @@ impl Log {
         };
 
         self.lower_bounds(offset);
-        self.segments.set(kept.to_vec());
-        self.unlink_now(cut)?;
-        if !cut.is_empty() {
+        self.segments.set(remaining.to_vec());
+        self.unlink_now(removed)?;
+        if !removed.is_empty() {
             // Sync the deletions first. Otherwise, a power failure could restore the deleted
             // segments, and recovery would skip the truncated one.
             self.disk().sync_dir(&self.dir.path())?;
@@ -217,7 +224,8 @@ impl Log {
         let _no_flush = self.flush_state.lock();
         let mut writer = self.lock_writer();
 
-        self.check_resources(NO_SEGMENT)?;
+        // No segment remains, so no index is copied.
+        self.check_resources(0)?;
         self.segments.count_truncation();
         let outcome = self.restart_at(&mut writer, offset, restore);
         self.complete_or_offline(outcome)
@@ -230,22 +238,9 @@ impl Log {
         offset: i64,
         restore: impl FnOnce() -> Result<i64>,
     ) -> Result<()> {
-        let old = self.segments.load_full();
         self.lower_checkpointed_offsets(offset);
-
         // Remove the old files first, because the new segment may have the same name.
-        self.unlink_now(&old)?;
-        // The snapshot of the last shutdown belongs to no segment, and may have the offset of the
-        // new one.
-        for snapshot in offsets_of(&self.dir, FileKind::Snapshot)? {
-            let path = self.dir.file(FileKind::Snapshot, snapshot);
-            self.disk().remove(&path)?;
-        }
-
-        // Sync before raising the offsets, so that a power failure cannot restore the old segments
-        // or lose the topic id.
-        self.disk().sync_dir(&self.dir.path())?;
-        self.dir.sync_new_dir()?;
+        self.unlink_all_segments()?;
 
         // The leader epoch of the record before `offset` is unknown. If an old epoch were kept, the
         // leader would report a diverging epoch.
@@ -265,6 +260,23 @@ impl Log {
         writer.set_snapshot_offset(offset);
 
         self.finish_truncation(writer, offset)
+    }
+
+    /// Durably deletes the files of all segments, and all producer snapshots.
+    fn unlink_all_segments(&self) -> Result<()> {
+        self.unlink_now(&self.segments.load_full())?;
+        // The snapshot of the last shutdown belongs to no segment, and may have the offset of the
+        // next one.
+        for snapshot in offsets_of(&self.dir, FileKind::Snapshot)? {
+            let path = self.dir.file(FileKind::Snapshot, snapshot);
+            self.disk().remove(&path)?;
+        }
+
+        // Sync before the caller raises the offsets, so that a power failure cannot restore the old
+        // segments or lose the topic id.
+        self.disk().sync_dir(&self.dir.path())?;
+        self.dir.sync_new_dir()?;
+        Ok(())
     }
 
     /// Publishes `offset` as the log end, and adjusts the leader epochs, the producer state and the

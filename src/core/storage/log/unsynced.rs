@@ -30,6 +30,14 @@ use crate::quarantine::Reason;
 
 const READ_CHUNK_BYTES: usize = 64 << 10;
 
+/// Returns whether `range` is a hole, and not only a gap after a segment that ends early.
+fn is_hole(range: &DamagedRange) -> bool {
+    let has_invalid_bytes = range.position < range.end;
+    // A transaction was open at the start of the range.
+    let may_contain_marker = range.first_undecided_offset < range.first_offset;
+    has_invalid_bytes || may_contain_marker
+}
+
 impl Log {
     /// Returns whether a recovery has found the record at `offset` damaged, and it was not known to
     /// be synced at that time.
@@ -44,23 +52,38 @@ impl Log {
     /// repaired yet. The recovery point may have passed them since, so it no longer identifies
     /// them.
     pub(super) fn record_damage_at_start(&self, earlier: &[Range<i64>]) {
-        let mut ranges = self.damaged_ranges().to_vec();
-        ranges.retain_mut(|range| {
-            // The unsynced part starts at the unsynced offsets of this start, or earlier if
-            // `earlier` has the same range. Ranges are matched by their end: one with another end
-            // has grown into records that were synced since.
-            let earlier_offsets = earlier
-                .iter()
-                .find(|offsets| offsets.end == range.next_offset);
-            let synced_end = earlier_offsets
-                .map_or(i64::MAX, |offsets| offsets.start)
-                .min(self.damage.unsynced_offsets().start);
+        let mut unsynced_ranges = Vec::new();
+        for range in self.damaged_ranges().iter() {
+            if let Some(part) = self.unsynced_part(range, earlier)
+                && self.is_readable(&part)
+            {
+                unsynced_ranges.push(part);
+            }
+        }
+        self.damage.set_unsynced_ranges(unsynced_ranges);
+    }
 
-            // Only the unsynced part of the range is recorded.
-            range.first_offset = range.first_offset.max(synced_end);
-            range.next_offset >= synced_end && self.is_readable(range)
-        });
-        self.damage.set_unsynced_ranges(ranges);
+    /// Returns `range` without its synced offsets, or `None` if it ends before the unsynced ones.
+    /// Those start where this start has found them, or earlier if `earlier` has the same range.
+    fn unsynced_part(&self, range: &DamagedRange, earlier: &[Range<i64>]) -> Option<DamagedRange> {
+        let current_start = self.damage.unsynced_offsets().start;
+        // Ranges are matched by their end: one with another end has grown into records that were
+        // synced since.
+        let same_range = earlier
+            .iter()
+            .find(|offsets| offsets.end == range.next_offset);
+        let unsynced_start = match same_range {
+            Some(offsets) => offsets.start.min(current_start),
+            None => current_start,
+        };
+        if range.next_offset < unsynced_start {
+            return None;
+        }
+
+        Some(DamagedRange {
+            first_offset: range.first_offset.max(unsynced_start),
+            ..*range
+        })
     }
 
     /// Removes the damage that a power failure can have caused. The quarantine keeps the truncated
@@ -72,43 +95,43 @@ impl Log {
         now_ms: i64,
     ) -> Result<(), AppendError> {
         let end_offset = self.log_end_offset();
-        let dropped = self.droppable_ranges();
+        let droppable = self.droppable_ranges();
 
-        // A range without invalid bytes is only a gap: its segment ends early. Like Apache Kafka,
-        // the log keeps the segments after a gap. But if a transaction was open there, the gap may
-        // have contained its marker, and so it counts as a hole, too.
-        let is_hole = |range: &&DamagedRange| {
-            range.position < range.end || range.first_undecided_offset < range.first_offset
-        };
-        let hole = dropped.iter().find(is_hole);
-        if let Some(hole) = hole {
-            self.keep_and_truncate(hole.first_offset, || self.keep_from(hole))?;
+        let first_hole = droppable.iter().find(|range| is_hole(range));
+        if let Some(hole) = first_hole {
+            self.keep_and_truncate(hole.first_offset, || self.quarantine_from(hole))?;
         }
+        let lost_from = first_hole.map_or(end_offset, |hole| hole.first_offset);
 
-        let lost_from = hole.map_or(end_offset, |hole| hole.first_offset);
-        for gap in dropped.iter().filter(|gap| gap.first_offset < lost_from) {
-            self.report_dropped(gap.first_offset, gap.next_offset);
-
-            let _writer = self.lock_writer();
-            self.retain_damaged_ranges(|range| range != gap);
+        // Like Apache Kafka, the log keeps the segments after a gap.
+        for gap in droppable.iter().filter(|gap| gap.first_offset < lost_from) {
+            self.forget_gap(gap);
         }
 
         // A high watermark above the log end shows that the end of the log is lost, even without a
         // hole.
-        let lost_end = end_offset.max(high_watermark);
-        if lost_from < lost_end {
-            self.report_dropped(lost_from, lost_end);
-
-            // The lost records may include transaction markers. If each batch is synced and only
-            // records above the high watermark are lost, no lost marker was acknowledged, and the
-            // coordinator sends it again. In all other cases, the open transactions must be
-            // aborted.
-            let syncs_each_batch = self.config.load().flush_messages == 1;
-            if !syncs_each_batch || lost_from < high_watermark {
-                self.abort_open_transactions(now_ms)?;
-            }
+        let lost = lost_from..end_offset.max(high_watermark);
+        if lost.is_empty() {
+            return Ok(());
         }
-        Ok(())
+        self.report_dropped(lost.start, lost.end);
+
+        // The lost records may include transaction markers. If each batch is synced and only
+        // records above the high watermark are lost, no lost marker was acknowledged, and the
+        // coordinator sends it again.
+        let syncs_each_batch = self.config.load().flush_messages == 1;
+        if syncs_each_batch && lost.start >= high_watermark {
+            return Ok(());
+        }
+        self.abort_open_transactions(now_ms)
+    }
+
+    /// Reports the offsets of `gap` as dropped, and removes it from the damaged ranges.
+    fn forget_gap(&self, gap: &DamagedRange) {
+        self.report_dropped(gap.first_offset, gap.next_offset);
+
+        let _writer = self.lock_writer();
+        self.retain_damaged_ranges(|range| range != gap);
     }
 
     /// Returns the damaged ranges of the log that consist only of unsynced records.
@@ -161,23 +184,23 @@ impl Log {
     }
 
     /// Adds the bytes from `hole` on to the quarantine.
-    fn keep_from(&self, hole: &DamagedRange) -> Result<(), StorageError> {
+    fn quarantine_from(&self, hole: &DamagedRange) -> Result<(), StorageError> {
         let segments = self.segments();
-        let (kept, removed) = split_after(&segments, hole.first_offset);
-        let Some(cut) = kept.last() else {
+        let (remaining, removed) = split_after(&segments, hole.first_offset);
+        let Some(last) = remaining.last() else {
             return Ok(());
         };
 
         // If invalid bytes follow the last batch of a segment, the truncation starts in the next
         // one.
-        let position = if cut.base_offset() == hole.segment_base {
+        let position = if last.base_offset() == hole.segment_base {
             hole.position
         } else {
             0
         };
-        if position < cut.size_bytes() {
+        if position < last.size_bytes() {
             self.quarantine()
-                .copy(Reason::Truncation, cut.log().path(), position)?;
+                .copy(Reason::Truncation, last.log().path(), position)?;
         }
 
         let paths = removed.iter().map(|segment| segment.log().path());

@@ -20,6 +20,15 @@ use crate::offset_index::OffsetPosition;
 use crate::reads::Blocking;
 use crate::time_index::TimestampOffset;
 
+/// Converts the error for a damaged index to `None`.
+fn none_if_corrupt<E>(lookup: Result<E>) -> Result<Option<E>> {
+    match lookup {
+        Ok(entry) => Ok(Some(entry)),
+        Err(StorageError::Corrupt { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
 impl Segment {
     pub(crate) fn integrity(&self) -> &Integrity {
         &self.integrity
@@ -160,7 +169,8 @@ impl Segment {
         // Only raise the timestamp. One that is too high merely delays retention, and `actual`
         // omits the batches after any damage.
         let mut tail = self.tail.lock();
-        if actual.timestamp > self.largest(&mut tail)?.timestamp {
+        let current = self.load_largest(&mut tail)?;
+        if actual.timestamp > current.timestamp {
             tail.largest = Some(actual);
             self.report_damaged_index();
         }
@@ -185,23 +195,19 @@ impl Segment {
     /// ends before such an offset, the file has lost batches. The missing offsets alone prove
     /// nothing, because compaction removes offsets. Neither does an index that is damaged itself.
     pub(crate) fn indexes_refer_to(&self, first: i64, end: i64) -> Result<bool> {
-        let unless_damaged = |result| match result {
-            Err(StorageError::Corrupt { .. }) => Ok(false),
-            result => result,
-        };
+        let missing = first..end;
+        let last_by_offset = self.offset_index.last();
+        let last_by_time = self.time_index.last();
 
         // An empty index returns a stand-in for the start of the segment, and a preallocated one
         // may end with zeros. The `> 0` tests exclude both.
-        let missing = first..end;
-        let by_offset = self
-            .offset_index
-            .last()
-            .map(|last| last.position > 0 && missing.contains(&last.offset));
-        let by_time = self
-            .time_index
-            .last()
-            .map(|last| last.timestamp > 0 && missing.contains(&last.offset));
-
-        Ok(unless_damaged(by_offset)? || unless_damaged(by_time)?)
+        if let Some(last) = none_if_corrupt(last_by_offset)?
+            && last.position > 0
+            && missing.contains(&last.offset)
+        {
+            return Ok(true);
+        }
+        let last = none_if_corrupt(last_by_time)?;
+        Ok(last.is_some_and(|last| last.timestamp > 0 && missing.contains(&last.offset)))
     }
 }

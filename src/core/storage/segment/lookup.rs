@@ -17,6 +17,7 @@ use crate::batch_iter::{
 };
 use crate::error::Result;
 use crate::index_file::Split;
+use crate::offset_index::OffsetPosition;
 use crate::reads::Blocking;
 
 impl Segment {
@@ -141,29 +142,39 @@ impl Segment {
             }
         }
 
-        let Some(before) = before else {
-            return Ok(walk_from(0));
+        let position = match before {
+            Some(entry) => self.check_start_position(entry, damaged_ranges, blocking)?,
+            None => 0,
         };
+        Ok(walk_from(position))
+    }
 
+    /// Checks an index entry, and returns the position at which a walk from it starts. If the entry
+    /// is wrong, requests a new index and returns the start of the segment.
+    fn check_start_position(
+        &self,
+        entry: OffsetPosition,
+        damaged_ranges: &[DamagedRange],
+        blocking: Blocking,
+    ) -> Result<u32> {
         // An entry that points into a damaged range has no batch. The walk starts at that range,
         // and skips it.
-        let position = u64::from(before.position);
-        let range = damaged_ranges.iter().find(|range| {
+        let enclosing_range = damaged_ranges.iter().find(|range| {
             range.segment_base == self.base_offset
-                && (range.position..range.end).contains(&position)
-                && range.first_offset <= before.offset
+                && (range.position..range.end).contains(&u64::from(entry.position))
+                && range.first_offset <= entry.offset
         });
-        if let Some(range) = range {
-            return Ok(walk_from(u32::try_from(range.position).unwrap_or(0)));
+        if let Some(range) = enclosing_range {
+            return Ok(u32::try_from(range.position).unwrap_or(0));
         }
 
-        if !self.is_valid_entry(before, blocking)? {
-            self.report_damaged_index();
-            // Iterating from the start of the segment takes long.
-            blocking.check()?;
-            return Ok(walk_from(0));
+        if self.is_valid_entry(entry, blocking)? {
+            return Ok(entry.position);
         }
 
-        Ok(walk_from(before.position))
+        self.report_damaged_index();
+        // Iterating from the start of the segment takes long.
+        blocking.check()?;
+        Ok(0)
     }
 }

@@ -107,6 +107,21 @@ struct Tail {
     created_ms: i64,
 }
 
+/// The point from which a truncation removes the batches and the index entries of a segment.
+struct Cut {
+    /// `None` if the segment ends before `offset`, so that nothing is removed.
+    position: Option<u64>,
+    offset: i64,
+}
+
+impl Cut {
+    /// Extends the truncation to a batch or a damaged range that starts at this point.
+    fn move_back_to(&mut self, position: u64, offset: i64) {
+        self.position = Some(self.position.map_or(position, |old| old.min(position)));
+        self.offset = self.offset.min(offset);
+    }
+}
+
 impl Segment {
     /// Opens a segment. `exists` returns whether it has the index file of a type.
     pub(crate) fn open(
@@ -236,7 +251,7 @@ impl Segment {
         let mut tail = self.tail.lock();
         let mut new_tail = *tail;
         for batch in batches {
-            self.index(&mut new_tail, &batch, position, limits)?;
+            self.add_to_indexes(&mut new_tail, &batch, position, limits)?;
             position += batch.size_bytes() as u64;
         }
         *tail = new_tail;
@@ -277,14 +292,14 @@ impl Segment {
     }
 
     /// Adds the index entries for a batch at `position`, both for appends and for recovery.
-    fn index(
+    fn add_to_indexes(
         &self,
         tail: &mut Tail,
         batch: &AnyBatch,
         position: u64,
         limits: SegmentLimits,
     ) -> Result<()> {
-        let mut largest = self.largest(tail)?;
+        let mut largest = self.load_largest(tail)?;
         largest.raise_to(batch);
         tail.largest = Some(largest);
         if position == 0 {
@@ -323,28 +338,27 @@ impl Segment {
         limits: SegmentLimits,
     ) -> Result<()> {
         let mut tail = self.tail.lock();
-        self.index(&mut tail, &positioned.batch, positioned.position, limits)
+        self.add_to_indexes(&mut tail, &positioned.batch, positioned.position, limits)
     }
 
-    /// Updates the index files after a rebuild. `is_closed` is set for a completed segment, and not
-    /// for the active one.
+    /// Updates the index files after a rebuild. `is_completed` is false for the active segment.
     pub(crate) fn finish_rebuild(
         &self,
         aborts: &[AbortedTxn],
-        is_closed: bool,
+        is_completed: bool,
         durability: Durability,
     ) -> Result<()> {
         // The transaction index comes first: startup trusts a segment as soon as the other two
         // exist.
         self.txn_index.replace(aborts, durability)?;
 
-        if is_closed {
+        if is_completed {
             self.store_largest_timestamp()?;
         }
         self.offset_index.finish_rebuild(durability)?;
         self.time_index.finish_rebuild(durability)?;
 
-        if is_closed {
+        if is_completed {
             self.seal()?;
         }
         Ok(())
@@ -376,7 +390,7 @@ impl Segment {
     /// Adds the maximum timestamp to the time index, unless that has it already.
     fn store_largest_timestamp(&self) -> Result<()> {
         let mut tail = self.tail.lock();
-        let largest = self.largest(&mut tail)?;
+        let largest = self.load_largest(&mut tail)?;
         drop(tail);
 
         self.time_index.maybe_append(largest)
@@ -401,11 +415,11 @@ impl Segment {
             // It must be read from the time index.
             blocking.check()?;
         }
-        self.largest(&mut tail)
+        self.load_largest(&mut tail)
     }
 
     /// Returns the maximum timestamp of `tail`, which is loaded from the time index on first use.
-    fn largest(&self, tail: &mut Tail) -> Result<TimestampOffset> {
+    fn load_largest(&self, tail: &mut Tail) -> Result<TimestampOffset> {
         if let Some(largest) = tail.largest {
             return Ok(largest);
         }
@@ -549,44 +563,53 @@ impl Segment {
     /// the first removed offset, which is less than `offset` if that is inside a batch or a damaged
     /// range.
     pub(crate) fn truncate_to(&self, offset: i64, damaged_ranges: &[DamagedRange]) -> Result<i64> {
-        // A damaged range is removed as a whole, like a batch.
-        let first_damage = damaged_ranges
-            .iter()
-            .filter(|range| range.segment_base == self.base_offset && range.next_offset > offset)
-            .min_by_key(|range| range.first_offset);
-        let offset = first_damage.map_or(offset, |range| range.first_offset.min(offset));
-
-        // Cut at the damaged range or at the first removed batch, whichever comes first in the
-        // file. With neither, the segment ends before `offset`.
-        let first_batch =
-            self.find(offset, self.size_bytes(), damaged_ranges, Blocking::Allowed)?;
-        let positions = [
-            first_damage.map(|range| range.position),
-            first_batch.map(|batch| batch.position),
-        ];
-        let Some(position) = positions.into_iter().flatten().min() else {
-            return Ok(offset);
+        let cut = self.find_cut(offset, damaged_ranges)?;
+        let Some(position) = cut.position else {
+            return Ok(cut.offset);
         };
 
-        let first_offset = match first_batch {
-            Some(batch) => self.first_record_offset(&batch)?,
-            None => offset,
-        };
-        // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start before
-        // the base offset.
-        let offset = offset.min(first_offset.max(self.base_offset));
-
-        self.offset_index.truncate_to(offset)?;
-        self.time_index.truncate_to(offset)?;
+        self.offset_index.truncate_to(cut.offset)?;
+        self.time_index.truncate_to(cut.offset)?;
         // A damaged transaction index must not fail the truncation. It is rebuilt later.
-        match self.txn_index.truncate_to(offset) {
+        match self.txn_index.truncate_to(cut.offset) {
             Err(error) if error.is_damage() => self.reject_txn_index(),
             truncated => truncated?,
         }
 
         self.cut_at(position)?;
         self.measure_tail(damaged_ranges)?;
-        Ok(offset)
+        Ok(cut.offset)
+    }
+
+    /// Returns where a truncation to `offset` cuts the segment. Batches and damaged ranges are
+    /// removed as a whole, so the cut moves back to the start of the first one that is affected.
+    fn find_cut(&self, offset: i64, damaged_ranges: &[DamagedRange]) -> Result<Cut> {
+        let mut cut = Cut {
+            position: None,
+            offset,
+        };
+
+        let first_damage = damaged_ranges
+            .iter()
+            .filter(|range| range.segment_base == self.base_offset && range.next_offset > offset)
+            .min_by_key(|range| range.first_offset);
+        if let Some(range) = first_damage {
+            cut.move_back_to(range.position, range.first_offset);
+        }
+
+        let first_batch = self.find(
+            cut.offset,
+            self.size_bytes(),
+            damaged_ranges,
+            Blocking::Allowed,
+        )?;
+        if let Some(batch) = first_batch {
+            // In a segment of Apache Kafka, a compressed message set of magic 0 or 1 may start
+            // before the base offset.
+            let first_offset = self.first_record_offset(&batch)?.max(self.base_offset);
+            cut.move_back_to(batch.position, first_offset);
+        }
+        Ok(cut)
     }
 
     /// Rebuilds the [`Tail`] from the batches after the last index entry.
@@ -658,14 +681,12 @@ impl Segment {
             self.time_index.last().err(),
             self.txn_index.entries().err(),
         ];
-        match errors
-            .into_iter()
-            .flatten()
-            .find(|error| !error.is_damage())
-        {
-            Some(error) => Err(error),
-            None => Ok(()),
+        for error in errors.into_iter().flatten() {
+            if !error.is_damage() {
+                return Err(error);
+            }
         }
+        Ok(())
     }
 
     pub(crate) fn has_some_index(&self) -> bool {

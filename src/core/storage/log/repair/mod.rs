@@ -74,7 +74,7 @@ pub struct Rewrite<'a> {
     /// Size of the batches that were taken from the old segments.
     copied_bytes: u64,
     /// Position and offset after the last batch that was read from the old segments.
-    copied: Option<(u64, i64)>,
+    read_end: Option<(u64, i64)>,
 
     /// Producer state after the last batch.
     producers: ProducerState,
@@ -163,7 +163,7 @@ impl Log {
             old: old.to_vec(),
             offsets,
             damaged_ranges,
-            copied: None,
+            read_end: None,
             truncations,
             bases: Vec::new(),
             output: None,
@@ -268,7 +268,7 @@ impl Rewrite<'_> {
         let file = segment.open_log()?;
 
         // Continue after the previous call if that has ended in this segment.
-        let (position, mut expected) = match self.copied {
+        let (position, mut expected) = match self.read_end {
             Some((position, next_offset)) if next_offset > base => (position, next_offset),
             _ => (0, base),
         };
@@ -291,7 +291,7 @@ impl Rewrite<'_> {
             }
 
             expected = positioned.batch.next_offset();
-            self.copied = Some((positioned.end(), expected));
+            self.read_end = Some((positioned.end(), expected));
             // The walk may start before `offsets`. Those batches are only checked for their order.
             if expected > offsets.start {
                 self.append(&positioned.batch, bytes)?;
@@ -318,7 +318,7 @@ impl Rewrite<'_> {
             return Err(out_of_order(&self.log.path(), first_offset));
         }
 
-        self.open_segments(batch.last_offset())?;
+        self.open_replacements_up_to(batch.last_offset())?;
         let is_full = self
             .output
             .as_ref()
@@ -410,7 +410,7 @@ impl Rewrite<'_> {
     }
 
     /// Starts a new segment for each old one that starts at or before `offset`.
-    fn open_segments(&mut self, offset: i64) -> Result<()> {
+    fn open_replacements_up_to(&mut self, offset: i64) -> Result<()> {
         loop {
             // Index of the first old segment that has no new one yet.
             let next = self
@@ -452,7 +452,7 @@ impl Rewrite<'_> {
     /// [`CleanError::Aborted`] if the log was truncated or has lost one of them.
     pub fn finish(mut self, is_compacted_differently: bool) -> Result<usize> {
         // Each old segment gets a replacement, even if no batch is left for it.
-        self.open_segments(i64::MAX)?;
+        self.open_replacements_up_to(i64::MAX)?;
         self.finish_segment()?;
         let log = self.log;
 
@@ -464,11 +464,11 @@ impl Rewrite<'_> {
         // have filled an offset gap. A larger size is the sign of a filled gap, unless different
         // compaction explains it.
         let old_bytes: u64 = self.old.iter().map(|segment| segment.size_bytes()).sum();
-        let has_skipped_damage = log.damage.was_skipped()
+        let lacks_repaired_batches = log.damage.was_skipped()
             || self.has_new_abort()
             || (self.size_bytes > old_bytes && !is_compacted_differently);
-        if has_skipped_damage || is_compacted_differently {
-            self.replay_later_segments(has_skipped_damage, is_compacted_differently)?;
+        if lacks_repaired_batches || is_compacted_differently {
+            self.replay_later_segments(lacks_repaired_batches, is_compacted_differently)?;
         }
 
         if self.has_unknown_epoch {
