@@ -84,6 +84,14 @@ impl Identity {
     }
 }
 
+/// The state that the last heartbeat was due to report.
+#[derive(Default)]
+struct LastReport {
+    /// `None` before the first heartbeat.
+    metadata_offset: Option<i64>,
+    cordoned_dirs: Vec<Uuid>,
+}
+
 /// A registered broker.
 pub struct BrokerLifecycle {
     controller: ControllerLink,
@@ -180,34 +188,27 @@ impl BrokerLifecycle {
     /// session of a busy broker must not expire. Responses can be late because a controller in this
     /// process responds only after the node has applied all earlier metadata changes.
     ///
-    /// Some metadata changes cause an additional heartbeat: see `report_is_due`.
+    /// Some metadata changes cause an additional heartbeat: see `wait_for_change_to_report`.
     pub async fn send_heartbeats(
         &self,
         dir_failures: &FailedDirs,
         report: impl Fn() -> ReplicaReport,
     ) {
-        let period = Duration::from_millis(self.identity.heartbeat_interval_ms);
-        // A request to a controller that does not respond times out before the next heartbeat is
-        // due.
-        let request_timeout = period * 3 / 4;
-        let mut interval = interval(period);
+        let mut interval = interval(self.heartbeat_interval());
         interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
         let mut published = self.controller.published();
-        // The metadata offset and the cordoned directories at the last heartbeat; -1 before the
-        // first.
-        let mut reported_offset = -1;
-        let mut reported_cordons = Vec::new();
+        let mut last_report = LastReport::default();
         let mut was_fenced = true;
         loop {
             tokio::select! {
                 _ = interval.tick() => {}
                 () = dir_failures.next() => {}
-                () = self.report_is_due(&mut published, reported_offset, &reported_cordons) => {}
-                () = is_set(&self.is_leaving) => return,
+                () = self.wait_for_change_to_report(&mut published, &last_report) => {}
+                () = wait_until_set(&self.is_leaving) => return,
             }
-            reported_offset = published.borrow_and_update().offset;
-            reported_cordons = self.cordoned_dirs();
+            last_report.metadata_offset = Some(published.borrow_and_update().offset);
+            last_report.cordoned_dirs = self.cordoned_dirs();
 
             if self.controller.is_metadata_blocked() {
                 // The metadata log waits for disk space or file descriptors. This broker would not
@@ -220,29 +221,14 @@ impl BrokerLifecycle {
                 report: Some(report()),
                 ..Heartbeat::default()
             };
-            let Some(result) = self
-                .periodic_heartbeat(&request, request_timeout, period)
-                .await
+            let Some(HeartbeatResponse { is_fenced, .. }) = self.periodic_heartbeat(&request).await
             else {
-                debug!("heartbeat delayed: applying metadata changes");
                 continue;
-            };
-            let is_fenced = match result {
-                Ok(response) => response.is_fenced,
-                Err(problem) => {
-                    log_failed_heartbeat(&problem);
-                    continue;
-                }
             };
 
             dir_failures.record_acknowledged(request.offline_log_dirs);
             *self.accepted_at.lock() = Instant::now();
-
-            match (was_fenced, is_fenced) {
-                (true, false) => info!("the controller unfenced this broker"),
-                (false, true) => warn!("the controller fenced this broker"),
-                _ => {}
-            }
+            log_fencing_change(was_fenced, is_fenced);
             was_fenced = is_fenced;
 
             if is_fenced {
@@ -250,48 +236,71 @@ impl BrokerLifecycle {
                 // interval.
                 interval.reset_after(Duration::from_millis(RETRY_INTERVAL_MS));
             } else if self.lacks_log_dirs() {
-                self.register_log_dirs(&dir_failures.ids(), request_timeout)
+                self.register_log_dirs(&dir_failures.ids(), self.request_timeout())
                     .await;
             }
         }
     }
 
-    /// Sends a heartbeat. Returns `None` if the controller runs in this process and has not
-    /// responded within `period`.
-    async fn periodic_heartbeat(
-        &self,
-        request: &Heartbeat,
-        request_timeout: Duration,
-        period: Duration,
-    ) -> Option<Result<HeartbeatResponse, Problem>> {
-        let response = self.heartbeat(request, request_timeout);
-        match self.controller.remote_controllers() {
+    fn heartbeat_interval(&self) -> Duration {
+        Duration::from_millis(self.identity.heartbeat_interval_ms)
+    }
+
+    /// Returns a timeout with which a request to a controller that does not respond ends before the
+    /// next heartbeat is due.
+    fn request_timeout(&self) -> Duration {
+        self.heartbeat_interval() * 3 / 4
+    }
+
+    /// Sends a heartbeat. Logs the reason and returns `None` if it fails, or if the controller runs
+    /// in this process and has not responded within the heartbeat interval.
+    async fn periodic_heartbeat(&self, request: &Heartbeat) -> Option<HeartbeatResponse> {
+        let response = self.heartbeat(request, self.request_timeout());
+        let result = match self.controller.remote_controllers() {
             // The request has its own timeout. A second one here could expire while a new
             // connection is being opened.
-            Some(_) => Some(response.await),
-            None => timeout(period, response).await.ok(),
+            Some(_) => Ok(response.await),
+            None => timeout(self.heartbeat_interval(), response).await,
+        };
+
+        match result {
+            Ok(Ok(response)) => Some(response),
+            Ok(Err(problem)) => {
+                log_failed_heartbeat(&problem);
+                None
+            }
+            Err(_elapsed) => {
+                debug!("heartbeat delayed: applying metadata changes");
+                None
+            }
         }
     }
 
     /// Resolves when the cordoned log directories have changed, or when this node has applied
-    /// metadata after `reported_offset` while another broker is in controlled shutdown. The
+    /// metadata since the last report while another broker is in controlled shutdown. The
     /// controller lets that broker stop only after the heartbeats of all others have confirmed that
     /// they know the new leaders of its partitions.
-    async fn report_is_due(
+    async fn wait_for_change_to_report(
         &self,
         published: &mut watch::Receiver<Arc<Image>>,
-        reported_offset: i64,
-        reported_cordons: &[Uuid],
+        last_report: &LastReport,
     ) {
-        let is_leaving = |broker: &Broker| {
+        let is_shutting_down = |broker: &Broker| {
             broker.id != self.identity.broker_id && broker.in_controlled_shutdown && !broker.fenced
         };
         let awaits_report = |image: &Arc<Image>| {
-            if self.cordoned_dirs() != reported_cordons {
+            if self.cordoned_dirs() != last_report.cordoned_dirs {
                 return true;
             }
-            image.offset > reported_offset
-                && image.brokers.values().any(|broker| is_leaving(broker))
+
+            let is_newer = last_report
+                .metadata_offset
+                .is_none_or(|offset| image.offset > offset);
+            is_newer
+                && image
+                    .brokers
+                    .values()
+                    .any(|broker| is_shutting_down(broker))
         };
 
         if published.wait_for(awaits_report).await.is_err() {
@@ -389,6 +398,14 @@ impl BrokerLifecycle {
     }
 }
 
+fn log_fencing_change(was_fenced: bool, is_fenced: bool) {
+    match (was_fenced, is_fenced) {
+        (true, false) => info!("the controller unfenced this broker"),
+        (false, true) => warn!("the controller fenced this broker"),
+        _ => {}
+    }
+}
+
 fn log_failed_heartbeat(problem: &Problem) {
     match problem.code {
         ErrorCode::StaleBrokerEpoch => warn!(
@@ -401,6 +418,6 @@ fn log_failed_heartbeat(problem: &Problem) {
 }
 
 /// Waits until the flag is set. This cannot fail, because the sender outlives this call.
-async fn is_set(flag: &watch::Sender<bool>) {
+async fn wait_until_set(flag: &watch::Sender<bool>) {
     let _ = flag.subscribe().wait_for(|is_set| *is_set).await;
 }

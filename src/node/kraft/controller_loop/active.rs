@@ -13,7 +13,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use ottla_base::{Clock, ErrorCode};
 use ottla_config::{BrokerConfig, Settings as _, keys};
@@ -86,6 +86,32 @@ pub(super) struct Proposed {
     pub early_responses: PendingResponses,
     /// Responses to send after this node's subscribers have applied the change.
     pub responses: PendingResponses,
+}
+
+/// A round in progress.
+#[derive(Default)]
+struct Round {
+    /// Monotonic time after which the round starts no further command.
+    deadline_ms: i64,
+    /// See [`Proposed::early_responses`].
+    early_responses: PendingResponses,
+    /// See [`Proposed::responses`].
+    responses: PendingResponses,
+    /// Submission time of the last operation that was taken from the command queue.
+    last_submitted: Option<Instant>,
+    /// The sender of a [`Command::Stop`].
+    stop_request: Option<oneshot::Sender<()>>,
+}
+
+impl Round {
+    /// Returns an upper limit for the time that the commands still in the queue have waited. They
+    /// were all submitted after the last command that was taken.
+    fn queue_time(&self, commands: &mpsc::Receiver<Command>) -> Duration {
+        match self.last_submitted {
+            Some(submitted) if !commands.is_empty() => submitted.elapsed(),
+            _ => Duration::ZERO,
+        }
+    }
 }
 
 /// Kind of records that have been written since the last fsync.
@@ -268,68 +294,80 @@ impl Active {
         first: Option<Command>,
         commands: &mut mpsc::Receiver<Command>,
     ) -> Result<Option<oneshot::Sender<()>>, MetadataLogError> {
-        let deadline_ms = self.clock.monotonic_ms() + ROUND_MS_MAX;
-        let mut responses = Vec::new();
-        let mut early_responses = Vec::new();
-        let mut stop = None;
-        let mut last_submitted = None;
+        let mut round = Round {
+            deadline_ms: self.clock.monotonic_ms() + ROUND_MS_MAX,
+            ..Round::default()
+        };
 
         // Process queued heartbeats first, so that brokers whose heartbeats arrived while this
         // thread was blocked are not fenced.
+        self.take_commands(&mut round, first, commands)?;
+
+        // If the round is full, heartbeats may still be queued, and their brokers must not be
+        // fenced.
+        self.run_periodic_tasks(round.queue_time(commands))?;
+
+        // Admin operations can be slow, and heartbeats queue up while they run. They come after the
+        // check for expired sessions, which would otherwise fence the brokers of these heartbeats.
+        self.run_admin_jobs(&mut round)?;
+
+        self.write_no_op_if_idle()?;
+        self.propose(round.early_responses, round.responses);
+        Ok(round.stop_request)
+    }
+
+    /// Takes commands from the queue until the round is full or a stop is requested. Runs the
+    /// operations of brokers, and moves those of clients to `admin_jobs`.
+    fn take_commands(
+        &mut self,
+        round: &mut Round,
+        first: Option<Command>,
+        commands: &mut mpsc::Receiver<Command>,
+    ) -> Result<(), MetadataLogError> {
         let mut next = first.or_else(|| commands.try_recv().ok());
         while let Some(command) = next {
             match command {
                 Command::Write(job, respond_after, submitted) => {
-                    last_submitted = Some(submitted);
+                    round.last_submitted = Some(submitted);
                     let response = self.write(job)?;
                     match respond_after {
-                        RespondAfter::Published => responses.push(response),
-                        RespondAfter::Committed => early_responses.push(response),
+                        RespondAfter::Published => round.responses.push(response),
+                        RespondAfter::Committed => round.early_responses.push(response),
                     }
                 }
                 Command::AdminWrite(job, submitted) => {
-                    last_submitted = Some(submitted);
+                    round.last_submitted = Some(submitted);
                     self.admin_jobs.push_back(job);
                 }
                 Command::Stop(sender) => {
-                    stop = Some(sender);
+                    round.stop_request = Some(sender);
                     break;
                 }
             }
 
-            let command_count = responses.len() + early_responses.len();
             // `admin_jobs` is limited like the command queue. Otherwise moving jobs there would
             // remove the backpressure on clients.
-            if self.admin_jobs.len() >= QUEUED_MAX || self.is_round_full(command_count, deadline_ms)
-            {
+            let is_admin_queue_full = self.admin_jobs.len() >= QUEUED_MAX;
+            let command_count = round.responses.len() + round.early_responses.len();
+            if is_admin_queue_full || self.is_round_full(command_count, round.deadline_ms) {
                 break;
             }
             next = commands.try_recv().ok();
         }
+        Ok(())
+    }
 
-        // If the round is full, heartbeats may still be queued, and their brokers must not be
-        // fenced. All queued commands were submitted after the last command that was taken, so none
-        // has waited longer than `queue_time`.
-        let queue_time = match last_submitted {
-            Some(submitted) if !commands.is_empty() => submitted.elapsed(),
-            _ => Duration::ZERO,
-        };
-        self.run_periodic_tasks(queue_time)?;
-
-        // Admin operations can be slow, and heartbeats queue up while they run. They come after the
-        // check for expired sessions, which would otherwise fence the brokers of these heartbeats.
-        // Each round runs at least one admin operation, so that they cannot starve.
+    /// Runs operations of clients until the round is full, but at least one, so that they cannot
+    /// starve.
+    fn run_admin_jobs(&mut self, round: &mut Round) -> Result<(), MetadataLogError> {
         while let Some(job) = self.admin_jobs.pop_front() {
             let response = self.write(job)?;
-            responses.push(response);
-            if self.is_round_full(responses.len(), deadline_ms) {
+            round.responses.push(response);
+            if self.is_round_full(round.responses.len(), round.deadline_ms) {
                 break;
             }
         }
-
-        self.write_no_op_if_idle()?;
-        self.propose(early_responses, responses);
-        Ok(stop)
+        Ok(())
     }
 
     fn is_round_full(&self, command_count: usize, deadline_ms: i64) -> bool {

@@ -27,7 +27,7 @@ use crate::metadata_log::committed::CommittedMetadata;
 use crate::metadata_log::leading::{Confirmations, LeaderLog};
 use crate::metadata_log::quorum_state::{NO_NODE, QuorumState};
 use crate::metadata_log::store::{MetadataLog, QuorumChange, control_voters};
-use crate::observer::bootstrap;
+use crate::observer::configured_controllers;
 
 /// Creates the state of a new leader with its first records, which are not durable yet. Also
 /// returns the offset of the first one.
@@ -272,7 +272,7 @@ fn configured_controllers_except(
         is_own_endpoint || is_own_voter
     };
 
-    let mut addresses = bootstrap(config);
+    let mut addresses = configured_controllers(config);
     addresses.retain(|address| !is_own(address));
     addresses
 }

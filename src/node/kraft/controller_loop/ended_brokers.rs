@@ -228,35 +228,63 @@ impl ControllerHandle {
     pub(super) async fn fail_over_if_ended(&self, broker_id: i32, broker_epoch: i64) {
         // The connection that the previous attempt has opened.
         let mut accepted = None;
-        let mut has_closed_one = false;
-        let mut delays_ms = DELAYS_MS.into_iter().peekable();
-
-        while let Some(&delay_ms) = delays_ms.peek() {
-            let closing = closed(accepted.take());
+        for (index, delay_ms) in DELAYS_MS.into_iter().enumerate() {
             let delay = Duration::from_millis(delay_ms);
-            let was_closed = timeout(delay, closing).await.is_ok();
+            let was_closed = timeout(delay, closed(accepted.take())).await.is_ok();
             if was_closed {
-                // This attempt is an additional one, so the delay is not used up.
-                has_closed_one = true;
-            } else {
-                delays_ms.next();
+                // The close has cut this delay short, so it is not used up.
+                let delays_ms = DELAYS_MS.into_iter().skip(index);
+                return self
+                    .probe_after_close(broker_id, broker_epoch, delays_ms)
+                    .await;
             }
 
-            let connections = &self.broker_connections;
-            if !connections.may_have_ended(broker_id, broker_epoch) {
+            match self.probe(broker_id, broker_epoch).await {
+                Probe::Decided => return,
+                Probe::Undecided(connection) => accepted = connection,
+            }
+        }
+    }
+
+    /// Makes one attempt at once, and one after each of the delays.
+    ///
+    /// Their connections are not watched. A running broker with too many connections closes each
+    /// new one, and the attempts would never end.
+    async fn probe_after_close(
+        &self,
+        broker_id: i32,
+        broker_epoch: i64,
+        delays_ms: impl Iterator<Item = u64>,
+    ) {
+        if matches!(self.probe(broker_id, broker_epoch).await, Probe::Decided) {
+            return;
+        }
+
+        for delay_ms in delays_ms {
+            sleep(Duration::from_millis(delay_ms)).await;
+            if matches!(self.probe(broker_id, broker_epoch).await, Probe::Decided) {
                 return;
             }
-            let image = self.published.borrow().clone();
-            let Some(broker) = unfenced(&image, broker_id, broker_epoch) else {
-                return;
-            };
+        }
+    }
 
-            match connect(broker, self.inter_broker_listener.as_deref()).await {
-                // After the first close, connections are no longer watched. A running broker with
-                // too many connections closes each new one, and this loop would never end.
-                Connection::Accepted(stream) if !has_closed_one => accepted = Some(stream),
-                Connection::Accepted(_) | Connection::Failed => {}
-                Connection::Refused => return self.suspect(broker_id, broker_epoch).await,
+    /// Makes one attempt to connect to the broker, and suspects it if the attempt is refused.
+    async fn probe(&self, broker_id: i32, broker_epoch: i64) -> Probe {
+        let connections = &self.broker_connections;
+        if !connections.may_have_ended(broker_id, broker_epoch) {
+            return Probe::Decided;
+        }
+        let image = self.published.borrow().clone();
+        let Some(broker) = unfenced(&image, broker_id, broker_epoch) else {
+            return Probe::Decided;
+        };
+
+        match connect(broker, self.inter_broker_listener.as_deref()).await {
+            Connection::Accepted(stream) => Probe::Undecided(Some(stream)),
+            Connection::Failed => Probe::Undecided(None),
+            Connection::Refused => {
+                self.suspect(broker_id, broker_epoch).await;
+                Probe::Decided
             }
         }
     }
@@ -285,6 +313,14 @@ impl ControllerHandle {
         self.broker_connections.reached.lock().remove(&broker_id);
         self.reach(broker_id, broker_epoch).await;
     }
+}
+
+/// State of the check of a broker after one attempt.
+enum Probe {
+    /// The broker has refused the connection, or needs no check any more.
+    Decided,
+    /// The process may still be ending. Contains the connection if the broker has accepted it.
+    Undecided(Option<TcpStream>),
 }
 
 /// Result of an attempt to connect to a broker.

@@ -46,8 +46,10 @@ pub(super) enum Event {
     Levels(ReplicaKey, Levels),
     /// Response of a voter to a request of the consensus module.
     Response(Call, Response),
-    /// Result of a request that this node has sent as a follower.
+    /// Result of a request for the log that this node has sent as a follower.
     Followed(FetchOutcome),
+    /// Result of this controller's RegisterController request.
+    Registered(Result<(), Problem>),
 
     /// The subscribers of this node are ready to receive metadata.
     Publish(Publisher),
@@ -106,6 +108,7 @@ impl QuorumMember {
             // The fetch was served in an earlier epoch.
             Event::Confirmed(..) => {}
             Event::Followed(outcome) => self.handle_outcome(outcome)?,
+            Event::Registered(result) => self.handle_registered(result),
 
             Event::Resign => {
                 // The only voter has no successor, so it leads until it stops.

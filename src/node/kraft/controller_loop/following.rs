@@ -3,7 +3,7 @@
 //! The offset of a Fetch request confirms that everything before it is durable on this node. So the
 //! next request is sent only after the records of the last response have been synced.
 //!
-//! Requests run in tasks, and their results return to the controller thread as a `FetchOutcome`.
+//! Fetches run in tasks, and their results return to the controller thread as a `FetchOutcome`.
 //! They are not cancelled when the leader changes. Instead, each carries the *generation* in which
 //! it was sent, a counter of leader changes, and results of earlier generations are ignored.
 //!
@@ -35,24 +35,25 @@ use super::quorum_member::QuorumMember;
 use super::voters::voter_ids;
 use super::{OpenError, election};
 use crate::metadata_log::fetching::{FETCH_FAILED, MetadataFetcher, SnapshotFetchError};
-use crate::metadata_log::history::LeaderCheck;
+use crate::metadata_log::history::{LeaderCheck, ResponseUse};
 use crate::metadata_log::repair;
 use crate::metadata_log::restore::RESTORED;
 use crate::metadata_log::snapshot_file::SnapshotId;
-use crate::metadata_log::store::{MetadataLogError, QuorumChange, quorum_changes};
+use crate::metadata_log::store::{MetadataLogError, QuorumChange, scan_quorum_changes};
 
 /// Delay before the next request after a failed one, to the same or another controller.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Delay before a retry after an authentication failure or a snapshot that could not be stored.
-/// Also the interval between checks of this controller's registration.
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
+/// Interval between checks of this controller's registration.
+const REGISTRATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum time to find a leader that accepts the registration.
 const REGISTRATION_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Interval of the warning that this node waits for other voters.
 const WAIT_REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Result of a request. Fetch results contain the `generation` in which the request was sent;
+/// Result of a request for the log. It contains the `generation` in which the request was sent;
 /// results of earlier generations are ignored.
 pub(super) enum FetchOutcome {
     Fetched {
@@ -61,16 +62,23 @@ pub(super) enum FetchOutcome {
         response: Result<Fetched, PeerError>,
     },
     /// A part of a snapshot or of a large response has arrived, so the leader is alive.
-    Progress {
-        generation: u64,
-    },
+    Progress { generation: u64 },
     /// The download of a snapshot has ended.
     Snapshot {
         generation: u64,
         id: SnapshotId,
         result: Result<(), SnapshotFetchError>,
     },
-    Registered(Result<(), Problem>),
+}
+
+impl FetchOutcome {
+    fn generation(&self) -> u64 {
+        match self {
+            Self::Fetched { generation, .. }
+            | Self::Progress { generation }
+            | Self::Snapshot { generation, .. } => *generation,
+        }
+    }
 }
 
 /// State of the requests that this node sends while it is not the leader.
@@ -145,11 +153,15 @@ impl Following {
 }
 
 impl QuorumMember {
-    /// Sends the next Fetch request to the leader, unless one is in flight.
+    /// Does the work of a follower that is due. Called in each iteration of the controller thread.
     pub(super) fn follow(&mut self) {
         self.register();
         self.report_wait();
+        self.send_fetch();
+    }
 
+    /// Sends the next Fetch request to the leader, unless one is in flight.
+    fn send_fetch(&mut self) {
         if self.active.is_some()
             || self.following.is_fetching
             || is_in_future(self.following.not_before)
@@ -167,7 +179,8 @@ impl QuorumMember {
 
         let fetcher = self.fetcher();
         let epoch = self.leader_epoch();
-        let request = fetcher.next_request(&self.metadata, epoch, &mut self.following.leader_check);
+        self.following.leader_check.prepare_request(&self.metadata);
+        let request = fetcher.next_request(&self.metadata, epoch, &self.following.leader_check);
         self.following.target = Some(address.clone());
         self.following.is_fetching = true;
 
@@ -261,13 +274,12 @@ impl QuorumMember {
     }
 
     pub(super) fn handle_outcome(&mut self, outcome: FetchOutcome) -> Result<(), OpenError> {
-        match outcome {
-            // The request was sent before the leader changed.
-            FetchOutcome::Fetched { generation, .. }
-            | FetchOutcome::Progress { generation }
-            | FetchOutcome::Snapshot { generation, .. }
-                if generation != self.following.generation => {}
+        // The request was sent before the leader changed.
+        if outcome.generation() != self.following.generation {
+            return Ok(());
+        }
 
+        match outcome {
             FetchOutcome::Fetched {
                 sender, response, ..
             } => {
@@ -288,15 +300,17 @@ impl QuorumMember {
                     Err(error) => self.handle_snapshot_failure(id, error)?,
                 }
             }
-            FetchOutcome::Registered(result) => {
-                self.following.is_registering = false;
-                self.following.register_after = Some(Instant::now() + REFUSED_PAUSE);
-                if let Err(problem) = result {
-                    debug!(%problem, "controller registration failed; retrying");
-                }
-            }
         }
         Ok(())
+    }
+
+    /// Handles the result of this controller's registration. The next check repeats a failed one.
+    pub(super) fn handle_registered(&mut self, result: Result<(), Problem>) {
+        self.following.is_registering = false;
+        self.following.register_after = Some(Instant::now() + REGISTRATION_CHECK_INTERVAL);
+        if let Err(problem) = result {
+            debug!(%problem, "controller registration failed; retrying");
+        }
     }
 
     /// Handles a Fetch request that got no response.
@@ -382,8 +396,8 @@ impl QuorumMember {
     ) -> Result<(), OpenError> {
         self.following.is_leader_silent = false;
         let leader_check = &mut self.following.leader_check;
-        if !leader_check.admits(&self.metadata, &partition)? {
-            // The response belongs to the leader check, and has nothing to append.
+        let response_use = leader_check.handle_response(&self.metadata, &partition)?;
+        if response_use == ResponseUse::Discard {
             return Ok(());
         }
 
@@ -395,14 +409,36 @@ impl QuorumMember {
             return self.truncate_diverging(epoch, end_offset);
         }
 
-        let is_intact = self.append(&partition.records)?;
-        if !is_intact {
-            return Ok(());
+        let previous_end = self.metadata.log.log().log_end_offset();
+        let epoch = self.leader_epoch();
+        let now_ms = self.options.clock.now_ms();
+        let appended = self
+            .metadata
+            .log
+            .append_fetched(&partition.records, epoch, now_ms);
+        let has_grown = self.metadata.log.log().log_end_offset() != previous_end;
+
+        if let Err(error) = appended {
+            // A damaged response can be fetched again, provided that none of it was appended.
+            if error.is_bad_response() && !has_grown {
+                self.following.switch_controller(&error);
+                return Ok(());
+            }
+            return Err(error.into());
+        }
+
+        if has_grown {
+            let durable_end = self.metadata.log.sync()?;
+            self.apply_quorum_changes(&partition.records, durable_end)?;
         }
         self.following.failures.clear();
+        self.commit_fetched(partition.high_watermark)
+    }
 
+    /// Reports a successful fetch to the consensus module, which commits the records before the
+    /// leader's high watermark.
+    fn commit_fetched(&mut self, high_watermark: i64) -> Result<(), OpenError> {
         // A new leader sends -1 until it has committed a record.
-        let high_watermark = partition.high_watermark;
         let known_high_watermark = (high_watermark >= 0).then_some(high_watermark);
         let actions = self.quorum.fetched(self.now(), known_high_watermark);
         self.perform(actions)?;
@@ -426,39 +462,11 @@ impl QuorumMember {
         self.perform(actions)
     }
 
-    /// Appends the fetched records to the log and syncs it. Returns `false` if they are damaged and
-    /// must be fetched again.
-    fn append(&mut self, records: &[u8]) -> Result<bool, OpenError> {
-        let epoch = self.leader_epoch();
-        let now_ms = self.options.clock.now_ms();
-        let log = &self.metadata.log;
-
-        let previous_end = log.log().log_end_offset();
-        let is_unchanged = || log.log().log_end_offset() == previous_end;
-
-        match log.append_fetched(records, epoch, now_ms) {
-            // The response had no records, so there is nothing to sync.
-            Ok(()) if is_unchanged() => return Ok(true),
-            Ok(()) => {}
-            // The response was damaged. It can be fetched again, provided that none of it was
-            // appended.
-            Err(error) if error.is_bad_response() && is_unchanged() => {
-                self.following.switch_controller(&error);
-                return Ok(false);
-            }
-            Err(error) => return Err(error.into()),
-        }
-
-        let durable_end = log.sync()?;
-        self.apply_quorum_changes(records, durable_end)?;
-        Ok(true)
-    }
-
     /// Passes the changes of the voters and of `kraft.version` in `records` to the consensus
     /// module. They take effect before they are committed. Records from `end_offset` on were not
     /// appended, and are fetched again.
     fn apply_quorum_changes(&mut self, records: &[u8], end_offset: i64) -> Result<(), OpenError> {
-        let (changes, _) = quorum_changes(records)?;
+        let changes = scan_quorum_changes(records)?.changes;
         for (offset, change) in changes
             .into_iter()
             .filter(|(offset, _)| *offset < end_offset)
@@ -567,7 +575,7 @@ impl QuorumMember {
         }
 
         // Check the registration again only after a delay, not on every event.
-        self.following.register_after = Some(Instant::now() + REFUSED_PAUSE);
+        self.following.register_after = Some(Instant::now() + REGISTRATION_CHECK_INTERVAL);
 
         let image = self.metadata.loaded.replay.image();
         let is_supported = image
@@ -589,8 +597,7 @@ impl QuorumMember {
             let result = controller
                 .register_controller(&registration, REGISTRATION_WAIT_MAX)
                 .await;
-            let outcome = FetchOutcome::Registered(result);
-            let _ = events.send(Event::Followed(outcome)).await;
+            let _ = events.send(Event::Registered(result)).await;
         };
         self.options
             .runtime

@@ -41,7 +41,7 @@ use crate::metadata_log::leading::Confirmations;
 use crate::metadata_log::quorum_state::QuorumState;
 use crate::metadata_log::store::{MetadataLog, MetadataLogError};
 use crate::metadata_publisher::Publisher;
-use crate::metadata_publisher::thread::{MetadataChange, PendingResponses, Publishing};
+use crate::metadata_publisher::thread::{MetadataChange, PendingResponses, PublishThread};
 
 /// Longest wait between checks of the deadlines.
 const WAIT_MAX: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ pub(super) struct QuorumMember {
     initial_image: Arc<Image>,
     published: watch::Sender<Arc<Image>>,
     /// The publish thread; `None` until the subscribers are ready.
-    publishing: Option<Publishing>,
+    publish_thread: Option<PublishThread>,
 }
 
 /// Event that wakes the thread.
@@ -106,9 +106,17 @@ pub(super) enum Next {
 }
 
 /// A requested stop. The thread runs on until the other voters have responded to its resignation.
-struct Stopping {
-    stopped: Option<oneshot::Sender<()>>,
+struct Shutdown {
+    /// Notified when the log is closed; `None` if the thread stops because all handles were
+    /// dropped.
+    log_closed: Option<oneshot::Sender<()>>,
     deadline: Instant,
+}
+
+impl Shutdown {
+    fn is_complete(&self, calls_in_flight: usize) -> bool {
+        calls_in_flight == 0 || Instant::now() >= self.deadline
+    }
 }
 
 impl QuorumMember {
@@ -157,7 +165,7 @@ impl QuorumMember {
             caught_up: watch::Sender::new(None),
             initial_image: metadata.image(),
             published: watch::Sender::new(metadata.image()),
-            publishing: None,
+            publish_thread: None,
             metadata,
             options,
         };
@@ -190,12 +198,9 @@ impl QuorumMember {
 
     /// Starts the publish thread. Subscribers first receive the changes since their initial image,
     /// then each new change.
-    pub fn publish_to(&mut self, publisher: Publisher) -> std::io::Result<()> {
-        let published = self.published.clone();
-        let publisher = publisher.then(move |image: &Arc<Image>, _: &Delta| {
-            published.send_replace(image.clone());
-        });
-        let mut publishing = Publishing::start(publisher)?;
+    pub fn publish_to(&mut self, subscribers: Publisher) -> std::io::Result<()> {
+        let mut publish_thread =
+            PublishThread::start(subscribers.then_send_to(self.published.clone()))?;
 
         let now_ms = self.options.clock.monotonic_ms();
         let image = self.metadata.image();
@@ -208,14 +213,14 @@ impl QuorumMember {
             ..Image::clone(&self.initial_image)
         });
         let everything = Delta::from_empty(&initial);
-        publishing.publish(Some((initial.clone(), everything)), Vec::new(), now_ms);
+        publish_thread.send_change(initial.clone(), everything, now_ms);
 
         if image.offset > initial.offset {
             let delta = Delta::between(&initial, &image);
-            publishing.publish(Some((image, delta)), Vec::new(), now_ms);
+            publish_thread.send_change(image, delta, now_ms);
         }
 
-        self.publishing = Some(publishing);
+        self.publish_thread = Some(publish_thread);
         Ok(())
     }
 
@@ -231,29 +236,40 @@ impl QuorumMember {
             active.activate();
         }
 
-        let mut stopping: Option<Stopping> = None;
+        let mut shutdown: Option<Shutdown> = None;
         loop {
-            match self.process(commands, events) {
-                Ok(Next::Stop(stopped)) if stopping.is_none() => {
-                    stopping = Some(self.resign(stopped));
-                }
-                Ok(_) => {}
+            let next = match self.process(commands, events) {
+                Ok(next) => next,
                 Err(error) => {
                     error!(%error, "metadata log failed; controller stopped");
                     return;
                 }
+            };
+
+            // Only the first request to stop counts.
+            if let Next::Stop(log_closed) = next
+                && shutdown.is_none()
+            {
+                let deadline = self.resign();
+                shutdown = Some(Shutdown {
+                    log_closed,
+                    deadline,
+                });
             }
 
-            if self.publishing.as_ref().is_some_and(Publishing::has_died) {
+            if self
+                .publish_thread
+                .as_ref()
+                .is_some_and(PublishThread::has_died)
+            {
                 error!("metadata publisher failed; controller stopped");
                 return self.close(None);
             }
 
-            let is_over = |stopping: &mut Stopping| {
-                self.calls_in_flight == 0 || Instant::now() >= stopping.deadline
-            };
-            if let Some(Stopping { stopped, .. }) = stopping.take_if(is_over) {
-                return self.close(stopped);
+            if let Some(shutdown) = &mut shutdown
+                && shutdown.is_complete(self.calls_in_flight)
+            {
+                return self.close(shutdown.log_closed.take());
             }
         }
     }
@@ -289,18 +305,28 @@ impl QuorumMember {
             Wakeup::Timer => self.round(None, commands)?,
         };
 
-        // Each fetch of another node is an event. With one event per round, a busy leader would
-        // commit late, and would resign because it had not seen the fetches of the voters.
+        self.handle_queued_events(events)?;
+        self.run_due_work()?;
+        Ok(next)
+    }
+
+    /// Handles the events that are queued now, as long as this node leads.
+    ///
+    /// Each fetch of another node is an event. With one event per round, a busy leader would
+    /// commit late, and would resign because it had not seen the fetches of the voters.
+    fn handle_queued_events(
+        &mut self,
+        events: &mut mpsc::Receiver<Event>,
+    ) -> Result<(), OpenError> {
         for _ in 0..events.len() {
-            if self.active.is_some()
-                && let Ok(event) = events.try_recv()
-            {
+            if self.active.is_none() {
+                break;
+            }
+            if let Ok(event) = events.try_recv() {
                 self.handle_event(event)?;
             }
         }
-
-        self.run_due_work()?;
-        Ok(next)
+        Ok(())
     }
 
     /// Does the work that depends on the time or on the state of the quorum. It runs at the end of
@@ -315,8 +341,8 @@ impl QuorumMember {
         self.follow();
         self.time_out_change();
 
-        if let Some(publishing) = &mut self.publishing {
-            publishing.send_overdue_responses(self.options.clock.monotonic_ms());
+        if let Some(publish_thread) = &mut self.publish_thread {
+            publish_thread.send_overdue_responses(self.options.clock.monotonic_ms());
         }
         self.write_snapshot_if_due();
         self.metadata
@@ -349,19 +375,19 @@ impl QuorumMember {
         first: Option<Command>,
         commands: &mut mpsc::Receiver<Command>,
     ) -> Result<Next, OpenError> {
-        let stop = match (&mut self.active, first) {
-            (Some(active), first) => {
-                let stop = active.round(first, commands)?;
-                let actions = self.sync()?;
-                self.perform(actions)?;
-                stop
-            }
-            (None, Some(Command::Stop(stopped))) => Some(stopped),
-            (None, _) => None,
+        let Some(active) = &mut self.active else {
+            return match first {
+                Some(Command::Stop(log_closed)) => Ok(Next::Stop(Some(log_closed))),
+                _ => Ok(Next::Continue),
+            };
         };
 
-        match stop {
-            Some(stopped) => Ok(Next::Stop(Some(stopped))),
+        let stop_request = active.round(first, commands)?;
+        let actions = self.sync()?;
+        self.perform(actions)?;
+
+        match stop_request {
+            Some(log_closed) => Ok(Next::Stop(Some(log_closed))),
             None => Ok(Next::Continue),
         }
     }
@@ -549,7 +575,7 @@ impl QuorumMember {
 
     /// Passes a change to the subscribers, and sends the responses once they have applied it.
     pub(super) fn publish(&mut self, change: MetadataChange, responses: PendingResponses) {
-        let Some(publishing) = &mut self.publishing else {
+        let Some(publish_thread) = &mut self.publish_thread else {
             // There are no subscribers yet. They receive the change in `publish_to`.
             for (respond, result) in responses {
                 respond(result);
@@ -558,7 +584,7 @@ impl QuorumMember {
         };
 
         if change.is_some() || !responses.is_empty() {
-            publishing.publish(change, responses, self.options.clock.monotonic_ms());
+            publish_thread.publish(change, responses, self.options.clock.monotonic_ms());
         }
     }
 
@@ -668,8 +694,9 @@ impl QuorumMember {
             .call(&self.options, &self.events, &address, call);
     }
 
-    /// Resigns if this node leads, so that the other voters need not wait for a timeout.
-    fn resign(&mut self, stopped: Option<oneshot::Sender<()>>) -> Stopping {
+    /// Resigns if this node leads, so that the other voters need not wait for a timeout. Returns
+    /// the deadline for their responses.
+    fn resign(&mut self) -> Instant {
         // Without a resignation, there are no responses to wait for, and the deadline is now.
         let mut deadline = Instant::now();
         if self.active.is_some() && !self.is_only_voter() {
@@ -679,7 +706,7 @@ impl QuorumMember {
                 error!(%error, "failed to announce resignation to the other voters");
             }
         }
-        Stopping { stopped, deadline }
+        deadline
     }
 
     fn write_snapshot_if_due(&mut self) {
@@ -730,16 +757,16 @@ impl QuorumMember {
     }
 
     /// Fails the uncommitted proposals, publishes the remaining changes, closes the log and
-    /// notifies `stopped`.
-    fn close(mut self, stopped: Option<oneshot::Sender<()>>) {
+    /// notifies `log_closed`.
+    fn close(mut self, log_closed: Option<oneshot::Sender<()>>) {
         self.active = None;
-        if let Some(publishing) = self.publishing.take() {
-            publishing.finish();
+        if let Some(publish_thread) = self.publish_thread.take() {
+            publish_thread.finish();
         }
         self.metadata.close();
 
-        if let Some(stopped) = stopped {
-            let _ = stopped.send(());
+        if let Some(log_closed) = log_closed {
+            let _ = log_closed.send(());
         }
     }
 }

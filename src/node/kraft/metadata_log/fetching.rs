@@ -65,17 +65,17 @@ impl From<io::Error> for SnapshotFetchError {
 impl MetadataFetcher {
     /// Returns the Fetch request for the records after the end of this node's log.
     ///
-    /// Until `check` has passed, the request is for this node's last committed batch instead.
-    /// Comparing it with the local one detects a leader with an unrelated log. That batch exists
-    /// already, so the leader need not wait.
+    /// While `check` has a batch to fetch, the request is for that batch instead: this node's last
+    /// committed one. Comparing it with the local one detects a leader with an unrelated log. That
+    /// batch exists already, so the leader need not wait.
     pub fn next_request(
         &self,
         metadata: &CommittedMetadata,
         epoch: i32,
-        check: &mut LeaderCheck,
+        check: &LeaderCheck,
     ) -> Fetch {
         let log = metadata.log.log();
-        let checked_batch = check.next_batch(metadata);
+        let checked_batch = check.batch_to_fetch();
         let (offset, last_fetched_epoch) = match checked_batch {
             Some(batch) => (batch.base_offset, batch.leader_epoch),
             None => (log.log_end_offset(), metadata.last_epoch()),

@@ -58,7 +58,7 @@ impl Followers {
     }
 
     /// Removes the followers that have stopped fetching, and returns the others.
-    pub fn active(&mut self, now_ms: i64) -> &BTreeMap<ReplicaKey, Progress> {
+    pub fn retain_active(&mut self, now_ms: i64) -> &BTreeMap<ReplicaKey, Progress> {
         self.remove_inactive(now_ms);
         &self.progress
     }
@@ -87,7 +87,7 @@ mod tests {
         let mut followers = Followers::default();
         let mut caught_up = |offset, leader_end, now_ms| {
             followers.record_fetch(key(2), offset, leader_end, now_ms);
-            followers.active(now_ms)[&key(2)].last_caught_up_ms
+            followers.retain_active(now_ms)[&key(2)].last_caught_up_ms
         };
 
         assert_eq!(caught_up(0, 50, 100), -1);
@@ -102,12 +102,17 @@ mod tests {
         let mut followers = Followers::default();
         followers.record_fetch(key(2), 1, 1, 0);
         followers.record_fetch(key(3), 1, 1, 1000);
-        assert_eq!(followers.active(FORGOTTEN_AFTER_MS - 1).len(), 2);
-        assert!(followers.active(FORGOTTEN_AFTER_MS).keys().eq([&key(3)]));
+        assert_eq!(followers.retain_active(FORGOTTEN_AFTER_MS - 1).len(), 2);
+        assert!(
+            followers
+                .retain_active(FORGOTTEN_AFTER_MS)
+                .keys()
+                .eq([&key(3)])
+        );
 
         for id in 0..=i32::try_from(FOLLOWERS_MAX).unwrap() {
             followers.record_fetch(key(id), 1, 1, 2000);
         }
-        assert_eq!(followers.active(2000).len(), FOLLOWERS_MAX);
+        assert_eq!(followers.retain_active(2000).len(), FOLLOWERS_MAX);
     }
 }

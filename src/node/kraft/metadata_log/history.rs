@@ -107,54 +107,83 @@ pub(crate) enum LeaderCheck {
     Passed,
 }
 
+/// What the caller of [`LeaderCheck::handle_response`] does with the response.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ResponseUse {
+    Replicate,
+    /// The response has only served the check, or has arrived before it.
+    Discard,
+}
+
 impl LeaderCheck {
-    /// Returns the batch that the next Fetch request must read; `None` if replication can continue.
-    pub fn next_batch(&mut self, metadata: &CommittedMetadata) -> Option<&BatchHeader> {
-        if !matches!(self, Self::Passed) {
-            *self = match last_committed_batch(metadata) {
-                Some(batch) => Self::InFlight(batch),
-                // There is nothing to compare.
-                None => Self::Passed,
-            };
+    /// Selects the batch to compare, unless the check has passed. Called before each Fetch request.
+    pub fn prepare_request(&mut self, metadata: &CommittedMetadata) {
+        if matches!(self, Self::Passed) {
+            return;
         }
 
+        *self = match last_committed_batch(metadata) {
+            Some(batch) => Self::InFlight(batch),
+            // There is nothing to compare.
+            None => Self::Passed,
+        };
+    }
+
+    /// Returns the batch that the prepared request must read; `None` if replication can continue.
+    pub fn batch_to_fetch(&self) -> Option<&BatchHeader> {
         match self {
             Self::InFlight(batch) => Some(batch),
             Self::Due | Self::Passed => None,
         }
     }
 
-    /// Handles a successful response of the leader. Returns whether it can be used for replication.
-    pub fn admits(
+    /// Advances the check with a successful response of the leader. Fails if the leader has another
+    /// history.
+    pub fn handle_response(
         &mut self,
         metadata: &CommittedMetadata,
         response: &FetchedPartition,
-    ) -> Result<bool, MetadataLogError> {
-        let local = match self {
-            Self::Passed => return Ok(true),
+    ) -> Result<ResponseUse, MetadataLogError> {
+        match self {
+            Self::Passed => Ok(ResponseUse::Replicate),
+            Self::InFlight(local) => {
+                if contradicts(response, local) {
+                    let committed = metadata.committed_end();
+                    return Err(MetadataLogError::OtherHistory { committed });
+                }
+
+                // Replication begins with the next request.
+                *self = Self::Passed;
+                Ok(ResponseUse::Discard)
+            }
             // The check was reset while the request was in flight. The response is usable only if
             // there is no committed batch to compare.
-            Self::Due => return Ok(self.next_batch(metadata).is_none()),
-            Self::InFlight(local) => local,
-        };
-
-        // The checksum covers the records and their timestamps, so a batch of another history has
-        // another checksum. If the leader has replaced the batch with a snapshot, the response has
-        // no records. The check then passes, and the snapshot is checked before it is installed.
-        let differs = |fetched: BatchHeader| {
-            fetched.base_offset <= local.base_offset && fetched.crc != local.crc
-        };
-        if response.diverging_epoch.is_some()
-            || first_intact_batch(&response.records).is_some_and(differs)
-        {
-            let committed = metadata.committed_end();
-            return Err(MetadataLogError::OtherHistory { committed });
+            Self::Due => {
+                self.prepare_request(metadata);
+                match self.batch_to_fetch() {
+                    Some(_) => Ok(ResponseUse::Discard),
+                    None => Ok(ResponseUse::Replicate),
+                }
+            }
         }
-
-        // The response only served the check. Replication begins with the next request.
-        *self = Self::Passed;
-        Ok(false)
     }
+}
+
+/// Returns whether the response to a request for the batch `local` shows that the leader lacks it.
+fn contradicts(response: &FetchedPartition, local: &BatchHeader) -> bool {
+    if response.diverging_epoch.is_some() {
+        return true;
+    }
+
+    // If the leader has replaced the batch with a snapshot, the response has no records. The check
+    // then passes, and the snapshot is checked before it is installed.
+    let Some(fetched) = first_intact_batch(&response.records) else {
+        return false;
+    };
+
+    // The checksum covers the records and their timestamps, so a batch of another history has
+    // another checksum.
+    fetched.base_offset <= local.base_offset && fetched.crc != local.crc
 }
 
 /// Returns the header of the last committed batch; `None` if it is not in the log or is unreadable.
@@ -338,23 +367,26 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let metadata = restarted(dir.path());
         let mut check = LeaderCheck::Due;
-        assert!(!check.admits(&metadata, &response(0)).unwrap());
-        assert_eq!(
-            check.next_batch(&metadata).unwrap().base_offset,
-            COMMITTED - 1
-        );
+        let first_use = check.handle_response(&metadata, &response(0)).unwrap();
+        assert_eq!(first_use, ResponseUse::Discard);
+        check.prepare_request(&metadata);
+        assert_eq!(check.batch_to_fetch().unwrap().base_offset, COMMITTED - 1);
 
-        assert!(is_refused(check.admits(&metadata, &response(1))));
+        assert!(is_refused(check.handle_response(&metadata, &response(1))));
         let diverging = FetchedPartition {
             diverging_epoch: Some((0, 0)),
             records: Bytes::new(),
             ..response(0)
         };
-        assert!(is_refused(check.admits(&metadata, &diverging)));
+        assert!(is_refused(check.handle_response(&metadata, &diverging)));
 
-        assert!(!check.admits(&metadata, &response(0)).unwrap());
-        assert!(check.next_batch(&metadata).is_none());
-        assert!(check.admits(&metadata, &response(1)).unwrap());
+        let checked_use = check.handle_response(&metadata, &response(0)).unwrap();
+        assert_eq!(checked_use, ResponseUse::Discard);
+
+        check.prepare_request(&metadata);
+        assert!(check.batch_to_fetch().is_none());
+        let later_use = check.handle_response(&metadata, &response(1)).unwrap();
+        assert_eq!(later_use, ResponseUse::Replicate);
     }
 
     #[test]

@@ -18,7 +18,6 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -35,7 +34,7 @@ use super::batches::BATCH_BYTES_MAX;
 use super::followers::{Followers, Progress};
 use super::history::first_intact_batch;
 use super::snapshot_file::{self, SnapshotId};
-use super::store::{MetadataLog, MetadataLogError, list_snapshots, read_slice};
+use super::store::{MetadataLog, MetadataLogError, ServedDamage, list_snapshots, read_slice};
 
 /// Largest part of a snapshot in a response, whatever size was requested.
 const PIECE_BYTES_MAX: usize = BATCH_BYTES_MAX;
@@ -117,8 +116,7 @@ pub type Confirmations = Box<dyn Fn(ReplicaKey, Option<i64>) + Send + Sync>;
 pub struct LeaderLog {
     log: Arc<Log>,
     dir: PathBuf,
-    /// See [`MetadataLog::served_damage`].
-    damage: Arc<AtomicI64>,
+    damage: Arc<ServedDamage>,
     epoch: i32,
     limits: watch::Sender<ReadLimits>,
     followers: Mutex<Followers>,
@@ -178,14 +176,14 @@ impl LeaderLog {
 
     /// Returns whether the log has any followers.
     pub fn is_followed(&self, now_ms: i64) -> bool {
-        !self.followers.lock().active(now_ms).is_empty()
+        !self.followers.lock().retain_active(now_ms).is_empty()
     }
 
     /// Returns the progress of the voters and observers that have fetched recently.
     pub fn followers(&self, now_ms: i64) -> Vec<(ReplicaKey, Progress)> {
         let mut followers = self.followers.lock();
         followers
-            .active(now_ms)
+            .retain_active(now_ms)
             .iter()
             .map(|(key, progress)| (*key, *progress))
             .collect()
@@ -270,7 +268,7 @@ impl LeaderLog {
                 warn!(file = %path.display(), "metadata snapshot is damaged; writing a new one");
                 // Report the last offset in the snapshot, so that its replacement covers at least
                 // the same records.
-                damage.fetch_max(id.end_offset - 1, Ordering::AcqRel);
+                damage.record(id.end_offset - 1);
                 return Err(ErrorCode::SnapshotNotFound);
             }
 
@@ -421,7 +419,7 @@ impl LeaderLog {
 
         let intact_bytes = self.intact_batches_bytes(&bytes, offset..bound);
         if intact_bytes == 0 {
-            self.damage.fetch_max(offset, Ordering::AcqRel);
+            self.damage.record(offset);
             return Err(MetadataLogError::NeedsSnapshot { offset });
         }
         Ok(bytes.slice(..intact_bytes))

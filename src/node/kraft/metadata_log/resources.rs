@@ -100,21 +100,28 @@ impl MetadataLog {
                 _ => return Err(error),
             };
 
-            // Free the resource if that is possible, and retry at once. Waiting is the last resort.
-            if is_disk_full(cause) && self.log().disk().release_reserve() {
-                self.set_disk_full(true);
-            } else if is_out_of_descriptors(cause) && !has_closed_files {
-                // This is tried only once. If it does not help, the descriptors are in use
-                // elsewhere.
+            // Free the resource if that is possible, and retry at once.
+            if is_disk_full(cause) {
+                let has_freed_space = self.log().disk().release_reserve();
+                if has_freed_space {
+                    self.set_disk_full(true);
+                    continue;
+                }
+            }
+            // This is tried only once. If it does not help, the descriptors are in use elsewhere.
+            if is_out_of_descriptors(cause) && !has_closed_files {
                 has_closed_files = true;
                 self.log().disk().close_idle_files();
-            } else if self.resources.may_wait.load(Ordering::Acquire) {
-                warn!(%error, "metadata log is blocked; retrying");
-                blocked.get_or_insert_with(|| Blocked::new(&self.resources.blocked));
-                std::thread::sleep(backoff.next_delay());
-            } else {
+                continue;
+            }
+
+            // Waiting is the last resort.
+            if !self.resources.may_wait.load(Ordering::Acquire) {
                 return Err(error);
             }
+            warn!(%error, "metadata log is blocked; retrying");
+            blocked.get_or_insert_with(|| Blocked::new(&self.resources.blocked));
+            std::thread::sleep(backoff.next_delay());
         }
     }
 

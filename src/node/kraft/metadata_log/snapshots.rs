@@ -14,7 +14,6 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 
 use ottla_config::{BrokerConfig, Settings as _, keys};
@@ -44,10 +43,26 @@ pub(crate) struct Snapshots {
     /// End offset of the newest snapshot.
     end_offset: i64,
 
-    /// Thread that writes a snapshot, and returns whether it has succeeded.
-    writing: Option<JoinHandle<bool>>,
-    /// Whether the snapshot in progress replaces damaged records.
-    is_repairing: bool,
+    /// The snapshot that was started last, until its thread is joined.
+    writer: Option<Writer>,
+}
+
+/// A thread that writes one snapshot.
+struct Writer {
+    /// Returns whether the snapshot was written.
+    thread: JoinHandle<bool>,
+    /// Whether the snapshot replaces damaged records.
+    is_repair: bool,
+}
+
+impl Writer {
+    /// Waits for the thread, and returns whether it has written the snapshot.
+    fn join(self) -> bool {
+        self.thread.join().unwrap_or_else(|_| {
+            warn!("metadata snapshot thread panicked");
+            false
+        })
+    }
 }
 
 /// Settings for the interval and the retention of snapshots.
@@ -59,6 +74,17 @@ struct Limits {
     retention_bytes: i64,
     /// Negative if there is no limit.
     retention_ms: i64,
+}
+
+impl Limits {
+    /// Returns whether the oldest snapshot must be deleted. `total_bytes` is the size of the log
+    /// and all snapshots.
+    fn exceeds_retention(&self, oldest: &Path, total_bytes: u64, now_ms: i64) -> bool {
+        let total_bytes = i64::try_from(total_bytes).unwrap_or(i64::MAX);
+        let is_large = self.retention_bytes >= 0 && total_bytes > self.retention_bytes;
+        let is_old = self.retention_ms >= 0 && now_ms - modified_ms(oldest) > self.retention_ms;
+        is_large || is_old
+    }
 }
 
 impl Snapshots {
@@ -76,8 +102,7 @@ impl Snapshots {
             last_snapshot_ms: now_ms,
             last_timestamp_ms: loaded.last_timestamp_ms,
             end_offset: loaded.replay.image().offset + 1,
-            writing: None,
-            is_repairing: false,
+            writer: None,
         }
     }
 
@@ -97,9 +122,9 @@ impl Snapshots {
         sync: impl FnOnce() -> Result<i64, MetadataLogError>,
     ) {
         let is_writing = self
-            .writing
+            .writer
             .as_ref()
-            .is_some_and(|writing| !writing.is_finished());
+            .is_some_and(|writer| !writer.thread.is_finished());
         // A snapshot must not end within a metadata transaction, because its records take effect
         // only together.
         if is_writing || replay.in_transaction() {
@@ -107,19 +132,17 @@ impl Snapshots {
         }
 
         // The snapshot that replaces damaged records has finished. This is step 3 of the repair.
-        if self.is_repairing {
-            self.is_repairing = false;
-            let has_succeeded = self.wait();
+        let repair = self.writer.take_if(|writer| writer.is_repair);
+        if let Some(writer) = repair {
+            let has_succeeded = writer.join();
             if has_succeeded {
                 self.replace_damage(log);
             }
         }
 
         let image = replay.image();
-        let damaged_offset = log.served_damage.load(Ordering::Acquire);
-        // The offset is -1 without damage. A snapshot cannot replace records that are not committed
-        // yet.
-        let has_damage = (0..=image.offset).contains(&damaged_offset);
+        // A snapshot cannot replace records that are not committed yet.
+        let has_damage = log.served_damage.is_before(image.offset + 1);
         if !self.is_due(image, has_damage, now_ms) {
             return;
         }
@@ -135,9 +158,11 @@ impl Snapshots {
         self.last_snapshot_ms = now_ms;
         self.end_offset = image.offset + 1;
         match self.spawn_writer(log, image, now_ms) {
-            Ok(writing) => {
-                self.writing = Some(writing);
-                self.is_repairing = has_damage;
+            Ok(thread) => {
+                self.writer = Some(Writer {
+                    thread,
+                    is_repair: has_damage,
+                });
             }
             Err(error) => warn!(%error, "metadata snapshot skipped: failed to start thread"),
         }
@@ -183,16 +208,11 @@ impl Snapshots {
         }
     }
 
-    /// Waits until the snapshot in progress has been written. Returns whether there was one, and it
-    /// has succeeded.
-    pub(crate) fn wait(&mut self) -> bool {
-        let Some(writing) = self.writing.take() else {
-            return false;
-        };
-        writing.join().unwrap_or_else(|_| {
-            warn!("metadata snapshot thread panicked");
-            false
-        })
+    /// Waits until the snapshot in progress, if there is one, has been written or has failed.
+    pub(crate) fn wait(&mut self) {
+        if let Some(writer) = self.writer.take() {
+            writer.join();
+        }
     }
 
     /// Advances the log start offset to the newest snapshot, so that followers before it fetch the
@@ -206,11 +226,8 @@ impl Snapshots {
 
         // Damage that was found after the end of this snapshot stays recorded, and needs another
         // one.
-        let clear_if_replaced = |offset| (offset < end_offset).then_some(-1);
-        let cleared =
-            log.served_damage
-                .fetch_update(Ordering::AcqRel, Ordering::Acquire, clear_if_replaced);
-        if cleared.is_ok() {
+        let is_repaired = log.served_damage.clear_before(end_offset);
+        if is_repaired {
             info!(end_offset, "replaced damaged metadata with a new snapshot");
         }
     }
@@ -227,11 +244,7 @@ impl Snapshots {
             let [(_, oldest), (next, _)] = pair else {
                 break;
             };
-            let is_large = self.limits.retention_bytes >= 0
-                && i64::try_from(total_bytes).unwrap_or(i64::MAX) > self.limits.retention_bytes;
-            let is_old = self.limits.retention_ms >= 0
-                && now_ms - modified_ms(oldest) > self.limits.retention_ms;
-            if !is_large && !is_old {
+            if !self.limits.exceeds_retention(oldest, total_bytes, now_ms) {
                 break;
             }
 

@@ -13,7 +13,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicI64;
+use std::sync::atomic::{AtomicI64, Ordering};
 
 use ottla_base::FileSlice;
 use ottla_config::{BrokerConfig, Settings as _, keys};
@@ -197,15 +197,56 @@ impl QuorumChange {
     }
 }
 
+/// Result of [`scan_quorum_changes`].
+pub struct ScannedChanges {
+    /// The changes with their offsets, in log order.
+    pub changes: Vec<(i64, QuorumChange)>,
+    /// End offset of the last complete batch; `None` if there is none.
+    pub end_offset: Option<i64>,
+}
+
+/// Highest offset at which a follower's request has hit damage in the log or in a snapshot. The
+/// leader then writes a new snapshot that replaces these records.
+pub(super) struct ServedDamage {
+    offset: AtomicI64,
+}
+
+impl ServedDamage {
+    /// Stored while no damage is known. It is below all offsets.
+    const NONE: i64 = -1;
+
+    fn none() -> Self {
+        Self {
+            offset: AtomicI64::new(Self::NONE),
+        }
+    }
+
+    pub fn record(&self, offset: i64) {
+        self.offset.fetch_max(offset, Ordering::AcqRel);
+    }
+
+    /// Returns whether there is damage, and all of it is before `end_offset`.
+    pub fn is_before(&self, end_offset: i64) -> bool {
+        let offset = self.offset.load(Ordering::Acquire);
+        offset != Self::NONE && offset < end_offset
+    }
+
+    /// Forgets the damage, unless some is at or after `end_offset`. Returns whether none remains.
+    pub fn clear_before(&self, end_offset: i64) -> bool {
+        let clear = |offset| (offset < end_offset).then_some(Self::NONE);
+        self.offset
+            .fetch_update(Ordering::AcqRel, Ordering::Acquire, clear)
+            .is_ok()
+    }
+}
+
 /// The cluster metadata log on this node's disk.
 #[derive(Clone)]
 pub struct MetadataLog {
     log: Arc<Log>,
     dir: PathBuf,
     pub(super) resources: Arc<ResourceState>,
-    /// Highest offset at which a follower's request has hit damage in the log or in a snapshot, or
-    /// -1. The leader then writes a new snapshot that replaces these records.
-    pub(super) served_damage: Arc<AtomicI64>,
+    pub(super) served_damage: Arc<ServedDamage>,
     pub(crate) meters: Arc<RaftMeters>,
 }
 
@@ -234,14 +275,15 @@ impl MetadataLog {
         offset = offset.max(self.log.log_start_offset());
         while offset < self.log.log_end_offset() {
             let bytes = self.read_bytes(offset, ReadBound::LogEnd)?;
-            let (new_changes, next_offset) = quorum_changes(&bytes)?;
-            // The read returned no complete batch, and repeating it would loop forever.
-            if next_offset <= offset {
-                return Err(MetadataLogError::Stuck { from: offset });
-            }
+            let scanned = scan_quorum_changes(&bytes)?;
+            let next_offset = match scanned.end_offset {
+                Some(end_offset) if end_offset > offset => end_offset,
+                // The read returned no complete batch, and repeating it would loop forever.
+                _ => return Err(MetadataLogError::Stuck { from: offset }),
+            };
 
             // The first batch may begin before `offset`.
-            changes.extend(new_changes.into_iter().filter(|(at, _)| *at >= offset));
+            changes.extend(scanned.changes.into_iter().filter(|(at, _)| *at >= offset));
             offset = next_offset;
         }
         Ok(changes)
@@ -286,7 +328,7 @@ impl MetadataLog {
             log,
             dir,
             resources: Arc::default(),
-            served_damage: Arc::new(AtomicI64::new(-1)),
+            served_damage: Arc::new(ServedDamage::none()),
             meters: Arc::new(RaftMeters::new()),
         }
     }
@@ -493,11 +535,11 @@ pub fn apply_control(image: &mut Image, record: &ControlRecord) {
     }
 }
 
-/// Returns the quorum changes in the complete batches by offset, and the end offset of these
-/// batches, or -1 if there are none. The changes take effect as soon as they are in the log.
-pub fn quorum_changes(batches: &[u8]) -> Result<(Vec<(i64, QuorumChange)>, i64), MetadataLogError> {
+/// Finds the quorum changes in the complete batches. They take effect as soon as they are in the
+/// log.
+pub fn scan_quorum_changes(batches: &[u8]) -> Result<ScannedChanges, MetadataLogError> {
     let mut changes = Vec::new();
-    let mut end_offset = -1;
+    let mut end_offset = None;
     let mut rest = batches;
     while let Ok(header) = BatchHeader::parse(rest)
         && let Some((batch, remaining)) = rest.split_at_checked(header.size_bytes())
@@ -507,9 +549,12 @@ pub fn quorum_changes(batches: &[u8]) -> Result<(Vec<(i64, QuorumChange)>, i64),
             changes.extend(quorum_changes_in_batch(batch)?);
         }
         rest = remaining;
-        end_offset = header.next_offset();
+        end_offset = Some(header.next_offset());
     }
-    Ok((changes, end_offset))
+    Ok(ScannedChanges {
+        changes,
+        end_offset,
+    })
 }
 
 fn quorum_changes_in_batch(batch: &[u8]) -> Result<Vec<(i64, QuorumChange)>, MetadataLogError> {

@@ -13,6 +13,7 @@ pub(super) mod thread;
 use std::sync::Arc;
 
 use ottla_metadata::{Delta, Image};
+use tokio::sync::watch;
 
 /// A component that acts on metadata changes. It is called on a dedicated thread and may block for
 /// short disk I/O. It must never wait for the controller.
@@ -41,6 +42,15 @@ impl Publisher {
     pub fn then(mut self, subscriber: impl Subscriber + 'static) -> Self {
         self.subscribers.push(Box::new(subscriber));
         self
+    }
+
+    /// Adds a subscriber that sends each image to a channel. Its receivers thus only see images
+    /// that the earlier subscribers have applied.
+    #[must_use]
+    pub(super) fn then_send_to(self, sender: watch::Sender<Arc<Image>>) -> Self {
+        self.then(move |image: &Arc<Image>, _: &Delta| {
+            sender.send_replace(image.clone());
+        })
     }
 
     /// Sets the function that returns the changes that a subscriber failed to apply. They are

@@ -40,7 +40,7 @@ pub(crate) type MetadataChange = Option<(Arc<Image>, Delta)>;
 type Pending = Arc<Mutex<PendingResponses>>;
 
 /// Handle to the publish thread.
-pub(crate) struct Publishing {
+pub(crate) struct PublishThread {
     sender: mpsc::Sender<(MetadataChange, Pending)>,
     thread: JoinHandle<()>,
     /// Responses that wait for the publish thread, with the time at which their change was passed
@@ -48,7 +48,7 @@ pub(crate) struct Publishing {
     waiting: VecDeque<(i64, Pending)>,
 }
 
-impl Publishing {
+impl PublishThread {
     pub(crate) fn start(publisher: Publisher) -> std::io::Result<Self> {
         let (sender, receiver) = mpsc::channel::<(MetadataChange, Pending)>();
         let thread = std::thread::Builder::new()
@@ -59,6 +59,11 @@ impl Publishing {
             thread,
             waiting: VecDeque::new(),
         })
+    }
+
+    /// Publishes a change for which no response waits.
+    pub(crate) fn send_change(&mut self, image: Arc<Image>, delta: Delta, now_ms: i64) {
+        self.publish(Some((image, delta)), Vec::new(), now_ms);
     }
 
     /// Publishes a change to the subscribers, then sends the responses that wait for it.
@@ -110,11 +115,10 @@ impl Publishing {
 fn run(mut publisher: Publisher, changes: &mpsc::Receiver<(MetadataChange, Pending)>) {
     // Failed changes are repeated with the latest image.
     let mut image = Arc::new(Image::empty());
-    let mut backoff = Backoff::default();
-    let mut retry_at: Option<Instant> = None;
+    let mut retries = Retries::default();
 
     loop {
-        let received = match retry_at {
+        let received = match retries.due_at {
             Some(at) => changes.recv_timeout(at.saturating_duration_since(Instant::now())),
             None => changes.recv().map_err(RecvTimeoutError::from),
         };
@@ -132,19 +136,40 @@ fn run(mut publisher: Publisher, changes: &mpsc::Receiver<(MetadataChange, Pendi
 
         // A retry that is due also runs after a new change, so a steady stream of changes cannot
         // delay it.
-        if retry_at.is_some_and(|at| at <= Instant::now()) {
-            retry_at = None;
-            if let Some(delta) = publisher.failed_changes() {
-                publisher.publish(&image, &delta);
-            }
+        retries.run_if_due(&mut publisher, &image);
+        retries.schedule(&publisher);
+    }
+}
+
+/// Schedule for publishing the changes again that a subscriber has failed to apply.
+#[derive(Default)]
+struct Retries {
+    backoff: Backoff,
+    due_at: Option<Instant>,
+}
+
+impl Retries {
+    fn run_if_due(&mut self, publisher: &mut Publisher, image: &Arc<Image>) {
+        let is_due = self.due_at.is_some_and(|at| at <= Instant::now());
+        if !is_due {
+            return;
         }
 
-        // Schedule a retry if changes have failed. One that is already scheduled keeps its time.
-        if retry_at.is_none() {
-            match publisher.failed_changes() {
-                Some(_) => retry_at = Some(Instant::now() + backoff.next_delay()),
-                None => backoff = Backoff::default(),
-            }
+        self.due_at = None;
+        if let Some(delta) = publisher.failed_changes() {
+            publisher.publish(image, &delta);
+        }
+    }
+
+    /// Schedules a retry if changes have failed. One that is already scheduled keeps its time.
+    fn schedule(&mut self, publisher: &Publisher) {
+        if self.due_at.is_some() {
+            return;
+        }
+
+        match publisher.failed_changes() {
+            Some(_) => self.due_at = Some(Instant::now() + self.backoff.next_delay()),
+            None => self.backoff = Backoff::default(),
         }
     }
 }
@@ -175,10 +200,10 @@ mod tests {
         let (release, gate) = channel::<()>();
         let (responses, received) = channel();
         let slow = move |_: &Arc<Image>, _: &Delta| gate.recv().unwrap();
-        let mut publishing = Publishing::start(Publisher::default().then(slow)).unwrap();
+        let mut publish_thread = PublishThread::start(Publisher::default().then(slow)).unwrap();
 
-        publishing.publish(news(), pending_response(&responses, 1), 0);
-        publishing.send_overdue_responses(RESPONSE_WAIT_MS - 1);
+        publish_thread.publish(news(), pending_response(&responses, 1), 0);
+        publish_thread.send_overdue_responses(RESPONSE_WAIT_MS - 1);
         assert!(
             received.try_recv().is_err(),
             "the subscriber has not processed the change"
@@ -187,16 +212,16 @@ mod tests {
         release.send(()).unwrap();
         assert_eq!(received.recv(), Ok(1));
 
-        publishing.publish(news(), pending_response(&responses, 2), 0);
-        publishing.publish(None, pending_response(&responses, 3), 1);
-        publishing.send_overdue_responses(RESPONSE_WAIT_MS);
+        publish_thread.publish(news(), pending_response(&responses, 2), 0);
+        publish_thread.publish(None, pending_response(&responses, 3), 1);
+        publish_thread.send_overdue_responses(RESPONSE_WAIT_MS);
         assert_eq!(received.recv(), Ok(2), "the subscriber is too slow");
         assert!(received.try_recv().is_err());
 
         release.send(()).unwrap();
         assert_eq!(received.recv(), Ok(3));
 
-        publishing.finish();
+        publish_thread.finish();
         assert!(received.try_recv().is_err(), "each response is sent once");
     }
 
@@ -220,8 +245,8 @@ mod tests {
                 _ => Delta::default(),
             });
 
-        let mut publishing = Publishing::start(publisher).unwrap();
-        publishing.publish(news(), Vec::new(), 0);
+        let mut publish_thread = PublishThread::start(publisher).unwrap();
+        publish_thread.publish(news(), Vec::new(), 0);
         for expected in [Delta::default(), failed.clone(), failed] {
             assert_eq!(
                 received.recv_timeout(std::time::Duration::from_secs(60)),
@@ -229,23 +254,23 @@ mod tests {
             );
         }
 
-        publishing.finish();
+        publish_thread.finish();
         assert!(received.recv().is_err());
     }
 
     #[test]
     fn a_subscriber_that_panics_is_noticed() {
         let faulty = |_: &Arc<Image>, _: &Delta| panic!("a fault in a subscriber");
-        let mut publishing = Publishing::start(Publisher::default().then(faulty)).unwrap();
-        assert!(!publishing.has_died());
+        let mut publish_thread = PublishThread::start(Publisher::default().then(faulty)).unwrap();
+        assert!(!publish_thread.has_died());
 
         let (responses, received) = channel();
-        publishing.publish(news(), pending_response(&responses, 1), 0);
-        while !publishing.has_died() {
+        publish_thread.publish(news(), pending_response(&responses, 1), 0);
+        while !publish_thread.has_died() {
             std::thread::yield_now();
         }
 
-        publishing.finish();
+        publish_thread.finish();
         drop(responses);
         assert!(
             received.recv().is_err(),

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use ottla_base::ErrorCode;
 use ottla_config::Address;
-use ottla_metadata::Delta;
+use ottla_metadata::{Delta, Image};
 use ottla_peers::Peer;
 use ottla_peers::failure_log::explain;
 use ottla_peers::fetch::{Fetched, FetchedPartition};
@@ -19,7 +19,7 @@ use tracing::{info, warn};
 use super::quorum::ResponseEffect;
 use super::{Follower, ObserverError};
 use crate::metadata_log::fetching::{FETCH_FAILED, SnapshotFetchError};
-use crate::metadata_log::history::LeaderCheck;
+use crate::metadata_log::history::{LeaderCheck, ResponseUse};
 use crate::metadata_log::quorum_state::{NO_NODE, QuorumState};
 use crate::metadata_log::snapshot_file::SnapshotId;
 use crate::metadata_log::store::MetadataLogError;
@@ -42,12 +42,13 @@ impl Follower {
             return Ok(None);
         };
 
+        self.leader_check.prepare_request(&self.metadata);
         let epoch = self.quorum.epoch();
         let request = self
             .fetcher
-            .next_request(&self.metadata, epoch, &mut self.leader_check);
+            .next_request(&self.metadata, epoch, &self.leader_check);
         let limit = self.fetcher.limit();
-        let response = self.peer(&address).fetch(&request, limit).await;
+        let response = self.connect(&address).fetch(&request, limit).await;
 
         match response {
             Ok(fetched) => self.handle_fetched(&address, fetched).await,
@@ -80,20 +81,7 @@ impl Follower {
             return Ok(None);
         };
 
-        // A response that names no leader and no epoch leaves the known ones unchanged.
-        let (leader_id, epoch) = partition.leader.unwrap_or((NO_NODE, self.quorum.epoch()));
-        let leader_endpoint = fetched
-            .endpoints
-            .into_iter()
-            .find(|(id, _)| *id == leader_id);
-        let leader_address = leader_endpoint.map(|(_, address)| address);
-        let effect = self
-            .quorum
-            .update_leader((leader_id, epoch), leader_address, sender);
-        if effect == ResponseEffect::Changed {
-            info!(leader = leader_id, epoch, "quorum leader changed");
-        }
-        self.publish_leader();
+        let effect = self.update_leader(sender, &partition, fetched.endpoints);
 
         let delta = match (effect, partition.error) {
             (ResponseEffect::Older, _) => {
@@ -103,7 +91,7 @@ impl Follower {
             }
             (_, ErrorCode::None) => self.append_fetched(sender, partition).await?,
             // The response named a new leader, which receives the next request immediately.
-            (ResponseEffect::Changed, _) if leader_id >= 0 => {
+            (ResponseEffect::Changed, _) if self.quorum.leader().is_some() => {
                 self.leader_check = LeaderCheck::Due;
                 None
             }
@@ -117,6 +105,32 @@ impl Follower {
         Ok(delta)
     }
 
+    /// Adopts the leader and the epoch that a response names, unless they are outdated. `endpoints`
+    /// are the addresses in the response, by node id.
+    fn update_leader(
+        &mut self,
+        sender: &Address,
+        partition: &FetchedPartition,
+        endpoints: Vec<(i32, Address)>,
+    ) -> ResponseEffect {
+        // A response that names no leader and no epoch leaves the known ones unchanged.
+        let (node_id, epoch) = partition.leader.unwrap_or((NO_NODE, self.quorum.epoch()));
+        let leader_id = (node_id >= 0).then_some(node_id);
+        let leader_address = endpoints
+            .into_iter()
+            .find(|(id, _)| *id == node_id)
+            .map(|(_, address)| address);
+
+        let effect = self
+            .quorum
+            .update_leader(leader_id, epoch, leader_address, sender);
+        if effect == ResponseEffect::Changed {
+            info!(leader = node_id, epoch, "quorum leader changed");
+        }
+        self.publish_leader();
+        effect
+    }
+
     /// Handles a successful response of the leader. It has records, a diverging epoch or the id of
     /// a snapshot.
     async fn append_fetched(
@@ -125,11 +139,13 @@ impl Follower {
         partition: FetchedPartition,
     ) -> Result<Option<Delta>, ObserverError> {
         self.quorum.keep_controller(sender);
-        self.last_error.clear();
-        self.failures.clear();
+        self.last_error = None;
+        self.failure_log.clear();
 
-        if !self.leader_check.admits(&self.metadata, &partition)? {
-            // The response belongs to the leader check, and has nothing to append.
+        let response_use = self
+            .leader_check
+            .handle_response(&self.metadata, &partition)?;
+        if response_use == ResponseUse::Discard {
             return Ok(None);
         }
         if let Some((end_offset, epoch)) = partition.snapshot {
@@ -169,7 +185,7 @@ impl Follower {
         let path = self.metadata.log.snapshot_part(id);
         let fetcher = self.fetcher.clone();
         let epoch = self.quorum.epoch();
-        let peer = self.peer(sender);
+        let peer = self.connect(sender);
 
         match fetcher.fetch_snapshot(peer, epoch, id, &path, || {}).await {
             Ok(()) => self.install_snapshot(id).await,
@@ -221,11 +237,11 @@ impl Follower {
     }
 
     /// Returns the connection to `address`. It is kept as long as the address stays the same.
-    fn peer(&mut self, address: &Address) -> &Peer {
-        self.controller.take_if(|peer| peer.address() != address);
-        self.controller.get_or_insert_with(|| {
+    fn connect(&mut self, address: &Address) -> &Peer {
+        self.connection.take_if(|peer| peer.address() != address);
+        self.connection.get_or_insert_with(|| {
             let traffic = self.metadata.log.meters.traffic.clone();
-            Peer::new(address.clone(), self.settings.clone()).counted_in(traffic)
+            Peer::new(address.clone(), self.peer_settings.clone()).counted_in(traffic)
         })
     }
 
@@ -240,7 +256,7 @@ impl Follower {
             leader.address = address;
         }
 
-        self.leader.send_if_modified(|current| {
+        self.leader_sender.send_if_modified(|current| {
             let is_new = *current != leader;
             *current = leader;
             is_new
@@ -254,29 +270,26 @@ impl Follower {
 
     /// Logs why the request to `address` failed, and switches to the next controller.
     async fn switch_controller(&mut self, address: &Address, reason: &dyn Display) {
-        self.failures.report(FETCH_FAILED, address, reason);
-        // `update_voters` recognizes the first failure by an empty `last_error`, so it comes first.
-        self.update_voters();
-        self.last_error = reason.to_string();
+        self.failure_log.report(FETCH_FAILED, address, reason);
+        let is_first_failure = self.last_error.is_none();
+        self.last_error = Some(reason.to_string());
+
+        // Until this node has caught up after a restart, its image may lack the latest voters,
+        // because their records are not known to be committed. `stored_image` includes them, but
+        // replays the log, so it is called only for the first of several consecutive failures.
+        if self.is_caught_up {
+            self.update_voters(&self.metadata.image());
+        } else if is_first_failure {
+            self.update_voters(&self.metadata.stored_image());
+        }
 
         self.quorum.switch_controller(address);
         self.leader_check = LeaderCheck::Due;
         tokio::time::sleep(PAUSE).await;
     }
 
-    /// Adds the voters in the metadata log to the controllers that this node tries.
-    fn update_voters(&mut self) {
-        // Until this node has caught up after a restart, its image may lack the latest voters,
-        // because their records are not known to be committed. `stored_image` includes them, but
-        // replays the log, so it is called only for the first of several consecutive failures.
-        let image = if self.is_caught_up {
-            self.metadata.image()
-        } else if self.last_error.is_empty() {
-            self.metadata.stored_image()
-        } else {
-            return;
-        };
-
+    /// Adds the voters in `image` to the controllers that this node tries.
+    fn update_voters(&mut self, image: &Image) {
         if let Some(listener) = self.fetcher.config.listeners.controller_names.first() {
             self.quorum.set_voters(&image.voters, listener);
         }
@@ -295,9 +308,9 @@ impl Follower {
             ..QuorumState::unattached(static_voters)
         };
 
-        if self.quorum_state.as_ref() != Some(&state) {
+        if self.stored_state.as_ref() != Some(&state) {
             self.metadata.log.write_quorum_state(&state)?;
-            self.quorum_state = Some(state);
+            self.stored_state = Some(state);
         }
         Ok(())
     }

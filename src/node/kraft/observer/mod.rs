@@ -13,6 +13,10 @@
 //! An *image* is the cluster metadata at one offset. It is *published* by passing it to the
 //! *subscribers*, the components of this node that act on metadata changes.
 //!
+//! A node uses the [`Observer`] in three steps: `open` reads the local log, `catch_up` fetches the
+//! rest, and `start` hands the `Follower`, which has all state, to the thread. From then on, the
+//! node only has the [`ObserverHandle`].
+//!
 //! Reading order: `quorum` (finds the leader), `fetching` (one request and its response).
 
 mod fetching;
@@ -45,7 +49,7 @@ use super::metadata_log::history::LeaderCheck;
 use super::metadata_log::quorum_state::QuorumState;
 use super::metadata_log::store::{MetadataLog, MetadataLogError};
 use super::metadata_publisher::Publisher;
-use super::metadata_publisher::thread::Publishing;
+use super::metadata_publisher::thread::PublishThread;
 
 /// Dependencies of an observer.
 pub struct Options {
@@ -81,34 +85,45 @@ pub enum ObserverError {
 /// An observer that has read its log and waits for the subscribers to be ready.
 pub struct Observer {
     follower: Follower,
-    stops: mpsc::Receiver<oneshot::Sender<()>>,
+    stop_requests: mpsc::Receiver<StopRequest>,
 }
 
-/// Follows the metadata log.
+/// Request of an [`ObserverHandle`] to end the observer thread.
+struct StopRequest {
+    /// Notified when the thread has closed the metadata log.
+    log_closed: oneshot::Sender<()>,
+}
+
+/// State of the fetch loop. It runs on the caller's thread in [`Observer::catch_up`], and then on
+/// the observer thread.
 struct Follower {
     fetcher: MetadataFetcher,
     clock: Arc<dyn Clock>,
     metadata: CommittedMetadata,
+    /// Whether this node has reached the high watermark of a leader since it started.
     is_caught_up: bool,
 
+    /// The known leader and epoch, and the controller to fetch from.
     quorum: Quorum,
-    /// Quorum state as last written to the `quorum-state` file.
-    quorum_state: Option<QuorumState>,
-    settings: PeerSettings,
+    /// Contents of the `quorum-state` file; `None` until this process has written it.
+    stored_state: Option<QuorumState>,
+    peer_settings: PeerSettings,
     /// Connection to the controller that got the last request.
-    controller: Option<Peer>,
+    connection: Option<Peer>,
     /// Verifies that a leader has this node's last committed batch, before this node replicates
     /// from it.
     leader_check: LeaderCheck,
 
-    /// Reason for the last failure to get metadata from a controller; empty after a success.
-    last_error: String,
-    failures: FailureLog,
+    /// Reason why the last request got no metadata; `None` after a success.
+    last_error: Option<String>,
+    failure_log: FailureLog,
     /// Number of consecutive damaged responses.
     damaged_responses: u32,
 
-    leader: watch::Sender<Option<Leader>>,
-    published: watch::Sender<Arc<Image>>,
+    /// Source of [`ObserverHandle::leader`].
+    leader_sender: watch::Sender<Option<Leader>>,
+    /// Source of [`ObserverHandle::published`].
+    image_sender: watch::Sender<Arc<Image>>,
 }
 
 /// Handle to the observer for the rest of the node.
@@ -119,21 +134,27 @@ pub struct ObserverHandle {
     /// The last image that all subscribers have applied.
     pub published: watch::Receiver<Arc<Image>>,
     log: MetadataLog,
-    stop: mpsc::Sender<oneshot::Sender<()>>,
+    /// The channel closes when the observer ends, for whatever reason.
+    stop_requests: mpsc::Sender<StopRequest>,
 }
 
 impl Observer {
     /// Reads the local log. Blocks. [`Self::catch_up`] must follow.
     pub fn open(options: Options) -> Result<(Self, ObserverHandle), ObserverError> {
-        let (stop, stops) = mpsc::channel(1);
         let follower = Follower::open(options)?;
+        let (sender, receiver) = mpsc::channel(1);
+
         let handle = ObserverHandle {
-            leader: follower.leader.subscribe(),
-            published: follower.published.subscribe(),
+            leader: follower.leader_sender.subscribe(),
+            published: follower.image_sender.subscribe(),
             log: follower.metadata.log.clone(),
-            stop,
+            stop_requests: sender,
         };
-        Ok((Self { follower, stops }, handle))
+        let observer = Self {
+            follower,
+            stop_requests: receiver,
+        };
+        Ok((observer, handle))
     }
 
     /// Returns the cluster metadata at the end of the local log, including records that are not
@@ -161,19 +182,21 @@ impl Observer {
 
     /// Publishes all current metadata, then follows the log on a separate thread until the observer
     /// is stopped.
-    pub fn start(self, publisher: Publisher, runtime: Handle) -> std::io::Result<JoinHandle<()>> {
-        let published = self.follower.published.clone();
-        let publisher = publisher.then(move |image: &Arc<Image>, _: &Delta| {
-            published.send_replace(image.clone());
-        });
-        let publishing = Publishing::start(publisher)?;
+    pub fn start(self, subscribers: Publisher, runtime: Handle) -> std::io::Result<JoinHandle<()>> {
+        let Self {
+            follower,
+            stop_requests,
+        } = self;
+        let publish_thread =
+            PublishThread::start(subscribers.then_send_to(follower.image_sender.clone()))?;
 
         // From now on, a full disk or a lack of file descriptors makes the log wait instead of
         // fail. During the startup, that wait would hang the node.
-        self.follower.metadata.log.set_waits_for_resources(true);
+        follower.metadata.log.set_waits_for_resources(true);
+
         std::thread::Builder::new()
             .name("metadata-observer".into())
-            .spawn(move || runtime.block_on(self.follower.run(publishing, self.stops)))
+            .spawn(move || runtime.block_on(follower.run(publish_thread, stop_requests)))
     }
 }
 
@@ -182,18 +205,18 @@ impl Follower {
         let (log, loaded) = MetadataLog::open_to_follow(options.log)?;
         let now_ms = options.clock.now_ms();
         Ok(Self {
-            quorum: Quorum::new(loaded.epoch, bootstrap(&options.config)),
+            quorum: Quorum::new(loaded.epoch, configured_controllers(&options.config)),
             metadata: CommittedMetadata::new(&options.config, log, loaded, now_ms),
-            quorum_state: None,
-            settings: options.controllers,
-            controller: None,
+            stored_state: None,
+            peer_settings: options.controllers,
+            connection: None,
             leader_check: LeaderCheck::Due,
             is_caught_up: false,
-            last_error: String::new(),
-            failures: FailureLog::default(),
+            last_error: None,
+            failure_log: FailureLog::default(),
             damaged_responses: 0,
-            leader: watch::Sender::new(None),
-            published: watch::Sender::new(Arc::new(Image::empty())),
+            leader_sender: watch::Sender::new(None),
+            image_sender: watch::Sender::new(Arc::new(Image::empty())),
             fetcher: MetadataFetcher {
                 config: options.config,
                 cluster_id: options.cluster_id,
@@ -211,8 +234,8 @@ impl Follower {
             if last_progress.elapsed() > limit {
                 return Err(ObserverError::NoLeader {
                     limit,
-                    controllers: join_addresses(&bootstrap(&self.fetcher.config)),
-                    why: self.last_error.clone(),
+                    controllers: join_addresses(&configured_controllers(&self.fetcher.config)),
+                    why: self.last_error.clone().unwrap_or_default(),
                 });
             }
 
@@ -231,58 +254,72 @@ impl Follower {
         Ok(())
     }
 
-    /// Publishes the current metadata and then each change, until a stop is requested or an error
-    /// occurs. Closes the log at the end.
+    /// Body of the observer thread: publishes the current metadata, follows the log, and closes it.
     async fn run(
         mut self,
-        mut publishing: Publishing,
-        mut stops: mpsc::Receiver<oneshot::Sender<()>>,
+        mut publish_thread: PublishThread,
+        mut stop_requests: mpsc::Receiver<StopRequest>,
     ) {
         let image = self.metadata.image();
         let everything = Delta::from_empty(&image);
-        self.publish(&mut publishing, image, everything);
+        publish_thread.send_change(image, everything, self.clock.monotonic_ms());
 
-        // The loop ends with the sender to notify, or with `None` if no stop was requested.
-        let stopped = loop {
-            let result = tokio::select! {
-                stopped = stops.recv() => break stopped,
-                result = self.fetch_once() => result,
-            };
-            match result {
-                Ok(Some(delta)) => self.publish(&mut publishing, self.metadata.image(), delta),
-                Ok(None) => {}
-                Err(error) => {
-                    error!(%error, "failed to follow the metadata log; shutting down");
-                    break None;
-                }
-            }
+        let stop_request = self.follow(&mut publish_thread, &mut stop_requests).await;
 
-            if publishing.has_died() {
-                error!("metadata publisher panicked; shutting down");
-                break None;
-            }
-            publishing.send_overdue_responses(self.clock.monotonic_ms());
-
-            let log = self.metadata.log.clone();
-            self.metadata
-                .write_snapshot_if_due(self.clock.now_ms(), || log.sync());
-            self.metadata.fill_reserve_if_due(self.clock.now_ms());
-        };
-
-        publishing.finish();
+        publish_thread.finish();
         self.metadata.close();
-        if let Some(stopped) = stopped {
-            let _ = stopped.send(());
+        if let Some(request) = stop_request {
+            // The caller may have stopped waiting.
+            let _ = request.log_closed.send(());
         }
     }
 
-    fn publish(&self, publishing: &mut Publishing, image: Arc<Image>, delta: Delta) {
-        publishing.publish(Some((image, delta)), Vec::new(), self.clock.monotonic_ms());
+    /// Fetches and publishes changes until the observer must end. Returns the request that has
+    /// ended it; `None` after a failure, or if all handles were dropped.
+    async fn follow(
+        &mut self,
+        publish_thread: &mut PublishThread,
+        stop_requests: &mut mpsc::Receiver<StopRequest>,
+    ) -> Option<StopRequest> {
+        loop {
+            let fetched = tokio::select! {
+                request = stop_requests.recv() => return request,
+                fetched = self.fetch_once() => fetched,
+            };
+            let delta = match fetched {
+                Ok(delta) => delta,
+                Err(error) => {
+                    error!(%error, "failed to follow the metadata log; shutting down");
+                    return None;
+                }
+            };
+
+            if let Some(delta) = delta {
+                publish_thread.send_change(self.metadata.image(), delta, self.clock.monotonic_ms());
+            }
+            if publish_thread.has_died() {
+                error!("metadata publisher panicked; shutting down");
+                return None;
+            }
+            publish_thread.send_overdue_responses(self.clock.monotonic_ms());
+
+            self.maintain_log();
+        }
+    }
+
+    /// Writes a snapshot and refills the disk space that is reserved for the log, each if it is
+    /// due.
+    fn maintain_log(&mut self) {
+        let log = self.metadata.log.clone();
+        self.metadata
+            .write_snapshot_if_due(self.clock.now_ms(), || log.sync());
+        self.metadata.fill_reserve_if_due(self.clock.now_ms());
     }
 }
 
 impl ObserverHandle {
-    /// Returns the state of the quorum as known by this node.
+    /// Returns the state of the quorum as known by this node. As in Kafka's metrics, the id -1
+    /// stands for no node.
     pub fn quorum(&self) -> QuorumStatus {
         let leader = self.leader.borrow();
         QuorumStatus {
@@ -302,7 +339,7 @@ impl ObserverHandle {
 
     /// Resolves when the observer no longer follows the log.
     pub async fn stopped(&self) {
-        self.stop.closed().await;
+        self.stop_requests.closed().await;
     }
 
     pub(crate) fn metadata_log(&self) -> &MetadataLog {
@@ -315,7 +352,9 @@ impl ObserverHandle {
         self.log.set_waits_for_resources(false);
 
         let (sender, receiver) = oneshot::channel();
-        if self.stop.send(sender).await.is_ok() {
+        let request = StopRequest { log_closed: sender };
+        // Either step fails only if the observer has already ended.
+        if self.stop_requests.send(request).await.is_ok() {
             let _ = receiver.await;
         }
     }
@@ -323,7 +362,7 @@ impl ObserverHandle {
 
 /// Returns the controller addresses from `controller.quorum.voters` and
 /// `controller.quorum.bootstrap.servers`.
-pub(super) fn bootstrap(config: &BrokerConfig) -> Vec<Address> {
+pub(super) fn configured_controllers(config: &BrokerConfig) -> Vec<Address> {
     let voters = config.voters.iter().map(|voter| (&voter.host, voter.port));
     let bootstrap_servers = config
         .bootstrap_controllers

@@ -93,11 +93,12 @@ impl Quorum {
         }
     }
 
-    /// Processes the leader (-1 for none) and the epoch that the node at `sender` has returned, and
-    /// the leader's address, if given.
+    /// Processes the leader and the epoch that the node at `sender` has returned, and the leader's
+    /// address, if given.
     pub fn update_leader(
         &mut self,
-        (id, epoch): (i32, i32),
+        leader_id: Option<i32>,
+        epoch: i32,
         leader_address: Option<Address>,
         sender: &Address,
     ) -> ResponseEffect {
@@ -105,29 +106,34 @@ impl Quorum {
             return ResponseEffect::Older;
         }
 
-        let is_new = epoch > self.epoch || (self.leader.is_none() && id >= 0);
-        if is_new {
+        let names_first_leader = self.leader.is_none() && leader_id.is_some();
+        let effect = if epoch > self.epoch || names_first_leader {
             // If the response has no address, try the sender, which may be the leader itself.
             let address = leader_address.unwrap_or_else(|| sender.clone());
             self.epoch = epoch;
-            self.leader = (id >= 0).then_some(Leader { id, epoch, address });
-        } else if self.target.is_none()
-            && let Some(leader) = &mut self.leader
-            && leader.id == id
-            && let Some(address) = leader_address
-        {
-            // The leader is already known, but the last request failed. The controller that first
-            // named the leader may have had an outdated address, so use the address in this
-            // response.
-            leader.address = address;
-        }
+            self.leader = leader_id.map(|id| Leader { id, epoch, address });
+            ResponseEffect::Changed
+        } else {
+            if let (Some(id), Some(address)) = (leader_id, leader_address) {
+                self.correct_leader_address(id, address);
+            }
+            ResponseEffect::Known
+        };
 
         // Retry the leader even if the previous request to it failed.
         self.target = self.leader.as_ref().map(|leader| leader.address.clone());
-        if is_new {
-            ResponseEffect::Changed
-        } else {
-            ResponseEffect::Known
+        effect
+    }
+
+    /// Replaces the address of the known leader if the last request has failed. The controller that
+    /// first named the leader may have had an outdated address.
+    fn correct_leader_address(&mut self, id: i32, address: Address) {
+        let has_failed = self.target.is_none();
+        if has_failed
+            && let Some(leader) = &mut self.leader
+            && leader.id == id
+        {
+            leader.address = address;
         }
     }
 }
@@ -156,7 +162,7 @@ mod tests {
 
         for follower in [at(2), at(3)] {
             assert_eq!(quorum.fetch_target(), Some(&follower));
-            quorum.update_leader((1, 3), Some(at(1)), &follower);
+            quorum.update_leader(Some(1), 3, Some(at(1)), &follower);
             quorum.switch_controller(&follower);
         }
 
@@ -179,23 +185,23 @@ mod tests {
         assert_eq!(quorum.fetch_target(), Some(&at(2)));
 
         assert_eq!(
-            quorum.update_leader((9, 2), Some(at(9)), &at(2)),
+            quorum.update_leader(Some(9), 2, Some(at(9)), &at(2)),
             ResponseEffect::Older
         );
 
         assert_eq!(
-            quorum.update_leader((-1, 4), None, &at(2)),
+            quorum.update_leader(None, 4, None, &at(2)),
             ResponseEffect::Changed
         );
         assert_eq!((quorum.epoch(), quorum.leader()), (4, None));
 
         assert_eq!(
-            quorum.update_leader((1, 4), Some(at(1)), &at(2)),
+            quorum.update_leader(Some(1), 4, Some(at(1)), &at(2)),
             ResponseEffect::Changed
         );
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
         assert_eq!(
-            quorum.update_leader((1, 4), Some(at(1)), &at(1)),
+            quorum.update_leader(Some(1), 4, Some(at(1)), &at(1)),
             ResponseEffect::Known
         );
 
@@ -203,12 +209,12 @@ mod tests {
         fail(&mut quorum);
         let sender = quorum.fetch_target().unwrap().clone();
         assert_eq!(
-            quorum.update_leader((1, 4), Some(at(1)), &sender),
+            quorum.update_leader(Some(1), 4, Some(at(1)), &sender),
             ResponseEffect::Known
         );
 
         assert_eq!(
-            quorum.update_leader((2, 5), Some(at(2)), &sender),
+            quorum.update_leader(Some(2), 5, Some(at(2)), &sender),
             ResponseEffect::Changed
         );
         assert_eq!(quorum.fetch_target(), Some(&at(2)));
@@ -217,9 +223,9 @@ mod tests {
     #[test]
     fn a_new_address_of_the_same_leader_is_used() {
         let mut quorum = Quorum::new(0, vec![at(1)]);
-        quorum.update_leader((1, 1), Some(at(8)), &at(1));
+        quorum.update_leader(Some(1), 1, Some(at(8)), &at(1));
         fail(&mut quorum);
-        quorum.update_leader((1, 1), Some(at(9)), &at(1));
+        quorum.update_leader(Some(1), 1, Some(at(9)), &at(1));
         assert_eq!(quorum.leader().map(|leader| &leader.address), Some(&at(9)));
         assert_eq!(quorum.fetch_target(), Some(&at(9)));
     }
@@ -247,11 +253,11 @@ mod tests {
     #[test]
     fn a_recovered_leader_is_used_again() {
         let mut quorum = Quorum::new(0, vec![at(1), at(2)]);
-        quorum.update_leader((1, 1), Some(at(1)), &at(1));
+        quorum.update_leader(Some(1), 1, Some(at(1)), &at(1));
         fail(&mut quorum);
         fail(&mut quorum);
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
-        quorum.update_leader((1, 1), Some(at(1)), &at(1));
+        quorum.update_leader(Some(1), 1, Some(at(1)), &at(1));
         quorum.next = 1;
         assert_eq!(quorum.fetch_target(), Some(&at(1)));
     }
