@@ -83,9 +83,7 @@ impl Controller {
     }
 }
 
-/// Reads each ACL once, and compares it with the filters that can match its resource name and its
-/// principal. The ACLs are scattered in memory, so a pass for each filter would miss the cache in
-/// each comparison. The error names the exceeded limit.
+/// Deletes the ACLs that match any valid filter. The error names the exceeded limit.
 fn delete_matching(
     acls: &Acls,
     filters: &[AclFilter],
@@ -94,51 +92,17 @@ fn delete_matching(
         .iter()
         .map(|filter| check_filter(filter).map(|()| Vec::new()))
         .collect();
-
-    // Index the valid filters, each with the list of its matches in the response. `None` in a key
-    // stands for any name or principal.
-    let mut by_name_and_principal: HashMap<_, Vec<_>> = HashMap::new();
-    for (filter, result) in filters.iter().zip(&mut response) {
-        if let Ok(deleted) = result {
-            let key = (filter.exact_name(), filter.principal.as_deref());
-            by_name_and_principal
-                .entry(key)
-                .or_default()
-                .push((filter, deleted));
-        }
-    }
+    let mut matcher = Matcher::new(filters, &mut response);
 
     let mut records = Vec::new();
-    let mut comparisons = 0;
-    let mut matches = 0;
     for (&id, acl) in acls {
-        // A filter that can match this ACL has one of four keys, because it may leave the name, the
-        // principal or both open.
-        let name = Some(acl.resource_name.as_str());
-        let principal = Some(acl.principal.as_str());
-        let keys = [
-            (name, principal),
-            (name, None),
-            (None, principal),
-            (None, None),
-        ];
-
-        let earlier_matches = matches;
-        for key in keys {
-            for (filter, deleted) in by_name_and_principal.get_mut(&key).into_iter().flatten() {
-                comparisons += 1;
-                if filter.matches(acl) {
-                    deleted.push(Arc::clone(acl));
-                    matches += match_weight(acl);
-                }
-            }
-        }
-        // One record deletes the ACL, however many filters have matched it.
-        if matches > earlier_matches {
+        // One record deletes the ACL, however many filters match it.
+        let matching_filters = matcher.record_matches(acl);
+        if matching_filters > 0 {
             records.push(Record::from(RemoveAccessControlEntryRecord { id }));
         }
 
-        if comparisons > COMPARISONS_MAX {
+        if matcher.comparisons > COMPARISONS_MAX {
             return Err(format!(
                 "{} filters are too many for {} ACLs.",
                 filters.len(),
@@ -150,7 +114,7 @@ fn delete_matching(
                 "One request can delete at most {RECORDS_MAX} ACLs."
             ));
         }
-        if matches > MATCHES_MAX {
+        if matcher.weighted_matches > MATCHES_MAX {
             return Err(format!(
                 "The filters have more than {MATCHES_MAX} matches in total."
             ));
@@ -158,6 +122,74 @@ fn delete_matching(
     }
 
     Ok(Outcome { records, response })
+}
+
+/// The resource name and the principal that a filter requires. `None` stands for any.
+type FilterKey<'a> = (Option<&'a str>, Option<&'a str>);
+
+/// A valid filter, and the list of its matches in the response.
+struct IndexedFilter<'a> {
+    filter: &'a AclFilter,
+    matches: &'a mut Vec<Arc<Acl>>,
+}
+
+/// Index of the filters of a DeleteAcls request, with which each ACL is read only once. The ACLs
+/// are scattered in memory, so a pass for each filter would miss the cache in each comparison.
+struct Matcher<'a> {
+    filters: HashMap<FilterKey<'a>, Vec<IndexedFilter<'a>>>,
+    comparisons: usize,
+    /// Sum of [`match_weight`] over all matches.
+    weighted_matches: usize,
+}
+
+impl<'a> Matcher<'a> {
+    /// Indexes the filters that have no error in `response`.
+    fn new(filters: &'a [AclFilter], response: &'a mut [FilterResult]) -> Self {
+        let mut by_key: HashMap<_, Vec<_>> = HashMap::new();
+        for (filter, result) in filters.iter().zip(response) {
+            if let Ok(matches) = result {
+                let key = (filter.exact_name(), filter.principal.as_deref());
+                by_key
+                    .entry(key)
+                    .or_default()
+                    .push(IndexedFilter { filter, matches });
+            }
+        }
+
+        Self {
+            filters: by_key,
+            comparisons: 0,
+            weighted_matches: 0,
+        }
+    }
+
+    /// Adds the ACL to the list of each filter that matches it. Returns the number of these
+    /// filters.
+    fn record_matches(&mut self, acl: &'a Arc<Acl>) -> usize {
+        // A filter that can match this ACL has one of four keys, because it may leave the name, the
+        // principal or both open.
+        let name = Some(acl.resource_name.as_str());
+        let principal = Some(acl.principal.as_str());
+        let keys = [
+            (name, principal),
+            (name, None),
+            (None, principal),
+            (None, None),
+        ];
+
+        let mut matching_filters = 0;
+        for key in keys {
+            for candidate in self.filters.get_mut(&key).into_iter().flatten() {
+                self.comparisons += 1;
+                if candidate.filter.matches(acl) {
+                    candidate.matches.push(Arc::clone(acl));
+                    self.weighted_matches += match_weight(acl);
+                    matching_filters += 1;
+                }
+            }
+        }
+        matching_filters
+    }
 }
 
 /// Returns how much one match of this ACL counts towards [`MATCHES_MAX`].

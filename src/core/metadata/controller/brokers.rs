@@ -97,6 +97,14 @@ pub(super) enum State {
     ShutdownNow,
 }
 
+/// The changes of partitions that may have waited for a heartbeat.
+struct Unblocked {
+    /// Elections and reassignments that have waited for the broker's report.
+    delayed_changes: bool,
+    /// Elections that have avoided the broker while it was suspected.
+    missing_leaders: bool,
+}
+
 /// Rejects a broker epoch that is not the one of the latest registration.
 pub(super) fn check_epoch(
     image: &Image,
@@ -126,57 +134,25 @@ impl Controller {
         now_ms: i64,
     ) -> Result<Outcome<HeartbeatResponse>, Problem> {
         let broker = check_epoch(image, request.broker_id, request.broker_epoch)?;
+        let unblocked = self.record_liveness(image, broker, request, now_ms);
+
         let current = state_of(broker);
-
-        let session = self
-            .sessions
-            .entry(broker.id)
-            .or_insert_with(|| Session::new(SessionEvent::Heartbeat, now_ms));
-        if current == State::ControlledShutdown {
-            // An earlier heartbeat has started the shutdown, so the image already has the new
-            // leaders of this broker's partitions. The other brokers know them once they have
-            // applied the log up to here.
-            session.shutdown_offset.get_or_insert(image.offset);
-        }
-
-        // The heartbeat shows that the broker is running, which ends a suspicion.
-        let elapsed_ms = now_ms - session.last_contact_ms;
-        let was_suspected = std::mem::take(&mut session.is_suspected);
-
-        // A broker that stops or starts sends no report. Keep the previous one, because the replica
-        // limit in it still applies.
-        let keeps_report =
-            request.report.is_none() && (request.want_shut_down || request.want_fence);
-        let may_end_waits = if keeps_report {
-            false
-        } else {
-            self.record_report(image, broker, request.report.as_ref(), elapsed_ms)
-        };
-
         let next = self.next_state(image, broker, current, request);
         let mut draft = Draft::new(image);
         if next != current {
             self.change_state(&mut draft, broker, next)?;
         }
         self.apply_directories(&mut draft, request)?;
-
-        // Elections and reassignments may have waited for this broker's report, or for a sign that
-        // it is running.
-        if may_end_waits && next == State::Unfenced {
-            draft.extend(self.delayed_changes(&draft.image))?;
-        }
-        if was_suspected && next == State::Unfenced {
-            draft.extend(self.elect_missing_leaders(&draft.image))?;
+        if next == State::Unfenced {
+            self.resume_changes(&mut draft, &unblocked)?;
         }
 
         if next == State::ShutdownNow {
             // End the session now, so that the restarted broker can register without waiting for
             // the session timeout.
             self.sessions.remove(&broker.id);
-        } else if let Some(session) = self.sessions.get_mut(&broker.id) {
-            session.last_contact_ms = now_ms;
-            session.last_event = SessionEvent::Heartbeat;
-            session.metadata_offset = request.current_metadata_offset;
+        } else {
+            self.renew_session(request, now_ms);
         }
 
         Ok(draft.into_outcome(HeartbeatResponse {
@@ -184,6 +160,62 @@ impl Controller {
             is_fenced: matches!(next, State::Fenced | State::ShutdownNow),
             should_shut_down: next == State::ShutdownNow,
         }))
+    }
+
+    /// Records that the broker is running: starts its session if it has none, ends a suspicion, and
+    /// stores its report.
+    fn record_liveness(
+        &mut self,
+        image: &Image,
+        broker: &Broker,
+        request: &Heartbeat,
+        now_ms: i64,
+    ) -> Unblocked {
+        let session = self
+            .sessions
+            .entry(broker.id)
+            .or_insert_with(|| Session::new(SessionEvent::Heartbeat, now_ms));
+        if state_of(broker) == State::ControlledShutdown {
+            // An earlier heartbeat has started the shutdown, so the image already has the new
+            // leaders of this broker's partitions. The other brokers know them once they have
+            // applied the log up to here.
+            session.shutdown_offset.get_or_insert(image.offset);
+        }
+
+        let elapsed_ms = now_ms - session.last_contact_ms;
+        let was_suspected = session.is_suspected;
+        session.is_suspected = false;
+
+        let may_end_waits = match &request.report {
+            // A broker that stops or starts sends no report. Keep the previous one, because the
+            // replica limit in it still applies.
+            None if request.want_shut_down || request.want_fence => false,
+            report => self.record_report(image, broker, report.as_ref(), elapsed_ms),
+        };
+
+        Unblocked {
+            delayed_changes: may_end_waits,
+            missing_leaders: was_suspected,
+        }
+    }
+
+    /// Adds the records of the changes that no longer have to wait.
+    fn resume_changes(&self, draft: &mut Draft, unblocked: &Unblocked) -> Result<(), Problem> {
+        if unblocked.delayed_changes {
+            draft.extend(self.delayed_changes(&draft.image))?;
+        }
+        if unblocked.missing_leaders {
+            draft.extend(self.elect_missing_leaders(&draft.image))?;
+        }
+        Ok(())
+    }
+
+    fn renew_session(&mut self, request: &Heartbeat, now_ms: i64) {
+        if let Some(session) = self.sessions.get_mut(&request.broker_id) {
+            session.last_contact_ms = now_ms;
+            session.last_event = SessionEvent::Heartbeat;
+            session.metadata_offset = request.current_metadata_offset;
+        }
     }
 
     /// Fences one broker whose session has expired. Call it again until the response is `None`.

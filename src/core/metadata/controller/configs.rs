@@ -107,7 +107,9 @@ impl Controller {
         let resource_records = |resource: &ConfigResource, requested: &C| -> Result<_, Problem> {
             let updates = to_updates(resource, requested)?;
             let updates = authorize_balancer_keys(image, resource, updates, options)?;
-            let new_records = validated_records(image, &defaults, resource, updates)?;
+            check_updates(image, &defaults, resource, &updates)?;
+
+            let new_records = update_records(image, resource, updates);
             self.check_maintenance(image, &new_records, options)?;
             Ok(new_records)
         };
@@ -160,22 +162,22 @@ fn authorize_balancer_keys(
     Ok(updates)
 }
 
-/// Validates the updates of one resource and returns their records.
+/// Validates the updates of one resource.
 ///
 /// Kafka validates the resource name first, then the values, and checks last whether the resource
 /// exists.
-fn validated_records(
+fn check_updates(
     image: &Image,
     defaults: &EffectiveConfig,
     resource: &ConfigResource,
-    updates: Vec<Update>,
-) -> Result<Vec<Record>, Problem> {
+    updates: &[Update],
+) -> Result<(), Problem> {
     check_name(resource)?;
-    check_metadata_version(image, resource, &updates)?;
+    check_metadata_version(image, resource, updates)?;
 
     let before: BTreeMap<&str, &str> = config_pairs(image, resource).collect();
     let mut after = before.clone();
-    for (key, value) in &updates {
+    for (key, value) in updates {
         match value {
             Some(value) => after.insert(key, value),
             None => after.remove(key.as_str()),
@@ -185,27 +187,33 @@ fn validated_records(
     check_values(defaults, resource, &after, &before)?;
     super::remote_log_metadata::check_configs(resource, &before, &after)?;
     check_exists(image, defaults.node(), resource)?;
-    let is_elr_enabled = image.features.is_elr_enabled();
+
     let touches_min_isr = updates.iter().any(|(key, _)| key == MIN_ISR);
-    if is_elr_enabled && touches_min_isr {
+    if touches_min_isr && image.features.is_elr_enabled() {
         check_min_isr(resource, &after)?;
     }
+    Ok(())
+}
+
+/// Returns the records for the validated updates of one resource.
+fn update_records(image: &Image, resource: &ConfigResource, updates: Vec<Update>) -> Vec<Record> {
+    let current = image.configs.get(resource);
 
     let mut records = Vec::new();
     for (key, value) in updates {
         // An unchanged value of a broker is written again: this makes the node reload the files
         // that the value refers to.
-        let is_unchanged = before.get(key.as_str()).copied() == value.as_deref();
+        let is_unchanged = current.get(&key) == value.as_ref();
         if is_unchanged && resource.kind != ConfigKind::Broker {
             continue;
         }
 
-        if is_elr_enabled && key == MIN_ISR {
+        if key == MIN_ISR && image.features.is_elr_enabled() {
             records.push(clear_elr(resource));
         }
         records.push(config_record(resource, key, value));
     }
-    Ok(records)
+    records
 }
 
 /// Rejects the updates that the metadata version of the cluster does not support.

@@ -9,7 +9,7 @@ use crate::image::{Image, Partition, Topic};
 use crate::records::Record;
 
 /// Maximum number of leaders that one call of `run_elections` moves.
-const BALANCED_PER_PASS_MAX: usize = 1000;
+const ELECTIONS_PER_PASS_MAX: usize = 1000;
 
 /// Election type of an ElectLeaders request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,28 +30,23 @@ impl Controller {
         partitions: Option<&[TopicPartition]>,
     ) -> Outcome<Vec<ElectionResult>> {
         let rules = self.rules(image);
-        let mut records = Vec::new();
-        let mut response = Vec::new();
+        let mut outcome = Outcome::nothing(Vec::new());
 
-        match partitions {
-            Some(partitions) => {
-                for partition in partitions {
-                    let result = elect(image, &rules, kind, partition, &mut records);
-                    response.push((partition.clone(), result));
-                }
+        if let Some(partitions) = partitions {
+            for partition in partitions {
+                let result = election_record(image, &rules, kind, partition);
+                add_result(&mut outcome, partition.clone(), result);
             }
-            None => {
-                for partition in all_partitions(image) {
-                    let result = elect(image, &rules, kind, &partition, &mut records);
-                    let error = result.as_ref().err().map(|problem| problem.code);
-                    if error != Some(ErrorCode::ElectionNotNeeded) {
-                        response.push((partition, result));
-                    }
+        } else {
+            for partition in all_partitions(image) {
+                match election_record(image, &rules, kind, &partition) {
+                    Err(problem) if problem.code == ErrorCode::ElectionNotNeeded => {}
+                    result => add_result(&mut outcome, partition, result),
                 }
             }
         }
 
-        limit_records(Outcome { records, response })
+        limit_records(outcome)
     }
 
     /// Elects the preferred replicas that can lead. The response is true if more partitions may
@@ -88,7 +83,7 @@ impl Controller {
     }
 
     /// Runs elections for the partitions that pass `is_candidate`, in the topics whose settings
-    /// pass `is_allowed`. The response is the topic in which `BALANCED_PER_PASS_MAX` was reached,
+    /// pass `is_allowed`. The response is the topic in which `ELECTIONS_PER_PASS_MAX` was reached,
     /// or `None` if all topics are done.
     fn run_elections<'a>(
         &self,
@@ -121,7 +116,7 @@ impl Controller {
                 change.election = election;
                 records.extend(change.build().map(Record::from));
 
-                if records.len() >= BALANCED_PER_PASS_MAX {
+                if records.len() >= ELECTIONS_PER_PASS_MAX {
                     return Outcome::new(records, Some(topic.name.clone()));
                 }
             }
@@ -131,14 +126,28 @@ impl Controller {
     }
 }
 
-/// Runs a requested election for one partition, and adds its record to `records`.
-fn elect(
+/// Adds the record of one election, if it has succeeded, and its entry in the response.
+fn add_result(
+    outcome: &mut Outcome<Vec<ElectionResult>>,
+    partition: TopicPartition,
+    result: Result<Record, Problem>,
+) {
+    match result {
+        Ok(record) => {
+            outcome.records.push(record);
+            outcome.response.push((partition, Ok(())));
+        }
+        Err(problem) => outcome.response.push((partition, Err(problem))),
+    }
+}
+
+/// Returns the record of a requested election for one partition.
+fn election_record(
     image: &Image,
     rules: &Rules,
     kind: ElectionKind,
     id: &TopicPartition,
-    records: &mut Vec<Record>,
-) -> Result<(), Problem> {
+) -> Result<Record, Problem> {
     let Some(topic) = image.topics.by_name(&id.topic) else {
         let message = format!("No such topic as {}", quote::name(&id.topic));
         return Err(Problem::new(ErrorCode::UnknownTopicOrPartition, message));
@@ -166,10 +175,7 @@ fn elect(
 
     // A negative leader means that the record keeps the leader or elects none.
     match change.build() {
-        Some(record) if record.leader >= 0 => {
-            records.push(record.into());
-            Ok(())
-        }
+        Some(record) if record.leader >= 0 => Ok(record.into()),
         _ => Err(leader_not_available(kind)),
     }
 }

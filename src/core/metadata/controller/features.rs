@@ -37,17 +37,17 @@ impl Controller {
         updates: &[FeatureUpdate],
         validate_only: bool,
     ) -> Result<Outcome<Option<i16>>, Problem> {
+        for update in updates {
+            self.check_update(image, updates, update)
+                .map_err(failed_for_all)?;
+        }
+
+        let changes = updates
+            .iter()
+            .filter(|update| update.level != image.features.level(&update.name));
         let mut records = Vec::new();
         let mut kraft_version = None;
-        for update in updates {
-            check_nodes(image, self.config.node_id, update).map_err(failed_for_all)?;
-            check_transition(image, update).map_err(failed_for_all)?;
-            self.check_voters(image, update).map_err(failed_for_all)?;
-            check_elr(image, updates, update).map_err(failed_for_all)?;
-
-            if update.level == image.features.level(&update.name) {
-                continue;
-            }
+        for update in changes {
             // `kraft.version` is stored in a control record, which the quorum writes.
             if update.name == KRAFT_VERSION {
                 kraft_version = Some(update.level);
@@ -70,6 +70,19 @@ impl Controller {
             records.clear();
         }
         Ok(Outcome::new(records, kraft_version))
+    }
+
+    /// Checks one of the `updates` of a request.
+    fn check_update(
+        &self,
+        image: &Image,
+        updates: &[FeatureUpdate],
+        update: &FeatureUpdate,
+    ) -> Result<(), Problem> {
+        check_nodes(image, self.config.node_id, update)?;
+        check_transition(image, update)?;
+        self.check_voters(image, update)?;
+        check_elr(image, updates, update)
     }
 
     /// Returns the records that give all nodes the same `min.insync.replicas`: the value of the

@@ -92,6 +92,32 @@ fn partition_states<'a>(
     })
 }
 
+/// Returns those of `brokers` that are missing from an ISR.
+///
+/// Offline partitions do not count, because they have no leader to catch up with. Neither do
+/// replicas that a reassignment is still adding.
+fn lagging_brokers(image: &Image, brokers: &BTreeSet<i32>) -> BTreeSet<i32> {
+    let online_partitions = image
+        .topics
+        .iter()
+        .flat_map(|topic| topic.partitions.values())
+        .filter(|partition| partition.has_leader());
+
+    let mut lagging = BTreeSet::new();
+    for partition in online_partitions {
+        if lagging.len() == brokers.len() {
+            break;
+        }
+        for id in &partition.replicas {
+            let is_behind = !partition.isr.contains(id) && !partition.adding.contains(id);
+            if is_behind && brokers.contains(id) {
+                lagging.insert(*id);
+            }
+        }
+    }
+    lagging
+}
+
 impl Controller {
     /// Returns POLICY_VIOLATION if the config records begin or renew the maintenance of nodes that
     /// cannot be stopped now.
@@ -102,16 +128,14 @@ impl Controller {
         options: &AlterOptions,
     ) -> Result<(), Problem> {
         // Partitions may become unavailable only if every directive of the request allows it.
-        let mut check = StopCheck {
-            allows_unavailable: true,
-            ..StopCheck::default()
-        };
+        let mut allows_unavailable = true;
+        let mut stopping = Vec::new();
         for (id, value) in directives_set_by(records) {
             let maintenance = self.check_directive(image, id, value, options.now_ms)?;
-            check.stopping.push(id);
-            check.allows_unavailable &= maintenance.allows_unavailable;
+            allows_unavailable &= maintenance.allows_unavailable;
+            stopping.push(id);
         }
-        if check.stopping.is_empty() {
+        if stopping.is_empty() {
             return Ok(());
         }
 
@@ -119,15 +143,26 @@ impl Controller {
         // so check the image that results from them.
         let mut draft = Draft::new(image);
         draft.extend(records.to_vec())?;
-        let image = &draft.image;
+        let after = &draft.image;
+
+        let is_inactive = |id: &i32| after.active_broker(*id).is_none();
+        let check = StopCheck {
+            stopping,
+            in_maintenance: nodes(after).collect(),
+            fenced: after.brokers.keys().copied().filter(is_inactive).collect(),
+            allows_unavailable,
+        };
+        self.run_stop_check(after, &check, options)
+    }
+
+    /// Runs `check` for all partitions and the quorum. An obstacle becomes POLICY_VIOLATION.
+    fn run_stop_check(
+        &self,
+        image: &Image,
+        check: &StopCheck,
+        options: &AlterOptions,
+    ) -> Result<(), Problem> {
         let rules = self.rules(image);
-        check.in_maintenance = nodes(image).collect();
-        check.fenced = image
-            .brokers
-            .keys()
-            .copied()
-            .filter(|id| image.active_broker(*id).is_none())
-            .collect();
 
         // An in-sync replica cannot replace a stopping one if, for example, its disk is full. The
         // metadata does not show such impairments; the controller knows them from heartbeats and
@@ -239,16 +274,46 @@ impl Controller {
         records
     }
 
-    /// Returns the next elections of preferred leaders on brokers whose maintenance has ended.
+    /// Returns the next elections of preferred leaders on brokers whose maintenance has ended, and
+    /// that are in all their ISRs. The others wait for a later pass.
     fn return_leaders(&mut self, image: &Image) -> Vec<Record> {
-        let recovered = self.recovered_brokers(image);
-        if recovered.is_empty() {
+        // A suspected broker has refused a connection since its last heartbeat.
+        let is_running = |id: &i32| image.active_broker(*id).is_some() && !self.is_suspected(*id);
+        let running: BTreeSet<i32> = self
+            .nodes_after_maintenance(image)
+            .filter(is_running)
+            .collect();
+
+        let lagging = lagging_brokers(image, &running);
+        self.count_waiting_pass(image, &lagging);
+
+        let recovered = running.difference(&lagging).copied();
+        self.elect_recovered(image, recovered)
+    }
+
+    /// Counts a waiting pass for each `lagging` broker. Stops waiting for nodes that do not catch
+    /// up, or that are not registered brokers.
+    fn count_waiting_pass(&mut self, image: &Image, lagging: &BTreeSet<i32>) {
+        for id in lagging {
+            *self.displaced.entry(*id).or_default() += 1;
+        }
+        self.displaced
+            .retain(|id, passes| image.brokers.contains_key(id) && *passes < WAITING_PASSES_MAX);
+    }
+
+    /// Elects each `recovered` broker in up to `RETURNED_PER_PASS_MAX` of the partitions that
+    /// prefer it. A broker is no longer displaced when all its leaders have returned.
+    fn elect_recovered(
+        &mut self,
+        image: &Image,
+        recovered: impl Iterator<Item = i32>,
+    ) -> Vec<Record> {
+        let mut returned_counts: BTreeMap<i32, usize> = recovered.map(|id| (id, 0)).collect();
+        if returned_counts.is_empty() {
             return Vec::new();
         }
 
         let rules = self.rules(image);
-        let mut returned_counts: BTreeMap<i32, usize> =
-            recovered.into_iter().map(|id| (id, 0)).collect();
         let mut records = Vec::new();
         for topic in image.topics.iter() {
             for (index, partition) in &topic.partitions {
@@ -281,42 +346,6 @@ impl Controller {
             }
         }
         records
-    }
-
-    /// Returns the displaced brokers whose maintenance has ended and that are in all their ISRs.
-    /// Counts a waiting pass for those that are still catching up.
-    fn recovered_brokers(&mut self, image: &Image) -> BTreeSet<i32> {
-        // A suspected broker has refused a connection since its last heartbeat.
-        let is_running = |id: &i32| image.active_broker(*id).is_some() && !self.is_suspected(*id);
-        let mut recovered: BTreeSet<i32> = self
-            .nodes_after_maintenance(image)
-            .filter(is_running)
-            .collect();
-
-        // Remove the brokers that are missing from an ISR. Each is removed only once, so its count
-        // of waiting passes grows by at most one. Offline partitions do not count, because they
-        // have no leader to catch up with. Neither do replicas that a reassignment is still adding.
-        let online_partitions = image
-            .topics
-            .iter()
-            .flat_map(|topic| topic.partitions.values())
-            .filter(|partition| partition.has_leader());
-        for partition in online_partitions {
-            if recovered.is_empty() {
-                break;
-            }
-            for id in &partition.replicas {
-                let is_behind = !partition.isr.contains(id) && !partition.adding.contains(id);
-                if is_behind && recovered.remove(id) {
-                    *self.displaced.entry(*id).or_default() += 1;
-                }
-            }
-        }
-
-        // Stop waiting for nodes that are not registered brokers, or that do not catch up.
-        self.displaced
-            .retain(|id, passes| image.brokers.contains_key(id) && *passes < WAITING_PASSES_MAX);
-        recovered
     }
 }
 

@@ -87,16 +87,7 @@ fn place(
     rank: impl Fn(i32) -> Rank,
     random: &mut Random,
 ) -> Result<Vec<Vec<i32>>, Problem> {
-    let drains: Vec<Directive> = image
-        .configs
-        .with_prefix(&ConfigResource::cluster_default(), DRAIN_DIRECTIVE_PREFIX)
-        .filter_map(|(name, _)| Directive::parse(name))
-        .collect();
-    let (draining, usable): (Vec<_>, Vec<_>) = image
-        .brokers
-        .values()
-        .filter(|broker| accepts_replicas(broker))
-        .partition(|broker| drains.contains(&Directive::Drain(broker.id)));
+    let (draining, usable) = split_draining(image);
 
     let refuse = |mut message: String| {
         if let Some(broker) = draining.first() {
@@ -122,28 +113,29 @@ fn place(
              currently fenced or in controlled shutdown."
         )));
     };
+
     // Drop the brokers that are worse than necessary. Fenced brokers with a better rank may suffice
     // for the replication factor, but cannot lead, so the leaders' rank is always kept.
     let worst_rank = worst_needed(&usable, replication_factor).max(leader_rank);
     usable.retain(|(rank, _)| *rank <= worst_rank);
 
-    let mut placer = Placer::new(&usable, leader_rank);
-    let leader_count = placer.leader_count();
-    debug_assert!(
-        leader_count > 0,
-        "the best unfenced broker must remain usable"
-    );
+    let placer = Placer::new(&usable, leader_rank);
+    Ok(placer.assign(count, replication_factor, random))
+}
 
-    let mut placed = Vec::with_capacity(count);
-    for index in 0..count {
-        // Change the order after as many partitions as there are leaders, so that the followers of
-        // a leader vary.
-        if index % leader_count == 0 {
-            placer.shuffle(random);
-        }
-        placed.push(placer.next(replication_factor));
-    }
-    Ok(placed)
+/// Splits the brokers that accept replicas into those that are being decommissioned and the others.
+fn split_draining(image: &Image) -> (Vec<&Arc<Broker>>, Vec<&Arc<Broker>>) {
+    let drains: Vec<Directive> = image
+        .configs
+        .with_prefix(&ConfigResource::cluster_default(), DRAIN_DIRECTIVE_PREFIX)
+        .filter_map(|(name, _)| Directive::parse(name))
+        .collect();
+
+    image
+        .brokers
+        .values()
+        .filter(|broker| accepts_replicas(broker))
+        .partition(|broker| drains.contains(&Directive::Drain(broker.id)))
 }
 
 /// Returns whether the broker is neither shutting down nor cordoned.
@@ -221,9 +213,29 @@ impl Placer {
         }
     }
 
-    /// Returns the number of brokers that can lead.
-    fn leader_count(&self) -> usize {
-        self.racks.iter().map(|rack| rack.leaders.len()).sum()
+    /// Returns the replicas of `count` partitions.
+    fn assign(
+        mut self,
+        count: usize,
+        replication_factor: usize,
+        random: &mut Random,
+    ) -> Vec<Vec<i32>> {
+        let leader_count: usize = self.racks.iter().map(|rack| rack.leaders.len()).sum();
+        debug_assert!(
+            leader_count > 0,
+            "the best unfenced broker must remain usable"
+        );
+
+        let mut placed = Vec::with_capacity(count);
+        for index in 0..count {
+            // Change the order after as many partitions as there are leaders, so that the followers
+            // of a leader vary.
+            if index % leader_count == 0 {
+                self.shuffle(random);
+            }
+            placed.push(self.assign_next(replication_factor));
+        }
+        placed
     }
 
     fn shuffle(&mut self, random: &mut Random) {
@@ -236,7 +248,7 @@ impl Placer {
 
     /// Returns the replicas of the next partition, taking one broker from each rack in turn. The
     /// racks must have at least `replication_factor` brokers in total, or the loop would not end.
-    fn next(&mut self, replication_factor: usize) -> Vec<i32> {
+    fn assign_next(&mut self, replication_factor: usize) -> Vec<i32> {
         let leader_rack = self.next_leader_rack();
 
         // The n-th replica in a rack is n positions after the rack's start, so that no broker is

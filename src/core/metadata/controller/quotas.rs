@@ -23,6 +23,14 @@ pub struct QuotaChange {
     pub quotas: Vec<(String, Option<f64>)>,
 }
 
+/// The kind of an entity, which determines its valid quota keys.
+#[derive(Clone, Copy)]
+enum EntityKind {
+    /// A user, a client id, or both.
+    Client,
+    Ip,
+}
+
 impl Controller {
     /// Changes the quotas of each entity or returns an error. `is_host` returns whether a host name
     /// can be resolved.
@@ -49,8 +57,15 @@ impl Controller {
             } else {
                 changed_quotas(image, &entity, &quotas, &is_host)
             };
-            let result = result.map(|changed| records.extend(changed));
-            results.insert(entity, result);
+            match result {
+                Ok(changed) => {
+                    records.extend(changed);
+                    results.insert(entity, Ok(()));
+                }
+                Err(problem) => {
+                    results.insert(entity, Err(problem));
+                }
+            }
         }
 
         let mut outcome = limit_records(Outcome {
@@ -71,13 +86,13 @@ fn changed_quotas(
     quotas: &BTreeMap<String, Option<f64>>,
     is_host: impl Fn(&str) -> bool,
 ) -> Result<Vec<ClientQuotaRecord>, Problem> {
-    let is_by_ip = check_entity(entity, is_host)?;
+    let kind = check_entity(entity, is_host)?;
     let current = image.client_quotas.get(entity);
 
     let mut records = Vec::new();
     for (key, value) in quotas {
         if let Some(value) = value {
-            check_quota(is_by_ip, key, *value)?;
+            check_quota(kind, key, *value)?;
         }
 
         let before = current.and_then(|current| current.get(key)).copied();
@@ -88,23 +103,26 @@ fn changed_quotas(
     Ok(records)
 }
 
-/// Validates the entity, and returns whether it is an IP address.
-fn check_entity(entity: &QuotaEntity, is_host: impl Fn(&str) -> bool) -> Result<bool, Problem> {
+/// Validates the entity, and returns its kind.
+fn check_entity(
+    entity: &QuotaEntity,
+    is_host: impl Fn(&str) -> bool,
+) -> Result<EntityKind, Problem> {
     let parts = entity.parts();
     if parts.is_empty() {
         return invalid("Invalid empty client quota entity".to_owned());
     }
-    for (kind, name) in parts {
-        if ![USER, CLIENT_ID, IP].contains(&kind.as_str()) {
-            return invalid(format!("Unhandled client quota entity type: {kind}"));
+    for (part_type, name) in parts {
+        if ![USER, CLIENT_ID, IP].contains(&part_type.as_str()) {
+            return invalid(format!("Unhandled client quota entity type: {part_type}"));
         }
         if name.as_deref() == Some("") {
-            return invalid(format!("Empty {kind} not supported"));
+            return invalid(format!("Empty {part_type} not supported"));
         }
     }
 
-    let Some((_, host)) = parts.iter().find(|(kind, _)| kind == IP) else {
-        return Ok(false);
+    let Some((_, host)) = parts.iter().find(|(part_type, _)| part_type == IP) else {
+        return Ok(EntityKind::Client);
     };
     if parts.len() > 1 {
         return invalid(
@@ -118,17 +136,17 @@ fn check_entity(entity: &QuotaEntity, is_host: impl Fn(&str) -> bool) -> Result<
         Some(host) if !is_host(host) => {
             invalid(format!("{host} is not a valid IP or resolvable host."))
         }
-        _ => Ok(true),
+        _ => Ok(EntityKind::Ip),
     }
 }
 
-/// Checks that the key is valid for the type of the entity, and the value for the key.
-fn check_quota(is_by_ip: bool, key: &str, value: f64) -> Result<(), Problem> {
+/// Checks that the key is valid for the kind of the entity, and the value for the key.
+fn check_quota(kind: EntityKind, key: &str, value: f64) -> Result<(), Problem> {
     // Only the quotas that must be integers have a maximum.
-    let integer_max = match (is_by_ip, key) {
-        (true, "connection_creation_rate") => Some(f64::from(i32::MAX)),
-        (false, "producer_byte_rate" | "consumer_byte_rate") => Some(i64::MAX as f64),
-        (false, "request_percentage" | "controller_mutation_rate") => None,
+    let integer_max = match (kind, key) {
+        (EntityKind::Ip, "connection_creation_rate") => Some(f64::from(i32::MAX)),
+        (EntityKind::Client, "producer_byte_rate" | "consumer_byte_rate") => Some(i64::MAX as f64),
+        (EntityKind::Client, "request_percentage" | "controller_mutation_rate") => None,
         _ => return invalid(format!("Invalid configuration key {key}")),
     };
 

@@ -211,33 +211,39 @@ fn delete_balancer_configs(image: &Image, broker_id: i32) -> Vec<Record> {
     let resource = ConfigResource::broker(broker_id);
     let value = |key: &str| image.configs.value(&resource, key);
 
-    let cordoned = value(keys::CORDONED_LOG_DIRS.name()).unwrap_or_default();
-    let mut cordoned: Vec<&str> = cordoned.split(',').map(str::trim).collect();
-    let cordoned_before = cordoned.len();
-
     let mut records = Vec::new();
+    let mut owned_dirs = Vec::new();
     for (name, _) in image.configs.with_prefix(&resource, PREFIX) {
         match Directive::parse(name) {
             // A rate that an operator has changed since is no longer the balancer's.
             Some(Directive::OwnsRate(key, rate)) if value(&key) == Some(&rate.to_string()) => {
                 records.push(config_record(&resource, key, None));
             }
-            Some(Directive::OwnsCordon(path)) => cordoned.retain(|dir| *dir != path),
+            Some(Directive::OwnsCordon(path)) => owned_dirs.push(path),
             _ => {}
         }
         records.push(config_record(&resource, name.to_owned(), None));
     }
 
-    // Keep the directories that an operator has cordoned, and delete the config if there are none.
-    if cordoned.len() < cordoned_before {
-        let remaining = (!cordoned.is_empty()).then(|| cordoned.join(","));
-        records.push(config_record(
-            &resource,
-            keys::CORDONED_LOG_DIRS.into(),
-            remaining,
-        ));
-    }
+    records.extend(uncordon_record(image, &resource, &owned_dirs));
     records
+}
+
+/// Returns the record that removes `dirs` from the cordoned log directories of a broker, or `None`
+/// if none of them is cordoned. The config is deleted if no other directory remains.
+fn uncordon_record(image: &Image, broker: &ConfigResource, dirs: &[String]) -> Option<Record> {
+    let key = keys::CORDONED_LOG_DIRS.name();
+    let cordoned = image.configs.value(broker, key).unwrap_or_default();
+    let (removed, remaining): (Vec<&str>, Vec<&str>) = cordoned
+        .split(',')
+        .map(str::trim)
+        .partition(|cordoned_dir| dirs.iter().any(|dir| dir.as_str() == *cordoned_dir));
+    if removed.is_empty() {
+        return None;
+    }
+
+    let value = (!remaining.is_empty()).then(|| remaining.join(","));
+    Some(config_record(broker, key.to_owned(), value))
 }
 
 fn registration_record(

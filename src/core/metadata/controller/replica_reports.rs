@@ -172,6 +172,36 @@ enum LogState<'a> {
 }
 
 impl BrokerReport {
+    /// Indexes a report by partition. `wait_ms` returns the remaining wait of a leaderless
+    /// partition.
+    fn new(report: &ReplicaReport, wait_ms: impl Fn(TopicIdPartition) -> i64) -> Self {
+        let mut logs = BTreeMap::new();
+        for log in &report.leaderless {
+            let id = id_of(log.topic_id, log.partition);
+            let received = ReceivedLog {
+                log: log.clone(),
+                wait_ms: wait_ms(id),
+            };
+            logs.insert(id, received);
+        }
+
+        let damaged = report
+            .damaged
+            .iter()
+            .map(|replica| id_of(replica.topic_id, replica.partition))
+            .collect();
+        let replicas_max = usize::try_from(report.replicas_max).ok();
+
+        Self {
+            is_pending: false,
+            logs,
+            damaged,
+            replicas_max: replicas_max.filter(|max| *max > 0),
+            full_dirs: report.full_dirs.clone(),
+            has_hanging_dir: !report.hanging_dirs.is_empty(),
+        }
+    }
+
     /// Returns whether the report may delay an election or a reassignment.
     fn may_delay(&self) -> bool {
         self.is_pending || !self.logs.is_empty() || !self.damaged.is_empty()
@@ -285,19 +315,24 @@ impl ReplicaReports {
             return None;
         }
 
-        // Of equal logs, `max_by_key` returns the last one. In reverse order, that is the most
-        // preferred replica.
-        let longer = others.iter().rev().filter_map(|(id, state)| match state {
-            LogState::Reported(ReceivedLog { log, .. }) if log.extends(&last.log) => {
-                Some((*id, log))
-            }
-            _ => None,
-        });
-        match longer.max_by_key(|(_, log)| (log.last_epoch(), log.end_offset)) {
-            Some((id, _)) => Some(id),
-            None => Some(partition.last_leader),
-        }
+        Some(longest_extension(&last.log, &others).unwrap_or(partition.last_leader))
     }
+}
+
+/// Returns the replica with the most complete of the reported logs that extend `base`.
+fn longest_extension(base: &ReportedLog, replicas: &[(i32, LogState<'_>)]) -> Option<i32> {
+    let reported = replicas.iter().filter_map(|(id, state)| match state {
+        LogState::Reported(received) => Some((*id, &received.log)),
+        LogState::Awaited | LogState::Unavailable => None,
+    });
+
+    // Of equal logs, `max_by_key` returns the last one. In reverse order, that is the most
+    // preferred replica.
+    reported
+        .rev()
+        .filter(|(_, log)| log.extends(base))
+        .max_by_key(|(_, log)| (log.last_epoch(), log.end_offset))
+        .map(|(id, _)| id)
 }
 
 /// A partition whose ISR and ELR are empty, and whose last known leader can be elected.
@@ -331,36 +366,16 @@ impl Controller {
             return previous.may_delay();
         };
 
-        let mut logs = BTreeMap::new();
-        for log in &report.leaderless {
-            let id = id_of(log.topic_id, log.partition);
-
-            // The wait counts down only while this replica could be elected, and otherwise starts
-            // again.
+        // The wait counts down only while this replica could be elected, and otherwise starts
+        // again.
+        let remaining_wait_ms = |id: TopicIdPartition| {
             let is_waiting = broker.is_active() && lacks_eligible_replicas(image, id);
-            let wait_ms = match previous.logs.get(&id) {
+            match previous.logs.get(&id) {
                 Some(earlier) if is_waiting => earlier.wait_ms.saturating_sub(elapsed_ms),
                 _ => timeout_ms,
-            };
-
-            let log = log.clone();
-            logs.insert(id, ReceivedLog { log, wait_ms });
-        }
-
-        let damaged = report
-            .damaged
-            .iter()
-            .map(|replica| id_of(replica.topic_id, replica.partition))
-            .collect();
-        let replicas_max = usize::try_from(report.replicas_max).ok();
-        let current = BrokerReport {
-            is_pending: false,
-            logs,
-            damaged,
-            replicas_max: replicas_max.filter(|max| *max > 0),
-            full_dirs: report.full_dirs.clone(),
-            has_hanging_dir: !report.hanging_dirs.is_empty(),
+            }
         };
+        let current = BrokerReport::new(report, remaining_wait_ms);
 
         // The old report may have blocked a partition, and the new one may be the awaited one, or
         // have reached its timeout.

@@ -64,6 +64,15 @@ pub struct Obstacle {
     pub reason: String,
 }
 
+impl Obstacle {
+    fn permanent(reason: String) -> Self {
+        Self {
+            is_permanent: true,
+            reason,
+        }
+    }
+}
+
 /// Whether one partition, or the quorum, stays available without the stopping nodes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Verdict {
@@ -94,43 +103,48 @@ impl StopCheck {
         }
         let quorum = self.quorum_verdict(voters);
 
-        let mut reason = if !never.is_empty() {
-            describe_partitions(
-                &never,
-                "would become unavailable, because the replication factor is not above \
-                 min.insync.replicas",
-            )
-        } else if quorum == Verdict::Never {
-            "the quorum would lose its majority, because it has fewer than 3 voters".to_owned()
-        } else if !not_now.is_empty() {
+        if !never.is_empty() {
+            let what = "would become unavailable, because the replication factor is not above \
+                        min.insync.replicas";
+            return Err(Obstacle::permanent(describe_partitions(&never, what)));
+        }
+        if quorum == Verdict::Never {
+            let reason = "the quorum would lose its majority, because it has fewer than 3 voters";
+            return Err(Obstacle::permanent(reason.to_owned()));
+        }
+
+        if !not_now.is_empty() {
             let what = "would have fewer in-sync replicas than min.insync.replicas";
-            describe_partitions(&not_now, what) + &self.describe_faults(&not_now, impairments)
-        } else if quorum == Verdict::NotNow {
-            format!(
+            let faults = self.describe_faults(&not_now, impairments);
+            return Err(self.temporary_obstacle(describe_partitions(&not_now, what) + &faults));
+        }
+        if quorum == Verdict::NotNow {
+            return Err(self.temporary_obstacle(format!(
                 "the quorum would lose its majority; of the voters {}, caught up: {}",
                 join_ids(&voters.all),
                 join_ids(&voters.caught_up)
-            )
-        } else {
-            return Ok(());
-        };
+            )));
+        }
+        Ok(())
+    }
 
-        // A temporary obstacle may end with the maintenance of other nodes, so name them.
-        let is_permanent = !never.is_empty() || quorum == Verdict::Never;
+    /// Adds the other nodes in maintenance to `reason`, because a temporary obstacle may end with
+    /// their maintenance.
+    fn temporary_obstacle(&self, mut reason: String) -> Obstacle {
         let others: Vec<i32> = self
             .in_maintenance
             .iter()
             .copied()
             .filter(|id| !self.stopping.contains(id))
             .collect();
-        if !is_permanent && !others.is_empty() {
+        if !others.is_empty() {
             reason += &format!("; already in maintenance: {}", join_ids(&others));
         }
 
-        Err(Obstacle {
-            is_permanent,
+        Obstacle {
+            is_permanent: false,
             reason,
-        })
+        }
     }
 
     /// Returns the number of in-sync replicas that keep serving the partition while the nodes are

@@ -20,7 +20,7 @@ use super::{Controller, Draft, Outcome, Permit, Problem, placement};
 use crate::image::topics::NO_LEADER;
 use crate::image::{ConfigKind, Image};
 use crate::records::{
-    ClearElrRecord, ConfigRecord, PartitionRecord, RemoveTopicRecord, TopicRecord,
+    ClearElrRecord, ConfigRecord, PartitionRecord, Record, RemoveTopicRecord, TopicRecord,
 };
 
 /// Upper limit of [`INITIAL_LEADER_EPOCH`], which prevents an overflow in later elections.
@@ -60,17 +60,19 @@ impl Controller {
         permit: Permit<'_>,
     ) -> Outcome<CreateTopicsResult> {
         let defaults = self.effective(image);
-        let count = |topic: &CreateTopic| requested_partitions(topic, &defaults);
-        let total = topics.iter().map(count).fold(0, usize::saturating_add);
+        let total = topics
+            .iter()
+            .map(|topic| requested_partitions(topic, &defaults))
+            .fold(0, usize::saturating_add);
+        if total > PARTITIONS_PER_REQUEST_MAX {
+            let refuse = |topic: &CreateTopic| (topic.name.clone(), Err(too_many_partitions()));
+            return Outcome::nothing(topics.iter().map(refuse).collect());
+        }
 
         let mut draft = Draft::new(image);
         let mut response = Vec::with_capacity(topics.len());
         for topic in topics {
-            let result = if total > PARTITIONS_PER_REQUEST_MAX {
-                Err(too_many_partitions())
-            } else {
-                self.create_topic(&mut draft, topic, &defaults, permit)
-            };
+            let result = self.create_topic(&mut draft, topic, &defaults, permit);
             response.push((topic.name.clone(), result));
         }
 
@@ -89,22 +91,16 @@ impl Controller {
     ) -> Outcome<Vec<(Uuid, Result<(), Problem>)>> {
         let mut seen = BTreeSet::new();
         let mut records = Vec::new();
-        let mut delete = |id: Uuid| {
-            let Some(topic) = image.topics.by_id(id) else {
-                let message = "This server does not host this topic ID.";
-                return Err(Problem::new(ErrorCode::UnknownTopicId, message));
-            };
-            super::remote_log_metadata::check_deletion(image, &topic.name)?;
-
-            // A repeated id succeeds too, but must not get a second record.
-            if seen.insert(id) {
-                permit(topic.partitions.len())?;
-                records.push(RemoveTopicRecord { topic_id: id }.into());
+        let mut response = Vec::with_capacity(ids.len());
+        for &id in ids {
+            match delete_topic(image, id, &mut seen, permit) {
+                Ok(record) => {
+                    records.extend(record.map(Record::from));
+                    response.push((id, Ok(())));
+                }
+                Err(problem) => response.push((id, Err(problem))),
             }
-            Ok(())
-        };
-
-        let response = ids.iter().map(|id| (*id, delete(*id))).collect();
+        }
         Outcome { records, response }
     }
 
@@ -144,25 +140,38 @@ impl Controller {
             replication_factor: replication_factor as i16,
         };
 
-        // Build the records of the topic in a separate draft, which is discarded if one of them is
-        // invalid.
-        let mut attempt = Draft::new(&draft.image);
-        attempt.push(TopicRecord {
+        let mut topic_draft =
+            self.draft_topic(&draft.image, &topic, topic_id, leader_epoch, partitions)?;
+        draft.records.append(&mut topic_draft.records);
+        draft.image = topic_draft.image;
+        Ok(created)
+    }
+
+    /// Builds the records of a topic in a separate draft, which is discarded if one of them is
+    /// invalid.
+    fn draft_topic(
+        &self,
+        image: &Image,
+        topic: &CreateTopic,
+        topic_id: Uuid,
+        leader_epoch: i32,
+        partitions: Vec<Vec<i32>>,
+    ) -> Result<Draft, Problem> {
+        let mut draft = Draft::new(image);
+        draft.push(TopicRecord {
             name: topic.name.clone(),
             topic_id,
         })?;
-        push_configs(&mut attempt, &topic)?;
+        push_configs(&mut draft, topic)?;
+
         let states = self.replica_states();
         for (index, replicas) in (0i32..).zip(partitions) {
-            attempt.push(PartitionRecord {
+            draft.push(PartitionRecord {
                 leader_epoch,
-                ..new_partition(&draft.image, &states, topic_id, index, replicas)
+                ..new_partition(image, &states, topic_id, index, replicas)
             })?;
         }
-
-        draft.records.append(&mut attempt.records);
-        draft.image = attempt.image;
-        Ok(created)
+        Ok(draft)
     }
 
     fn unused_topic_id(&mut self, image: &Image) -> Uuid {
@@ -208,6 +217,29 @@ impl Controller {
     }
 }
 
+/// Returns the record that deletes a topic, and adds its id to `seen`. A repeated id succeeds too,
+/// but gets no second record.
+fn delete_topic(
+    image: &Image,
+    id: Uuid,
+    seen: &mut BTreeSet<Uuid>,
+    permit: Permit<'_>,
+) -> Result<Option<RemoveTopicRecord>, Problem> {
+    let Some(topic) = image.topics.by_id(id) else {
+        let message = "This server does not host this topic ID.";
+        return Err(Problem::new(ErrorCode::UnknownTopicId, message));
+    };
+    super::remote_log_metadata::check_deletion(image, &topic.name)?;
+
+    let is_first_occurrence = seen.insert(id);
+    if !is_first_occurrence {
+        return Ok(None);
+    }
+
+    permit(topic.partitions.len())?;
+    Ok(Some(RemoveTopicRecord { topic_id: id }))
+}
+
 /// Returns the topic without the config `INITIAL_LEADER_EPOCH`, and that epoch, which is 0 by
 /// default.
 ///
@@ -215,15 +247,17 @@ impl Controller {
 /// restores from remote segments. It is not a real topic config, and is not stored.
 fn split_leader_epoch(topic: &CreateTopic) -> Result<(CreateTopic, i32), Problem> {
     let mut topic = topic.clone();
-    // `None` stands for a null or malformed value. If the entry is repeated, the last one counts.
-    let mut epoch = Some(0);
-    let entries = topic
-        .configs
-        .extract_if(.., |(name, _)| name == INITIAL_LEADER_EPOCH);
-    for (_, value) in entries {
-        epoch = value.and_then(|value| value.parse().ok());
-    }
 
+    // If the entry is repeated, the last one counts.
+    let last_entry = topic
+        .configs
+        .extract_if(.., |(name, _)| name == INITIAL_LEADER_EPOCH)
+        .last();
+    let Some((_, value)) = last_entry else {
+        return Ok((topic, 0));
+    };
+
+    let epoch: Option<i32> = value.and_then(|value| value.parse().ok());
     let Some(epoch @ 0..=INITIAL_LEADER_EPOCH_MAX) = epoch else {
         let message = format!(
             "{INITIAL_LEADER_EPOCH} must be a number from 0 to {INITIAL_LEADER_EPOCH_MAX}."

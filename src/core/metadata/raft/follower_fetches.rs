@@ -7,7 +7,7 @@ use ottla_base::ErrorCode;
 
 use super::leading::Progress;
 use super::states::State;
-use super::{Action, Now, Quorum, ReplicaKey};
+use super::{Action, Now, Quorum, ReplicaKey, Request};
 
 /// State of a replica for DescribeQuorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,15 +129,15 @@ impl Quorum {
         self.commit(high_watermark);
     }
 
-    /// Returns the voters that have not fetched recently, if BeginQuorumEpoch is due, and schedules
-    /// the next round.
-    pub(super) fn begin_epoch_recipients(&mut self) -> Vec<ReplicaKey> {
+    /// If BeginQuorumEpoch is due, sends it to the voters that have not fetched recently, and
+    /// schedules the next round.
+    pub(super) fn send_begin_epoch(&mut self) {
         let now_ms = self.now.ms;
         let State::Leader(leading) = &mut self.state else {
-            return Vec::new();
+            return;
         };
         if now_ms < leading.begin_epoch_due_ms {
-            return Vec::new();
+            return;
         }
 
         // With half the fetch timeout, a voter that does not know the leader learns of it before it
@@ -149,10 +149,14 @@ impl Quorum {
             let progress = leading.followers.get(voter);
             progress.is_none_or(|progress| now_ms - progress.last_fetch_ms >= interval_ms)
         };
-        self.history
+        let silent_voters: Vec<ReplicaKey> = self
+            .history
             .other_voters(&self.me)
             .filter(is_silent)
-            .collect()
+            .collect();
+
+        let epoch = self.term.epoch;
+        self.send_to(silent_voters, &Request::BeginQuorumEpoch { epoch });
     }
 
     /// Starts the timeout for fetches from a majority. A leader that was the only voter had no such

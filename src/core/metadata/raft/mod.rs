@@ -99,10 +99,9 @@ pub struct Quorum {
     /// removed from the voters, `controller.quorum.auto.join.enable` does not add it again
     /// (decision 37).
     has_joined: bool,
-    /// The log end that each other voter has sent in its last vote request, and the time at which
-    /// that entry expires. A node that may give up lost records learns from them which records no
-    /// voter has.
-    log_ends: BTreeMap<ReplicaKey, (LogPosition, i64)>,
+    /// The log end that each other voter has sent in its last vote request. A node that may give up
+    /// lost records learns from them which records no voter has.
+    log_ends: BTreeMap<ReplicaKey, VoterLogEnd>,
 
     /// Requests to send, which have not been returned to the caller yet.
     calls: Vec<Call>,
@@ -130,6 +129,13 @@ struct Term {
 struct Leader {
     id: i32,
     address: Option<Address>,
+}
+
+/// The log end from a vote request, and the time until which it is valid.
+#[derive(Clone, Copy, Debug)]
+struct VoterLogEnd {
+    position: LogPosition,
+    expires_ms: i64,
 }
 
 /// State last reported to the caller, so that only changes are reported.
@@ -356,7 +362,7 @@ impl Quorum {
 
     /// Performs all due state changes and returns the actions for the caller.
     fn finish(&mut self) -> Vec<Action> {
-        while self.advance() {}
+        self.perform_due_transitions();
         self.report()
     }
 
@@ -376,6 +382,15 @@ impl Quorum {
 
         // The state is saved first, because the other actions and the response rely on it.
         let mut actions = Vec::new();
+        self.report_persisted_state(&mut actions);
+        self.report_leadership(&mut actions);
+        self.report_high_watermark(&mut actions);
+        actions.extend(self.calls.drain(..).map(Action::Send));
+        actions
+    }
+
+    /// Adds [`Action::Save`] if the state has changed since the last one.
+    fn report_persisted_state(&mut self, actions: &mut Vec<Action>) {
         let saved = self.persisted_state();
         if let Some(previous) = &self.reported.saved {
             debug_assert!(previous.epoch <= saved.epoch, "the epoch must not decrease");
@@ -386,17 +401,24 @@ impl Quorum {
                 "the leader of an epoch must not change"
             );
         }
+
         if self.reported.saved.as_ref() != Some(&saved) {
             actions.push(Action::Save(saved.clone()));
             self.reported.saved = Some(saved);
         }
+    }
 
+    /// Adds the action that describes the leader, if it differs from the last one.
+    fn report_leadership(&mut self, actions: &mut Vec<Action>) {
         let leadership = self.leadership();
         if self.reported.leadership.as_ref() != Some(&leadership) {
             actions.push(leadership.clone());
             self.reported.leadership = Some(leadership);
         }
+    }
 
+    /// Adds [`Action::HighWatermark`] if the high watermark has risen since the last one.
+    fn report_high_watermark(&mut self, actions: &mut Vec<Action>) {
         if let Some(high_watermark) = self.high_watermark
             && self.reported.high_watermark != self.high_watermark
         {
@@ -407,9 +429,6 @@ impl Quorum {
             actions.push(Action::HighWatermark(high_watermark));
             self.reported.high_watermark = self.high_watermark;
         }
-
-        actions.extend(self.calls.drain(..).map(Action::Send));
-        actions
     }
 
     /// Asserts that the role of this node agrees with the leader and the vote of the epoch.
@@ -483,10 +502,12 @@ impl Quorum {
         // The previous leader may still be alive until this node has won its pre-vote, so keep
         // following it.
         let epoch = self.term.epoch;
-        if matches!(
+        let is_following = matches!(
             self.state,
             State::Follower { .. } | State::Prospective { .. }
-        ) && let Some(leader_id) = self.leader_id()
+        );
+        if is_following
+            && let Some(leader_id) = self.leader_id()
             && let Some(address) = self.leader_address()
         {
             return Action::Follow {

@@ -11,7 +11,7 @@ use ottla_config::Address;
 use super::states::State;
 use super::{
     Action, Leader, LeaderAnnouncement, LogPosition, Now, PartitionResponse, Quorum, ReplicaKey,
-    VoteRequest,
+    VoteRequest, VoterLogEnd,
 };
 
 impl Quorum {
@@ -131,16 +131,7 @@ impl Quorum {
 
     /// Adopts the epoch of a vote or pre-vote request, and returns whether this node grants it.
     fn handle_vote(&mut self, request: &VoteRequest) -> Result<bool, ErrorCode> {
-        // A candidate starts a new epoch, so its log cannot contain records of it. A pre-vote still
-        // has the epoch of the last records.
-        let last_epoch_max = if request.pre_vote {
-            request.epoch
-        } else {
-            request.epoch.saturating_sub(1)
-        };
-        let has_valid_log_end =
-            (0..=last_epoch_max).contains(&request.last_epoch) && request.end_offset >= 0;
-        if !has_valid_log_end {
+        if !has_valid_log_end(request) {
             return Err(ErrorCode::InvalidRequest);
         }
         self.check_voter_request(request.epoch, request.candidate.id)?;
@@ -156,13 +147,8 @@ impl Quorum {
         let is_granted = self.would_grant(request);
         if request.pre_vote {
             self.resolve_competing_pre_votes(&request.candidate, is_granted);
-        }
-
-        if is_granted && !request.pre_vote && self.term.voted.is_none() {
-            self.term.voted = Some(request.candidate);
-            // Restart the election timeout to give the candidate time to win.
-            let election_ms = self.random_election_ms();
-            self.state = State::Unattached { election_ms };
+        } else if is_granted {
+            self.record_vote(request.candidate);
         }
 
         debug_assert!(
@@ -180,12 +166,23 @@ impl Quorum {
         Ok(is_granted)
     }
 
+    /// Records a granted vote, and restarts the election timeout to give the candidate time to win.
+    /// A repeated request changes nothing.
+    fn record_vote(&mut self, candidate: ReplicaKey) {
+        if self.term.voted.is_some() {
+            return;
+        }
+
+        self.term.voted = Some(candidate);
+        let election_ms = self.random_election_ms();
+        self.state = State::Unattached { election_ms };
+    }
+
     /// Stops waiting for the lost records that no voter has (decision 27).
     ///
-    /// Each vote request contains the log end of its sender, which this function stores. Once there
-    /// is a recent log end from every other voter, the longest of these logs shows what can be
-    /// recovered. `lost_end` is lowered to the end of that log, so that this node can vote for its
-    /// owner.
+    /// Each vote request contains the log end of its sender. Once there is a recent log end from
+    /// every other voter, the longest of these logs shows what can be recovered. `lost_end` is
+    /// lowered to the end of that log, so that this node can vote for its owner.
     fn give_up_unrecoverable_records(&mut self, request: &VoteRequest) {
         let Some(lost_end) = self.lost_end() else {
             return;
@@ -193,43 +190,53 @@ impl Quorum {
         if !self.settings.may_give_up_lost {
             return;
         }
-        let others: Vec<_> = self.history.other_voters(&self.me).collect();
-        let Some(sender) = others
-            .iter()
-            .find(|voter| voter.matches(&request.candidate))
-        else {
+        let sender = self
+            .history
+            .other_voters(&self.me)
+            .find(|voter| voter.matches(&request.candidate));
+        let Some(sender) = sender else {
             return;
         };
 
-        let log_end = LogPosition {
-            epoch: request.last_epoch,
-            end_offset: request.end_offset,
+        self.record_log_end(sender, request);
+        let Some(longest) = self.longest_log_end() else {
+            return;
         };
-        let expires_ms = self.after_ms(self.log_end_lifetime_ms());
-        self.log_ends.insert(*sender, (log_end, expires_ms));
-
-        // Forget old log ends. A voter that has stopped sending vote requests may have found a
-        // leader, and have a longer log by now.
-        let now_ms = self.now.ms;
-        self.log_ends.retain(|_, (_, until_ms)| now_ms <= *until_ms);
-
-        let local_end = self.now.log_end();
-        let mut longest = local_end;
-        for voter in &others {
-            let Some((end, _)) = self.log_ends.get(voter) else {
-                // This voter may have all of the lost records.
-                return;
-            };
-            longest = longest.max(*end);
-        }
 
         // If no voter has a longer log, none of the lost records can be recovered. Otherwise wait
         // for the longest log, but never for more than this node has lost.
-        self.settings.lost_end = if longest > local_end {
+        self.settings.lost_end = if longest > self.now.log_end() {
             Some(longest.min(lost_end))
         } else {
             None
         };
+    }
+
+    /// Stores the log end from the vote request of `sender`, and removes the expired ones.
+    fn record_log_end(&mut self, sender: ReplicaKey, request: &VoteRequest) {
+        let log_end = VoterLogEnd {
+            position: LogPosition {
+                epoch: request.last_epoch,
+                end_offset: request.end_offset,
+            },
+            expires_ms: self.after_ms(self.log_end_lifetime_ms()),
+        };
+        self.log_ends.insert(sender, log_end);
+
+        // A voter that has stopped sending vote requests may have found a leader, and have a longer
+        // log by now.
+        let now_ms = self.now.ms;
+        self.log_ends.retain(|_, end| now_ms <= end.expires_ms);
+    }
+
+    /// Returns the end of the longest log of this node and the other voters. Returns `None` if the
+    /// log end of a voter is unknown, because that voter may have all of the lost records.
+    fn longest_log_end(&self) -> Option<LogPosition> {
+        let mut longest = self.now.log_end();
+        for voter in self.history.other_voters(&self.me) {
+            longest = longest.max(self.log_ends.get(&voter)?.position);
+        }
+        Some(longest)
     }
 
     /// Returns how long the log end from a vote request stays valid.
@@ -411,4 +418,16 @@ impl Quorum {
     pub fn listener_of(&self, voter: &crate::image::Voter) -> Option<Address> {
         voter.address(&self.settings.listener)
     }
+}
+
+/// Returns whether the sender's log can end where the request claims.
+fn has_valid_log_end(request: &VoteRequest) -> bool {
+    // A candidate starts a new epoch, so its log cannot contain records of it. A pre-vote still has
+    // the epoch of the last records.
+    let last_epoch_max = if request.pre_vote {
+        request.epoch
+    } else {
+        request.epoch.saturating_sub(1)
+    };
+    (0..=last_epoch_max).contains(&request.last_epoch) && request.end_offset >= 0
 }

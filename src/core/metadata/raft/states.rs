@@ -79,6 +79,15 @@ pub(super) struct Following {
     pub has_updated_leader: bool,
 }
 
+/// A change of the state that is due because of a timeout, or of the leader's removal.
+enum Transition {
+    StartPreVote,
+    EndPreVote,
+    Resign,
+    /// A resigned leader starts this new epoch, because it cannot be a follower in its own.
+    EnterEpoch(i32),
+}
+
 impl Quorum {
     /// Restores the state of the previous run.
     pub(super) fn resume(&mut self, saved: Option<PersistedState>) {
@@ -100,26 +109,31 @@ impl Quorum {
         self.state = State::Unattached { election_ms };
 
         if let Some(saved) = saved {
-            // A candidate does not continue its election after a restart: its log may have lost
-            // records that its voters relied on. It has voted for itself, so it cannot vote for
-            // another candidate.
-            self.term.voted = saved.voted;
-
-            match saved.leader_id {
-                // A restarted leader resigns: the end of its log may be lost, and an offset must
-                // not be used twice in one epoch.
-                Some(id) if id == self.me.id => self.become_resigned(Vec::new()),
-                Some(id) => {
-                    let address = self.address_of(id);
-                    self.set_leader(Leader { id, address });
-                }
-                None => {}
-            }
+            self.restore_term(&saved);
         }
 
         // The only voter needs no other votes, so it does not wait for the election timeout.
         if self.is_voter() && self.history.voters().len() == 1 {
             self.become_prospective();
+        }
+    }
+
+    /// Restores the vote and the leader of the saved epoch.
+    fn restore_term(&mut self, saved: &PersistedState) {
+        // A candidate does not continue its election after a restart: its log may have lost records
+        // that its voters relied on. It has voted for itself, so it cannot vote for another
+        // candidate.
+        self.term.voted = saved.voted;
+
+        match saved.leader_id {
+            // A restarted leader resigns: the end of its log may be lost, and an offset must not be
+            // used twice in one epoch.
+            Some(id) if id == self.me.id => self.become_resigned(Vec::new()),
+            Some(id) => {
+                let address = self.address_of(id);
+                self.set_leader(Leader { id, address });
+            }
+            None => {}
         }
     }
 
@@ -133,31 +147,45 @@ impl Quorum {
         saved.leader_id.is_some_and(is_unknown) || saved.voted.is_some_and(is_unknown_vote)
     }
 
-    /// Performs one due transition, and returns whether there was one. Afterwards the new state has
-    /// a deadline in the future or none.
-    pub(super) fn advance(&mut self) -> bool {
-        let now_ms = self.now.ms;
-        let is_due = |deadline_ms: i64| deadline_ms <= now_ms;
+    /// Performs all due transitions. Afterwards the state has a deadline in the future or none.
+    pub(super) fn perform_due_transitions(&mut self) {
+        while let Some(transition) = self.due_transition() {
+            match transition {
+                Transition::StartPreVote => self.become_prospective(),
+                Transition::EndPreVote => self.end_pre_vote(),
+                Transition::Resign => self.resign_leadership(),
+                Transition::EnterEpoch(epoch) => {
+                    self.enter_epoch(epoch);
+                    self.become_unattached();
+                }
+            }
+        }
+    }
+
+    fn due_transition(&self) -> Option<Transition> {
+        let is_due = |deadline_ms: i64| deadline_ms <= self.now.ms;
         let can_run = self.can_be_candidate();
 
         match &self.state {
             State::Unattached { election_ms } if can_run && is_due(*election_ms) => {
-                self.become_prospective();
+                Some(Transition::StartPreVote)
             }
             State::Follower(following) if can_run && is_due(following.fetch_by_ms) => {
-                self.become_prospective();
+                Some(Transition::StartPreVote)
             }
-            State::Prospective { election_ms, .. } if is_due(*election_ms) => self.end_pre_vote(),
+            State::Prospective { election_ms, .. } if is_due(*election_ms) => {
+                Some(Transition::EndPreVote)
+            }
             State::Candidate { election_ms, .. } if is_due(*election_ms) => {
-                self.become_prospective();
+                Some(Transition::StartPreVote)
             }
-            State::Leader(leading) if self.has_to_resign(leading) => self.resign_leadership(),
+            State::Leader(leading) if self.has_to_resign(leading) => Some(Transition::Resign),
+            // The node stays resigned if the epoch would overflow.
             State::Resigned { election_ms, .. } if is_due(*election_ms) => {
-                return self.leave_epoch();
+                self.term.epoch.checked_add(1).map(Transition::EnterEpoch)
             }
-            _ => return false,
+            _ => None,
         }
-        true
     }
 
     /// Returns the time of the next timeout or request of the current state.
@@ -204,11 +232,11 @@ impl Quorum {
 
         match &mut self.state {
             State::Prospective { votes, .. } => {
-                let voters = votes.requests_due(now.ms, again_ms);
+                let voters = votes.take_due(now.ms, again_ms);
                 self.send_to(voters, &vote(true));
             }
             State::Candidate { votes, .. } if !votes.is_lost() => {
-                let voters = votes.requests_due(now.ms, again_ms);
+                let voters = votes.take_due(now.ms, again_ms);
                 self.send_to(voters, &vote(false));
             }
             State::Resigned {
@@ -216,20 +244,17 @@ impl Quorum {
                 preferred,
                 ..
             } => {
-                let voters = notifications.requests_due(now.ms, again_ms);
+                let voters = notifications.take_due(now.ms, again_ms);
                 let preferred = preferred.clone();
                 self.send_to(voters, &Request::EndQuorumEpoch { epoch, preferred });
             }
-            State::Leader(_) => {
-                let voters = self.begin_epoch_recipients();
-                self.send_to(voters, &Request::BeginQuorumEpoch { epoch });
-            }
+            State::Leader(_) => self.send_begin_epoch(),
             _ => {}
         }
     }
 
     /// Queues the request for each of these voters.
-    fn send_to(&mut self, voters: Vec<ReplicaKey>, request: &Request) {
+    pub(super) fn send_to(&mut self, voters: Vec<ReplicaKey>, request: &Request) {
         for to in voters {
             let request = request.clone();
             self.calls.push(Call { to, request });
@@ -526,17 +551,6 @@ impl Quorum {
         } else {
             self.become_unattached()
         }
-    }
-
-    /// Starts a new epoch, because the former leader of an epoch cannot be a follower in it.
-    /// Returns false if the epoch would overflow.
-    fn leave_epoch(&mut self) -> bool {
-        let Some(epoch) = self.term.epoch.checked_add(1) else {
-            return false;
-        };
-        self.enter_epoch(epoch);
-        self.become_unattached();
-        true
     }
 
     /// A leader resigns when no majority fetches in time, or when its own removal is committed.

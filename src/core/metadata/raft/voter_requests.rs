@@ -44,9 +44,9 @@ impl VoterRequests {
         }
     }
 
-    /// Returns the voters to send the request to now. It is repeated at `again_ms` if there is no
-    /// response.
-    pub fn requests_due(&mut self, now_ms: i64, again_ms: i64) -> Vec<ReplicaKey> {
+    /// Returns the voters to send the request to now, and schedules its repetition for `again_ms`
+    /// in case there is no response.
+    pub fn take_due(&mut self, now_ms: i64, again_ms: i64) -> Vec<ReplicaKey> {
         let mut due = Vec::new();
         for (voter, progress) in &mut self.voters {
             if let VoterProgress::Pending { send_ms } = progress
