@@ -140,15 +140,17 @@ impl Ctx {
         };
 
         let decision = self.decide(authorizer, operation, resource, name);
-        let is_allowed = decision.is_allowed();
-        if is_allowed {
-            log_decision!(debug, self, operation, resource, name, decision)
-        } else if self.denials.is_new(operation, resource, name) {
-            self.record_denial(operation, resource, name);
-            log_decision!(info, self, operation, resource, name, decision)
+        if decision.is_allowed() {
+            log_decision!(debug, self, operation, resource, name, decision);
+            return true;
         }
 
-        is_allowed
+        let is_first = self.denials.insert(operation, resource, name);
+        if is_first {
+            self.record_denial(operation, resource, name);
+            log_decision!(info, self, operation, resource, name, decision);
+        }
+        false
     }
 
     /// Like [`Self::authorize`], but a denial is not listed as a refusal. For resources that the
@@ -160,12 +162,15 @@ impl Ctx {
 
         let decision = self.decide(authorizer, operation, resource, name);
         if decision.is_allowed() {
-            log_decision!(debug, self, operation, resource, name, decision)
-        } else if self.denials.is_new(operation, resource, name) {
-            log_decision!(info, self, operation, resource, name, decision)
+            log_decision!(debug, self, operation, resource, name, decision);
+            return true;
         }
 
-        decision.is_allowed()
+        let is_first = self.denials.insert(operation, resource, name);
+        if is_first {
+            log_decision!(info, self, operation, resource, name, decision);
+        }
+        false
     }
 
     pub fn authorize_cluster(&self, operation: Operation) -> bool {

@@ -58,8 +58,8 @@ impl StoppedBrokers {
         }
     }
 
-    /// Returns the brokers that have stopped within the last `limit_ms`, and removes the others.
-    fn within(&self, limit_ms: i64, now_ms: i64) -> BTreeMap<i32, i64> {
+    /// Removes the brokers that stopped `limit_ms` or more ago, and returns the others.
+    fn retain_recent(&self, limit_ms: i64, now_ms: i64) -> BTreeMap<i32, i64> {
         let mut brokers = self.fenced_ms.lock();
         brokers.retain(|_, stopped_ms| now_ms - *stopped_ms < limit_ms);
         brokers.clone()
@@ -92,8 +92,11 @@ pub(super) fn listed(ctx: &Ctx, request: &MetadataRequest) -> BTreeMap<i32, i64>
     }
 
     let mut brokers = recently_ended(ctx, LISTED_MS);
-    let stopped = &ctx.node.stopped_brokers;
-    brokers.extend(stopped.within(LISTED_MS, ctx.monotonic_ms()));
+    let stopped = ctx
+        .node
+        .stopped_brokers
+        .retain_recent(LISTED_MS, ctx.monotonic_ms());
+    brokers.extend(stopped);
     brokers
 }
 

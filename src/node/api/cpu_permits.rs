@@ -150,26 +150,13 @@ impl CpuPermits {
         mut step: impl FnMut(&mut WorkBudget<&'a Self>) -> Step,
     ) -> bool {
         let mut budget = WorkBudget::new(QUICK_BYTES, self);
+        let mut step_within_budget = || step(&mut budget);
 
-        // Most requests have a single step, so the clock is not read before the second step.
-        let mut second_step_at = None;
-        let mut run_for = |time_max: Duration| loop {
-            let result = step(&mut budget);
-            if result != Step::More {
-                return result;
-            }
-
-            let since = second_step_at.get_or_insert_with(Instant::now);
-            if since.elapsed() >= time_max {
-                return result;
-            }
-        };
-
-        let mut result = run_for(QUICK_STEPS_MAX);
+        let mut result = run_quick_steps(&mut step_within_budget);
         if result == Step::More {
             result = match self.general.try_acquire() {
-                Ok(_permit) => run_blocking(|| run_for(Duration::MAX)),
-                Err(_) => run_for(Duration::MAX),
+                Ok(_permit) => run_blocking(|| run_remaining_steps(step_within_budget)),
+                Err(_) => run_remaining_steps(step_within_budget),
             };
         }
 
@@ -226,6 +213,31 @@ impl LongWork for &CpuPermits {
     fn run<T>(&self, work: impl FnOnce() -> T) -> Option<T> {
         let _permit = self.general.try_acquire().ok()?;
         Some(run_blocking(work))
+    }
+}
+
+/// Like [`run_remaining_steps`], but returns `Step::More` after [`QUICK_STEPS_MAX`].
+fn run_quick_steps(mut step: impl FnMut() -> Step) -> Step {
+    // Most requests have a single step, so the clock is not read before the second step.
+    let mut result = step();
+    if result != Step::More {
+        return result;
+    }
+
+    let started = Instant::now();
+    while result == Step::More && started.elapsed() < QUICK_STEPS_MAX {
+        result = step();
+    }
+    result
+}
+
+/// Calls `step` until it is done or needs a permit.
+fn run_remaining_steps(mut step: impl FnMut() -> Step) -> Step {
+    loop {
+        let result = step();
+        if result != Step::More {
+            return result;
+        }
     }
 }
 

@@ -18,7 +18,7 @@ pub(crate) struct Denials(OnceLock<Arc<Mutex<HashSet<u64>>>>);
 impl Denials {
     /// Adds a denial, and returns whether it is the first of its kind.
     #[cold]
-    pub fn is_new(&self, operation: Operation, resource: Resource, name: &str) -> bool {
+    pub fn insert(&self, operation: Operation, resource: Resource, name: &str) -> bool {
         let mut seen = self.0.get_or_init(Arc::default).lock();
         let denial = (operation as i8, resource as i8, name);
         let hash = seen.hasher().hash_one(denial);

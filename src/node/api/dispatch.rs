@@ -147,10 +147,24 @@ impl Dispatch {
             return unsupported(&header);
         };
 
+        Ok(self.start_api(row, handler, connection, header, frame, frame_bytes))
+    }
+
+    /// Starts a request of a served API, with its quotas, its metrics and the request log.
+    fn start_api(
+        &self,
+        row: &'static Row,
+        handler: Handler,
+        connection: &Arc<ConnectionInfo>,
+        header: RequestHeader,
+        body: Bytes,
+        frame_bytes: usize,
+    ) -> MaybeReady<Response> {
         let node = self.references.local();
         let ctx = context(node, connection, header, frame_bytes);
         let version = ctx.api_version;
         ctx.record_request(row);
+
         // Each is `None` if it does not apply: only a sample of Produce and Fetch requests is
         // timed, and the request log is usually off.
         let started = self.node.meters.start_timer(row, version, connection);
@@ -160,11 +174,11 @@ impl Dispatch {
             if row.forwarding == Some(Forwarding::Forwarded)
                 && let Some(controllers) = ctx.controllers()
             {
-                forwarding::forward(controllers, ctx, frame, handler, row.throttle_field)
+                forwarding::forward(controllers, ctx, body, handler, row.throttle_field)
             } else if is_long_running(&self.node, row, frame_bytes) {
-                handle_blocking(row, handler, ctx, frame)
+                handle_blocking(row, handler, ctx, body)
             } else {
-                handler(ctx, frame)
+                handler(ctx, body)
             }
         });
 
@@ -177,7 +191,8 @@ impl Dispatch {
         if let Some(request) = logged {
             response = request.complete(response);
         }
-        Ok(match started {
+
+        match started {
             Some(started) => request_metrics::record_when_ready(
                 node,
                 row,
@@ -188,7 +203,7 @@ impl Dispatch {
                 response,
             ),
             None => response,
-        })
+        }
     }
 
     /// Starts a request whose API key Kafka does not have.

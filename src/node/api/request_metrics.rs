@@ -14,6 +14,7 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use kafka_protocol::messages::ApiKey;
 use ottla_base::per_core::{PerCore, cores};
 use ottla_wire::service::ConnectionInfo;
 use parking_lot::Mutex;
@@ -24,11 +25,14 @@ use super::request_failures::RequestFailures;
 use super::table::{Class, ROWS, Row};
 use super::{MaybeReady, Response};
 
-const FETCH_KEY: i16 = 1;
+const FETCH_KEY: i16 = ApiKey::Fetch as i16;
 const FETCH_CONSUMER: &str = "FetchConsumer";
 const FETCH_FOLLOWER: &str = "FetchFollower";
 /// Kafka reports consumer and follower fetches separately, in addition to their total.
 const FETCH_NAMES: [&str; 2] = [FETCH_CONSUMER, FETCH_FOLLOWER];
+/// Positions of these two names in [`request_names`].
+const FETCH_CONSUMER_INDEX: usize = ROWS.len();
+const FETCH_FOLLOWER_INDEX: usize = ROWS.len() + 1;
 /// Number of API names whose durations are recorded separately.
 const NAMES: usize = ROWS.len() + FETCH_NAMES.len();
 
@@ -262,12 +266,11 @@ pub(super) fn record_when_ready(
     request_bytes: usize,
     response: MaybeReady<Response>,
 ) -> MaybeReady<Response> {
-    // A fetch is recorded a second time, under one of `FETCH_NAMES`. They follow the names of the
-    // APIs: first that of consumers, then that of followers.
-    let fetch_name_index = if row.key == FETCH_KEY {
-        Some(ROWS.len() + usize::from(is_for_replica(row, connection)))
-    } else {
-        None
+    // A fetch is recorded a second time, under one of `FETCH_NAMES`.
+    let fetch_name_index = match row.key {
+        FETCH_KEY if is_for_replica(row, connection) => Some(FETCH_FOLLOWER_INDEX),
+        FETCH_KEY => Some(FETCH_CONSUMER_INDEX),
+        _ => None,
     };
     let producer_counters = if row.class == Class::Produce {
         connection.counters.get().cloned()
@@ -367,30 +370,11 @@ impl Histogram {
 
     /// Computes the statistics. The recorded values are a sample of this number of `requests`.
     fn distribution(&self, shares: &[f64], requests: u64) -> Distribution {
-        // NaN stands for "no sample". `f64::min` ignores it, so the first value replaces it.
-        let mut min = f64::NAN;
-        let mut max = f64::NAN;
-        let mut samples = 0.0;
-        let mut sum = 0.0;
-        let mut sum_of_squares = 0.0;
-
-        let expired = self.expired.lock();
-        for (index, bucket) in self.buckets.iter().enumerate() {
-            let value = middle(index);
-            let count = f64::from(bucket.load(Ordering::Relaxed)) + expired[index] as f64;
-            if count > 0.0 {
-                min = min.min(value);
-                max = value;
-                samples += count;
-                sum += count * value;
-                sum_of_squares += count * value * value;
-            }
-        }
-        drop(expired);
-
-        let mean = sum / samples;
+        let totals = self.totals();
+        // Without samples, the extremes and the mean are NaN.
+        let mean = totals.sum / totals.count;
         // Rounding can make the difference slightly negative, and its square root would be NaN.
-        let variance = (sum_of_squares / samples - mean * mean).max(0.0);
+        let variance = (totals.sum_of_squares / totals.count - mean * mean).max(0.0);
         let quantiles = self.quantiles(shares);
 
         // The estimate falls if the mean does, but the reported sum must never decrease.
@@ -399,13 +383,27 @@ impl Histogram {
 
         Distribution {
             quantiles,
-            min,
-            max,
+            min: totals.min.unwrap_or(f64::NAN),
+            max: totals.max.unwrap_or(f64::NAN),
             mean,
             standard_deviation: variance.sqrt(),
             count: requests,
             sum: reported_sum.max(estimated_sum) as f64,
         }
+    }
+
+    /// Adds up all samples since the start of the node.
+    fn totals(&self) -> Totals {
+        let expired = self.expired.lock();
+
+        let mut totals = Totals::default();
+        for (index, bucket) in self.buckets.iter().enumerate() {
+            let count = f64::from(bucket.load(Ordering::Relaxed)) + expired[index] as f64;
+            if count > 0.0 {
+                totals.add(middle(index), count);
+            }
+        }
+        totals
     }
 
     /// Returns the quantile for each share from 0 to 1; NaN if there are no recent values.
@@ -430,6 +428,27 @@ impl Histogram {
         };
 
         shares.iter().map(quantile).collect()
+    }
+}
+
+/// The extremes and the sums of the samples of a histogram.
+#[derive(Default)]
+struct Totals {
+    min: Option<f64>,
+    max: Option<f64>,
+    count: f64,
+    sum: f64,
+    sum_of_squares: f64,
+}
+
+impl Totals {
+    /// Adds `count` samples of a value. The values must be added in ascending order.
+    fn add(&mut self, value: f64, count: f64) {
+        self.min = self.min.or(Some(value));
+        self.max = Some(value);
+        self.count += count;
+        self.sum += count * value;
+        self.sum_of_squares += count * value * value;
     }
 }
 

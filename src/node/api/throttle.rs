@@ -30,13 +30,14 @@ use super::{Ctx, MaybeReady, Response};
 pub struct Usage {
     request_bytes: usize,
     stopwatch: Mutex<Stopwatch>,
-    throttle: Mutex<Throttle>,
+    /// `None` unless a quota has throttled the request.
+    throttle: Mutex<Option<Throttle>>,
 }
 
 /// The longest throttle that any quota has imposed on the request so far.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Copy)]
 struct Throttle {
-    /// Time at which the throttle ends; 0 if the request is not throttled.
+    /// Time at which the throttle ends.
     until_ms: i64,
     /// The quota that has imposed the throttle; `None` for the partition mutation quota (KIP-599).
     cause: Option<Measured>,
@@ -94,13 +95,14 @@ impl Usage {
     fn extend_throttle(&self, cause: Option<Measured>, wait_ms: i64, now_ms: i64) {
         let until_ms = now_ms.saturating_add(wait_ms);
         let mut throttle = self.throttle.lock();
-        if wait_ms > 0 && until_ms > throttle.until_ms {
-            *throttle = Throttle { until_ms, cause };
+        let is_longest = throttle.is_none_or(|current| until_ms > current.until_ms);
+        if wait_ms > 0 && is_longest {
+            *throttle = Some(Throttle { until_ms, cause });
         }
     }
 
     fn is_throttled(&self) -> bool {
-        self.throttle.lock().until_ms != 0
+        self.throttle.lock().is_some()
     }
 }
 
@@ -142,7 +144,6 @@ pub fn metered(
 
 /// Records the usage of the request and throttles the client if it exceeds its quota.
 fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response) -> Response {
-    let quotas = &ctx.node.quotas;
     let now_ms = ctx.now_ms();
 
     match response.then {
@@ -154,34 +155,46 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
         Next::Close(_) => return response,
     }
 
+    charge_request(row, ctx, usage, &response, now_ms);
+
+    let throttle = *usage.throttle.lock();
+    if let Some(throttle) = throttle {
+        apply_throttle(row, ctx, throttle, &mut response, now_ms);
+    }
+    response
+}
+
+/// Charges the quotas for the produced bytes and for the thread time of a request.
+fn charge_request(row: &Row, ctx: &Ctx, usage: &Usage, response: &Response, now_ms: i64) {
     if row.class == Class::Produce {
         let bytes = usage.request_bytes as f64;
         ctx.charge(usage, Measured::ProducedBytes, bytes, now_ms);
     }
+
     // The thread time of other nodes is only reported. A request without a response, such as
     // Produce with acks=0, is not charged for its time.
     if is_from_node(row, ctx) {
-        quotas.record_exempt_time(usage.take_thread_time(), now_ms);
+        let thread_time = usage.take_thread_time();
+        ctx.node.quotas.record_exempt_time(thread_time, now_ms);
     } else if response.body.is_some() && row.class != Class::Fetch {
         // The Fetch handler checks this quota itself, because throttled consumers get no records.
-        ctx.charge(
-            usage,
-            Measured::RequestTime,
-            usage.take_thread_time(),
-            now_ms,
-        );
+        ctx.charge_thread_time(usage, now_ms);
     }
+}
 
-    // If no quota has throttled the request, or the throttle has already ended, the wait is not
-    // positive and the response stays unchanged.
-    let throttle = *usage.throttle.lock();
+/// Writes the remaining throttle time into the response, and mutes the connection for that long.
+/// Does nothing if the throttle has already ended.
+fn apply_throttle(row: &Row, ctx: &Ctx, throttle: Throttle, response: &mut Response, now_ms: i64) {
     let wait_ms = throttle.until_ms - now_ms;
-    let Ok(throttle_ms @ 1..) = u64::try_from(wait_ms) else {
-        return response;
-    };
+    if wait_ms <= 0 {
+        return;
+    }
+    let throttle_ms = wait_ms.unsigned_abs();
 
     if let Some(cause) = throttle.cause {
-        quotas.record_throttle(cause, ctx.quota_client(), wait_ms, now_ms);
+        ctx.node
+            .quotas
+            .record_throttle(cause, ctx.quota_client(), wait_ms, now_ms);
     }
     ctx.node.meters.failures.record_throttled(row, throttle_ms);
     ctx.record_throttle(row, throttle_ms);
@@ -191,7 +204,6 @@ fn throttle_response(row: &Row, ctx: &Ctx, usage: &Usage, mut response: Response
         row.throttle_field.set(body, ctx.api_version, field_ms);
     }
     response.then = Next::Mute(throttle_ms);
-    response
 }
 
 /// Returns whether another node has sent the request. Client quotas do not apply to nodes.
@@ -236,6 +248,11 @@ impl Ctx {
         usage.extend_throttle(Some(measured), wait_ms, now_ms);
     }
 
+    fn charge_thread_time(&self, usage: &Usage, now_ms: i64) {
+        let thread_time = usage.take_thread_time();
+        self.charge(usage, Measured::RequestTime, thread_time, now_ms);
+    }
+
     fn revert_fetched(&self, bytes: f64, now_ms: i64) {
         let quotas = &self.node.quotas;
         quotas.revert(Measured::FetchedBytes, self.quota_client(), bytes, now_ms);
@@ -255,9 +272,9 @@ impl Ctx {
         }
     }
 
-    /// Returns whether a consumer may receive this many bytes of records now. If not, it is
-    /// throttled and gets no records.
-    pub fn may_fetch(&self, bytes: usize) -> bool {
+    /// Charges the quotas of a consumer for this many bytes of records. Returns false if it is
+    /// throttled. It then gets no records, and they do not count.
+    pub fn try_charge_fetch(&self, bytes: usize) -> bool {
         let Some(usage) = &self.usage else {
             return true;
         };
@@ -270,12 +287,7 @@ impl Ctx {
         let amount = if is_oversized { 0.0 } else { bytes as f64 };
 
         let now_ms = self.now_ms();
-        self.charge(
-            usage,
-            Measured::RequestTime,
-            usage.take_thread_time(),
-            now_ms,
-        );
+        self.charge_thread_time(usage, now_ms);
         self.charge(usage, Measured::FetchedBytes, amount, now_ms);
         if usage.is_throttled() {
             // The records are not sent, so they must not count.

@@ -38,7 +38,7 @@ struct Sampler {
     /// Number of samples taken so far.
     samples: i64,
     /// Whether clients have written since the last complete sample.
-    has_writes: bool,
+    has_unsampled_writes: bool,
     /// The latest read of the disk space. No other starts before it has finished, so a file system
     /// that hangs occupies at most one thread.
     disk_reader: Option<BlockingTask<()>>,
@@ -76,8 +76,12 @@ impl Sampler {
         // also covers inactive groups, whose lag grows only if clients write.
         let is_long_step = self.samples % (Range::Day.step_ms() / SAMPLE_INTERVAL_MS) == 0;
         self.samples += 1;
-        self.has_writes |= has_new_writes;
-        let is_complete = is_long_step && std::mem::take(&mut self.has_writes);
+        self.has_unsampled_writes |= has_new_writes;
+
+        let is_complete = is_long_step && self.has_unsampled_writes;
+        if is_complete {
+            self.has_unsampled_writes = false;
+        }
 
         if is_long_step || has_new_writes {
             self.sample_disks(node);
@@ -133,18 +137,26 @@ fn throughput(node: &Node, traffic: &Traffic) -> Sample {
         values.push((Metric::NodeBytesOut, traffic.total.bytes_out as f64));
     }
 
-    let mut add_latency = |metric, api, quantity, share| {
-        if let Some(time_ms) = latency_ms(node, api, quantity, share) {
-            values.push((metric, time_ms));
-        }
+    let latency = |metric, api, quantity, share| {
+        latency_ms(node, api, quantity, share).map(|time_ms| (metric, time_ms))
     };
     if traffic.total.bytes_in > 0 {
-        add_latency(Metric::NodeProduceP50Ms, "Produce", TotalTime, 0.5);
-        add_latency(Metric::NodeProduceP99Ms, "Produce", TotalTime, 0.99);
+        values.extend(latency(Metric::NodeProduceP50Ms, "Produce", TotalTime, 0.5));
+        values.extend(latency(
+            Metric::NodeProduceP99Ms,
+            "Produce",
+            TotalTime,
+            0.99,
+        ));
     }
     if traffic.total.bytes_out > 0 {
         // The total time of a fetch would include its wait for records.
-        add_latency(Metric::NodeFetchP99Ms, "FetchConsumer", LocalTime, 0.99);
+        values.extend(latency(
+            Metric::NodeFetchP99Ms,
+            "FetchConsumer",
+            LocalTime,
+            0.99,
+        ));
     }
 
     Sample {
@@ -197,17 +209,12 @@ fn topics(traffic: &Traffic) -> Vec<Sample> {
     samples.collect()
 }
 
-/// Returns the committed offsets and the end offsets of the active groups, or of all groups if
-/// `is_complete` is set. Omits share groups, whose offsets are stored elsewhere, and the groups of
-/// other coordinators.
-async fn group_offsets(
-    node: &Node,
-    active: &HashMap<String, u64>,
-    is_complete: bool,
-) -> BTreeMap<String, Vec<GroupOffset>> {
-    // The busiest groups come first, so the limits below drop the least active ones.
+/// Returns the ids of the active groups and, for a complete sample, of the other groups of this
+/// node. The busiest come first, so that the limits drop the least active ones.
+async fn group_ids(node: &Node, active: &HashMap<String, u64>, is_complete: bool) -> Vec<String> {
     let mut ids: Vec<String> = active.keys().cloned().collect();
     ids.sort_by_key(|id| std::cmp::Reverse(active.get(id).copied()));
+
     if is_complete {
         for partition in node.groups.led_partitions() {
             let request = Arc::new(ListGroups::default());
@@ -219,7 +226,20 @@ async fn group_offsets(
             ids.extend(listed_ids.filter(|id| !active.contains_key(id)));
         }
     }
+
     ids.truncate(GROUPS_MAX);
+    ids
+}
+
+/// Returns the committed offsets and the end offsets of the active groups, or of all groups if
+/// `is_complete` is set. Omits share groups, whose offsets are stored elsewhere, and the groups of
+/// other coordinators.
+async fn group_offsets(
+    node: &Node,
+    active: &HashMap<String, u64>,
+    is_complete: bool,
+) -> BTreeMap<String, Vec<GroupOffset>> {
+    let ids = group_ids(node, active, is_complete).await;
 
     let mut groups = BTreeMap::new();
     let mut offset_count = 0;

@@ -15,6 +15,7 @@ use ottla_base::ErrorCode;
 use ottla_config::ConfigError;
 use ottla_config::alter::{Change, Op, validate_broker_op};
 use ottla_config::balancer::{Directive, PREFIX, is_key, validate};
+use ottla_kraft::metadata_log::followers::Progress;
 use ottla_metadata::Image;
 use ottla_metadata::controller::{AlterOptions, Voters};
 use ottla_metadata::image::{ConfigKind, ConfigResource};
@@ -112,13 +113,25 @@ pub(super) fn with_current_keys(
         .collect()
 }
 
-/// Returns the options for applying the request on the controller of this node. `now_ms` is a
-/// placeholder, which the caller replaces when the controller runs the change.
-pub(super) async fn options(
-    ctx: &Ctx,
-    request: &SplitRequest,
-    validate_only: bool,
-) -> AlterOptions {
+/// The inputs with which the controller of this node checks changes of the balancer's keys.
+pub(super) struct Conditions {
+    may_change_balancer: bool,
+    voters: Voters,
+}
+
+impl Conditions {
+    pub fn into_options(self, validate_only: bool, now_ms: i64) -> AlterOptions {
+        AlterOptions {
+            validate_only,
+            may_change_balancer: self.may_change_balancer,
+            now_ms,
+            voters: self.voters,
+        }
+    }
+}
+
+/// Collects the conditions for a request. Waits for the quorum if it puts a voter into maintenance.
+pub(super) async fn conditions(ctx: &Ctx, request: &SplitRequest) -> Conditions {
     let brokers: Vec<_> = request
         .for_controller
         .iter()
@@ -136,10 +149,8 @@ pub(super) async fn options(
         }
     }
 
-    AlterOptions {
-        validate_only,
+    Conditions {
         may_change_balancer,
-        now_ms: 0,
         voters: wait_for_voters(ctx, &stopping).await,
     }
 }
@@ -171,17 +182,7 @@ async fn wait_for_voters(ctx: &Ctx, stopping: &[i32]) -> Voters {
     let start_ms = ctx.now_ms();
     let deadline = Instant::now() + FETCH_TIMEOUT;
     loop {
-        let mut followers = log.followers(ctx.now_ms());
-        followers.retain(|(_, progress)| progress.last_caught_up_ms >= start_ms);
-        let is_caught_up = |voter: &&ReplicaKey| {
-            voter.id == ctx.node.config.node_id
-                || followers.iter().any(|(key, _)| voter.matches(key))
-        };
-        let caught_up: Vec<i32> = keys
-            .iter()
-            .filter(is_caught_up)
-            .map(|voter| voter.id)
-            .collect();
+        let caught_up = caught_up_voters(ctx, &keys, &log.followers(ctx.now_ms()), start_ms);
 
         let is_complete = all
             .iter()
@@ -192,4 +193,25 @@ async fn wait_for_voters(ctx: &Ctx, stopping: &[i32]) -> Voters {
 
         sleep(FETCH_CHECK_INTERVAL).await;
     }
+}
+
+/// Returns the ids of this node, which is the leader, and of the voters that have caught up with it
+/// at `since_ms` or later.
+fn caught_up_voters(
+    ctx: &Ctx,
+    voters: &[ReplicaKey],
+    followers: &[(ReplicaKey, Progress)],
+    since_ms: i64,
+) -> Vec<i32> {
+    let has_caught_up = |voter: &ReplicaKey| {
+        followers
+            .iter()
+            .any(|(key, progress)| voter.matches(key) && progress.last_caught_up_ms >= since_ms)
+    };
+
+    voters
+        .iter()
+        .filter(|voter| voter.id == ctx.node.config.node_id || has_caught_up(voter))
+        .map(|voter| voter.id)
+        .collect()
 }

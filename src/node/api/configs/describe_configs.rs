@@ -13,8 +13,9 @@
 //!   stale copies back (decision 42).
 //! - The size of the response is limited, because a request can repeat the same broker or name any
 //!   number of unknown groups. Resources beyond the limit get POLICY_VIOLATION.
+//!
+//! An *entry* is one key of a resource with its value and the other properties.
 
-use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashSet};
 
 use kafka_protocol::messages::DescribeConfigsRequest;
@@ -36,22 +37,27 @@ use crate::authorizer::Operation;
 use crate::conversions::{shortened, text};
 use crate::{Ctx, MaybeReady};
 
-/// Maximum number of keys in a response, in addition to the keys of all existing topics. Each key
-/// takes some hundred bytes.
-const KEYS_MAX: usize = 100_000;
-/// Number of keys that each existing topic adds to that limit.
-const KEYS_OF_TOPIC: usize = 40;
-/// Maximum size of the settings of resources that a request repeats. A single value can have 32
-/// KiB.
+/// Maximum number of entries in a response, in addition to those of all existing topics. Each takes
+/// some hundred bytes.
+const ENTRIES_MAX: usize = 100_000;
+/// Number of entries that each existing topic adds to that limit.
+const ENTRIES_PER_TOPIC: usize = 40;
+/// Maximum size of the entries of resources that a request repeats. A single value can have 32 KiB.
 const REPEATED_BYTES_MAX: usize = 1 << 20;
-/// Size of a setting in a response without its texts, rounded up.
-const SETTING_BYTES: usize = 32;
+/// Size of an entry in a response without its texts, rounded up.
+const ENTRY_BYTES: usize = 32;
 
 /// Config source of log levels.
 const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
 
+/// An entry in the format of the response.
+type ResponseEntry = DescribeConfigsResourceResult;
+
 pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<EncodedResponse> {
-    let request_error = check_resource_types(&request).err();
+    let resources = request.resources.iter();
+    if let Err(error) = check_resource_types(&request) {
+        return respond(ctx, resources.map(|resource| refused(resource, &error)));
+    }
 
     let image = ctx.image();
     let context = DescribeContext {
@@ -59,18 +65,21 @@ pub fn handle(ctx: &Ctx, request: DescribeConfigsRequest) -> MaybeReady<EncodedR
         image: &image,
         effective: effective(ctx, &image),
         request: &request,
-        keys_left: Cell::new(KEYS_MAX + KEYS_OF_TOPIC * image.topics.len()),
-        described: RefCell::default(),
-        repeated_bytes: Cell::new(0),
     };
+    let mut budget = ResponseBudget::new(image.topics.len());
 
-    let results = request
-        .resources
-        .iter()
-        .map(|resource| match &request_error {
-            Some(error) => refused(resource, error),
-            None => context.describe(resource),
-        });
+    let results = resources.map(|resource| match context.describe(resource, &mut budget) {
+        Ok(entries) => empty_result(resource).with_configs(entries),
+        Err(error) => refused(resource, &error),
+    });
+    respond(ctx, results)
+}
+
+/// Encodes the results one by one, so that only one of them is in memory at a time.
+fn respond(
+    ctx: &Ctx,
+    results: impl ExactSizeIterator<Item = DescribeConfigsResult>,
+) -> MaybeReady<EncodedResponse> {
     let encoded = encode_results(ctx.api_key, ctx.api_version, results.len(), results);
     MaybeReady::Now(EncodedResponse(encoded))
 }
@@ -91,58 +100,149 @@ fn check_resource_types(request: &DescribeConfigsRequest) -> Result<(), ConfigEr
     Ok(())
 }
 
-/// Context for handling one request.
+/// Whether an earlier element of the request has named the same resource.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occurrence {
+    First,
+    Repeated,
+}
+
+/// The two limits of a response: the number of entries of all resources, and the bytes of repeated
+/// resources, whose values can be large.
+///
+/// A resource is admitted before it is charged, so the one that crosses a limit is still returned
+/// completely.
+struct ResponseBudget {
+    entries_left: usize,
+    repeated_bytes: usize,
+    /// Type and name of the resources that the request has named so far.
+    seen: HashSet<(i8, StrBytes)>,
+}
+
+impl ResponseBudget {
+    fn new(topic_count: usize) -> Self {
+        Self {
+            entries_left: ENTRIES_MAX + ENTRIES_PER_TOPIC * topic_count,
+            repeated_bytes: 0,
+            seen: HashSet::new(),
+        }
+    }
+
+    /// Records that the request names this resource.
+    fn record_occurrence(&mut self, resource: &DescribeConfigsResource) -> Occurrence {
+        // Many names stand for this broker, because its id may have leading zeros.
+        let name = match ConfigKind::from_code(resource.resource_type) {
+            Some(ConfigKind::Broker) => StrBytes::default(),
+            _ => resource.resource_name.clone(),
+        };
+
+        let is_first = self.seen.insert((resource.resource_type, name));
+        if is_first {
+            Occurrence::First
+        } else {
+            Occurrence::Repeated
+        }
+    }
+
+    fn check_room(&self, occurrence: Occurrence) -> Result<(), ConfigError> {
+        let exceeds_repetition_limit =
+            occurrence == Occurrence::Repeated && self.repeated_bytes > REPEATED_BYTES_MAX;
+        if self.entries_left == 0 || exceeds_repetition_limit {
+            return Err(ConfigError {
+                code: ErrorCode::PolicyViolation,
+                message: "The request asks for too many settings at once.".to_owned(),
+            });
+        }
+
+        Ok(())
+    }
+
+    /// Charges all entries of a resource. Those that the request does not ask for count too,
+    /// because they have been computed.
+    fn charge_entries(&mut self, count: usize) {
+        self.entries_left = self.entries_left.saturating_sub(count);
+    }
+
+    fn charge_repeated_bytes(&mut self, bytes: usize) {
+        self.repeated_bytes += bytes;
+    }
+}
+
+/// The inputs for describing the resources of one request.
 struct DescribeContext<'a> {
     ctx: &'a Ctx,
     image: &'a Image,
     effective: EffectiveConfig,
     request: &'a DescribeConfigsRequest,
-
-    /// Number of keys that may still be added to the response.
-    keys_left: Cell<usize>,
-    /// Type and name of the resources that the request has named so far.
-    described: RefCell<HashSet<(i8, StrBytes)>>,
-    /// Size of the settings that were read again for resources in `described`.
-    repeated_bytes: Cell<usize>,
 }
 
 impl DescribeContext<'_> {
-    fn describe(&self, resource: &DescribeConfigsResource) -> DescribeConfigsResult {
+    /// Returns the requested entries of a resource, and charges the budget for it.
+    fn describe(
+        &self,
+        resource: &DescribeConfigsResource,
+        budget: &mut ResponseBudget,
+    ) -> Result<Vec<ResponseEntry>, ConfigError> {
         let kind = ConfigKind::from_code(resource.resource_type);
-        let name = &resource.resource_name;
-        if let Err(error) = authorize(self.ctx, Operation::DescribeConfigs, kind, name) {
-            return refused(resource, &error);
-        }
+        authorize(
+            self.ctx,
+            Operation::DescribeConfigs,
+            kind,
+            &resource.resource_name,
+        )?;
 
-        // Two limits apply: the number of keys of all resources, and the bytes of repeated
-        // resources, whose values can be large. Both are checked before a resource is counted, so
-        // the resource that crosses a limit is still returned completely.
-        let is_repeated = self.is_repeated(resource);
-        let exceeds_repetition_limit =
-            is_repeated && self.repeated_bytes.get() > REPEATED_BYTES_MAX;
-        if self.keys_left.get() == 0 || exceeds_repetition_limit {
-            return refused(resource, &too_many_settings());
-        }
+        let occurrence = budget.record_occurrence(resource);
+        budget.check_room(occurrence)?;
 
-        let configs = match kind {
-            Some(kind) => self.entries(kind, resource).map(|entries| {
-                if is_repeated {
-                    self.reserve_repeated(&entries);
-                }
-                self.requested_entries(resource, entries)
-            }),
-            // Unknown types have failed the request, so only broker loggers have no `ConfigKind`.
-            None => self.loggers(resource),
+        // Unknown types have failed the request, so only broker loggers have no `ConfigKind`.
+        let Some(kind) = kind else {
+            return self.describe_loggers(resource, budget);
         };
+        let entries = self.all_entries(kind, resource)?;
 
-        match configs {
-            Ok(configs) => result(resource).with_configs(configs),
-            Err(error) => refused(resource, &error),
+        budget.charge_entries(entries.len());
+        if occurrence == Occurrence::Repeated {
+            let bytes = entries.iter().map(|entry| self.size_bytes(entry)).sum();
+            budget.charge_repeated_bytes(bytes);
         }
+
+        let is_requested = key_filter(resource);
+        let requested = entries
+            .into_iter()
+            .filter(|entry| is_requested(&entry.name));
+        Ok(requested.map(|entry| self.response_entry(entry)).collect())
     }
 
-    /// Returns all settings of a resource.
-    fn entries(
+    /// Like [`Self::describe`], for the log levels of this process.
+    fn describe_loggers(
+        &self,
+        resource: &DescribeConfigsResource,
+        budget: &mut ResponseBudget,
+    ) -> Result<Vec<ResponseEntry>, ConfigError> {
+        let name = resource.resource_name.as_str();
+        if name.is_empty() {
+            return Err(ConfigError::bad_request("Broker id must not be empty"));
+        }
+        if broker_id(name)? != self.node_id() {
+            return Err(ConfigError::bad_request(format!(
+                "Unexpected broker id, expected {} but received {name}",
+                self.node_id()
+            )));
+        }
+
+        let levels = loggers::all();
+        budget.charge_entries(levels.len());
+
+        let is_requested = key_filter(resource);
+        let requested = levels
+            .into_iter()
+            .filter(|(logger, _)| is_requested(logger));
+        Ok(requested
+            .map(|(logger, level)| logger_entry(logger, level))
+            .collect())
+    }
+
+    fn all_entries(
         &self,
         kind: ConfigKind,
         resource: &DescribeConfigsResource,
@@ -151,8 +251,8 @@ impl DescribeContext<'_> {
         let dynamic = || dynamic_configs(self.image, &ConfigResource::new(kind, name));
 
         match kind {
-            ConfigKind::Topic => self.topic(name, &dynamic()),
-            ConfigKind::Broker => self.broker(resource),
+            ConfigKind::Topic => self.topic_entries(name, &dynamic()),
+            ConfigKind::Broker => self.broker_entries(resource),
             ConfigKind::ClientMetrics if name.is_empty() => Err(ConfigError::bad_request(
                 "Client metrics subscription name must not be empty",
             )),
@@ -164,37 +264,56 @@ impl DescribeContext<'_> {
         }
     }
 
-    /// Returns the settings of this broker or, for the empty name, the defaults of all brokers.
-    fn broker(&self, resource: &DescribeConfigsResource) -> Result<Vec<Entry>, ConfigError> {
+    /// Returns the entries of this broker or, for the empty name, the defaults of all brokers.
+    fn broker_entries(
+        &self,
+        resource: &DescribeConfigsResource,
+    ) -> Result<Vec<Entry>, ConfigError> {
         let name = resource.resource_name.as_str();
-        let (mut entries, per_broker) = if name.is_empty() {
-            (describe::cluster_default(&self.effective), BTreeMap::new())
-        } else if broker_id(name)? == self.node_id() {
-            let broker = ConfigResource::new(ConfigKind::Broker, name);
-            (
-                describe::broker(&self.effective),
-                dynamic_configs(self.image, &broker),
-            )
-        } else {
+        if name.is_empty() {
+            let mut entries = describe::cluster_default(&self.effective);
+            entries.extend(self.balancer_entries(resource, &BTreeMap::new()));
+            return Ok(entries);
+        }
+
+        if broker_id(name)? != self.node_id() {
             return Err(ConfigError::bad_request(format!(
                 "Unexpected broker id, expected {} or empty string, but received {name}",
                 self.node_id()
             )));
-        };
+        }
 
+        let broker = ConfigResource::new(ConfigKind::Broker, name);
+        let per_broker = dynamic_configs(self.image, &broker);
+        let mut entries = describe::broker(&self.effective);
+        entries.extend(self.balancer_entries(resource, &per_broker));
+        Ok(entries)
+    }
+
+    /// Returns no entries unless the request names its keys or is from one of Ottla's own clients.
+    fn balancer_entries(
+        &self,
+        resource: &DescribeConfigsResource,
+        per_broker: &BTreeMap<&str, &str>,
+    ) -> Vec<Entry> {
         let names_keys = resource
             .configuration_keys
             .as_ref()
             .is_some_and(|keys| !keys.is_empty());
-        if names_keys || self.request.unknown_tagged_fields.contains_key(&TAG) {
-            let defaults = dynamic_configs(self.image, &ConfigResource::cluster_default());
-            entries.extend(describe::balancer_keys(&per_broker, &defaults));
+        let is_ottla_client = self.request.unknown_tagged_fields.contains_key(&TAG);
+        if !names_keys && !is_ottla_client {
+            return Vec::new();
         }
 
-        Ok(entries)
+        let defaults = dynamic_configs(self.image, &ConfigResource::cluster_default());
+        describe::balancer_keys(per_broker, &defaults)
     }
 
-    fn topic(&self, name: &str, dynamic: &BTreeMap<&str, &str>) -> Result<Vec<Entry>, ConfigError> {
+    fn topic_entries(
+        &self,
+        name: &str,
+        dynamic: &BTreeMap<&str, &str>,
+    ) -> Result<Vec<Entry>, ConfigError> {
         if let Some(problem) = topic_name::problem(name) {
             return Err(ConfigError {
                 code: ErrorCode::InvalidTopicException,
@@ -212,56 +331,7 @@ impl DescribeContext<'_> {
         }
     }
 
-    fn loggers(
-        &self,
-        resource: &DescribeConfigsResource,
-    ) -> Result<Vec<DescribeConfigsResourceResult>, ConfigError> {
-        let name = resource.resource_name.as_str();
-        if name.is_empty() {
-            return Err(ConfigError::bad_request("Broker id must not be empty"));
-        }
-        if broker_id(name)? != self.node_id() {
-            return Err(ConfigError::bad_request(format!(
-                "Unexpected broker id, expected {} but received {name}",
-                self.node_id()
-            )));
-        }
-
-        let levels = loggers::all();
-        self.reserve_settings(levels.len());
-
-        let is_requested = key_filter(resource);
-        let levels = levels
-            .into_iter()
-            .filter(|(logger, _)| is_requested(logger));
-        let logger = |(logger, level): (String, &'static str)| {
-            DescribeConfigsResourceResult::default()
-                .with_name(StrBytes::from_string(logger))
-                .with_value(Some(StrBytes::from_static_str(level)))
-                .with_config_source(DYNAMIC_BROKER_LOGGER_CONFIG)
-                .with_documentation(None)
-        };
-        Ok(levels.map(logger).collect())
-    }
-
-    /// Converts the entries whose keys the request asks for. All entries count towards the limit,
-    /// because all of them have been computed.
-    fn requested_entries(
-        &self,
-        resource: &DescribeConfigsResource,
-        entries: Vec<Entry>,
-    ) -> Vec<DescribeConfigsResourceResult> {
-        self.reserve_settings(entries.len());
-
-        let is_requested = key_filter(resource);
-        entries
-            .into_iter()
-            .filter(|entry| is_requested(&entry.name))
-            .map(|entry| self.entry(entry))
-            .collect()
-    }
-
-    fn entry(&self, entry: Entry) -> DescribeConfigsResourceResult {
+    fn response_entry(&self, entry: Entry) -> ResponseEntry {
         let documentation = self.documentation(&entry);
         let synonyms = if self.request.include_synonyms {
             entry.synonyms.into_iter().map(synonym).collect()
@@ -269,7 +339,7 @@ impl DescribeContext<'_> {
             Vec::new()
         };
 
-        DescribeConfigsResourceResult::default()
+        ResponseEntry::default()
             .with_name(StrBytes::from_string(entry.name))
             .with_value(entry.value.map(StrBytes::from_string))
             .with_read_only(entry.is_read_only)
@@ -280,7 +350,7 @@ impl DescribeContext<'_> {
             .with_documentation(documentation.map(StrBytes::from_static_str))
     }
 
-    /// Returns the documentation of a key if the request asks for it.
+    /// Returns the documentation of an entry if the request asks for it.
     fn documentation(&self, entry: &Entry) -> Option<&'static str> {
         if self.request.include_documentation {
             entry.doc
@@ -289,35 +359,13 @@ impl DescribeContext<'_> {
         }
     }
 
-    /// Returns whether an earlier entry of the request has named the same resource.
-    fn is_repeated(&self, resource: &DescribeConfigsResource) -> bool {
-        // Many names stand for this broker, because its id may have leading zeros.
-        let name = match ConfigKind::from_code(resource.resource_type) {
-            Some(ConfigKind::Broker) => StrBytes::default(),
-            _ => resource.resource_name.clone(),
-        };
-
-        let mut described = self.described.borrow_mut();
-        !described.insert((resource.resource_type, name))
-    }
-
-    /// Counts the settings of a repeated resource towards [`REPEATED_BYTES_MAX`].
-    fn reserve_repeated(&self, entries: &[Entry]) {
-        let size_bytes = |entry: &Entry| {
-            let pair_bytes = entry.name.len() + entry.value.as_ref().map_or(0, String::len);
-            // An estimate: each synonym counts as much as the setting itself.
-            let synonym_bytes = pair_bytes * entry.synonyms.len();
-            let documentation_bytes = self.documentation(entry).map_or(0, str::len);
-            SETTING_BYTES + pair_bytes + synonym_bytes + documentation_bytes
-        };
-
-        let added: usize = entries.iter().map(size_bytes).sum();
-        self.repeated_bytes.set(self.repeated_bytes.get() + added);
-    }
-
-    fn reserve_settings(&self, keys: usize) {
-        let keys_left = self.keys_left.get().saturating_sub(keys);
-        self.keys_left.set(keys_left);
+    /// Estimates the size of an entry in the response. Each synonym counts as much as the key and
+    /// the value of the entry itself.
+    fn size_bytes(&self, entry: &Entry) -> usize {
+        let pair_bytes = entry.name.len() + entry.value.as_ref().map_or(0, String::len);
+        let synonym_bytes = pair_bytes * entry.synonyms.len();
+        let documentation_bytes = self.documentation(entry).map_or(0, str::len);
+        ENTRY_BYTES + pair_bytes + synonym_bytes + documentation_bytes
     }
 
     fn node_id(&self) -> i32 {
@@ -325,14 +373,16 @@ impl DescribeContext<'_> {
     }
 }
 
-fn too_many_settings() -> ConfigError {
-    ConfigError {
-        code: ErrorCode::PolicyViolation,
-        message: "The request asks for too many settings at once.".to_owned(),
-    }
+fn logger_entry(logger: String, level: &'static str) -> ResponseEntry {
+    ResponseEntry::default()
+        .with_name(StrBytes::from_string(logger))
+        .with_value(Some(StrBytes::from_static_str(level)))
+        .with_config_source(DYNAMIC_BROKER_LOGGER_CONFIG)
+        .with_documentation(None)
 }
 
-/// Returns whether the request includes a key. Null and an empty list mean all keys.
+/// Returns a predicate for the keys that the request asks for. Null and an empty list mean all
+/// keys.
 fn key_filter(resource: &DescribeConfigsResource) -> impl Fn(&str) -> bool {
     let keys: HashSet<&str> = resource
         .configuration_keys
@@ -356,14 +406,14 @@ fn broker_id(name: &str) -> Result<i32, ConfigError> {
     name.parse().map_err(fail)
 }
 
-fn result(resource: &DescribeConfigsResource) -> DescribeConfigsResult {
+fn empty_result(resource: &DescribeConfigsResource) -> DescribeConfigsResult {
     DescribeConfigsResult::default()
         .with_resource_type(resource.resource_type)
         .with_resource_name(resource.resource_name.clone())
 }
 
 fn refused(resource: &DescribeConfigsResource, error: &ConfigError) -> DescribeConfigsResult {
-    result(resource)
+    empty_result(resource)
         .with_error_code(error.code.code())
         .with_error_message(Some(text(shortened(&error.message))))
 }

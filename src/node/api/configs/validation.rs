@@ -20,7 +20,7 @@ use ottla_config::alter::{
 use ottla_config::balancer::is_key;
 use ottla_config::{ConfigError, EffectiveConfig, Scope};
 use ottla_metadata::Image;
-use ottla_metadata::controller::{AlterOptions, Problem};
+use ottla_metadata::controller::Problem;
 use ottla_metadata::image::{ConfigKind, ConfigResource};
 use ottla_tasks::spawn_blocking;
 
@@ -108,6 +108,28 @@ pub(super) struct SplitRequest {
     tls_configs: Vec<(usize, EffectiveConfig)>,
 }
 
+impl SplitRequest {
+    /// Adds the next resource of the request, with the result that this node has given it.
+    fn push_outcome(&mut self, outcome: ResourceResult) {
+        self.outcomes.push(Some(outcome));
+    }
+
+    /// Adds the next resource of the request, whose result depends on the controller.
+    fn push_for_controller(&mut self, checked: CheckedResource) {
+        let index = self.outcomes.len();
+        self.outcomes.push(None);
+
+        self.for_controller.push(ResourceChanges {
+            index,
+            resource: checked.resource,
+            changes: checked.changes,
+        });
+        if let Some(config) = checked.tls_config {
+            self.tls_configs.push((index, config));
+        }
+    }
+}
+
 /// The changes of one resource that go to the controller.
 pub(super) struct ResourceChanges {
     /// Index of the resource in the request.
@@ -116,7 +138,7 @@ pub(super) struct ResourceChanges {
     pub changes: Vec<Change>,
 }
 
-/// Validates all resources on the broker.
+/// Validates all resources on this node, and changes its log levels.
 fn split_request(ctx: &Ctx, alteration: Alteration) -> SplitRequest {
     let Alteration {
         resources,
@@ -131,35 +153,19 @@ fn split_request(ctx: &Ctx, alteration: Alteration) -> SplitRequest {
         for_controller: Vec::new(),
         tls_configs: Vec::new(),
     };
-    for (index, resource) in resources.into_iter().enumerate() {
-        let checked = if duplicates.contains(&(resource.kind, resource.name.clone())) {
-            Err(ConfigError::bad_request(
-                "Each resource must appear at most once.",
-            ))
+    for resource in resources {
+        if duplicates.contains(&(resource.kind, resource.name.clone())) {
+            let error = ConfigError::bad_request("Each resource must appear at most once.");
+            split.push_outcome(Err(error));
+        } else if resource.kind == BROKER_LOGGER && !replaces_all {
+            let outcome = change_levels(ctx, &resource, validate_only);
+            split.push_outcome(outcome);
         } else {
-            check(ctx, &image, &resource, validate_only, replaces_all)
-        };
-
-        let outcome = match checked {
-            Ok(Some(CheckedResource {
-                resource,
-                changes,
-                tls_config,
-            })) => {
-                split.for_controller.push(ResourceChanges {
-                    index,
-                    resource,
-                    changes,
-                });
-                if let Some(config) = tls_config {
-                    split.tls_configs.push((index, config));
-                }
-                None
+            match check_resource(ctx, &image, &resource, replaces_all) {
+                Ok(checked) => split.push_for_controller(checked),
+                Err(error) => split.push_outcome(Err(error)),
             }
-            Ok(None) => Some(Ok(())),
-            Err(error) => Some(Err(error)),
-        };
-        split.outcomes.push(outcome);
+        }
     }
 
     split
@@ -201,10 +207,11 @@ async fn alter_configs(ctx: &Ctx, split: &SplitRequest, validate_only: bool) -> 
         let values: BTreeMap<_, _> = entry.changes.iter().filter_map(key_and_value).collect();
         resources.push((entry.resource.clone(), values));
     }
-    let options = balancer::options(ctx, split, validate_only).await;
+    let conditions = balancer::conditions(ctx, split).await;
 
     let written = ctx.node.controller.write(move |controller, image, now_ms| {
-        controller.alter_configs(image, &resources, &AlterOptions { now_ms, ..options })
+        let options = conditions.into_options(validate_only, now_ms);
+        controller.alter_configs(image, &resources, &options)
     });
     let results = written.await?;
     Ok(results.into_iter().map(|(_, result)| result).collect())
@@ -231,10 +238,11 @@ async fn incremental_alter_configs(
         .iter()
         .map(|entry| (entry.resource.clone(), entry.changes.clone()))
         .collect();
-    let options = balancer::options(ctx, split, validate_only).await;
+    let conditions = balancer::conditions(ctx, split).await;
 
     let written = ctx.node.controller.write(move |controller, image, now_ms| {
-        controller.incremental_alter_configs(image, &resources, &AlterOptions { now_ms, ..options })
+        let options = conditions.into_options(validate_only, now_ms);
+        controller.incremental_alter_configs(image, &resources, &options)
     });
     let results = written.await?;
     Ok(results.into_iter().map(|(_, result)| result).collect())
@@ -295,21 +303,15 @@ struct CheckedResource {
     tls_config: Option<EffectiveConfig>,
 }
 
-/// Authorizes and validates the changes of one resource. Returns `None` for log levels, which this
-/// node changes itself.
-fn check(
+/// Authorizes and validates the changes of a resource that the controller stores.
+fn check_resource(
     ctx: &Ctx,
     image: &Image,
     requested: &RequestedResource,
-    validate_only: bool,
     replaces_all: bool,
-) -> Result<Option<CheckedResource>, ConfigError> {
+) -> Result<CheckedResource, ConfigError> {
     check_keys(requested)?;
 
-    if requested.kind == BROKER_LOGGER && !replaces_all {
-        change_levels(ctx, requested, validate_only)?;
-        return Ok(None);
-    }
     let Some(kind) = ConfigKind::from_code(requested.kind) else {
         return Err(ConfigError::bad_request(format!(
             "Unknown resource type {}",
@@ -332,11 +334,11 @@ fn check(
         _ => None,
     };
 
-    Ok(Some(CheckedResource {
+    Ok(CheckedResource {
         resource,
         changes,
         tls_config,
-    }))
+    })
 }
 
 /// Validates the changes of a broker resource as far as this node can. Returns the configuration
@@ -546,6 +548,8 @@ fn change_levels(
     resource: &RequestedResource,
     validate_only: bool,
 ) -> Result<(), ConfigError> {
+    check_keys(resource)?;
+
     // On controller listeners, only brokers send requests to change log levels.
     let operation = if ctx.connection.listener.is_controller {
         Operation::ClusterAction

@@ -40,7 +40,7 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
     let is_allowed = ctx.authorize_cluster(Operation::Alter);
 
     let mut results: Vec<AlterReplicaLogDirTopicResult> = Vec::new();
-    let mut index_by_topic = HashMap::new();
+    let mut index_by_topic: HashMap<_, usize> = HashMap::new();
     for requested in request.dirs {
         let dir = if is_allowed {
             directory(ctx, &requested)
@@ -51,17 +51,15 @@ fn start_moves(ctx: &Ctx, request: AlterReplicaLogDirsRequest) -> AlterReplicaLo
         for topic in requested.topics {
             let partitions = start_topic_moves(ctx, &topic, dir);
 
-            // A topic that is not in the response yet gets the index just past the end.
-            let topic_index = *index_by_topic
-                .entry(topic.name.clone())
-                .or_insert(results.len());
-            match results.get_mut(topic_index) {
-                Some(result) => result.partitions.extend(partitions),
-                None => results.push(
+            if let Some(&index) = index_by_topic.get(&topic.name) {
+                results[index].partitions.extend(partitions);
+            } else {
+                index_by_topic.insert(topic.name.clone(), results.len());
+                results.push(
                     AlterReplicaLogDirTopicResult::default()
                         .with_partitions(partitions)
                         .with_topic_name(topic.name),
-                ),
+                );
             }
         }
     }

@@ -34,33 +34,25 @@ async fn describe(ctx: &Ctx, request: DescribeProducersRequest) -> DescribeProdu
     let mut described: HashMap<_, HashSet<i32>> = HashMap::new();
 
     for topic in request.topics {
-        let is_allowed = ctx.authorize(Operation::Read, Resource::Topic, &topic.name);
-        let problem = topic_name::problem(&topic.name);
-        let refusal = match problem {
-            Some(_) => Some(ErrorCode::InvalidTopicException),
-            None if !is_allowed => Some(ErrorCode::TopicAuthorizationFailed),
-            None => None,
-        };
+        let check = check_topic(ctx, &image, &topic.name);
 
-        // As in Kafka, an unknown topic has an error message and an unknown partition has none.
-        let is_unknown = image.topics.by_name(&topic.name).is_none();
-        let error = refusal.or(is_unknown.then_some(ErrorCode::UnknownTopicOrPartition));
-        let message = problem
-            .map(StrBytes::from_string)
-            .or_else(|| error.and_then(error_message));
-
-        let described = described.entry(topic.name.clone()).or_default();
+        let described_indexes = described.entry(topic.name.clone()).or_default();
         let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
         for index in topic.partition_indexes {
-            if !described.insert(index) {
+            let is_first = described_indexes.insert(index);
+            if !is_first {
                 continue;
             }
 
-            let producers = match refusal {
-                None => producers(ctx, &image, &topic.name, index).await,
-                Some(error) => Err(error),
+            let response = match &check {
+                Ok(()) => {
+                    let producers = producers(ctx, &image, &topic.name, index).await;
+                    partition_response(index, producers)
+                }
+                Err(error) => partition_response(index, Err(error.code))
+                    .with_error_message(error.message.clone()),
             };
-            partitions.push(partition_response(index, producers, message.clone()));
+            partitions.push(response);
         }
 
         topics.push(
@@ -71,6 +63,36 @@ async fn describe(ctx: &Ctx, request: DescribeProducersRequest) -> DescribeProdu
     }
 
     DescribeProducersResponse::default().with_topics(topics)
+}
+
+/// An error that all partitions of a topic get. As in Kafka, only these errors have a message.
+struct TopicError {
+    code: ErrorCode,
+    message: Option<StrBytes>,
+}
+
+/// Checks that the name is valid, that the client may read the topic, and that it exists.
+fn check_topic(ctx: &Ctx, image: &Image, name: &str) -> Result<(), TopicError> {
+    let with_default_message = |code| TopicError {
+        code,
+        message: error_message(code),
+    };
+    let is_allowed = ctx.authorize(Operation::Read, Resource::Topic, name);
+
+    if let Some(problem) = topic_name::problem(name) {
+        return Err(TopicError {
+            code: ErrorCode::InvalidTopicException,
+            message: Some(StrBytes::from_string(problem)),
+        });
+    }
+    if !is_allowed {
+        return Err(with_default_message(ErrorCode::TopicAuthorizationFailed));
+    }
+    if image.topics.by_name(name).is_none() {
+        return Err(with_default_message(ErrorCode::UnknownTopicOrPartition));
+    }
+
+    Ok(())
 }
 
 async fn producers(
@@ -87,7 +109,6 @@ async fn producers(
 fn partition_response(
     index: i32,
     producers: Result<Vec<ProducerSummary>, ErrorCode>,
-    message: Option<StrBytes>,
 ) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(index);
     match producers {
@@ -96,7 +117,7 @@ fn partition_response(
         }
         Err(error) => response
             .with_error_code(error.code())
-            .with_error_message(message),
+            .with_error_message(None),
     }
 }
 

@@ -43,7 +43,7 @@ use ottla_wire::messages::{FetchPartition, FetchRequest};
 use ottla_wire::{Body, TopicKey};
 use tokio::time::{Instant, timeout_at};
 
-use super::fetch_read::{FetchRead, Location, PartitionResult, ReadPlan, Reader};
+use super::fetch_read::{Location, PartitionResult, ReadPass, ReadPlan, Reader};
 use super::fetch_response::encode;
 use super::fetch_session::{self, FetchContext, NO_SESSION, SessionResponse};
 use super::fetch_session_cache::{FetchSessionCache, SessionStats};
@@ -116,15 +116,9 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
     }
 
     let options = PlanOptions::of(ctx, &request);
-    // Only the request shows whether the connection belongs to a follower or a consumer. Metrics
-    // and quotas treat followers separately, and only consumers get traffic counters.
-    if request.is_from_follower() {
-        ctx.connection.is_replica.store(true, Ordering::Relaxed);
-    } else if ctx.counters().is_none() && !options.reader.is_broker() {
-        ctx.register_client();
-    }
+    classify_connection(ctx, &request, &options.reader);
 
-    let mut wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
+    let wait_ms = u64::try_from(request.max_wait_ms).unwrap_or(0);
     // A minimum above the maximum size could not be reached, and every fetch would wait for its
     // timeout.
     let min_bytes = usize::try_from(request.min_bytes).unwrap_or(0);
@@ -142,38 +136,16 @@ pub fn handle(ctx: &Ctx, request: FetchRequest) -> MaybeReady<Response> {
         min_bytes,
         start_ms,
     };
+    fetch.run(ctx, wait_ms)
+}
 
-    // The first read runs on a thread that serves many connections, so it must not wait for a disk.
-    let mut read = fetch.plan.read(None, Blocking::Forbidden);
-    let all_positions = 0..fetch.initial_partitions;
-    fetch
-        .plan
-        .record_follower_progress(&mut read, all_positions);
-
-    // A download may take longer than the client's wait, and has its own limit.
-    if read.awaits_remote {
-        wait_ms = wait_ms.max(remote_wait_ms(ctx));
-    }
-
-    if !read.would_block && (wait_ms == 0 || fetch.is_sufficient(&read)) {
-        return MaybeReady::Now(fetch.respond(ctx, read).into());
-    }
-
-    // Partitions that need the disk have no result yet, so a follower's progress in them is
-    // recorded after the next read.
-    let unrecorded = if read.would_block {
-        read.unaccepted()
-    } else {
-        Vec::new()
-    };
-    let deadline = Instant::now() + Duration::from_millis(wait_ms);
-    let is_large = fetch.is_large();
-
-    let response = Arc::new(fetch).wait(ctx.clone(), deadline, unrecorded);
-    if is_large {
-        MaybeReady::exclusive(response)
-    } else {
-        MaybeReady::later(response)
+/// Records whether the connection belongs to a follower or a consumer, which only its requests
+/// show. Metrics and quotas treat followers separately, and only consumers get traffic counters.
+fn classify_connection(ctx: &Ctx, request: &FetchRequest, reader: &Reader) {
+    if request.is_from_follower() {
+        ctx.connection.is_replica.store(true, Ordering::Relaxed);
+    } else if ctx.counters().is_none() && !reader.is_broker() {
+        ctx.register_client();
     }
 }
 
@@ -210,33 +182,68 @@ struct Fetch {
 }
 
 impl Fetch {
+    /// Responds at once if the first read is sufficient, and otherwise waits.
+    fn run(self, ctx: &Ctx, mut wait_ms: u64) -> MaybeReady<Response> {
+        // The first read runs on a thread that serves many connections, so it must not wait for a
+        // disk.
+        let mut pass = self.plan.read(None, Blocking::Forbidden);
+        self.plan
+            .record_follower_progress(&mut pass, 0..self.initial_partitions);
+
+        // A download may take longer than the client's wait, and has its own limit.
+        if pass.awaits_remote {
+            wait_ms = wait_ms.max(remote_wait_ms(ctx));
+        }
+
+        if !pass.would_block && (wait_ms == 0 || self.is_sufficient(&pass)) {
+            return MaybeReady::Now(self.respond(ctx, pass).into());
+        }
+
+        // Partitions that need the disk have no result yet, so a follower's progress in them is
+        // recorded after the next read.
+        let unrecorded = if pass.would_block {
+            pass.unaccepted()
+        } else {
+            Vec::new()
+        };
+        let deadline = Instant::now() + Duration::from_millis(wait_ms);
+        let is_large = self.is_large();
+
+        let response = Arc::new(self).wait(ctx.clone(), deadline, unrecorded);
+        if is_large {
+            MaybeReady::exclusive(response)
+        } else {
+            MaybeReady::later(response)
+        }
+    }
+
     fn is_large(&self) -> bool {
         self.plan.partitions.len() > OVERLAPPING_PARTITIONS_MAX
     }
 
-    /// Returns whether `read` is a sufficient response: it has enough records, or waiting is of no
+    /// Returns whether `pass` is a sufficient response: it has enough records, or waiting is of no
     /// use.
-    fn is_sufficient(&self, read: &FetchRead) -> bool {
+    fn is_sufficient(&self, pass: &ReadPass) -> bool {
         // Without partitions, nothing could wake the fetch. Idle partitions can, when they change.
         let has_no_partitions = self.plan.partitions.is_empty() && !self.context.has_idle();
-        if has_no_partitions || read.must_respond {
+        if has_no_partitions || pass.must_respond {
             return true;
         }
 
         // A fetch waits for a download even if `min_bytes` is 0.
-        let required_bytes = if read.awaits_remote {
+        let required_bytes = if pass.awaits_remote {
             self.min_bytes.max(1)
         } else {
             self.min_bytes
         };
-        read.bytes >= required_bytes
+        pass.bytes >= required_bytes
     }
 
     /// Returns whether the wait can end. A large fetch also ends when the next fetch of its session
     /// has begun, so that a client cannot accumulate large waiting fetches by using one session on
     /// many connections.
-    fn is_complete(&self, read: &FetchRead) -> bool {
-        self.is_sufficient(read) || (self.is_large() && self.context.is_superseded())
+    fn can_end_wait(&self, pass: &ReadPass) -> bool {
+        self.is_sufficient(pass) || (self.is_large() && self.context.is_superseded())
     }
 
     /// Waits until there is enough data or the deadline passes. `unrecorded` contains the positions
@@ -258,40 +265,29 @@ impl Fetch {
         }
 
         self.add_changed_partitions(&ctx, &reader, &mut registrations);
-        let mut read = self.read(None).await;
-        self.plan.record_follower_progress(&mut read, unrecorded);
+        let mut pass = self.read(None).await;
+        self.plan.record_follower_progress(&mut pass, unrecorded);
 
-        while !self.is_complete(&read) {
-            // The end of a replication throttle wakes no reader, so it needs the timer.
-            let wake_at = match read.paused_until {
-                Some(until) => until.min(deadline),
-                None => deadline,
-            };
-            // The result can hold a batch in memory; do not keep it while waiting.
-            drop(read);
+        while !self.can_end_wait(&pass) {
+            // The pass can hold a batch in memory, so it is not kept while waiting. A wait that
+            // ends therefore needs another read too.
+            let paused_until = pass.paused_until;
+            drop(pass);
 
-            // An append that wakes the reader may pass its batch, which is then sent from memory.
-            let (new_batch, must_end) = tokio::select! {
-                biased;
-                // Another request of the connection cannot start before this response.
-                () = ctx.connection.next_request.waits() => (None, true),
-                woken = timeout_at(wake_at, reader.woken()) => match woken {
-                    Ok(new_batch) => (new_batch, false),
-                    // If the timer was for the end of the throttle, the wait continues.
-                    Err(_) => (None, wake_at >= deadline),
-                },
-            };
-
-            // The previous result was dropped, so a wait that ends also needs another read.
+            let wakeup = next_wakeup(&ctx, &reader, paused_until, deadline).await;
             self.add_changed_partitions(&ctx, &reader, &mut registrations);
-            read = self.read(new_batch).await;
-            if must_end {
-                break;
+
+            match wakeup {
+                Wakeup::Retry(new_batch) => pass = self.read(new_batch).await,
+                Wakeup::EndOfWait => {
+                    pass = self.read(None).await;
+                    break;
+                }
             }
         }
 
         drop(registrations);
-        self.respond(&ctx, read).into()
+        self.respond(&ctx, pass).into()
     }
 
     /// Adds the idle partitions of the session that have changed to this fetch.
@@ -326,18 +322,18 @@ impl Fetch {
     }
 
     /// Reads the partitions, on a blocking thread if the disk is needed.
-    async fn read(self: &Arc<Self>, new_batch: Option<NewBatch>) -> FetchRead {
-        let read = self.plan.read(new_batch.as_ref(), Blocking::Forbidden);
-        if !read.would_block {
-            return read;
+    async fn read(self: &Arc<Self>, new_batch: Option<NewBatch>) -> ReadPass {
+        let pass = self.plan.read(new_batch.as_ref(), Blocking::Forbidden);
+        if !pass.would_block {
+            return pass;
         }
 
         // Both can hold batches in memory, so they are released before the wait for the disk.
-        drop((read, new_batch));
+        drop((pass, new_batch));
 
         let fetch = Arc::clone(self);
         match spawn_blocking(move || fetch.plan.read(None, Blocking::Allowed)).await {
-            Ok(read) if !read.would_block => read,
+            Ok(pass) if !pass.would_block => pass,
             // The read has panicked, or reports that it would block although it may.
             _ => self.plan.failed(ErrorCode::UnknownServerError),
         }
@@ -345,13 +341,13 @@ impl Fetch {
 
     /// Counts the results in the counters of the connection. The connections of followers have
     /// none.
-    fn update_client_counters(&self, ctx: &Ctx, read: &FetchRead) {
+    fn update_client_counters(&self, ctx: &Ctx, pass: &ReadPass) {
         let Some(counters) = ctx.counters() else {
             return;
         };
 
         let partitions = self.plan.partitions.iter().zip(&self.plan.replicas);
-        for ((partition, replica), result) in partitions.zip(&read.partitions) {
+        for ((partition, replica), result) in partitions.zip(&pass.partitions) {
             let replica = match replica {
                 Ok(replica) if result.error == ErrorCode::None => replica,
                 _ => {
@@ -378,18 +374,60 @@ impl Fetch {
         }
     }
 
-    /// Builds the response from the last read, and updates quotas, metrics and the session.
-    fn respond(&self, ctx: &Ctx, mut read: FetchRead) -> Body {
-        if self.plan.reader.is_broker() || ctx.may_fetch(read.bytes) {
-            self.plan.record_metrics(&read);
-            self.update_client_counters(ctx, &read);
+    /// Builds the response from the last pass, and updates quotas, metrics and the session.
+    fn respond(&self, ctx: &Ctx, pass: ReadPass) -> Body {
+        if self.plan.reader.is_broker() {
+            self.respond_to_broker(ctx, pass)
+        } else {
+            self.respond_to_consumer(ctx, pass)
+        }
+    }
+
+    fn respond_to_broker(&self, ctx: &Ctx, mut pass: ReadPass) -> Body {
+        self.plan.record_metrics(&pass);
+        self.update_client_counters(ctx, &pass);
+
+        let session = self.update_session(ctx, &mut pass.partitions);
+        // Other brokers have the endpoints of the leaders in their metadata.
+        let _endpoints = handle_errors(ctx, &self.plan.partitions, &mut pass);
+
+        encode(
+            ctx.api_version,
+            &session,
+            &self.plan.partitions,
+            &mut pass.partitions,
+            &[],
+        )
+    }
+
+    fn respond_to_consumer(&self, ctx: &Ctx, mut pass: ReadPass) -> Body {
+        let is_within_quota = ctx.try_charge_fetch(pass.bytes);
+        if is_within_quota {
+            self.plan.record_metrics(&pass);
+            self.update_client_counters(ctx, &pass);
         } else {
             // A throttled consumer gets an empty response.
-            read.partitions.clear();
-            read.bytes = 0;
+            pass.partitions.clear();
+            pass.bytes = 0;
         }
 
-        let results = &mut read.partitions;
+        let session = self.update_session(ctx, &mut pass.partitions);
+        let endpoints = handle_errors(ctx, &self.plan.partitions, &mut pass);
+        let body = encode(
+            ctx.api_version,
+            &session,
+            &self.plan.partitions,
+            &mut pass.partitions,
+            &endpoints,
+        );
+
+        // The records are already charged to the quota, but not the rest of the response.
+        ctx.record_fetched(body.len().saturating_sub(pass.bytes));
+        body
+    }
+
+    /// Stores the results in the fetch session, and marks those that the response omits.
+    fn update_session(&self, ctx: &Ctx, results: &mut Vec<PartitionResult>) -> SessionResponse {
         let sessions = &ctx.node.fetch.sessions;
         let session = self.context.respond(sessions, results, ctx.monotonic_ms());
 
@@ -405,32 +443,40 @@ impl Fetch {
             });
         }
 
-        let mut endpoints = Vec::new();
-        // Every error sets `must_respond`, except that of a failed download. Most responses have
-        // neither flag and skip the search for errors.
-        let may_have_errors = read.must_respond || read.awaits_remote;
-        if may_have_errors {
-            endpoints = handle_errors(ctx, &self.plan.partitions, results);
-            // Other brokers have the endpoints in their metadata.
-            if self.plan.reader.is_broker() {
-                endpoints.clear();
-            }
-        }
+        session
+    }
+}
 
-        let body = encode(
-            ctx.api_version,
-            &session,
-            &self.plan.partitions,
-            results,
-            &endpoints,
-        );
+/// Reason why a waiting fetch reads its partitions again.
+enum Wakeup {
+    /// There may be more data. An append may pass its batch, which is then sent from memory.
+    Retry(Option<NewBatch>),
+    /// The response must be sent, whatever the read returns.
+    EndOfWait,
+}
 
-        // `may_fetch` has charged the quota for the records, but not for the rest of the response.
-        if !self.plan.reader.is_broker() {
-            ctx.record_fetched(body.len().saturating_sub(read.bytes));
-        }
+/// Waits for a change of a partition, the end of a replication throttle, or the end of the wait.
+async fn next_wakeup(
+    ctx: &Ctx,
+    reader: &Arc<WaitingReader>,
+    paused_until: Option<Instant>,
+    deadline: Instant,
+) -> Wakeup {
+    // The end of a replication throttle wakes no reader, so it needs the timer.
+    let wake_at = match paused_until {
+        Some(until) => until.min(deadline),
+        None => deadline,
+    };
 
-        body
+    tokio::select! {
+        biased;
+        // Another request of the connection cannot start before this response.
+        () = ctx.connection.next_request.waits() => Wakeup::EndOfWait,
+        woken = timeout_at(wake_at, reader.woken()) => match woken {
+            Ok(new_batch) => Wakeup::Retry(new_batch),
+            Err(_) if wake_at < deadline => Wakeup::Retry(None),
+            Err(_) => Wakeup::EndOfWait,
+        },
     }
 }
 
@@ -448,13 +494,15 @@ fn register(
 
 /// Counts the errors, and adds the current leader to the results of partitions that the client must
 /// fetch from another broker. Returns the endpoints of these leaders.
-fn handle_errors(
-    ctx: &Ctx,
-    partitions: &[FetchPartition],
-    results: &mut [PartitionResult],
-) -> Vec<Endpoint> {
+fn handle_errors(ctx: &Ctx, partitions: &[FetchPartition], pass: &mut ReadPass) -> Vec<Endpoint> {
+    // Every error sets `must_respond`, except that of a failed download. Most responses have
+    // neither flag and skip the search for errors.
+    if !pass.must_respond && !pass.awaits_remote {
+        return Vec::new();
+    }
+
     let mut endpoints = Vec::new();
-    for (FetchPartition { key, .. }, result) in partitions.iter().zip(results) {
+    for (FetchPartition { key, .. }, result) in partitions.iter().zip(&mut pass.partitions) {
         if result.error == ErrorCode::None {
             continue;
         }
@@ -529,16 +577,14 @@ fn replicas(
     let image = ctx.node.image.load();
     let mut permissions = Permissions {
         ctx,
-        as_node: reader.is_broker(),
+        is_broker: reader.is_broker(),
         last: None,
     };
 
     partitions
         .iter()
         .map(|FetchPartition { key, .. }| {
-            if !permissions.allow(&image, &key.topic) {
-                return Err(ErrorCode::TopicAuthorizationFailed);
-            }
+            permissions.check(&image, &key.topic)?;
             match &key.topic {
                 TopicKey::Name(name) => partition_lookup::by_name(ctx, &image, name, key.index),
                 TopicKey::Id(id) => partition_lookup::by_id(ctx, &image, *id, key.index),
@@ -571,40 +617,49 @@ fn reader(ctx: &Ctx, request: &FetchRequest) -> Reader {
 /// Fetch permissions: consumers need READ on each topic, other nodes CLUSTER_ACTION on the cluster.
 struct Permissions<'a> {
     ctx: &'a Ctx,
-    as_node: bool,
+    is_broker: bool,
     /// Result for the previous topic. Partitions of a topic are adjacent, so each topic is checked
     /// once.
     last: Option<(&'a TopicKey, bool)>,
 }
 
 impl<'a> Permissions<'a> {
-    fn allow(&mut self, image: &Image, topic: &'a TopicKey) -> bool {
+    /// Authorizes the fetch of a topic, and remembers the result for its next partition.
+    fn check(&mut self, image: &Image, topic: &'a TopicKey) -> Result<(), ErrorCode> {
         if self.ctx.node.authorizer.is_none() {
-            return true;
+            return Ok(());
         }
 
-        if let Some((last, is_allowed)) = self.last
-            && last == topic
-        {
-            // The assignment looks redundant, because the keys are equal. But a request can list a
-            // topic twice, with two copies of a long name. The next partitions share the copy of
-            // this key, and comparing keys that share a copy does not read the name.
-            self.last = Some((topic, is_allowed));
-            return is_allowed;
+        let is_allowed = match self.last {
+            Some((last, is_allowed)) if last == topic => is_allowed,
+            _ => self.authorize(image, topic),
+        };
+
+        // The key is replaced even by an equal one. A request can list a topic twice, with two
+        // copies of a long name. The next partitions share the copy of this key, and comparing keys
+        // that share a copy does not read the name.
+        self.last = Some((topic, is_allowed));
+
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(ErrorCode::TopicAuthorizationFailed)
+        }
+    }
+
+    fn authorize(&self, image: &Image, topic: &TopicKey) -> bool {
+        if self.is_broker {
+            return self.ctx.authorize_cluster(Operation::ClusterAction);
         }
 
         let may_read = |name: &str| self.ctx.authorize(Operation::Read, Resource::Topic, name);
-        let is_allowed = match topic {
-            _ if self.as_node => self.ctx.authorize_cluster(Operation::ClusterAction),
+        match topic {
             TopicKey::Name(name) => may_read(name),
             TopicKey::Id(id) => match image.topics.by_id(*id) {
                 Some(topic) => may_read(&topic.name),
                 // Unknown topic ids pass this check; they get their own error later.
                 None => true,
             },
-        };
-
-        self.last = Some((topic, is_allowed));
-        is_allowed
+        }
     }
 }

@@ -4,8 +4,8 @@
 //! The first batch of the first partition with data is always returned completely, even if it
 //! exceeds the limits, so that the reader makes progress.
 //!
-//! A read changes no replication state. [`ReadPlan::record_follower_progress`] does that, with the
-//! results of a read.
+//! A pass changes no replication state. [`ReadPlan::record_follower_progress`] does that, with the
+//! results of a pass.
 //!
 //! Besides consumers and followers, Ottla has a third kind of reader. A *repair* is a broker that
 //! has found damaged records in its log, and fetches them again from another replica.
@@ -105,8 +105,9 @@ impl PartitionResult {
     }
 }
 
-/// Result of one read pass, with an entry for each partition of the plan.
-pub(super) struct FetchRead {
+/// The results of one read pass, with an entry for each partition of the plan. They accumulate as
+/// the partitions are read.
+pub(super) struct ReadPass {
     pub partitions: Vec<PartitionResult>,
     /// Size of the records of all partitions.
     pub bytes: usize,
@@ -130,71 +131,55 @@ pub(super) struct FetchRead {
     pub paused_until: Option<Instant>,
 }
 
-impl FetchRead {
-    /// Returns the positions of the partitions whose fetch offsets were not accepted.
-    pub fn unaccepted(&self) -> Vec<usize> {
-        self.partitions
-            .iter()
-            .enumerate()
-            .filter(|(_, result)| !result.is_accepted())
-            .map(|(position, _)| position)
-            .collect()
-    }
-
-    /// Includes the result of another partition in the sizes and in `must_respond`.
-    fn add_to_totals(&mut self, result: &PartitionResult) {
-        // A failed download appears as UNKNOWN_SERVER_ERROR. It does not end the wait, because the
-        // consumer would retry in a tight loop.
-        let is_deferred = self.awaits_remote && result.error == ErrorCode::UnknownServerError;
-        let is_rejected = !result.is_accepted() && !is_deferred;
-        self.must_respond |=
-            is_rejected || result.read.has_more || result.preferred_replica.is_some();
-
-        self.bytes += result.read.records_bytes();
-        if let Some(records) = &result.read.downloaded {
-            self.remote_bytes += records.len();
-        }
-    }
-}
-
 impl ReadPlan {
     /// Reads all partitions. `new_batch` is the batch that was passed to the reader when it was
     /// woken. If a partition would block, the others are still read, so that the progress of a
     /// follower in them does not wait for a disk.
-    pub fn read(&self, new_batch: Option<&NewBatch>, blocking: Blocking) -> FetchRead {
-        let mut read = FetchRead {
-            partitions: Vec::with_capacity(self.partitions.len()),
-            bytes: 0,
-            remote_bytes: 0,
-            must_respond: false,
-            would_block: false,
-            awaits_remote: false,
-            paused_until: None,
-        };
+    pub fn read(&self, new_batch: Option<&NewBatch>, blocking: Blocking) -> ReadPass {
+        let mut pass = ReadPass::with_capacity(self.partitions.len());
 
         for (partition, replica) in self.partitions.iter().zip(&self.replicas) {
             let result = match replica {
                 Ok(replica) => {
-                    match self.read_one(partition, replica, &mut read, new_batch, blocking) {
-                        Ok(result) => result,
-                        Err(error) => {
-                            read.would_block |= error.would_block();
-                            PartitionResult::failed(error.code())
-                        }
-                    }
+                    let new_batch = new_batch.filter(|new| new.partition == replica.id());
+                    let request = self.request(partition, pass.bytes, new_batch, blocking);
+                    pass.read_partition(&self.reader, replica, request)
                 }
                 Err(error) => PartitionResult::failed(*error),
             };
-
-            read.add_to_totals(&result);
-            read.partitions.push(result);
+            pass.push(result);
         }
 
-        read
+        pass
     }
 
-    /// Records the fetch offsets of a follower for the partitions at `positions` that `read` has
-    /// accepted. This may raise the high watermark; as in Kafka, `read` keeps the previous one. If
+    /// Returns the parameters for reading a partition. `used_bytes` is the size of the records of
+    /// the partitions before it.
+    fn request<'a>(
+        &self,
+        partition: &FetchPartition,
+        used_bytes: usize,
+        new_batch: Option<&'a NewBatch>,
+        blocking: Blocking,
+    ) -> ReadRequest<'a> {
+        let partition_bytes = usize::try_from(partition.max_bytes).unwrap_or(0);
+        let max_bytes = partition_bytes.min(self.max_bytes.saturating_sub(used_bytes));
+
+        let mut options = ReadOptions::new(partition.fetch_offset, max_bytes, self.bound);
+        options.min_one_batch = used_bytes == 0;
+        options.blocking = blocking;
+        options.new_batch = new_batch.map(|new| &new.batch);
+
+        ReadRequest {
+            options,
+            current_leader_epoch: partition.current_leader_epoch.max(NO_EPOCH),
+            last_fetched_epoch: partition.last_fetched_epoch.max(NO_EPOCH),
+            leader_only: self.leader_only,
+        }
+    }
+
+    /// Records the fetch offsets of a follower for the partitions at `positions` that `pass` has
+    /// accepted. This may raise the high watermark; as in Kafka, `pass` keeps the previous one. If
     /// the leader rejects the update, for example because of a stale broker epoch, the error
     /// replaces the result of the partition.
     ///
@@ -202,7 +187,7 @@ impl ReadPlan {
     /// follower's last fetch.
     pub fn record_follower_progress(
         &self,
-        read: &mut FetchRead,
+        pass: &mut ReadPass,
         positions: impl IntoIterator<Item = usize>,
     ) {
         let Reader::Follower {
@@ -214,7 +199,7 @@ impl ReadPlan {
         };
 
         for position in positions {
-            let result = &mut read.partitions[position];
+            let result = &mut pass.partitions[position];
             let replica = match &self.replicas[position] {
                 Ok(replica) if result.is_accepted() => replica,
                 _ => continue,
@@ -231,21 +216,21 @@ impl ReadPlan {
             let leader_epoch = partition.current_leader_epoch.max(NO_EPOCH);
 
             if let Err(error) = replica.follower_fetched(&fetch, leader_end, leader_epoch) {
-                read.bytes -= result.read.records_bytes();
-                read.must_respond = true;
+                pass.bytes -= result.read.records_bytes();
+                pass.must_respond = true;
                 *result = PartitionResult::failed(error.code());
             }
         }
     }
 
     /// Updates the metrics for a response.
-    pub fn record_metrics(&self, read: &FetchRead) {
+    pub fn record_metrics(&self, pass: &ReadPass) {
         let read_by = match self.reader {
             Reader::Consumer { .. } => ReadBy::Consumer,
             Reader::Follower { .. } | Reader::Repair => ReadBy::Follower,
         };
 
-        for (replica, result) in self.replicas.iter().zip(&read.partitions) {
+        for (replica, result) in self.replicas.iter().zip(&pass.partitions) {
             let Ok(replica) = replica else { continue };
 
             let bytes = result.read.records_bytes();
@@ -256,136 +241,193 @@ impl ReadPlan {
         }
     }
 
-    /// Returns a result with the same error for all partitions, for a read pass that failed.
-    pub fn failed(&self, error: ErrorCode) -> FetchRead {
-        FetchRead {
+    /// Returns a pass in which all partitions have failed with this error.
+    pub fn failed(&self, error: ErrorCode) -> ReadPass {
+        ReadPass {
             partitions: vec![PartitionResult::failed(error); self.partitions.len()],
+            must_respond: true,
+            ..ReadPass::with_capacity(0)
+        }
+    }
+}
+
+impl ReadPass {
+    fn with_capacity(partition_count: usize) -> Self {
+        Self {
+            partitions: Vec::with_capacity(partition_count),
             bytes: 0,
             remote_bytes: 0,
-            must_respond: true,
+            must_respond: false,
             would_block: false,
             awaits_remote: false,
             paused_until: None,
         }
     }
 
-    /// Reads a partition. `read` contains the partitions before it, whose records reduce the size
-    /// that is left for this one.
-    fn read_one(
-        &self,
-        partition: &FetchPartition,
-        replica: &Arc<Partition>,
-        read: &mut FetchRead,
-        new_batch: Option<&NewBatch>,
-        blocking: Blocking,
-    ) -> Result<PartitionResult, ReplicaError> {
-        let partition_bytes = usize::try_from(partition.max_bytes).unwrap_or(0);
-        let max_bytes = partition_bytes.min(self.max_bytes.saturating_sub(read.bytes));
+    /// Returns the positions of the partitions whose fetch offsets were not accepted.
+    pub fn unaccepted(&self) -> Vec<usize> {
+        self.partitions
+            .iter()
+            .enumerate()
+            .filter(|(_, result)| !result.is_accepted())
+            .map(|(position, _)| position)
+            .collect()
+    }
 
-        let mut options = ReadOptions::new(partition.fetch_offset, max_bytes, self.bound);
-        options.min_one_batch = read.bytes == 0;
-        options.blocking = blocking;
-        options.new_batch = new_batch
-            .filter(|new| new.partition == replica.id())
-            .map(|new| &new.batch);
+    /// Adds the result of the next partition, and includes it in the sizes and in `must_respond`.
+    fn push(&mut self, result: PartitionResult) {
+        // A failed download appears as UNKNOWN_SERVER_ERROR. It does not end the wait, because the
+        // consumer would retry in a tight loop.
+        let is_deferred = self.awaits_remote && result.error == ErrorCode::UnknownServerError;
+        let is_rejected = !result.is_accepted() && !is_deferred;
+        self.must_respond |=
+            is_rejected || result.read.has_more || result.preferred_replica.is_some();
 
-        // A throttled follower gets no records, but its fetch offset is still checked. There are
-        // two throttles: the rate of a replica move by Ottla's balancer, and Kafka's leader
-        // replication throttle. Only the first has a known end.
-        if let Reader::Follower { replica_id, .. } = self.reader {
-            let paused_until = replica.move_paused_until(replica_id);
-            if paused_until.is_some() || replica.is_follower_throttled(replica_id) {
-                read.paused_until = read.paused_until.or(paused_until);
-                options.max_bytes = 0;
-                options.min_one_batch = false;
-            }
+        self.bytes += result.read.records_bytes();
+        if let Some(records) = &result.read.downloaded {
+            self.remote_bytes += records.len();
         }
 
-        let request = ReadRequest {
-            options,
-            current_leader_epoch: partition.current_leader_epoch.max(NO_EPOCH),
-            last_fetched_epoch: partition.last_fetched_epoch.max(NO_EPOCH),
-            leader_only: self.leader_only,
-        };
-        let local_read = match self.reader {
-            // While damaged records are being repaired, a consumer gets an empty result, so its
-            // fetch waits.
-            Reader::Consumer { .. } => replica.read_or_wait(&request),
-            Reader::Follower { replica_id, .. } => {
-                let local_read = replica.read(&request);
-                // A broker that is not a replica is rejected, whatever the result of the read.
-                check_follower(replica, replica_id, request.current_leader_epoch)?;
-                local_read
+        self.partitions.push(result);
+    }
+
+    /// Reads a partition. If it has to wait for a disk, a download or a throttle, that is recorded
+    /// in this pass.
+    fn read_partition(
+        &mut self,
+        reader: &Reader,
+        replica: &Arc<Partition>,
+        request: ReadRequest<'_>,
+    ) -> PartitionResult {
+        let has_room = request.options.max_bytes > 0;
+        let outcome = match reader {
+            Reader::Consumer { location } => {
+                self.read_for_consumer(replica, &request, location.as_ref())
             }
-            Reader::Repair => replica.read(&request),
+            Reader::Follower { replica_id, .. } => {
+                self.read_for_follower(replica, request, *replica_id)
+            }
+            Reader::Repair => self.read_for_repair(replica, &request),
         };
 
-        let mut result = match local_read {
-            Ok(records) => PartitionResult::new(records),
-            Err(ReplicaError::Read(ReadError::Tiered)) => {
-                self.read_remote(replica, &options, read)?
+        let mut result = match outcome {
+            Ok(result) => result,
+            Err(error) => {
+                self.would_block |= error.would_block();
+                return PartitionResult::failed(error.code());
             }
-            Err(error) if matches!(self.reader, Reader::Repair) => {
-                return missing_for_repair(error);
-            }
-            Err(error) => return Err(error),
         };
 
         // As in Kafka, the list of aborted transactions is null if the first batch does not fit.
         // That does not apply if there was no room for records at all.
-        if result.read.first_batch_too_large && max_bytes > 0 {
+        if result.read.first_batch_too_large && has_room {
             result.read.aborted = None;
         }
 
-        if let Reader::Consumer {
-            location: Some(location),
-        } = &self.reader
-        {
-            redirect_to_rack(&mut result, replica, location, partition.fetch_offset);
-        }
+        result
+    }
 
+    fn read_for_consumer(
+        &mut self,
+        replica: &Arc<Partition>,
+        request: &ReadRequest<'_>,
+        location: Option<&Location>,
+    ) -> Result<PartitionResult, ReplicaError> {
+        let options = &request.options;
+
+        // While damaged records are being repaired or tiered ones downloaded, a consumer gets an
+        // empty result, so its fetch waits.
+        let records = match replica.read_or_wait(request) {
+            Err(ReplicaError::Read(ReadError::Tiered)) => {
+                match self.read_remote(replica, options) {
+                    Err(ReplicaError::RemotePending) => replica.log().empty_result(options),
+                    remote => remote?,
+                }
+            }
+            local => local?,
+        };
+
+        let mut result = PartitionResult::new(records);
+        if let Some(location) = location {
+            redirect_to_rack(&mut result, replica, location, options.offset);
+        }
         Ok(result)
     }
 
-    /// Reads an offset that is only in remote storage.
-    #[cold]
-    fn read_remote(
-        &self,
-        replica: &Arc<Partition>,
-        options: &ReadOptions<'_>,
-        read: &mut FetchRead,
+    fn read_for_follower(
+        &mut self,
+        replica: &Partition,
+        mut request: ReadRequest<'_>,
+        follower_id: i32,
     ) -> Result<PartitionResult, ReplicaError> {
-        let without_records = |error| PartitionResult {
-            error,
-            ..PartitionResult::new(replica.log().empty_result(options))
-        };
-
-        // Followers do not fetch tiered records. This error makes them skip to the local log.
-        if matches!(self.reader, Reader::Follower { .. }) {
-            return Ok(without_records(ErrorCode::OffsetMovedToTieredStorage));
+        // A throttled follower gets no records, but its fetch offset is still checked. There are
+        // two throttles: the rate of a replica move by Ottla's balancer, and Kafka's leader
+        // replication throttle. Only the first has a known end.
+        let paused_until = replica.move_paused_until(follower_id);
+        if paused_until.is_some() || replica.is_follower_throttled(follower_id) {
+            self.paused_until = self.paused_until.or(paused_until);
+            request.options.max_bytes = 0;
+            request.options.min_one_batch = false;
         }
 
-        let reader = RemoteReader {
-            response_bytes: read.remote_bytes,
-            records_max: None,
-        };
-        let remote_read = replica.read_remote(options, reader);
-        read.awaits_remote |= matches!(
-            remote_read,
-            Err(ReplicaError::RemotePending | ReplicaError::Remote(_))
-        );
+        let records = replica.read(&request);
+        // A broker that is not a replica is rejected, whatever the result of the read.
+        check_follower(replica, follower_id, request.current_leader_epoch)?;
 
-        let is_repair = matches!(self.reader, Reader::Repair);
-        match remote_read {
+        match records {
             Ok(records) => Ok(PartitionResult::new(records)),
-            Err(ReplicaError::RemotePending) if !is_repair => Ok(without_records(ErrorCode::None)),
-            // A repair takes an empty response, or the error of a failed download, to mean that
-            // this replica does not have the records. They are in remote storage, so it gets
-            // `RemotePending` instead.
-            Err(ReplicaError::Remote(_)) if is_repair => Err(ReplicaError::RemotePending),
-            Err(error) if is_repair => missing_for_repair(error),
+            // Followers do not fetch tiered records. This error makes them skip to the local log.
+            Err(ReplicaError::Read(ReadError::Tiered)) => Ok(PartitionResult {
+                error: ErrorCode::OffsetMovedToTieredStorage,
+                ..PartitionResult::new(replica.log().empty_result(&request.options))
+            }),
             Err(error) => Err(error),
         }
+    }
+
+    fn read_for_repair(
+        &mut self,
+        replica: &Arc<Partition>,
+        request: &ReadRequest<'_>,
+    ) -> Result<PartitionResult, ReplicaError> {
+        let records = match replica.read(request) {
+            Err(ReplicaError::Read(ReadError::Tiered)) => {
+                match self.read_remote(replica, &request.options) {
+                    // A repair takes an empty response, or the error of a failed download, to mean
+                    // that this replica does not have the records. They are in remote storage, so
+                    // it gets `RemotePending` instead.
+                    Err(ReplicaError::Remote(_)) => Err(ReplicaError::RemotePending),
+                    remote => remote,
+                }
+            }
+            local => local,
+        };
+
+        match records {
+            Ok(records) => Ok(PartitionResult::new(records)),
+            Err(error) => missing_for_repair(error),
+        }
+    }
+
+    /// Reads an offset that is only in remote storage. Sets `awaits_remote` if its download is
+    /// pending or has failed.
+    #[cold]
+    fn read_remote(
+        &mut self,
+        replica: &Arc<Partition>,
+        options: &ReadOptions<'_>,
+    ) -> Result<ReadResult, ReplicaError> {
+        let reader = RemoteReader {
+            response_bytes: self.remote_bytes,
+            records_max: None,
+        };
+        let records = replica.read_remote(options, reader);
+
+        self.awaits_remote |= matches!(
+            records,
+            Err(ReplicaError::RemotePending | ReplicaError::Remote(_))
+        );
+        records
     }
 }
 
@@ -502,7 +544,7 @@ mod tests {
         }
     }
 
-    fn read_blocking(plan: &ReadPlan, new_batch: Option<&NewBatch>) -> FetchRead {
+    fn read_blocking(plan: &ReadPlan, new_batch: Option<&NewBatch>) -> ReadPass {
         let read = plan.read(new_batch, Blocking::Allowed);
         assert!(!read.would_block);
         read

@@ -67,27 +67,33 @@ impl LastResponse {
         has_records: false,
     };
 
-    /// Stores the data of the next response. Returns true if the partition must be included in it.
-    /// A change of only the last stable offset does not count. After an error, the partition is
-    /// always included again once the error is gone.
-    fn update(&mut self, result: &PartitionResult) -> bool {
+    /// Returns the state after a response with this result.
+    fn of(result: &PartitionResult) -> Self {
+        // The first successful read after an error must count as a change.
+        let high_watermark = if result.error == ErrorCode::None {
+            result.read.high_watermark
+        } else {
+            Self::NONE.high_watermark
+        };
+
+        Self {
+            high_watermark,
+            log_start_offset: result.read.log_start_offset,
+            has_records: result.read.records_bytes() > 0,
+        }
+    }
+
+    /// Returns whether the next response must include this result of the partition. A change of
+    /// only the last stable offset does not count.
+    fn must_include(self, result: &PartitionResult) -> bool {
         let has_moved = self.high_watermark != result.read.high_watermark
             || self.log_start_offset != result.read.log_start_offset;
         let is_error = result.error != ErrorCode::None;
+        let has_records = result.read.records_bytes() > 0;
         let is_referral =
             result.read.diverging_epoch.is_some() || result.preferred_replica.is_some();
 
-        // No successful read has this high watermark, so the first one after an error counts as a
-        // change.
-        self.high_watermark = if is_error {
-            -1
-        } else {
-            result.read.high_watermark
-        };
-        self.log_start_offset = result.read.log_start_offset;
-        self.has_records = result.read.records_bytes() > 0;
-
-        has_moved || is_error || self.has_records || is_referral
+        has_moved || is_error || has_records || is_referral
     }
 }
 
@@ -141,27 +147,26 @@ impl FetchSession {
         self.activate(partitions);
     }
 
-    /// Keeps the active partitions for which `is_kept` returns true.
-    ///
-    /// The arguments of `is_kept` are the idle set, the position of an active partition, and that
-    /// partition. The callback may move the partition to the idle set, and then returns false.
-    fn retain(
-        &mut self,
-        mut is_kept: impl FnMut(&mut IdlePartitions, usize, SessionPartition) -> bool,
-    ) {
-        // `responses` is rebuilt, so that it stays parallel to `partitions`.
-        let mut responses = std::mem::take(&mut self.responses).into_iter().enumerate();
-        Arc::make_mut(&mut self.partitions).retain(|partition| {
-            let Some((index, last)) = responses.next() else {
-                return false;
-            };
-
-            let stays_active = is_kept(&mut self.idle, index, (partition.clone(), last));
-            if stays_active {
-                self.responses.push(last);
-            }
-            stays_active
+    /// Removes the partitions that the client no longer fetches. They must be active.
+    fn forget(&mut self, keys: &HashSet<PartitionKey>) {
+        let partitions = Arc::make_mut(&mut self.partitions);
+        retain_active(partitions, &mut self.responses, |_, partition, _| {
+            !keys.contains(&partition.key)
         });
+    }
+
+    /// Moves the active partitions in which the follower has everything to the idle set.
+    fn deactivate_idle(&mut self, response: FollowerResponse<'_>) {
+        let partitions = Arc::make_mut(&mut self.partitions);
+        let idle = &mut self.idle;
+        retain_active(
+            partitions,
+            &mut self.responses,
+            |position, partition, last| {
+                let has_become_idle = idle.add((partition.clone(), last), response, position);
+                !has_become_idle
+            },
+        );
     }
 
     /// Moves partitions that returned records to the end, so that busy partitions do not starve the
@@ -185,6 +190,27 @@ impl FetchSession {
         self.partitions = Arc::new(partitions);
         self.responses = responses;
     }
+}
+
+/// Like `Vec::retain`, for the active partitions and their last responses, which stay parallel. The
+/// first argument of `keep` is the position before any removal.
+fn retain_active(
+    partitions: &mut Vec<FetchPartition>,
+    responses: &mut Vec<LastResponse>,
+    mut keep: impl FnMut(usize, &FetchPartition, LastResponse) -> bool,
+) {
+    let mut kept = 0;
+    for position in 0..partitions.len() {
+        let is_kept = keep(position, &partitions[position], responses[position]);
+        if is_kept {
+            partitions.swap(kept, position);
+            responses.swap(kept, position);
+            kept += 1;
+        }
+    }
+
+    partitions.truncate(kept);
+    responses.truncate(kept);
 }
 
 /// Adds partitions at the end of the list, or replaces their parameters in place.
@@ -430,7 +456,7 @@ fn continue_session(
             .into_iter()
             .filter(|key| !has_long_name(key))
             .collect();
-        session.retain(|_, _, (partition, _)| !forgotten.contains(&partition.key));
+        session.forget(&forgotten);
     }
 
     session.epoch = next_epoch(session.epoch);
@@ -504,10 +530,7 @@ impl FetchContext {
         }
 
         if let Some(mut session) = self.current_session() {
-            session.retain(|idle, position, partition| {
-                let has_become_idle = idle.add(partition, response, position);
-                !has_become_idle
-            });
+            session.deactivate_idle(response);
         }
     }
 
@@ -575,13 +598,11 @@ impl FetchContext {
         is_from_follower: bool,
         results: &[PartitionResult],
     ) -> FetchSession {
-        let responses = results.iter().map(|result| {
-            let mut last = LastResponse::NONE;
-            last.update(result);
-            // `move_busy_to_end` reads this flag. Only the records of an incremental fetch change
-            // the order of the partitions, not those of this full fetch.
-            last.has_records = false;
-            last
+        // `move_busy_to_end` reads `has_records`. Only the records of an incremental fetch change
+        // the order of the partitions, not those of this full fetch.
+        let responses = results.iter().map(|result| LastResponse {
+            has_records: false,
+            ..LastResponse::of(result)
         });
 
         FetchSession {
@@ -641,7 +662,8 @@ fn respond_incremental(
     // No other fetch has changed the partitions of the session, because that would have advanced
     // the epoch. `responses` and `results` are therefore in the same order.
     for (last, result) in session.responses.iter_mut().zip(results) {
-        result.is_unchanged = !last.update(result);
+        result.is_unchanged = !last.must_include(result);
+        *last = LastResponse::of(result);
     }
 
     SessionResponse {

@@ -114,7 +114,8 @@ struct CheckedTopic<'a> {
 /// A lookup by timestamp that may need remote storage.
 struct TieredLookup {
     /// Positions of the topic and of the partition in the response.
-    position: (usize, usize),
+    topic_position: usize,
+    partition_position: usize,
     partition: Arc<Partition>,
     requested: ListOffsetsPartition,
 }
@@ -123,25 +124,7 @@ impl Lookup {
     /// Removes the repeated partitions from the request, so that the response has each of them
     /// once.
     fn new(ctx: &Ctx, request: &mut ListOffsetsRequest) -> Self {
-        let mut seen: HashMap<TopicName, HashSet<i32>> = HashMap::new();
-        let mut duplicates = HashMap::<_, HashSet<_>>::new();
-        for topic in &mut request.topics {
-            let seen = seen.entry(topic.name.clone()).or_default();
-            let is_repeated =
-                |requested: &mut ListOffsetsPartition| !seen.insert(requested.partition_index);
-            let repeated: Vec<i32> = topic
-                .partitions
-                .extract_if(.., is_repeated)
-                .map(|requested| requested.partition_index)
-                .collect();
-
-            if !repeated.is_empty() {
-                duplicates
-                    .entry(topic.name.clone())
-                    .or_default()
-                    .extend(repeated);
-            }
-        }
+        let duplicates = remove_duplicates(&mut request.topics);
 
         Self {
             ctx: ctx.clone(),
@@ -195,9 +178,9 @@ impl Lookup {
                 let index = requested.partition_index;
                 let found = match self.partition(&topic.name, &requested, checked) {
                     Ok(partition) if may_need_remote(&partition, &requested) => {
-                        let position = (responses.len(), partitions.len());
                         tiered.push(TieredLookup {
-                            position,
+                            topic_position: responses.len(),
+                            partition_position: partitions.len(),
                             partition,
                             requested,
                         });
@@ -213,32 +196,30 @@ impl Lookup {
             responses.push(topic_response(topic.name, partitions));
         }
 
-        // The response is now complete, with a timeout error in the place of each tiered lookup.
-        // These lookups run concurrently, and each one that finishes before the deadline replaces
-        // its error.
-        let mut lookups = Vec::with_capacity(tiered.len());
-        for TieredLookup {
-            position,
-            partition,
-            requested,
-        } in tiered
-        {
-            let lookup = self.find_tiered(partition, requested);
-            lookups.push(lookup.map(move |response| (position, response)));
-        }
-
-        let mut lookups = stream::iter(lookups).buffer_unordered(TIERED_LOOKUPS_MAX);
-        let deadline = Instant::now() + self.tiered_timeout();
-        while let Ok(Some((position, response))) = timeout_at(deadline, lookups.next()).await {
-            let (topic_index, partition_index) = position;
-            if let Some(topic) = responses.get_mut(topic_index)
-                && let Some(entry) = topic.partitions.get_mut(partition_index)
-            {
-                *entry = response;
-            }
-        }
-
+        self.run_tiered_lookups(tiered, &mut responses).await;
         ListOffsetsResponse::default().with_topics(responses)
+    }
+
+    /// Runs the lookups concurrently. `responses` has a timeout error in the place of each. A
+    /// lookup that finishes before the deadline replaces its error.
+    async fn run_tiered_lookups(
+        &self,
+        lookups: Vec<TieredLookup>,
+        responses: &mut [ListOffsetsTopicResponse],
+    ) {
+        let mut searches = Vec::with_capacity(lookups.len());
+        for lookup in lookups {
+            let position = (lookup.topic_position, lookup.partition_position);
+            let search = self.find_tiered(lookup.partition, lookup.requested);
+            searches.push(search.map(move |response| (position, response)));
+        }
+
+        let mut searches = stream::iter(searches).buffer_unordered(TIERED_LOOKUPS_MAX);
+        let deadline = Instant::now() + self.tiered_timeout();
+        while let Ok(Some((position, response))) = timeout_at(deadline, searches.next()).await {
+            let (topic_position, partition_position) = position;
+            responses[topic_position].partitions[partition_position] = response;
+        }
     }
 
     fn tiered_timeout(&self) -> Duration {
@@ -439,6 +420,32 @@ impl Lookup {
             .with_offset(found.offset)
             .with_leader_epoch(leader_epoch)
     }
+}
+
+/// Keeps only the first entry of each partition. Returns the partitions that had more.
+fn remove_duplicates(topics: &mut [ListOffsetsTopic]) -> HashMap<TopicName, HashSet<i32>> {
+    let mut seen: HashMap<TopicName, HashSet<i32>> = HashMap::new();
+    let mut duplicates: HashMap<TopicName, HashSet<i32>> = HashMap::new();
+
+    for topic in topics {
+        let seen_indexes = seen.entry(topic.name.clone()).or_default();
+        let repeated: Vec<i32> = topic
+            .partitions
+            .extract_if(.., |requested| {
+                !seen_indexes.insert(requested.partition_index)
+            })
+            .map(|requested| requested.partition_index)
+            .collect();
+
+        if !repeated.is_empty() {
+            duplicates
+                .entry(topic.name.clone())
+                .or_default()
+                .extend(repeated);
+        }
+    }
+
+    duplicates
 }
 
 fn topic_response(

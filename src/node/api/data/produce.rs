@@ -47,6 +47,7 @@ use ottla_storage::batch::{
 };
 use ottla_wire::TopicKey;
 use ottla_wire::messages::ProduceRequest;
+use ottla_wire::messages::produce::PartitionRecords;
 use smallvec::SmallVec;
 
 use super::partition_lookup;
@@ -54,7 +55,7 @@ use super::produce_partition::{BatchSummary, Failure, PendingBatch, ProduceParti
 use crate::authorizer::{Operation, Resource};
 use crate::cpu_permits::{Pool, Step};
 use crate::event_counts::InvalidRecords;
-use crate::txn::verification::{LocalCheck, Support, Target, Verification, Verified};
+use crate::txn::verification::{Support, Target, Verification, Verified};
 use crate::{Ctx, MaybeReady, Response};
 
 pub(super) const ACKS_NONE: i16 = 0;
@@ -74,21 +75,39 @@ const ADMIN_CLIENT_ID: &str = "__admin_client";
 pub fn handle(ctx: &Ctx, mut request: ProduceRequest) -> MaybeReady<Response> {
     let transactional_id = request.transactional_id.take();
     let transactional_id = transactional_id.as_deref();
-    let mut produce = Produce::prepare(ctx, request, transactional_id);
+    let produce = Produce::prepare(ctx, request, transactional_id);
 
-    // Most requests have no transactional batch, or can be verified without waiting.
-    let unfinished = transactional_id.and_then(|id| produce.verify_locally(ctx, id));
-    let Some((verification, check)) = unfinished else {
-        return produce.append(ctx);
-    };
-
-    let ctx = ctx.clone();
-    MaybeReady::exclusive(async move {
-        let verified = verification.complete(check).await;
-        produce.set_verified(verified, verification.support);
-        produce.append(&ctx).ready().await
-    })
+    match transactional_id {
+        None => produce.append(ctx),
+        Some(id) => produce.verify_and_append(ctx, id),
+    }
 }
+
+/// The header of the batch of an entry, or the reason why the entry is not exactly one batch.
+type ParsedHeader = Result<BatchHeader, ValidationError>;
+
+/// A batch that affects the whole request. As in Kafka, only the first such batch counts.
+enum DecisiveBatch {
+    /// The request fails.
+    UnknownMagic,
+    /// The client needs the permission for its transactional id. The batch header, not the
+    /// request, determines whether a batch is transactional.
+    Transactional,
+}
+
+impl DecisiveBatch {
+    fn of(header: &ParsedHeader) -> Option<Self> {
+        match header {
+            Ok(header) if header.is_transactional() => Some(Self::Transactional),
+            // Before the validation, `Corrupt` has no other cause.
+            Err(ValidationError::Corrupt) => Some(Self::UnknownMagic),
+            _ => None,
+        }
+    }
+}
+
+/// The transactional batches of a request differ in their producer id or producer epoch.
+struct SeveralProducers;
 
 /// A produce request in progress.
 pub(super) struct Produce {
@@ -121,105 +140,116 @@ impl Produce {
             record_errors_left: RECORD_ERRORS_MAX,
         };
         let image = ctx.node.image.load();
-        // This flag and the summaries of the batches are only for the monitoring of clients.
-        let acks_flag = match request.acks {
-            ACKS_NONE => ClientFlags::ACKS_NONE,
-            ACKS_LEADER => ClientFlags::ACKS_LEADER,
-            _ => ClientFlags::ACKS_ALL,
-        };
 
-        // The topic of the current partition. The first iteration replaces this placeholder.
-        let mut topic = Err(ErrorCode::UnknownTopicOrPartition);
-        // The batch header, not the request, determines whether a batch is transactional.
-        let mut has_transactional = false;
-        let mut has_unknown_magic = false;
-
-        for mut data in request.partitions {
+        let mut previous_lookup = None;
+        let mut decisive_batch = None;
+        for mut entry in request.partitions {
             // Adjacent partitions of a topic share its lookup and its authorization.
-            let previous = produce.partitions.last();
-            if previous.is_none_or(|previous| previous.topic != data.topic) {
-                topic = writable_topic(ctx, &image, &data.topic);
+            let topic = match (produce.partitions.last(), previous_lookup) {
+                (Some(previous), Some(lookup)) if previous.topic == entry.topic => lookup,
+                _ => writable_topic(ctx, &image, &entry.topic),
+            };
+            previous_lookup = Some(topic);
+
+            let header = only_batch(&mut entry.records);
+            if decisive_batch.is_none() {
+                decisive_batch = DecisiveBatch::of(&header);
             }
 
-            // An entry must contain exactly one batch. At this stage, `Corrupt` means an unknown
-            // magic byte. As in Kafka, that fails the whole request, unless a transactional batch
-            // precedes the entry.
-            let parsed = only_batch(&mut data.records);
-            has_unknown_magic |=
-                !has_transactional && matches!(parsed, Err(ValidationError::Corrupt));
-
-            let header = parsed.as_ref().ok().copied();
-            has_transactional |= header.is_some_and(|header| header.is_transactional());
-            produce.is_idempotent |= header.is_some_and(|header| header.has_producer_id());
-            let summary = header
-                .as_ref()
-                .map(|header| BatchSummary::of(header, acks_flag));
-
-            let pending = topic.and_then(|topic| {
-                produce.pending_batch(ctx, topic, data.index, data.records, header)
-            });
-            let state = match (pending, parsed) {
-                (Ok(pending), _) => State::Pending(pending),
-                // `pending_batch` knows only that there is no header. The parser's error tells why.
-                (Err(ErrorCode::InvalidRecord), Err(error)) => {
-                    State::Failed(validation_failure(error, UNKNOWN_LOG_START))
-                }
-                (Err(code), _) => State::Failed(code.into()),
-            };
-
-            produce.partitions.push(ProducePartition {
-                topic: data.topic,
-                index: data.index,
-                state,
-                summary: summary.unwrap_or_default(),
-            });
+            produce.add_partition(ctx, topic, entry, header);
         }
-
         produce.merge_repetitions();
 
-        let may_write = |id: &str| ctx.authorize(Operation::Write, Resource::TransactionalId, id);
-        if has_unknown_magic {
-            produce.fail_all(
-                ErrorCode::CorruptMessage,
-                Some("Invalid magic found in record"),
-            );
-        } else if has_transactional && !transactional_id.is_some_and(may_write) {
-            produce.fail_all(ErrorCode::TransactionalIdAuthorizationFailed, None);
+        match decisive_batch {
+            None => {}
+            Some(DecisiveBatch::UnknownMagic) => {
+                produce.fail_all(
+                    ErrorCode::CorruptMessage,
+                    Some("Invalid magic found in record"),
+                );
+            }
+            Some(DecisiveBatch::Transactional) => {
+                produce.authorize_transaction(ctx, transactional_id)
+            }
         }
 
         produce
+    }
+
+    /// Adds an entry of the request to `partitions`, as pending or as failed.
+    fn add_partition(
+        &mut self,
+        ctx: &Ctx,
+        topic: Result<&Topic, ErrorCode>,
+        entry: PartitionRecords,
+        header: ParsedHeader,
+    ) {
+        self.is_idempotent |= header.as_ref().is_ok_and(|header| header.has_producer_id());
+        let summary = match &header {
+            Ok(header) => BatchSummary::of(header, self.acks_flag()),
+            Err(_) => BatchSummary::default(),
+        };
+
+        let state = match self.pending_batch(ctx, topic, entry.index, entry.records, header) {
+            Ok(pending) => State::Pending(pending),
+            Err(failure) => State::Failed(failure),
+        };
+
+        self.partitions.push(ProducePartition {
+            topic: entry.topic,
+            index: entry.index,
+            state,
+            summary,
+        });
+    }
+
+    /// Fails all partitions unless the client may write with this transactional id.
+    fn authorize_transaction(&mut self, ctx: &Ctx, transactional_id: Option<&str>) {
+        let may_write = |id: &str| ctx.authorize(Operation::Write, Resource::TransactionalId, id);
+        if !transactional_id.is_some_and(may_write) {
+            self.fail_all(ErrorCode::TransactionalIdAuthorizationFailed, None);
+        }
     }
 
     fn has_valid_acks(&self) -> bool {
         matches!(self.acks, ACKS_NONE | ACKS_LEADER | ACKS_ALL)
     }
 
-    /// Runs the checks of a partition that need only the header of its batch. `header` is `None` if
-    /// the records are not exactly one batch.
+    /// Returns `acks` as the monitoring of clients records it.
+    fn acks_flag(&self) -> ClientFlags {
+        match self.acks {
+            ACKS_NONE => ClientFlags::ACKS_NONE,
+            ACKS_LEADER => ClientFlags::ACKS_LEADER,
+            _ => ClientFlags::ACKS_ALL,
+        }
+    }
+
+    /// Runs the checks of a partition that need only the header of its batch.
     fn pending_batch(
         &self,
         ctx: &Ctx,
-        topic: &Topic,
+        topic: Result<&Topic, ErrorCode>,
         index: i32,
         batch: Bytes,
-        header: Option<BatchHeader>,
-    ) -> Result<PendingBatch, ErrorCode> {
-        // The order of the checks decides which error the client gets. An unknown partition comes
-        // first. Other errors of the lookup, such as NOT_LEADER_OR_FOLLOWER, are returned further
-        // down, only if the request itself is valid.
+        header: ParsedHeader,
+    ) -> Result<PendingBatch, Failure> {
+        // The order of the checks decides which error the client gets. Errors of the topic and an
+        // unknown partition come first. Other errors of the lookup, such as NOT_LEADER_OR_FOLLOWER,
+        // are returned further down, only if the request itself is valid.
+        let topic = topic?;
         let partition = partition_lookup::of_topic(ctx, topic, index);
         if matches!(partition, Err(ErrorCode::UnknownTopicOrPartition)) {
-            return Err(ErrorCode::UnknownTopicOrPartition);
+            return Err(ErrorCode::UnknownTopicOrPartition.into());
         }
 
-        let header = header.ok_or(ErrorCode::InvalidRecord)?;
+        let header = header.map_err(|error| validation_failure(error, UNKNOWN_LOG_START))?;
         // For a transactional batch, `set_verified` checks `acks`. As in Kafka, an error of the
         // transaction verification takes precedence.
         if !self.has_valid_acks() && !is_of_transaction(&header) {
-            return Err(ErrorCode::InvalidRequiredAcks);
+            return Err(ErrorCode::InvalidRequiredAcks.into());
         }
         if is_internal_topic(&topic.name) && ctx.client_id() != ADMIN_CLIENT_ID {
-            return Err(ErrorCode::InvalidTopicException);
+            return Err(ErrorCode::InvalidTopicException.into());
         }
 
         let partition = partition?;
@@ -228,7 +258,7 @@ impl Produce {
             .map_err(|error| error.code())?;
 
         if header.codec() == Ok(Codec::Zstd) && ctx.api_version < ZSTD_FROM {
-            return Err(ErrorCode::UnsupportedCompressionType);
+            return Err(ErrorCode::UnsupportedCompressionType.into());
         }
 
         Ok(PendingBatch {
@@ -239,30 +269,59 @@ impl Produce {
         })
     }
 
-    /// Verifies the transactional batches with the producer state of their partitions. Returns the
-    /// unfinished verification if it has to wait for the coordinator or for a log directory.
-    /// Returns `None` if nothing is left to verify: there is no such batch, or the states of the
-    /// partitions already contain the results.
-    fn verify_locally(
-        &mut self,
-        ctx: &Ctx,
-        transactional_id: &str,
-    ) -> Option<(Verification, LocalCheck)> {
-        let mut producer = None;
-        let mut targets = Vec::new();
-        for partition in &self.partitions {
-            let Some((pending, header)) = partition.state.transactional() else {
-                continue;
-            };
-
-            let batch_producer = (header.producer_id, header.producer_epoch);
-            let first_producer = *producer.get_or_insert(batch_producer);
-            if batch_producer != first_producer {
+    /// Like [`Self::append`], but first verifies that the transaction is open in the partitions of
+    /// the transactional batches.
+    fn verify_and_append(mut self, ctx: &Ctx, transactional_id: &str) -> MaybeReady<Response> {
+        let verification = match self.verification(ctx, transactional_id) {
+            Ok(Some(verification)) => verification,
+            Ok(None) => return self.append(ctx),
+            Err(SeveralProducers) => {
                 self.fail_all(
                     ErrorCode::InvalidProducerIdMapping,
                     Some("Transactional records contained more than one producer ID"),
                 );
-                return None;
+                return self.append(ctx);
+            }
+        };
+
+        match verification.check_locally().into_final_results() {
+            // The producer state of the partitions is usually sufficient.
+            Ok(verified) => {
+                self.set_verified(verified, verification.support);
+                self.append(ctx)
+            }
+            // The verification has to wait for the coordinator or for a log directory.
+            Err(check) => {
+                let ctx = ctx.clone();
+                MaybeReady::exclusive(async move {
+                    let verified = verification.complete(check).await;
+                    self.set_verified(verified, verification.support);
+                    self.append(&ctx).ready().await
+                })
+            }
+        }
+    }
+
+    /// Returns the verification of the pending transactional batches; `None` if there are none.
+    fn verification(
+        &self,
+        ctx: &Ctx,
+        transactional_id: &str,
+    ) -> Result<Option<Verification>, SeveralProducers> {
+        let batches = self
+            .partitions
+            .iter()
+            .filter_map(|partition| partition.state.transactional());
+        let Some((_, first)) = batches.clone().next() else {
+            return Ok(None);
+        };
+
+        let mut targets = Vec::new();
+        for (pending, header) in batches {
+            if header.producer_id != first.producer_id
+                || header.producer_epoch != first.producer_epoch
+            {
+                return Err(SeveralProducers);
             }
 
             targets.push(Target {
@@ -271,23 +330,14 @@ impl Produce {
             });
         }
 
-        let (producer_id, producer_epoch) = producer?;
-        let verification = Verification {
+        Ok(Some(Verification {
             node: ctx.node.clone(),
             transactional_id: transactional_id.to_owned(),
-            producer_id,
-            producer_epoch,
+            producer_id: first.producer_id,
+            producer_epoch: first.producer_epoch,
             support: Support::of_produce(ctx.api_version),
             targets,
-        };
-
-        match verification.check_locally().into_final_results() {
-            Ok(verified) => {
-                self.set_verified(verified, verification.support);
-                None
-            }
-            Err(check) => Some((verification, check)),
-        }
+        }))
     }
 
     /// Stores the results of the verification, which are in the order of its targets.
@@ -334,7 +384,8 @@ impl Produce {
     fn append(mut self, ctx: &Ctx) -> MaybeReady<Response> {
         let permits = &ctx.node.cpu_permits;
         let now_ms = ctx.now_ms();
-        if permits.try_run_steps(|budget| self.append_next(budget, now_ms)) {
+        let is_done = permits.try_run_steps(|budget| self.append_next(budget, now_ms));
+        if is_done {
             return self.complete(ctx);
         }
 

@@ -22,17 +22,31 @@ use crate::{Ctx, MaybeReady, Response};
 /// First version that tells clients the current leader after an error (KIP-951).
 const LEADER_HINT_FROM: i16 = 10;
 
+/// Whether a request still waits for the replicas of its batches.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Replication {
+    Done,
+    Pending,
+}
+
 impl Produce {
     /// Returns the response when the requirements of `acks` are met. All batches must be appended
     /// or queued.
     pub fn complete(mut self, ctx: &Ctx) -> MaybeReady<Response> {
-        let must_wait = self.needs_disk() || (self.acks == ACKS_ALL && self.check_uncommitted());
-        if !must_wait {
-            // Respond without yielding to the tasks that wait for the new records, because a yield
-            // makes the runtime wake another thread.
-            return MaybeReady::Now(self.response(ctx));
+        if self.needs_disk() {
+            return self.complete_later(ctx);
         }
 
+        match self.poll_replication() {
+            // Respond without yielding to the tasks that wait for the new records, because a yield
+            // makes the runtime wake another thread.
+            Replication::Done => MaybeReady::Now(self.response(ctx)),
+            Replication::Pending => self.complete_later(ctx),
+        }
+    }
+
+    /// Waits for the appends, the fsyncs and the replicas, in this order, and then responds.
+    fn complete_later(mut self, ctx: &Ctx) -> MaybeReady<Response> {
         let ctx = ctx.clone();
         let is_exclusive = self.is_idempotent;
         let future = Box::pin(async move {
@@ -44,7 +58,8 @@ impl Produce {
             let deadline = Instant::now() + timeout;
             self.sync().await;
 
-            if self.acks == ACKS_ALL && self.check_uncommitted() {
+            let replication = self.poll_replication();
+            if replication == Replication::Pending {
                 self.copy_topic_names();
                 self.wait_committed(deadline).await;
             }
@@ -111,20 +126,25 @@ impl Produce {
         }
     }
 
-    /// Checks the replication of each appended batch, and fails the partitions that report an
-    /// error. Returns true if any batch still waits for its replicas.
-    fn check_uncommitted(&mut self) -> bool {
-        let mut waiting = false;
+    /// With `acks=all`, checks the replication of each appended batch, and fails the partitions
+    /// that report an error.
+    fn poll_replication(&mut self) -> Replication {
+        if self.acks != ACKS_ALL {
+            return Replication::Done;
+        }
+
+        let mut replication = Replication::Done;
         for entry in &mut self.partitions {
             let Some((partition, info)) = entry.state.appended() else {
                 continue;
             };
             match partition.is_committed(info) {
-                Ok(committed) => waiting |= !committed,
+                Ok(true) => {}
+                Ok(false) => replication = Replication::Pending,
                 Err(code) => entry.state = State::Failed(code.into()),
             }
         }
-        waiting
+        replication
     }
 
     /// Replaces the topic names with copies. A name points into the buffer of the request, so it

@@ -32,32 +32,37 @@ impl Produce {
         for (entry, position) in entries.into_iter().zip(positions) {
             // Positions are assigned in request order, so the first entry of a partition has the
             // position just past the end.
-            let Some(merged) = self.partitions.get_mut(position) else {
+            if position == self.partitions.len() {
                 self.partitions.push(entry);
-                continue;
-            };
-
-            match entry.state {
-                // A malformed entry does not replace an earlier one, but its error is reported.
-                State::Failed(failure) if is_malformed(&failure) => {
-                    self.malformed_repetitions.insert(position, failure);
-                }
-                state => {
-                    merged.summary = entry.summary;
-                    let replaced = mem::replace(&mut merged.state, state);
-
-                    // The first entry of a partition was pushed above even if it was malformed. Its
-                    // error must still be reported, unless a later malformed entry has already
-                    // stored its own.
-                    if let State::Failed(failure) = replaced
-                        && is_malformed(&failure)
-                    {
-                        self.malformed_repetitions
-                            .entry(position)
-                            .or_insert(failure);
-                    }
-                }
+            } else {
+                self.merge_repetition(position, entry);
             }
+        }
+    }
+
+    /// Merges a later entry of the partition at `position` with the one that is there.
+    fn merge_repetition(&mut self, position: usize, later: ProducePartition) {
+        let state = match later.state {
+            // A malformed entry does not replace an earlier one, but its error is reported.
+            State::Failed(failure) if is_malformed(&failure) => {
+                self.malformed_repetitions.insert(position, failure);
+                return;
+            }
+            state => state,
+        };
+
+        let merged = &mut self.partitions[position];
+        merged.summary = later.summary;
+        let replaced = mem::replace(&mut merged.state, state);
+
+        // The first entry of a partition is kept even if it is malformed. Its error must still be
+        // reported, unless a later malformed entry has already stored its own.
+        if let State::Failed(failure) = replaced
+            && is_malformed(&failure)
+        {
+            self.malformed_repetitions
+                .entry(position)
+                .or_insert(failure);
         }
     }
 
