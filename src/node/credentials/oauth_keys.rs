@@ -24,7 +24,7 @@ use super::WatchedFile;
 
 /// How long a login waits while there are no valid keys: before the first ones are loaded, or after
 /// they have expired.
-const FIRST_WAIT: Duration = Duration::from_secs(10);
+const KEYS_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Minimum time between refreshes, however many tokens name unknown keys: any client can send such
 /// tokens.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(5);
@@ -109,13 +109,13 @@ impl WebKeys {
         }
     }
 
-    /// Returns the keys at once if they are valid. Otherwise waits up to [`FIRST_WAIT`] for new
+    /// Returns the keys at once if they are valid. Otherwise waits up to [`KEYS_WAIT_MAX`] for new
     /// ones.
     async fn wait_for_valid_keys(&self) -> Option<Arc<KeySet>> {
         let mut keys = self.keys.clone();
         let valid_keys = keys.wait_for(|loaded| loaded.as_ref().is_some_and(Loaded::is_valid));
 
-        let Ok(Ok(loaded)) = timeout(FIRST_WAIT, valid_keys).await else {
+        let Ok(Ok(loaded)) = timeout(KEYS_WAIT_MAX, valid_keys).await else {
             return None;
         };
         loaded.as_ref().map(|loaded| loaded.keys.clone())
@@ -128,8 +128,7 @@ impl Drop for WebKeys {
     }
 }
 
-/// Fetches the keys periodically and on request. Failed requests are retried with exponential
-/// backoff.
+/// Fetches the keys periodically and on request.
 async fn refresh_forever(
     provider: HttpClient,
     source: KeySource,
@@ -137,24 +136,9 @@ async fn refresh_forever(
     refresh_requested: Arc<Notify>,
 ) {
     let refresh_interval = Duration::from_millis(source.refresh_ms);
-    let backoff_max = Duration::from_millis(source.retry_ms_max).max(RETRY_MIN);
-    let first_backoff = Duration::from_millis(source.retry_ms).clamp(RETRY_MIN, backoff_max);
-    let mut backoff = first_backoff;
 
     loop {
-        let keys = match fetch(&provider, &source).await {
-            Ok(keys) => keys,
-            Err(why) => {
-                warn!(
-                    url = %provider.shown_url(),
-                    "failed to load OAUTHBEARER signature keys: {why}"
-                );
-                sleep(backoff).await;
-                backoff = backoff.saturating_mul(2).min(backoff_max);
-                continue;
-            }
-        };
-        backoff = first_backoff;
+        let keys = fetch_with_retries(&provider, &source).await;
 
         let count = keys.len();
         let loaded = Loaded {
@@ -173,6 +157,25 @@ async fn refresh_forever(
         let pause = REFRESH_INTERVAL_MIN.min(refresh_interval);
         sleep(pause).await;
         let _ = timeout(refresh_interval - pause, refresh_requested.notified()).await;
+    }
+}
+
+/// Repeats [`fetch`] with exponential backoff until it succeeds.
+async fn fetch_with_retries(provider: &HttpClient, source: &KeySource) -> KeySet {
+    let backoff_max = Duration::from_millis(source.retry_ms_max).max(RETRY_MIN);
+    let mut backoff = Duration::from_millis(source.retry_ms).clamp(RETRY_MIN, backoff_max);
+
+    loop {
+        match fetch(provider, source).await {
+            Ok(keys) => return keys,
+            Err(why) => warn!(
+                url = %provider.shown_url(),
+                "failed to load OAUTHBEARER signature keys: {why}"
+            ),
+        }
+
+        sleep(backoff).await;
+        backoff = backoff.saturating_mul(2).min(backoff_max);
     }
 }
 

@@ -57,7 +57,7 @@ struct TlsListener {
     /// Whether this is the inter-broker listener, whose certificates the other brokers must trust.
     is_inter_broker: bool,
     identity: Arc<ArcSwap<Identity>>,
-    loaded: Mutex<Loaded>,
+    sources: Mutex<Sources>,
 }
 
 /// Modification time and size of a file; `None` if there is no file.
@@ -65,7 +65,7 @@ type Stamp = Option<(SystemTime, u64)>;
 
 /// Source of the current identity: settings and files.
 #[derive(Clone, PartialEq)]
-struct Loaded {
+struct Sources {
     settings: TlsSettings,
     key_store: Stamp,
     trust_store: Stamp,
@@ -81,7 +81,7 @@ impl TlsListeners {
     fn open_with(
         config: &EffectiveConfig,
         clock: Arc<dyn Clock>,
-        load: impl Fn(&Listener) -> Result<(Loaded, Identity), SettingError>,
+        load: impl Fn(&Listener) -> Result<(Sources, Identity), SettingError>,
     ) -> Result<Self, SettingError> {
         let node = config.node();
 
@@ -91,12 +91,12 @@ impl TlsListeners {
                 continue;
             }
 
-            let (loaded, identity) = load(listener)?;
+            let (sources, identity) = load(listener)?;
             let tls = TlsListener {
                 listener: listener.clone(),
                 is_inter_broker: listener.name == node.listeners.inter_broker,
                 identity: Arc::new(ArcSwap::from_pointee(identity)),
-                loaded: Mutex::new(loaded),
+                sources: Mutex::new(sources),
             };
             tls.log_certificates(now(&*clock));
             listeners.push(tls);
@@ -160,7 +160,7 @@ impl TlsListeners {
     pub fn check(&self, config: &EffectiveConfig) -> Result<(), ReloadError> {
         let now = now(&*self.clock);
         for tls in &self.listeners {
-            tls.next(config, now)?;
+            tls.load_replacement(config, now)?;
         }
         Ok(())
     }
@@ -197,8 +197,8 @@ impl TlsListener {
     /// use.
     fn reload_stores(&self, config: &EffectiveConfig, now: UnixTime) {
         let listener = &self.listener.name;
-        let (loaded, identity) = match self.next_to_apply(config, now) {
-            Ok(Some(next)) => next,
+        let (sources, identity) = match self.load_replacement_to_apply(config, now) {
+            Ok(Some(replacement)) => replacement,
             Ok(None) => return,
             Err(why) => {
                 error!(%listener, "keeping the previous key store: {why}");
@@ -206,9 +206,9 @@ impl TlsListener {
             }
         };
 
-        let mut current = self.loaded.lock();
-        let changed = loaded.changed_stores(&current);
-        *current = loaded;
+        let mut current = self.sources.lock();
+        let changed = sources.changed_stores(&current);
+        *current = sources;
         self.identity.store(Arc::new(identity));
         drop(current);
 
@@ -218,62 +218,62 @@ impl TlsListener {
         self.log_certificates(now);
     }
 
-    /// Returns the identity of the listener with these settings, if its stores have changed. It has
-    /// the current revocation lists.
-    fn next(
+    /// Loads and checks the identity of the listener with these settings, if its stores have
+    /// changed. It has the current revocation lists.
+    fn load_replacement(
         &self,
         config: &EffectiveConfig,
         now: UnixTime,
-    ) -> Result<Option<(Loaded, Identity)>, ReloadError> {
-        let running = self.loaded.lock().clone();
+    ) -> Result<Option<(Sources, Identity)>, ReloadError> {
+        let running = self.sources.lock().clone();
         let locate = |error| config.locate_tls(&self.listener, error);
         let settings = config
             .reloaded_tls(&self.listener, &running.settings)
             .map_err(locate)?;
 
         // A change of the revocation lists does not count here, because `reload_lists` applies it.
-        let mut loaded = Loaded::of(settings);
-        loaded.revocation_lists = running.revocation_lists;
-        if loaded == running {
+        let mut sources = Sources::stamp(settings);
+        sources.revocation_lists = running.revocation_lists;
+        if sources == running {
             return Ok(None);
         }
 
         let before = self.identity.load_full();
-        let next = before
-            .with_reloaded_stores(&loaded.settings, &read_bounded)
+        let identity = before
+            .with_reloaded_stores(&sources.settings, &read_bounded)
             .map_err(locate)?;
 
         // Client certificates would no longer be checked against the operator's authorities.
         let removes_trust_store =
-            running.settings.truststore.is_some() && loaded.settings.truststore.is_none();
-        if removes_trust_store && loaded.settings.client_auth != ClientAuth::None {
+            running.settings.truststore.is_some() && sources.settings.truststore.is_none();
+        if removes_trust_store && sources.settings.client_auth != ClientAuth::None {
             return Err(ReplacementError::RemovedTrustStore.into());
         }
 
         // Kafka's conditions: the same number of entries and the same subjects, with no alternative
         // name removed. Other brokers still use the previous stores, so the old and the new ones
         // must trust each other.
-        next.check_replaces(&before, &loaded.settings)?;
+        identity.check_replaces(&before, &sources.settings)?;
         if self.is_inter_broker {
-            next.check_mutual_trust(&before, now)?;
+            identity.check_mutual_trust(&before, now)?;
         }
 
-        Ok(Some((loaded, next)))
+        Ok(Some((sources, identity)))
     }
 
-    /// Like [`Self::next`], with one more check for a controller listener whose files were
-    /// replaced.
+    /// Like [`Self::load_replacement`], with one more check for a controller listener whose files
+    /// were replaced.
     ///
     /// The nodes replace their files at different times. If the new certificate authority were
     /// incompatible with the current one, this node could not connect to those that still have the
     /// old files. Validation of a configuration change skips this check, because the change may
     /// concern another listener.
-    fn next_to_apply(
+    fn load_replacement_to_apply(
         &self,
         config: &EffectiveConfig,
         now: UnixTime,
-    ) -> Result<Option<(Loaded, Identity)>, ReloadError> {
-        let Some((loaded, identity)) = self.next(config, now)? else {
+    ) -> Result<Option<(Sources, Identity)>, ReloadError> {
+        let Some((sources, identity)) = self.load_replacement(config, now)? else {
             return Ok(None);
         };
 
@@ -282,36 +282,36 @@ impl TlsListener {
         // renewal.
         let before = self.identity.load();
         if self.listener.is_controller
-            && self.has_settings(&loaded.settings)
+            && self.has_settings(&sources.settings)
             && before.check_mutual_trust(&before, now).is_ok()
         {
             identity.check_mutual_trust(&before, now)?;
         }
 
-        Ok(Some((loaded, identity)))
+        Ok(Some((sources, identity)))
     }
 
     /// Returns whether the current identity was loaded with these settings.
     fn has_settings(&self, settings: &TlsSettings) -> bool {
-        self.loaded.lock().settings == *settings
+        self.sources.lock().settings == *settings
     }
 
     /// Applies changed revocation lists to the current stores. A separate step, so that a damaged
     /// file delays neither a revocation nor a renewal.
     fn reload_lists(&self, now: UnixTime) {
         let listener = &self.listener.name;
-        let mut loaded = self.loaded.lock();
+        let mut sources = self.sources.lock();
 
-        let path = loaded.settings.revocation_lists.as_deref();
+        let path = sources.settings.revocation_lists.as_deref();
         let stamp = path.and_then(file_stamp);
-        if stamp == loaded.revocation_lists {
+        if stamp == sources.revocation_lists {
             return;
         }
 
         let before = self.identity.load_full();
-        match before.with_reloaded_lists(&loaded.settings, &read_bounded) {
+        match before.with_reloaded_lists(&sources.settings, &read_bounded) {
             Ok(identity) => {
-                loaded.revocation_lists = stamp;
+                sources.revocation_lists = stamp;
                 self.identity.store(Arc::new(identity));
                 info!(%listener, "revocation lists reloaded");
                 self.log_expiring_lists(now);
@@ -356,7 +356,7 @@ impl TlsListener {
     }
 }
 
-impl Loaded {
+impl Sources {
     /// Returns the names of the stores whose file or location has changed.
     fn changed_stores(&self, before: &Self) -> Vec<&'static str> {
         let mut changed = Vec::new();
@@ -374,7 +374,7 @@ impl Loaded {
 
     /// Records the current stamps of the files. Call this before reading them, so that the next
     /// check detects a change in between.
-    fn of(settings: TlsSettings) -> Self {
+    fn stamp(settings: TlsSettings) -> Self {
         Self {
             key_store: settings.keystore.stamp(),
             trust_store: settings.truststore.as_ref().and_then(StoreLocation::stamp),
@@ -385,11 +385,14 @@ impl Loaded {
 }
 
 /// Reads the stores of a listener. An error names the source of the invalid setting.
-fn load(listener: &Listener, config: &EffectiveConfig) -> Result<(Loaded, Identity), SettingError> {
+fn load(
+    listener: &Listener,
+    config: &EffectiveConfig,
+) -> Result<(Sources, Identity), SettingError> {
     let locate = |error| config.locate_tls(listener, error);
-    let loaded = Loaded::of(config.tls(listener).map_err(locate)?);
-    let identity = Identity::load(&loaded.settings, &read_bounded).map_err(locate)?;
-    Ok((loaded, identity))
+    let sources = Sources::stamp(config.tls(listener).map_err(locate)?);
+    let identity = Identity::load(&sources.settings, &read_bounded).map_err(locate)?;
+    Ok((sources, identity))
 }
 
 /// Like [`load`], but uses the stores of `file_config` if those of `config` are unusable.
@@ -397,16 +400,16 @@ fn load_or_fall_back(
     listener: &Listener,
     config: &EffectiveConfig,
     file_config: &EffectiveConfig,
-) -> Result<(Loaded, Identity), SettingError> {
+) -> Result<(Sources, Identity), SettingError> {
     let why = match load(listener, config) {
         Ok(dynamic) => return Ok(dynamic),
         Err(why) => why,
     };
-    let Ok((loaded, identity)) = load(listener, file_config) else {
+    let Ok((sources, identity)) = load(listener, file_config) else {
         return Err(why);
     };
 
-    if !may_fall_back(config.tls(listener).ok(), &loaded.settings) {
+    if !may_fall_back(config.tls(listener).ok(), &sources.settings) {
         let problem = format!(
             "{}. The trust store of the configuration file may accept other clients than the \
              dynamic one. To start with it anyway, remove the file of the dynamic one, or set \
@@ -417,7 +420,7 @@ fn load_or_fall_back(
     }
 
     error!("ignored dynamic TLS settings, using those of the configuration file: {why}");
-    Ok((loaded, identity))
+    Ok((sources, identity))
 }
 
 /// Returns whether the stores of the configuration file admit no client that Apache Kafka refuses.

@@ -56,8 +56,9 @@ struct Taken {
 /// The connection that holds a slot.
 struct Holder {
     network: IpAddr,
-    /// Position in the order of use, lowest first; `None` while the connection is exempt.
-    last_use: Option<u64>,
+    /// Position in the order of use, lowest first.
+    last_use: u64,
+    is_exempt: bool,
     /// Number of [`Running`] guards.
     running: usize,
     /// Whether the connection was displaced, and has not released the slot yet.
@@ -140,7 +141,8 @@ impl Slots {
         let id = taken.next_number();
         let holder = Holder {
             network,
-            last_use: Some(id),
+            last_use: id,
+            is_exempt: false,
             running: 0,
             is_closing: false,
             close: close.clone(),
@@ -155,7 +157,13 @@ impl Holder {
     /// Returns whether the connection counts towards the limit. A displaced one counts until it is
     /// closed, even if it has become exempt meanwhile.
     fn is_counted(&self) -> bool {
-        self.last_use.is_some() || self.is_closing
+        !self.is_exempt || self.is_closing
+    }
+
+    /// Moves the connection to `position` in the order of use, and ends its exemption.
+    fn record_use(&mut self, position: u64) {
+        self.last_use = position;
+        self.is_exempt = false;
     }
 }
 
@@ -225,7 +233,7 @@ impl Connection {
         self.has_sent_request.store(true, Ordering::Relaxed);
         self.slot.update(|holder, number| {
             holder.network = network;
-            holder.last_use = Some(number);
+            holder.record_use(number);
         });
     }
 
@@ -239,7 +247,7 @@ impl Connection {
     /// Exempts the connection from the limit until the guard is dropped, for a request that the
     /// budget has admitted.
     pub fn exempt(&self) -> Exemption<'_> {
-        self.slot.update(|holder, _| holder.last_use = None);
+        self.slot.update(|holder, _| holder.is_exempt = true);
         Exemption(self)
     }
 
@@ -317,7 +325,7 @@ impl Drop for Exemption<'_> {
         if !connection.is_streaming() {
             connection
                 .slot
-                .update(|holder, number| holder.last_use = Some(number));
+                .update(|holder, number| holder.record_use(number));
         }
     }
 }

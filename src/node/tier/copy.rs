@@ -346,15 +346,10 @@ impl Tier {
         partition: &Partition,
         key: &str,
         source: &Arc<Source>,
-        mut encoder: ChunkEncoder,
+        encoder: ChunkEncoder,
     ) -> Result<(ChunkEncoder, u64)> {
         let file_bytes = source.segment.size_bytes;
-        let chunk_bytes = u64::from(self.store.settings.chunk_bytes);
-        let mut piece_bytes = PART_BYTES as u64;
-        if !encoder.transform.is_identity() {
-            // The encoder takes only whole chunks.
-            piece_bytes = (piece_bytes / chunk_bytes).max(1) * chunk_bytes;
-        }
+        let piece_bytes = piece_bytes(&encoder.transform, self.store.settings.chunk_bytes);
 
         // A file of one piece takes a single request.
         let mut multipart = None;
@@ -363,7 +358,12 @@ impl Tier {
         }
 
         let mut stored_bytes = 0;
-        let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        let mut reader = PieceReader {
+            source: source.clone(),
+            encoder,
+            digest: Digest::new(CrcAlgorithm::Crc32Iscsi),
+        };
+
         // An empty file has one empty piece, so that its object exists.
         for position in (0..file_bytes.max(1)).step_by(piece_bytes as usize) {
             let len = piece_bytes.min(file_bytes - position);
@@ -371,26 +371,13 @@ impl Tier {
                 .wait(len, self.upload_bytes_per_second())
                 .await;
 
-            // The encoder and the digest move to the thread and back.
-            let file = source.segment.file.clone();
+            // The reader moves to the thread and back.
             let piece;
-            (piece, encoder, digest) = spawn_blocking(move || -> Result<_> {
-                let plain = background::run(|| read_piece(&file, position, len, &mut digest))
-                    .map_err(TierError::local)?;
-                let piece = encoder.encode(plain).map_err(TierError::Local)?;
-                Ok((piece, encoder, digest))
+            (piece, reader) = spawn_blocking(move || -> Result<_> {
+                let piece = reader.read_encoded(position, len)?;
+                Ok((piece, reader))
             })
             .await??;
-
-            // The file may have been damaged since it was verified. The object does not exist
-            // before its last piece is written, so failing here keeps the damage out of the store.
-            // The next attempt verifies the file again, and reports the damage to the repair.
-            let is_last = position + len == file_bytes;
-            if is_last && digest.finalize() != source.checksum {
-                return Err(TierError::local(
-                    "the segment has changed since it was verified",
-                ));
-            }
 
             stored_bytes += piece.len() as u64;
             match &mut multipart {
@@ -407,7 +394,7 @@ impl Tier {
         if let Some(upload) = multipart {
             upload.finish().await?;
         }
-        Ok((encoder, stored_bytes))
+        Ok((reader.encoder, stored_bytes))
     }
 
     /// Returns the lower of the broker's copy quota and the rate limit in the settings of the
@@ -429,6 +416,50 @@ impl Tier {
         if is_only_due_segment {
             self.waits.record_progress(partition.id(), WaitKind::Copy);
         }
+    }
+}
+
+/// Returns the size of the pieces of a segment file. The encoder takes only whole chunks, unless
+/// the file is stored unchanged.
+fn piece_bytes(transform: &Transform, chunk_bytes: u32) -> u64 {
+    let part_bytes = PART_BYTES as u64;
+    if transform.is_identity() {
+        return part_bytes;
+    }
+
+    let chunk_bytes = u64::from(chunk_bytes);
+    (part_bytes / chunk_bytes).max(1) * chunk_bytes
+}
+
+/// Reads and encodes the pieces of a segment file, in order.
+struct PieceReader {
+    source: Arc<Source>,
+    encoder: ChunkEncoder,
+    /// The checksum of the pieces so far, before their encoding.
+    digest: Digest,
+}
+
+impl PieceReader {
+    /// Returns the next piece in its stored form. At the last one, fails if the file has changed.
+    /// Blocks.
+    fn read_encoded(&mut self, position: u64, len: u64) -> Result<Vec<u8>> {
+        let segment = &self.source.segment;
+        let digest = &mut self.digest;
+        let plain = background::run(|| read_piece(&segment.file, position, len, digest))
+            .map_err(TierError::local)?;
+        let piece = self.encoder.encode(plain).map_err(TierError::Local)?;
+
+        // The file may have been damaged since it was verified. The object does not exist before
+        // its last piece is written, so failing here keeps the damage out of the store. The next
+        // attempt verifies the file again, and reports the damage to the repair.
+        let is_last = position + len == segment.size_bytes;
+        if is_last && self.digest.finalize() != self.source.checksum {
+            return Err(TierError::local(
+                "the segment has changed since it was verified",
+            ));
+        }
+
+        Ok(piece)
     }
 }
 
@@ -522,21 +553,12 @@ impl Source {
         let file = segment.file.clone();
         let offsets = segment.offsets.clone();
         let mut batches = BatchIter::batches(&file, 0, segment.size_bytes);
-        let mut source = Self {
-            segment,
-            checksum: 0,
-            offset_index: Vec::new(),
-            time_index: Vec::new(),
-            max_timestamp_ms: -1,
-            starts_compressed: false,
-            has_offset_gaps: false,
-        };
 
         let mut digest = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        let mut indexes = IndexBuilder::new(offsets.start);
         let mut next_offset = offsets.start;
-        let mut indexed_position = 0;
-        // The entry for the largest timestamp so far, until it is added to the time index.
-        let mut time_entry = None;
+        let mut starts_compressed = false;
+        let mut has_offset_gaps = false;
 
         while let Some(next) = batches.next_complete() {
             let (positioned, bytes) = next.map_err(|error| error.to_string())?;
@@ -549,43 +571,87 @@ impl Source {
             }
 
             digest.update(bytes);
-            source.has_offset_gaps |= first_offset > next_offset;
+            has_offset_gaps |= first_offset > next_offset;
             next_offset = batch.next_offset();
             if position == 0
                 && let AnyBatch::Current(header) = batch
             {
-                source.starts_compressed = header.codec() != Ok(Codec::None);
+                starts_compressed = header.codec() != Ok(Codec::None);
             }
+            indexes.add(&batch, position);
+        }
+        indexes.flush_time_entry();
 
-            // Kafka's index formats, in big-endian order: a time entry is a timestamp and a
-            // relative offset, and an offset entry is a relative offset and a position.
-            let relative_offset = ((batch.last_offset() - offsets.start) as i32).to_be_bytes();
-            if batch.max_timestamp() > source.max_timestamp_ms {
-                source.max_timestamp_ms = batch.max_timestamp();
-                let timestamp = source.max_timestamp_ms.to_be_bytes();
-                time_entry = Some([timestamp.as_slice(), &relative_offset].concat());
-            }
+        // Retention uses the modification time for records without a timestamp.
+        let max_timestamp_ms = if indexes.max_timestamp_ms >= 0 {
+            indexes.max_timestamp_ms
+        } else {
+            modified_ms(&file).map_err(|error| error.to_string())?
+        };
 
-            if position - indexed_position > INDEX_INTERVAL_BYTES {
-                source.offset_index.extend(relative_offset);
-                source.offset_index.extend((position as u32).to_be_bytes());
-                source
-                    .time_index
-                    .extend(time_entry.take().unwrap_or_default());
-                indexed_position = position;
-                background::yield_if_due();
-            }
+        Ok(Self {
+            segment,
+            checksum: digest.finalize(),
+            offset_index: indexes.offset_index,
+            time_index: indexes.time_index,
+            max_timestamp_ms,
+            starts_compressed,
+            has_offset_gaps: has_offset_gaps || next_offset < offsets.end,
+        })
+    }
+}
+
+/// Builds the offset index and the time index of a segment from its batches.
+///
+/// They have Kafka's formats, in big-endian order: an offset entry is a relative offset and a
+/// position, and a time entry is a timestamp and a relative offset.
+struct IndexBuilder {
+    base_offset: i64,
+    offset_index: Vec<u8>,
+    /// The position in the last entry of `offset_index`.
+    indexed_position: u64,
+    time_index: Vec<u8>,
+    /// The largest timestamp so far. It starts at -1, Kafka's value for no timestamp.
+    max_timestamp_ms: i64,
+    /// The relative offset of the batch with that timestamp, until `time_index` has its entry.
+    unindexed_max_offset: Option<i32>,
+}
+
+impl IndexBuilder {
+    fn new(base_offset: i64) -> Self {
+        Self {
+            base_offset,
+            offset_index: Vec::new(),
+            indexed_position: 0,
+            time_index: Vec::new(),
+            max_timestamp_ms: -1,
+            unindexed_max_offset: None,
+        }
+    }
+
+    /// Adds the next batch. The thread may yield its core after each entry.
+    fn add(&mut self, batch: &AnyBatch, position: u64) {
+        let relative_offset = (batch.last_offset() - self.base_offset) as i32;
+        if batch.max_timestamp() > self.max_timestamp_ms {
+            self.max_timestamp_ms = batch.max_timestamp();
+            self.unindexed_max_offset = Some(relative_offset);
         }
 
-        source.checksum = digest.finalize();
-        source.time_index.extend(time_entry.unwrap_or_default());
-        source.has_offset_gaps |= next_offset < offsets.end;
-        if source.max_timestamp_ms < 0 {
-            // Retention uses the modification time for records without a timestamp.
-            source.max_timestamp_ms = modified_ms(&file).map_err(|error| error.to_string())?;
+        if position - self.indexed_position > INDEX_INTERVAL_BYTES {
+            self.offset_index.extend(relative_offset.to_be_bytes());
+            self.offset_index.extend((position as u32).to_be_bytes());
+            self.indexed_position = position;
+            self.flush_time_entry();
+            background::yield_if_due();
         }
+    }
 
-        Ok(source)
+    /// Adds the largest timestamp to the time index, if it has grown since the last entry.
+    fn flush_time_entry(&mut self) {
+        if let Some(relative_offset) = self.unindexed_max_offset.take() {
+            self.time_index.extend(self.max_timestamp_ms.to_be_bytes());
+            self.time_index.extend(relative_offset.to_be_bytes());
+        }
     }
 }
 

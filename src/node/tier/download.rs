@@ -210,7 +210,7 @@ impl Tier {
 
     /// Returns an extent, or queues its download. The end of that wakes the requests that wait for
     /// `partition`.
-    pub(crate) fn extent(
+    pub(crate) fn request_extent(
         &self,
         partition: &Arc<Partition>,
         layout: &Arc<Layout>,
@@ -247,7 +247,7 @@ impl Tier {
         lookup
     }
 
-    /// Like [`Self::extent`], but waits for the download.
+    /// Like [`Self::request_extent`], but waits for the download.
     pub(crate) async fn wait_for_extent(
         &self,
         partition: &Arc<Partition>,
@@ -258,7 +258,7 @@ impl Tier {
             // Created before the lookup, so that a download that ends in between is not missed.
             let ended = self.downloads.download_ended.notified();
 
-            match self.extent(partition, layout, number) {
+            match self.request_extent(partition, layout, number) {
                 Lookup::Ready(extent) => return Ok(extent),
                 Lookup::Failed(error) => return Err(error),
                 Lookup::Pending(_) => {
@@ -287,13 +287,17 @@ impl Tier {
             let cost = layout.cost(&layout.positions(number));
 
             let mut schedule = self.downloads.schedule.lock();
-            if schedule.read_ahead(key, cost, window, now) {
-                drop(schedule);
-                let download = self.new_download(partition, layout, number);
-                self.start_download(download);
-            } else if !schedule.contains(key) {
+            if schedule.contains(key) {
+                continue;
+            }
+            let is_admitted = schedule.try_admit_ahead(key, cost, window, now);
+            drop(schedule);
+            if !is_admitted {
                 return false;
             }
+
+            let download = self.new_download(partition, layout, number);
+            self.start_download(download);
         }
 
         true

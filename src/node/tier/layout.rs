@@ -237,20 +237,8 @@ impl Tier {
         };
         let indexed = self.decode(select).await?;
 
-        // Large gaps in the index are filled from the batches themselves. A gap of up to two
-        // extents is never worth the additional download.
         let layout = Arc::new(layout);
-        let distance_bytes_max = INDEX_DISTANCE_BYTES_MAX.max(2 * extent_bytes);
-        let mut entries = Vec::new();
-        for (start, next) in indexed.iter().zip(indexed.iter().skip(1).chain([&end])) {
-            entries.push(*start);
-            if next.position - start.position > distance_bytes_max {
-                let scanned = self
-                    .scan_starts(&layout, start.position..next.position)
-                    .await?;
-                entries.extend(scanned);
-            }
-        }
+        let entries = self.fill_index_gaps(&layout, &indexed, end).await?;
 
         // The scans have shared the layout with their decoding threads, which have ended.
         let layout = Arc::into_inner(layout)
@@ -262,6 +250,33 @@ impl Tier {
             .map_while(|start| ExtentBounds::new(start, first.offset))
             .collect();
         Ok(Layout { extents, ..layout })
+    }
+
+    /// Returns the `indexed` entries, with further ones from the batches themselves where they are
+    /// far apart. `end` is the end of the segment.
+    async fn fill_index_gaps(
+        self: &Arc<Self>,
+        layout: &Arc<Layout>,
+        indexed: &[IndexEntry],
+        end: IndexEntry,
+    ) -> Result<Vec<IndexEntry>> {
+        // A gap of up to two extents is never worth the additional download.
+        let distance_bytes_max = INDEX_DISTANCE_BYTES_MAX.max(2 * layout.extent_bytes());
+
+        let mut entries = Vec::new();
+        for (number, entry) in indexed.iter().enumerate() {
+            entries.push(*entry);
+
+            let next = indexed.get(number + 1).copied().unwrap_or(end);
+            if next.position - entry.position > distance_bytes_max {
+                let scanned = self
+                    .scan_starts(layout, entry.position..next.position)
+                    .await?;
+                entries.extend(scanned);
+            }
+        }
+
+        Ok(entries)
     }
 
     /// Returns a layout with a single extent. Blocks.

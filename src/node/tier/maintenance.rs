@@ -84,7 +84,8 @@ impl Tier {
         if let Err(error) = self.metadata.catch_up_for(id).await {
             // Nothing can be copied, but the metrics and the status must still show the growing
             // lag.
-            let (_, wait) = self.next_copy(partition, progress).await?;
+            let next = self.refresh_copy_state(partition, progress).await?;
+            let wait = self.begin_copy_wait(partition, next.as_ref());
             let failure = Err(error);
             self.end_copy_wait(id, wait, &failure);
             return failure;
@@ -105,7 +106,8 @@ impl Tier {
         let mut deletion_error = None;
         let mut has_more = true;
         while has_more {
-            let (next, wait) = self.next_copy(partition, progress).await?;
+            let next = self.refresh_copy_state(partition, progress).await?;
+            let wait = self.begin_copy_wait(partition, next.as_ref());
             let step = self
                 .delete_and_copy(partition, next, progress, &mut deletion_error)
                 .await;
@@ -127,28 +129,27 @@ impl Tier {
         spawn_blocking(move || tier.check_complete(&partition)).await?
     }
 
-    /// Updates the tiered end and the metrics. If a segment can be copied now, returns it together
-    /// with the wait under which the status reports the copy.
-    async fn next_copy(
+    /// Updates the tiered end, the metrics and the wait for a transaction. Returns the segment that
+    /// can be copied now, if any.
+    async fn refresh_copy_state(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         progress: &mut Progress,
-    ) -> Result<(Option<DueSegment>, Option<Wait>)> {
+    ) -> Result<Option<DueSegment>> {
         let tier = self.clone();
         let replica = partition.clone();
         let next = spawn_blocking(move || tier.update_tiered_end(&replica)).await??;
         self.track_transaction(partition, next.as_ref(), progress);
 
-        match next {
-            Some(next) if next.is_stable => {
-                let wait = self.waits.begin(partition, WaitKind::Copy);
-                Ok((Some(next), Some(wait)))
-            }
-            _ => Ok((None, None)),
-        }
+        Ok(next.filter(|next| next.is_stable))
     }
 
-    /// Ends the wait that `next_copy` has returned. If there is none, no copy is due, so the
+    /// Begins the wait under which the status reports the copy of `next`, if there is one.
+    fn begin_copy_wait(&self, partition: &Partition, next: Option<&DueSegment>) -> Option<Wait> {
+        next.map(|_| self.waits.begin(partition, WaitKind::Copy))
+    }
+
+    /// Ends the wait that `begin_copy_wait` has returned. If there is none, no copy is due, so the
     /// failure of an earlier copy is no longer reported.
     fn end_copy_wait<T>(&self, id: TopicIdPartition, wait: Option<Wait>, result: &Result<T>) {
         match wait {
@@ -193,7 +194,19 @@ impl Tier {
             return Ok(has_deleted);
         };
 
-        let base_offset = next.offsets.start;
+        self.copy_and_check(partition, next.offsets.start, progress)
+            .await?;
+        Ok(true)
+    }
+
+    /// Copies the segment at `base_offset`, counts the attempt in the metrics, and checks that the
+    /// copy advances the tiered end.
+    async fn copy_and_check(
+        self: &Arc<Self>,
+        partition: &Arc<Partition>,
+        base_offset: i64,
+        progress: &mut Progress,
+    ) -> Result<()> {
         let copied = self
             .copy(partition, base_offset, &mut progress.attempt)
             .await;
@@ -201,8 +214,7 @@ impl Tier {
         partition.update_remote_stats(|stats| stats.copies.record(copied.is_ok(), bytes));
         copied?;
 
-        self.check_progress(partition, base_offset)?;
-        Ok(true)
+        self.check_tiered_end_advances(partition, base_offset)
     }
 
     /// Starts or ends the reported wait for an open transaction that delays the copy of `next`.
@@ -231,7 +243,7 @@ impl Tier {
 
     /// Fails if a finished copy does not count for the log, which would otherwise copy the segment
     /// again and again.
-    fn check_progress(&self, partition: &Partition, base_offset: i64) -> Result<()> {
+    fn check_tiered_end_advances(&self, partition: &Partition, base_offset: i64) -> Result<()> {
         let log = partition.log();
 
         // The tiered end is below the copied segment if the offsets before it have no copy.
@@ -273,14 +285,15 @@ impl Tier {
             Some(config) if is_leader => due_segments(&log, &config, self.clock.now_ms())?,
             _ => Vec::new(),
         };
-        let mut stored = Totals::default();
-        let mut deleting = Totals::default();
-        if is_leader {
+        let (stored, deleting) = if is_leader {
             self.metadata.with_segments(partition.id(), |segments| {
-                stored = Totals::of(segments.finished());
-                deleting = Totals::of(segments.unfinished(State::DeleteStarted));
-            });
-        }
+                let stored = Totals::of(segments.finished());
+                let deleting = Totals::of(segments.unfinished(State::DeleteStarted));
+                (stored, deleting)
+            })
+        } else {
+            (Totals::default(), Totals::default())
+        };
 
         partition.update_remote_stats(|stats| {
             stats.segments = stored.segments;
@@ -324,9 +337,21 @@ impl Tier {
             return Ok(());
         }
 
+        self.verify_any_manifest(partition, newest).await
+    }
+
+    /// Fails if none of the segments, which are sorted from new to old, has a manifest in the
+    /// store. Succeeds without segments.
+    async fn verify_any_manifest(
+        &self,
+        partition: &Partition,
+        segments: Vec<Arc<RemoteSegment>>,
+    ) -> Result<()> {
         let mut newest_missing = None;
-        for segment in newest {
-            let name = self.store.object_name(id, partition.name(), &segment);
+        for segment in segments {
+            let name = self
+                .store
+                .object_name(partition.id(), partition.name(), &segment);
             match self.store.size_bytes(&name.key(MANIFEST)).await {
                 Ok(_) => return Ok(()),
                 Err(error @ TierError::NotFound { .. }) => {
@@ -561,7 +586,7 @@ impl Tier {
     async fn remove_segment(&self, id: TopicIdPartition, name: ObjectName) -> Result<Vec<String>> {
         let mut missing = Vec::new();
         for key in SUFFIXES.map(|suffix| name.key(suffix)) {
-            let existed = self.store.remove(&key).await?;
+            let existed = self.store.delete_unconfirmed(&key).await?;
             if !existed {
                 missing.push(key);
             }

@@ -270,26 +270,23 @@ impl RemoteMetadata {
         view: &View,
         position: OwnedMutexGuard<Position>,
     ) -> Result<Replayed> {
-        let committed_end = match self.committed_end(index).await {
-            Ok(offset) => offset,
-            Err(error) => {
-                // The catch-up fails, because it cannot prove that the view is complete. It still
-                // applies the available records, which may list the segment that a reader needs.
-                let mut replayed = self.replay_available(index, view, position).await?;
-                replayed.result = replayed.result.and(Err(error));
-                return Ok(replayed);
+        // Without the committed end, the catch-up fails, because it cannot prove that the view is
+        // complete. It still applies the available records, which may list the segment that a
+        // reader needs.
+        let committed_end = self.committed_end(index).await;
+        let Replayed { position, result } = self.replay_available(index, view, position).await?;
+
+        let result = match (result, committed_end) {
+            (Err(error), _) | (Ok(()), Err(error)) => Err(error),
+            // The leader may have changed since `committed_end` was read, and have a lower high
+            // watermark.
+            (Ok(()), Ok(committed_end)) if position.offset < committed_end => {
+                Err(TierError::metadata(ErrorCode::OffsetNotAvailable))
             }
+            (Ok(()), Ok(_)) => Ok(()),
         };
 
-        let mut replayed = self.replay_available(index, view, position).await?;
-
-        // The leader may have changed since `committed_end` was read, and have a lower high
-        // watermark.
-        if replayed.result.is_ok() && replayed.position.offset < committed_end {
-            replayed.result = Err(TierError::metadata(ErrorCode::OffsetNotAvailable));
-        }
-
-        Ok(replayed)
+        Ok(Replayed { position, result })
     }
 
     /// Fetches and applies records until the view reaches the high watermark of a fetch response.
@@ -301,7 +298,7 @@ impl RemoteMetadata {
     ) -> Result<Replayed> {
         let result = loop {
             let (batches, high_watermark) =
-                match self.next_batches(index, view, &mut position).await {
+                match self.fetch_or_reset(index, view, &mut position).await {
                     Ok(fetched) => fetched,
                     Err(error) => break Err(error),
                 };
@@ -355,7 +352,7 @@ impl RemoteMetadata {
 
     /// Returns the batches from `position` on, and the leader's high watermark. Clears the view and
     /// resets `position` if the leader's log no longer has that position.
-    async fn next_batches(
+    async fn fetch_or_reset(
         &self,
         index: i32,
         view: &View,

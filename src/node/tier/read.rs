@@ -35,13 +35,10 @@ use crate::extent::Extent;
 use crate::format::indexes::time_entries;
 use crate::format::manifest::IndexKind;
 use crate::layout::Layout;
-use crate::schedule::Lookup;
+use crate::schedule::{Lookup, ReadProgress};
 use crate::segments::{Lineage, Located, RemoteSegment};
 use crate::store::LOG;
 
-/// Limits for the number of extents that are read ahead for one reader.
-const WINDOW_MIN: usize = 2;
-const WINDOW_MAX: usize = 64;
 /// Size of a response while the memory for responses is used up, unless its first batch is larger.
 const SMALL_RESPONSE_BYTES: usize = 256 << 10;
 
@@ -54,12 +51,53 @@ struct ReadStart {
     first: PositionedBatch,
 }
 
+impl ReadStart {
+    /// Returns how far a read of `len` bytes from this batch on advances in the extent.
+    fn progress_after(&self, len: usize, fetch_offset: i64, reader: RemoteReader) -> ReadProgress {
+        let extent_bytes = self.extent.batches.len();
+        let read_end = self.first.position as usize + len;
+
+        if read_end == extent_bytes && uses_all(reader, fetch_offset..self.extent.offsets.end) {
+            ReadProgress::End
+        } else if 2 * read_end >= extent_bytes {
+            ReadProgress::SecondHalf
+        } else {
+            ReadProgress::FirstHalf
+        }
+    }
+}
+
 /// The aborted transactions whose markers are in one part of the log.
 struct AbortIndex {
-    /// The offsets of that part. The local log is the last part, and ends at `i64::MAX`.
+    /// The offsets of that part.
     offsets: Range<i64>,
+    /// Whether the part is the local log, which no other part follows.
+    is_last: bool,
     /// May also have entries whose markers are outside of `offsets`.
     entries: Arc<Vec<AbortedTxn>>,
+}
+
+impl AbortIndex {
+    /// Returns the transactions whose markers are in this part.
+    fn transactions(&self) -> impl Iterator<Item = &AbortedTxn> {
+        self.entries
+            .iter()
+            .filter(|txn| self.offsets.contains(&txn.last_offset))
+    }
+
+    /// Returns whether no later part can have the marker of a transaction that starts before
+    /// `offset`.
+    fn ends_search_below(&self, offset: i64) -> bool {
+        // Each entry has the last stable offset at the time of its marker. If that has reached
+        // `offset`, all transactions with earlier records had ended. A value beyond the marker
+        // itself may be damaged, so it proves nothing.
+        let is_proof = |txn: &AbortedTxn| {
+            let is_plausible = txn.last_stable_offset <= txn.last_offset + 1;
+            is_plausible && txn.last_stable_offset >= offset
+        };
+
+        self.is_last || self.transactions().any(is_proof)
+    }
 }
 
 /// Records that count towards the memory for responses until they are sent.
@@ -114,7 +152,7 @@ impl RemoteTier for Tier {
             };
 
             // From `end` on, the segment has only records that an unclean election has discarded.
-            if let Some(start) = self.first_batch(partition, &segment, offset)?
+            if let Some(start) = self.seek(partition, &segment, offset)?
                 && start.first.batch.last_offset() < end
             {
                 return self.read_extent(partition, &start, end.min(bound), options, reader, empty);
@@ -253,45 +291,32 @@ impl Tier {
         })
     }
 
-    /// Returns the first batch of a segment that ends at or after `offset`. Also releases the
-    /// extents that the reader has passed.
-    fn first_batch(
+    /// Moves a reader to the first batch of a segment that ends at or after `offset`, and releases
+    /// the extents that it has passed. Returns `None` if there is no such batch.
+    fn seek(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
         segment: &Arc<RemoteSegment>,
         offset: i64,
     ) -> Result<Option<ReadStart>, ReplicaError> {
         let layout = ready(self.layout(partition, segment))?;
-        let extent = |number| match self.extent(partition, &layout, number) {
-            Lookup::Ready(extent) => Ok(extent),
-            Lookup::Pending(None) => Err(ReplicaError::RemotePending),
-            Lookup::Pending(Some(error)) | Lookup::Failed(error) => Err(ReplicaError::from(error)),
-        };
-
-        let mut start = layout.extent_of(offset);
-        if let Some(previous) = start.checked_sub(1) {
+        let indexed = layout.extent_of(offset);
+        if let Some(previous) = indexed.checked_sub(1) {
             self.downloads.release(layout.extent_key(previous));
         }
 
-        // The offset index has no checksum, so it may point past the batch.
-        while start > 0
-            && !layout.ends_before(start, offset)
-            && extent(start)?.offsets.start > offset
-        {
-            start -= 1;
-        }
-
+        let start = self.rewind(partition, &layout, indexed, offset)?;
         for number in start..layout.extent_count() {
             if layout.ends_before(number, offset) {
                 self.downloads.release(layout.extent_key(number));
                 continue;
             }
 
-            let extent = extent(number)?;
+            let extent = self.require_extent(partition, &layout, number)?;
             let first = extent.batches_from(offset).next();
             if let Some(first) = first {
                 return Ok(Some(ReadStart {
-                    layout: layout.clone(),
+                    layout,
                     number,
                     extent,
                     first,
@@ -300,6 +325,43 @@ impl Tier {
         }
 
         Ok(None)
+    }
+
+    /// Steps back from the extent `indexed` to one that does not start after `offset`, and returns
+    /// its number. The offset index has no checksum, so it may point past the batch.
+    fn rewind(
+        &self,
+        partition: &Arc<Partition>,
+        layout: &Arc<Layout>,
+        indexed: usize,
+        offset: i64,
+    ) -> Result<usize, ReplicaError> {
+        for number in (1..=indexed).rev() {
+            if layout.ends_before(number, offset) {
+                return Ok(number);
+            }
+
+            let extent = self.require_extent(partition, layout, number)?;
+            if extent.offsets.start <= offset {
+                return Ok(number);
+            }
+        }
+
+        Ok(0)
+    }
+
+    /// Returns an extent, or queues its download and returns the error that makes the request wait.
+    fn require_extent(
+        &self,
+        partition: &Arc<Partition>,
+        layout: &Arc<Layout>,
+        number: usize,
+    ) -> Result<Arc<Extent>, ReplicaError> {
+        match self.request_extent(partition, layout, number) {
+            Lookup::Ready(extent) => Ok(extent),
+            Lookup::Pending(None) => Err(ReplicaError::RemotePending),
+            Lookup::Pending(Some(error)) | Lookup::Failed(error) => Err(error.into()),
+        }
     }
 
     /// Adds the batches of an extent from `start` on, below the offset `end`, to the empty
@@ -314,11 +376,10 @@ impl Tier {
         mut result: ReadResult,
     ) -> Result<ReadResult, ReplicaError> {
         let ReadStart { extent, first, .. } = start;
-        let extent_bytes = extent.batches.len();
         let position = first.position as usize;
         let end_position = match extent.batches_from(end).next() {
             Some(batch) => batch.position as usize,
-            None => extent_bytes,
+            None => extent.batches.len(),
         };
 
         let first_bytes = first.batch.size_bytes();
@@ -356,18 +417,9 @@ impl Tier {
             return Ok(result);
         };
 
-        // The schedule of the downloads takes a read past the middle as the sign of a sequential
-        // reader, and may soon evict an extent that is read to its end.
+        let progress = start.progress_after(records.len(), options.offset, reader);
         let key = start.layout.extent_key(start.number);
-        let read_end = position + records.len();
-        let is_past_middle = 2 * read_end >= extent_bytes;
-        let is_at_end =
-            read_end == extent_bytes && uses_all(reader, options.offset..extent.offsets.end);
-        let window = self
-            .downloads
-            .schedule
-            .lock()
-            .record_read(key, is_past_middle, is_at_end);
+        let window = self.downloads.schedule.lock().record_read(key, progress);
         if let Some(window) = window {
             self.read_ahead(partition, start, options.offset, window);
         }
@@ -419,9 +471,9 @@ impl Tier {
             .lock()
             .extend(partition.id(), &offsets);
 
-        // `window_max` grows with the extents that this reader has read in a row. It overrides the
-        // minimum, so that a short read wastes no downloads.
-        let window = window.clamp(WINDOW_MIN, WINDOW_MAX).min(window_max);
+        // `window_max` grows with the extents that this reader has read in a row, so that a short
+        // read wastes no downloads.
+        let window = window.min(window_max);
 
         let next = start.number + 1;
         let has_room = self.read_extents_ahead(partition, layout, next..next + window, window);
@@ -539,12 +591,7 @@ impl Tier {
                 continue;
             };
 
-            let mut is_complete = index.offsets.end == i64::MAX;
-            for txn in index.entries.iter() {
-                if !index.offsets.contains(&txn.last_offset) {
-                    continue;
-                }
-
+            for txn in index.transactions() {
                 if txn.first_offset < offsets.end {
                     let range = AbortedRange {
                         producer_id: txn.producer_id,
@@ -552,17 +599,9 @@ impl Tier {
                     };
                     aborted.push((range, txn.last_offset));
                 }
-
-                // Each entry has the last stable offset at the time of its marker. If that has
-                // passed `offsets`, all transactions with records there had ended, and no later
-                // marker matters. A value beyond the marker itself may be damaged, so it does not
-                // end the search.
-                let is_past_offsets = txn.last_stable_offset >= offsets.end;
-                let is_plausible = txn.last_stable_offset <= txn.last_offset + 1;
-                is_complete |= is_past_offsets && is_plausible;
             }
 
-            if is_complete {
+            if index.ends_search_below(offsets.end) {
                 return Ok(aborted);
             }
             offset = index.offsets.end;
@@ -585,6 +624,7 @@ impl Tier {
 
         Ok(AbortIndex {
             offsets: offset..end,
+            is_last: false,
             entries,
         })
     }
@@ -648,15 +688,12 @@ impl Tier {
         for number in layout.extent_of(floor)..layout.extent_count() {
             let extent = self.wait_for_extent(partition, &layout, number).await?;
 
-            // The search holds its own reference to the extent. It reports the extent as read to
-            // its end, so that the schedule may soon evict it, and starts no read-ahead.
+            // The search holds its own reference to the extent, so the schedule may soon evict it.
             let extent_key = layout.extent_key(number);
-            let is_past_middle = false;
-            let is_at_end = true;
             self.downloads
                 .schedule
                 .lock()
-                .record_read(extent_key, is_past_middle, is_at_end);
+                .record_read(extent_key, ReadProgress::Searched);
 
             let offsets = offsets.clone();
             let key = layout.name.key(LOG);
@@ -707,6 +744,7 @@ async fn local_abort_index(log: &Arc<Log>, offset: i64, upper: i64) -> Result<Op
 
     Ok(Some(AbortIndex {
         offsets: offset..i64::MAX,
+        is_last: true,
         entries: Arc::new(entries?),
     }))
 }

@@ -42,6 +42,9 @@ const ABANDONED: Duration = Duration::from_secs(10);
 pub const RETRY_BACKOFF: Duration = Duration::from_secs(1);
 /// Maximum number of queued downloads, and of extents in memory.
 const SLOTS_MAX: NonZero<usize> = NonZero::new(4096).unwrap();
+/// Limits for the number of extents that are read ahead for one reader.
+const WINDOW_MIN: usize = 2;
+const WINDOW_MAX: usize = 64;
 /// Limit for the read-ahead, relative to the extents that the reader has read. It is wasted when
 /// the reader stops.
 const READ_AHEAD_PERCENT: usize = 30;
@@ -91,9 +94,9 @@ struct Slot<J, V> {
     usage: Usage,
     /// Time of the last request, or of the end of the download. The lease counts from it.
     used_at: Instant,
-    /// Size of the read-ahead that has started the download, in extents. 0 if a reader has queued
-    /// it.
-    window: usize,
+    /// Size of the read-ahead that has started the download, in extents. `None` if a reader has
+    /// queued it.
+    window: Option<usize>,
     /// Whether a reader has waited for the download.
     is_awaited: bool,
     has_started_read_ahead: bool,
@@ -116,6 +119,18 @@ enum Usage {
     Finished,
     /// The reader has continued after the extent.
     Released,
+}
+
+/// How far a single read has advanced in an extent.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum ReadProgress {
+    FirstHalf,
+    SecondHalf,
+    /// The request uses all records up to the end of the extent.
+    End,
+    /// A search by timestamp has taken the extent. It does not return to it, and is no sign of a
+    /// sequential reader.
+    Searched,
 }
 
 /// Result of [`Schedule::request`].
@@ -246,10 +261,12 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         self.slots.contains_key(&key)
     }
 
-    /// Returns whether the caller must start the download of an extent that no reader needs yet. It
-    /// leaves half of the limit for the bytes in flight, and a quarter of the memory, to other
-    /// downloads.
-    pub fn read_ahead(&mut self, key: K, cost: Cost, window: usize, now: Instant) -> bool {
+    /// Admits the download of an extent that no reader needs yet, if there is room. If it returns
+    /// true, the caller must start the download.
+    ///
+    /// A read-ahead leaves half of the limit for the bytes in flight, and a quarter of the memory,
+    /// to other downloads.
+    pub fn try_admit_ahead(&mut self, key: K, cost: Cost, window: usize, now: Instant) -> bool {
         // A failed download is repeated only for a reader that needs it.
         let is_known = self.contains(key) || self.failures.contains(&key);
         let is_busy = self.has_queue() || !self.in_flight.has_spare_room();
@@ -258,18 +275,19 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         }
 
         let mut slot = self.new_slot(Stage::Loading, cost, now);
-        slot.window = window;
+        slot.window = Some(window);
 
         let usable_bytes = self.capacity_bytes / 4 * 3;
         let Some(others_bytes_max) = usable_bytes.checked_sub(slot.cost.peak_bytes) else {
             return false;
         };
         let is_unused = |slot: &Slot<J, V>| slot.is_done(now) || slot.used_at + ABANDONED <= now;
-        if !self.shrink_to(others_bytes_max, is_unused) {
+        self.evict_to(others_bytes_max, is_unused);
+        if self.used_bytes > others_bytes_max {
             return false;
         }
 
-        self.start(slot.cost);
+        self.reserve(slot.cost);
         self.slots.insert(key, slot);
         true
     }
@@ -295,12 +313,13 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
         {
             // An extent that exceeds the capacity is the only one in memory.
             let others_bytes_max = self.capacity_bytes.saturating_sub(cost.peak_bytes);
-            if !self.shrink_to(others_bytes_max, is_evictable) {
+            self.evict_to(others_bytes_max, is_evictable);
+            if self.used_bytes > others_bytes_max {
                 break;
             }
 
             self.queue.pop_front();
-            self.start(cost);
+            self.reserve(cost);
             if let Some(slot) = self.slots.get_mut(&key)
                 && let Stage::Queued(job) = mem::replace(&mut slot.stage, Stage::Loading)
             {
@@ -370,25 +389,28 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     /// once for each extent. The window doubles only if the reader was faster than the download.
     ///
     /// A reader counts as sequential if it has passed the middle of the extent, or has reached one
-    /// that was read ahead. In an extent that was not read ahead, the result is `Some(0)`, which
-    /// the caller raises to its minimum.
-    pub fn record_read(&mut self, key: K, is_past_middle: bool, is_at_end: bool) -> Option<usize> {
+    /// that was read ahead.
+    pub fn record_read(&mut self, key: K, progress: ReadProgress) -> Option<usize> {
         let slot = self.slots.get_mut(&key)?;
-        slot.usage = if is_at_end {
-            Usage::Finished
-        } else {
-            Usage::Reading
+        slot.usage = match progress {
+            ReadProgress::FirstHalf | ReadProgress::SecondHalf => Usage::Reading,
+            ReadProgress::End | ReadProgress::Searched => Usage::Finished,
         };
         slot.long_lease = None;
 
-        let is_sequential = slot.window > 0 || is_past_middle;
+        let is_past_middle = matches!(progress, ReadProgress::SecondHalf | ReadProgress::End);
+        let is_sequential = is_past_middle || slot.window.is_some();
         if !is_sequential || slot.has_started_read_ahead {
             return None;
         }
         slot.has_started_read_ahead = true;
 
-        let factor = if slot.is_awaited { 2 } else { 1 };
-        Some(factor * slot.window)
+        let window = match slot.window {
+            None => WINDOW_MIN,
+            Some(window) if slot.is_awaited => 2 * window,
+            Some(window) => window,
+        };
+        Some(window.clamp(WINDOW_MIN, WINDOW_MAX))
     }
 
     /// Ends the lease of an extent whose last batch was read. Returns whether there was one.
@@ -415,7 +437,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             },
             usage: Usage::Unread,
             used_at: now,
-            window: 0,
+            window: None,
             is_awaited: false,
             has_started_read_ahead: false,
             long_lease: None,
@@ -423,19 +445,18 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
     }
 
     /// Reserves the memory and the link for a download.
-    fn start(&mut self, cost: Cost) {
+    fn reserve(&mut self, cost: Cost) {
         self.used_bytes += cost.peak_bytes;
         self.in_flight.start(cost.stored_bytes);
     }
 
-    /// Evicts extents until at most `bytes_max` are used. Evicts none and returns false if that is
-    /// impossible.
+    /// Evicts extents until at most `bytes_max` are used. Evicts none if that is impossible.
     ///
     /// Extents are evicted in the order in which their leases end, except that those which a reader
     /// still expects come last.
-    fn shrink_to(&mut self, bytes_max: u64, is_evictable: impl Fn(&Slot<J, V>) -> bool) -> bool {
+    fn evict_to(&mut self, bytes_max: u64, is_evictable: impl Fn(&Slot<J, V>) -> bool) {
         if self.used_bytes <= bytes_max {
-            return true;
+            return;
         }
 
         let mut candidates = Vec::new();
@@ -450,7 +471,7 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
             }
         }
         if self.used_bytes - evictable_bytes > bytes_max {
-            return false;
+            return;
         }
 
         candidates.sort_unstable_by_key(|(order, _)| *order);
@@ -459,8 +480,6 @@ impl<K: Copy + Eq + Hash, J, V: Clone> Schedule<K, J, V> {
                 self.remove(key);
             }
         }
-
-        true
     }
 
     fn drop_expired(&mut self, now: Instant) {
@@ -562,10 +581,15 @@ mod tests {
         fn read(&mut self, reader: usize, number: usize) -> bool {
             let key = (reader, number / READS_PER_EXTENT);
             let is_at_end = (number + 1).is_multiple_of(READS_PER_EXTENT);
+            let progress = if is_at_end {
+                ReadProgress::End
+            } else {
+                ReadProgress::FirstHalf
+            };
 
             let is_ready = self.is_ready(key);
             if is_ready {
-                self.schedule.record_read(key, is_at_end, is_at_end);
+                self.schedule.record_read(key, progress);
             }
             is_ready
         }
@@ -686,7 +710,8 @@ mod tests {
         let Simulation {
             mut schedule, now, ..
         } = Simulation::new(100);
-        let started = (0..20).filter(|number| schedule.read_ahead((0, *number), COST, 20, now));
+        let started =
+            (0..20).filter(|number| schedule.try_admit_ahead((0, *number), COST, 20, now));
         assert_eq!(started.count(), 4);
     }
 
@@ -751,22 +776,28 @@ mod tests {
         let mut simulation = Simulation::new(4);
         let now = simulation.now;
 
-        let started =
-            [0, 1, 2, 3].map(|number| simulation.schedule.read_ahead((0, number), COST, 4, now));
+        let started = [0, 1, 2, 3].map(|number| {
+            simulation
+                .schedule
+                .try_admit_ahead((0, number), COST, 4, now)
+        });
         assert_eq!(started, [true, true, true, false]);
         assert!(!simulation.is_ready((0, 0)));
 
         for (number, window) in [(0, 8), (1, 4)] {
             let schedule = &mut simulation.schedule;
             schedule.finish((0, number), Ok(((), STEP)), now);
-            assert_eq!(schedule.record_read((0, number), true, true), Some(window));
-            assert_eq!(schedule.record_read((0, number), true, true), None);
+            assert_eq!(
+                schedule.record_read((0, number), ReadProgress::End),
+                Some(window)
+            );
+            assert_eq!(schedule.record_read((0, number), ReadProgress::End), None);
             assert!(schedule.release((0, number)));
         }
 
-        assert!(simulation.schedule.read_ahead((0, 3), COST, 4, now));
+        assert!(simulation.schedule.try_admit_ahead((0, 3), COST, 4, now));
         assert!(!simulation.is_ready((1, 0)));
-        assert!(!simulation.schedule.read_ahead((0, 4), COST, 4, now));
+        assert!(!simulation.schedule.try_admit_ahead((0, 4), COST, 4, now));
     }
 
     #[test]

@@ -180,9 +180,7 @@ impl PartitionSegments {
     pub fn apply(&mut self, record: MetadataRecord) {
         match record {
             MetadataRecord::Segment(record) => self.add(record),
-            MetadataRecord::Update(record) => {
-                self.update(&record);
-            }
+            MetadataRecord::Update(record) => self.update(&record),
         }
     }
 
@@ -197,37 +195,55 @@ impl PartitionSegments {
         }
     }
 
-    /// Changes the state of a segment. Returns `None` if the segment or the new state is unknown.
-    fn update(&mut self, record: &UpdateRecord) -> Option<()> {
+    /// Changes the state of a segment. Does nothing if the segment or the new state is unknown.
+    fn update(&mut self, record: &UpdateRecord) {
         let id = record.id.id;
+        let Some(old_state) = self.state(id) else {
+            return;
+        };
+        let Some(new_state) = State::of(record.state) else {
+            return;
+        };
 
-        match (self.state(id)?, State::of(record.state)?) {
+        match (old_state, new_state) {
             (State::CopyStarted, State::CopyFinished) => {
-                let (_, mut segment) = self.unfinished.remove(&id)?;
-                Arc::make_mut(&mut segment).custom_metadata =
-                    record.custom_metadata.as_deref().map(Box::from);
-
-                self.starts.insert(id, segment.offsets.start);
-                self.finished.insert((segment.offsets.start, id), segment);
+                self.make_readable(id, record.custom_metadata.as_deref());
             }
             (State::CopyStarted, State::DeleteStarted) => {
-                let (state, _) = self.unfinished.get_mut(&id)?;
-                *state = State::DeleteStarted;
+                if let Some((state, _)) = self.unfinished.get_mut(&id) {
+                    *state = State::DeleteStarted;
+                }
             }
-            (State::CopyFinished, State::DeleteStarted) => {
-                let start_offset = self.starts.remove(&id)?;
-                let segment = self.finished.remove(&(start_offset, id))?;
-
-                self.deleted_end = self.deleted_end.max(segment.offsets.end);
-                self.unfinished.insert(id, (State::DeleteStarted, segment));
-            }
+            (State::CopyFinished, State::DeleteStarted) => self.make_unreadable(id),
             (State::DeleteStarted, State::DeleteFinished) => {
                 self.unfinished.remove(&id);
             }
             _ => {}
         }
+    }
 
-        Some(())
+    /// Moves a segment whose copy has finished to the readable ones.
+    fn make_readable(&mut self, id: Uuid, custom_metadata: Option<&[u8]>) {
+        let Some((_, mut segment)) = self.unfinished.remove(&id) else {
+            return;
+        };
+        Arc::make_mut(&mut segment).custom_metadata = custom_metadata.map(Box::from);
+
+        self.starts.insert(id, segment.offsets.start);
+        self.finished.insert((segment.offsets.start, id), segment);
+    }
+
+    /// Moves a readable segment to those that are being deleted.
+    fn make_unreadable(&mut self, id: Uuid) {
+        let Some(start_offset) = self.starts.remove(&id) else {
+            return;
+        };
+        let Some(segment) = self.finished.remove(&(start_offset, id)) else {
+            return;
+        };
+
+        self.deleted_end = self.deleted_end.max(segment.offsets.end);
+        self.unfinished.insert(id, (State::DeleteStarted, segment));
     }
 
     /// Returns `None` for a segment that is unknown or deleted.
@@ -434,10 +450,10 @@ impl Retention {
     /// Returns the end of the leading `segments` that exceed the limit of size or of age, or `None`
     /// if the first one is retained.
     pub fn expired_end(&self, segments: &[Located]) -> Option<i64> {
-        // Without a surplus, the bound is below every offset, so only the age counts.
-        let surplus_end = self.surplus_end(segments).unwrap_or(i64::MIN);
+        let surplus_end = self.surplus_end(segments);
         let expired = segments.iter().take_while(|(segment, end)| {
-            *end <= surplus_end || segment.max_timestamp_ms < self.oldest_timestamp_ms
+            let is_surplus = surplus_end.is_some_and(|surplus_end| *end <= surplus_end);
+            is_surplus || segment.max_timestamp_ms < self.oldest_timestamp_ms
         });
 
         expired.map(|(_, end)| *end).last()
@@ -451,10 +467,10 @@ impl Retention {
         let mut kept_bytes = self.local_bytes;
 
         // The start of the oldest segment that is counted so far. The loop runs from new to old.
-        let mut kept_start = i64::MAX;
+        let mut kept_start: Option<i64> = None;
 
         for (segment, end) in segments.iter().rev() {
-            let overlaps_kept = *end > kept_start;
+            let overlaps_kept = kept_start.is_some_and(|kept_start| *end > kept_start);
             if overlaps_kept {
                 continue;
             }
@@ -466,7 +482,7 @@ impl Retention {
             let is_complete = *end == segment.offsets.end;
             if is_complete {
                 kept_bytes += u64::from(segment.size_bytes);
-                kept_start = segment.offsets.start;
+                kept_start = Some(segment.offsets.start);
             }
         }
 

@@ -463,7 +463,7 @@ impl RemoteStore {
 
         // On a file system, a copy is a hard link and a rename. If the target is the same inode,
         // the rename leaves the temporary link behind.
-        self.remove(to).await?;
+        self.delete_unconfirmed(to).await?;
         self.request(from, |objects, path| async move {
             objects.copy(&path, &target).await
         })
@@ -528,7 +528,7 @@ impl RemoteStore {
 
     /// Deletes an object. Succeeds also if it does not exist.
     pub(crate) async fn delete(&self, key: &str) -> Result<()> {
-        let existed = self.remove(key).await?;
+        let existed = self.delete_unconfirmed(key).await?;
         let missing = if existed {
             Vec::new()
         } else {
@@ -537,7 +537,8 @@ impl RemoteStore {
         self.confirm_deletions(missing).await
     }
 
-    /// Completes the deletion of the objects for which [`Self::remove`] has returned false.
+    /// Completes the deletion of the objects for which [`Self::delete_unconfirmed`] has returned
+    /// false.
     ///
     /// The status 404 does not prove that an object is gone. It is also the response for a missing
     /// bucket, and from a gateway without a route. So this function first writes and deletes a
@@ -546,7 +547,7 @@ impl RemoteStore {
     ///
     /// The probe has a random key, because several brokers may delete the same objects.
     pub(crate) async fn confirm_deletions(&self, keys: Vec<String>) -> Result<()> {
-        let failed_probe = self.failed_probes.lock().pop();
+        let failed_probe = self.take_failed_probe();
         let needs_probe = !keys.is_empty() || failed_probe.is_some();
 
         // A file system needs no probe, because `prepare_deletions` checks that it is mounted.
@@ -554,15 +555,13 @@ impl RemoteStore {
             return Ok(());
         }
 
-        let mut next = failed_probe.or_else(|| Some(self.probe_key()));
-        // The loop also removes the probes that earlier failures have left, because no later
-        // deletion may come to do so.
-        while let Some(probe) = next {
-            if let Err(error) = self.write_and_remove(&probe).await {
-                self.failed_probes.lock().push(probe);
-                return Err(error);
-            }
-            next = self.failed_probes.lock().pop();
+        let probe = failed_probe.unwrap_or_else(|| self.probe_key());
+        self.run_probe(probe).await?;
+
+        // The probes that earlier failures have left are removed too, because no later deletion may
+        // come to do so.
+        while let Some(probe) = self.take_failed_probe() {
+            self.run_probe(probe).await?;
         }
 
         // The bucket may have been unreachable during the first deletions, and have returned just
@@ -570,7 +569,7 @@ impl RemoteStore {
         stream::iter(keys)
             .map(Ok)
             .try_for_each_concurrent(DELETES_IN_FLIGHT, |key| async move {
-                self.remove(&key).await.map(drop)
+                self.delete_unconfirmed(&key).await.map(drop)
             })
             .await
     }
@@ -584,10 +583,24 @@ impl RemoteStore {
         )
     }
 
-    async fn write_and_remove(&self, key: &str) -> Result<()> {
+    fn take_failed_probe(&self) -> Option<String> {
+        self.failed_probes.lock().pop()
+    }
+
+    /// Writes and deletes a probe. After a failure, the object may still exist, so its key is kept
+    /// for the next deletion.
+    async fn run_probe(&self, key: String) -> Result<()> {
+        let result = self.write_and_delete(&key).await;
+        if result.is_err() {
+            self.failed_probes.lock().push(key);
+        }
+        result
+    }
+
+    async fn write_and_delete(&self, key: &str) -> Result<()> {
         self.put(key, Bytes::new()).await?;
 
-        let existed = self.remove(key).await?;
+        let existed = self.delete_unconfirmed(key).await?;
         if !existed {
             let why =
                 "the store reports that the object does not exist, although it was just written";
@@ -602,7 +615,7 @@ impl RemoteStore {
 
     /// Sends the request that deletes an object. Returns false if the store reports that it does
     /// not exist, which [`Self::confirm_deletions`] must then confirm.
-    pub(crate) async fn remove(&self, key: &str) -> Result<bool> {
+    pub(crate) async fn delete_unconfirmed(&self, key: &str) -> Result<bool> {
         if let Backend::FileSystem { root, .. } = &self.settings.backend {
             let file = root.join(key).display().to_string();
             self.on_file_system(0, remove_temporary_files(file))

@@ -270,26 +270,21 @@ fn changed_partitions<'a>(
     delta: &Delta,
     assigned: impl Iterator<Item = &'a TopicIdPartition>,
 ) -> HashSet<TopicIdPartition> {
-    let id = |topic_id, partition: &i32| TopicIdPartition {
-        topic_id,
-        partition: *partition,
-    };
     let mut changed = HashSet::new();
-
     for (topic_id, topic) in &delta.topics {
-        changed.extend(topic.partitions.iter().map(|index| id(*topic_id, index)));
+        changed.extend(topic.partitions.iter().map(|index| TopicIdPartition {
+            topic_id: *topic_id,
+            partition: *index,
+        }));
     }
-
-    let mut add_all =
-        |topic: &Topic| changed.extend(topic.partitions.keys().map(|index| id(topic.id, index)));
     for topic in delta.deleted_topics.values() {
-        add_all(topic);
+        changed.extend(partition_ids(topic));
     }
     for resource in &delta.configs {
         if resource.kind == ConfigKind::Topic
             && let Some(topic) = image.topics.by_name(&resource.name)
         {
-            add_all(topic);
+            changed.extend(partition_ids(topic));
         }
     }
 
@@ -304,6 +299,13 @@ fn changed_partitions<'a>(
     }
 
     changed
+}
+
+fn partition_ids(topic: &Topic) -> impl Iterator<Item = TopicIdPartition> {
+    topic.partitions.keys().map(|index| TopicIdPartition {
+        topic_id: topic.id,
+        partition: *index,
+    })
 }
 
 /// Resolves when the transaction that starts at `first_offset` has ended. Never resolves without
@@ -335,6 +337,11 @@ struct Backoff {
 }
 
 impl Backoff {
+    /// Returns whether the failure that [`Self::after`] counts next appears in the status.
+    fn reports_next_failure(&self) -> bool {
+        self.failures + 1 >= FIRST_REPORTED_FAILURE
+    }
+
     /// Logs a failure and waits, for at most `interval`.
     async fn after(&mut self, error: &TierError, partition: &TopicPartition, interval: Duration) {
         self.failures += 1;
@@ -370,8 +377,7 @@ impl Tier {
                     let _ = timeout(self.interval, ended).await;
                 }
                 Err(error) => {
-                    // `Backoff::after` has not counted this failure yet.
-                    if backoff.failures + 1 >= FIRST_REPORTED_FAILURE {
+                    if backoff.reports_next_failure() {
                         partition
                             .update_remote_stats(|stats| stats.error = Some(error.to_string()));
                     }
