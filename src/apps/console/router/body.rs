@@ -27,9 +27,17 @@ const UNRESERVED_BYTES_MAX: usize = 16 << 10;
 /// Memory for each byte of a body: its parsed form, and the copies in a preview.
 const RESERVED_BYTES_PER_BYTE: usize = 16;
 
+/// The result of the checks that need no body.
+pub(super) enum Admission {
+    /// The route needs no login, so the request has no account.
+    Public,
+    Admitted(Account),
+    Refused(Error),
+}
+
 pub(super) enum BodyError {
-    /// The body is incomplete, or larger than this number of bytes.
-    TooLarge(usize),
+    /// The body has broken off, has not arrived in time, or is larger than `bytes_max`.
+    Unreadable { bytes_max: usize },
     /// The request was not admitted, or its body does not fit in the budget.
     Refused(Error),
 }
@@ -37,7 +45,7 @@ pub(super) enum BodyError {
 impl IntoResponse for BodyError {
     fn into_response(self) -> Response {
         match self {
-            Self::TooLarge(bytes_max) => {
+            Self::Unreadable { bytes_max } => {
                 let why = format!(
                     "The request is larger than {} KiB, or incomplete.",
                     bytes_max >> 10
@@ -61,6 +69,23 @@ enum Sink {
 }
 
 impl Sink {
+    fn new(admission: &Admission) -> Self {
+        // The reservation starts empty, and grows as the chunks arrive.
+        let reservation = match admission {
+            Admission::Public => Ok(Reservation::default()),
+            Admission::Admitted(account) => account.reserve(0),
+            Admission::Refused(error) => Err(error.clone()),
+        };
+
+        match reservation {
+            Ok(reservation) => Self::Collect {
+                bytes: Vec::new(),
+                reservation,
+            },
+            Err(error) => Self::Discard(error),
+        }
+    }
+
     /// Adds a chunk. If the budget has no room for it, discards the whole body from here on.
     fn push(&mut self, chunk: &[u8]) {
         let Self::Collect { bytes, reservation } = self else {
@@ -74,38 +99,20 @@ impl Sink {
     }
 }
 
-/// Reads the body of a request. `admitted` is the account of the request, `None` for a route that
-/// needs no login, or the error with which the router has refused the request.
+/// Reads the body of a request.
 ///
 /// The body of a refused request is also read to its end. Closing a socket with unread data resets
 /// the connection, and the client could then lose the response with the error.
-pub(super) async fn read(
-    body: Body,
-    admitted: Result<Option<&Account>, &Error>,
-) -> Result<Bytes, BodyError> {
-    let bytes_max = match admitted {
-        Ok(None) => UNRESERVED_BYTES_MAX,
-        _ => BYTES_MAX,
+pub(super) async fn read(body: Body, admission: &Admission) -> Result<Bytes, BodyError> {
+    let bytes_max = match admission {
+        Admission::Public => UNRESERVED_BYTES_MAX,
+        Admission::Admitted(_) | Admission::Refused(_) => BYTES_MAX,
     };
 
-    // The reservation starts empty, and grows as the chunks arrive.
-    let reservation = match admitted {
-        Ok(Some(account)) => account.reserve(0),
-        Ok(None) => Ok(Reservation::default()),
-        Err(error) => Err(error.clone()),
-    };
-    let mut sink = match reservation {
-        Ok(reservation) => Sink::Collect {
-            bytes: Vec::new(),
-            reservation,
-        },
-        Err(error) => Sink::Discard(error),
-    };
-
-    let reading = read_to_end(body, bytes_max, &mut sink);
-    let is_complete = timeout(WAIT_MAX, reading).await.unwrap_or(false);
-    if !is_complete {
-        return Err(BodyError::TooLarge(bytes_max));
+    let mut sink = Sink::new(admission);
+    match timeout(WAIT_MAX, read_to_end(body, bytes_max, &mut sink)).await {
+        Ok(result) => result?,
+        Err(_elapsed) => return Err(BodyError::Unreadable { bytes_max }),
     }
 
     match sink {
@@ -114,23 +121,22 @@ pub(super) async fn read(
     }
 }
 
-/// Passes the chunks of a body to `sink`. Returns false if the body breaks off or exceeds
-/// `bytes_max`.
-async fn read_to_end(body: Body, bytes_max: usize, sink: &mut Sink) -> bool {
+/// Passes the chunks of a body to `sink`. Fails if the body breaks off or exceeds `bytes_max`.
+async fn read_to_end(body: Body, bytes_max: usize, sink: &mut Sink) -> Result<(), BodyError> {
     let mut chunks = body.into_data_stream();
     let mut size_bytes = 0;
 
     while let Some(chunk) = chunks.next().await {
         let Ok(chunk) = chunk else {
-            return false;
+            return Err(BodyError::Unreadable { bytes_max });
         };
 
         size_bytes += chunk.len();
         if size_bytes > bytes_max {
-            return false;
+            return Err(BodyError::Unreadable { bytes_max });
         }
         sink.push(&chunk);
     }
 
-    true
+    Ok(())
 }

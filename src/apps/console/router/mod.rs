@@ -13,6 +13,7 @@
 //! needs. A `Call` is a request that has passed the permission checks of its route.
 
 mod access;
+mod api_key;
 mod body;
 mod call;
 mod change;

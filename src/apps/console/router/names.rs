@@ -15,14 +15,16 @@ use ottla_base::Uuid;
 use ottla_wire::{WireError, schema};
 
 use super::access::Permission;
-use super::described_groups;
+use super::{api_key, described_groups};
 
-const LIST_GROUPS: i16 = 16;
-const LIST_TRANSACTIONS: i16 = 66;
-/// DescribeConfigs, AlterConfigs and IncrementalAlterConfigs.
-const CONFIG_APIS: [i16; 3] = [32, 33, 44];
-/// The types of config resources that do not belong to the cluster, by their `ResourceType` code.
-const CONFIG_TYPES: [(u8, Resource); 2] = [(2, Topic), (32, Group)];
+const CONFIG_APIS: [i16; 3] = [
+    api_key::DESCRIBE_CONFIGS,
+    api_key::ALTER_CONFIGS,
+    api_key::INCREMENTAL_ALTER_CONFIGS,
+];
+/// The values of `ResourceType` for the configs that do not belong to the cluster.
+const TOPIC_CONFIG: u8 = 2;
+const GROUP_CONFIG: u8 = 32;
 
 /// A field with a resource name or a topic id, and the permission that each of its values needs.
 type Rule = (&'static str, Operation, Resource);
@@ -31,51 +33,50 @@ type Rule = (&'static str, Operation, Resource);
 /// the APIs that need a permission on the cluster, because `check_request` needs no rules for them.
 fn request_rules(key: i16) -> Option<&'static [Rule]> {
     Some(match key {
-        // Produce
-        0 => &[
+        api_key::PRODUCE => &[
             ("TransactionalId", Write, TransactionalId),
             ("Name", Write, Topic),
             ("TopicId", Write, Topic),
         ],
-        // Fetch
-        1 => &[("Topic", Read, Topic), ("TopicId", Read, Topic)],
-        // ListOffsets, Metadata
-        2 | 3 => &[("Name", Describe, Topic), ("TopicId", Describe, Topic)],
-        // OffsetCommit
-        8 => &[
+        api_key::FETCH => &[("Topic", Read, Topic), ("TopicId", Read, Topic)],
+        api_key::LIST_OFFSETS | api_key::METADATA => {
+            &[("Name", Describe, Topic), ("TopicId", Describe, Topic)]
+        }
+        api_key::DELETE_RECORDS => &[("Name", Delete, Topic)],
+        api_key::DESCRIBE_PRODUCERS => &[("Name", Read, Topic)],
+
+        api_key::OFFSET_COMMIT => &[
             ("GroupId", Read, Group),
             ("Name", Read, Topic),
             ("TopicId", Read, Topic),
         ],
-        // OffsetFetch
-        9 => &[
+        api_key::OFFSET_FETCH => &[
             ("GroupId", Describe, Group),
             ("Name", Describe, Topic),
             ("TopicId", Describe, Topic),
         ],
-        // DescribeGroups
-        15 => &[("Groups", Describe, Group)],
-        LIST_GROUPS | LIST_TRANSACTIONS => &[],
-        // DeleteRecords
-        21 => &[("Name", Delete, Topic)],
-        // InitProducerId
-        22 => &[("TransactionalId", Write, TransactionalId)],
-        // DeleteGroups
-        42 => &[("GroupsNames", Delete, Group)],
-        // OffsetDelete
-        47 => &[("GroupId", Delete, Group), ("Name", Read, Topic)],
-        // DescribeProducers
-        61 => &[("Name", Read, Topic)],
-        // DescribeTransactions
-        65 => &[("TransactionalIds", Describe, TransactionalId)],
-        // ConsumerGroupDescribe, ShareGroupDescribe, StreamsGroupDescribe
-        69 | 77 | 89 => &[("GroupIds", Describe, Group)],
-        // DescribeShareGroupOffsets
-        90 => &[("GroupId", Describe, Group), ("TopicName", Describe, Topic)],
-        // AlterShareGroupOffsets
-        91 => &[("GroupId", Read, Group), ("TopicName", Read, Topic)],
-        // DeleteShareGroupOffsets
-        92 => &[("GroupId", Delete, Group), ("TopicName", Read, Topic)],
+        api_key::OFFSET_DELETE => &[("GroupId", Delete, Group), ("Name", Read, Topic)],
+        api_key::DESCRIBE_SHARE_GROUP_OFFSETS => {
+            &[("GroupId", Describe, Group), ("TopicName", Describe, Topic)]
+        }
+        api_key::ALTER_SHARE_GROUP_OFFSETS => {
+            &[("GroupId", Read, Group), ("TopicName", Read, Topic)]
+        }
+        api_key::DELETE_SHARE_GROUP_OFFSETS => {
+            &[("GroupId", Delete, Group), ("TopicName", Read, Topic)]
+        }
+
+        api_key::DESCRIBE_GROUPS => &[("Groups", Describe, Group)],
+        api_key::CONSUMER_GROUP_DESCRIBE
+        | api_key::SHARE_GROUP_DESCRIBE
+        | api_key::STREAMS_GROUP_DESCRIBE => &[("GroupIds", Describe, Group)],
+        api_key::DELETE_GROUPS => &[("GroupsNames", Delete, Group)],
+
+        api_key::INIT_PRODUCER_ID => &[("TransactionalId", Write, TransactionalId)],
+        api_key::DESCRIBE_TRANSACTIONS => &[("TransactionalIds", Describe, TransactionalId)],
+
+        // These requests name no resources. Their responses are filtered instead.
+        api_key::LIST_GROUPS | api_key::LIST_TRANSACTIONS => &[],
         _ => return None,
     })
 }
@@ -84,14 +85,13 @@ fn request_rules(key: i16) -> Option<&'static [Rule]> {
 /// named.
 fn response_rules(key: i16) -> &'static [Rule] {
     match key {
-        // Metadata, OffsetFetch
-        3 | 9 => &[("Name", Describe, Topic), ("TopicId", Describe, Topic)],
-        LIST_GROUPS => &[("GroupId", Describe, Group)],
-        // DescribeTransactions
-        65 => &[("Topic", Describe, Topic)],
-        LIST_TRANSACTIONS => &[("TransactionalId", Describe, TransactionalId)],
-        // DescribeShareGroupOffsets
-        90 => &[("TopicName", Describe, Topic)],
+        api_key::METADATA | api_key::OFFSET_FETCH => {
+            &[("Name", Describe, Topic), ("TopicId", Describe, Topic)]
+        }
+        api_key::LIST_GROUPS => &[("GroupId", Describe, Group)],
+        api_key::DESCRIBE_TRANSACTIONS => &[("Topic", Describe, Topic)],
+        api_key::LIST_TRANSACTIONS => &[("TransactionalId", Describe, TransactionalId)],
+        api_key::DESCRIBE_SHARE_GROUP_OFFSETS => &[("TopicName", Describe, Topic)],
         _ => &[],
     }
 }
@@ -145,57 +145,82 @@ fn missing_permission(
     }
 }
 
-/// Fails if a request names a resource on which the user lacks the permission. `declared` is the
+/// Fails if a request names a resource on which the user lacks the permission. `needed` is the
 /// permission that the API of the request needs.
 ///
 /// The error names no resource, because the user may not be allowed to know that it exists.
 pub(super) fn check_request(
     acls: &dyn Acls,
-    declared: Permission,
+    needed: Permission,
     (key, version): (i16, i16),
     body: &[u8],
 ) -> Result<(), String> {
-    let mut denied = None;
-    let visited = if CONFIG_APIS.contains(&key) {
-        // A config request lists pairs of a type and a name, and the type comes first. Each type
-        // therefore selects the rule for the name that follows it. The configs of a broker belong
-        // to the cluster, so they get no rule.
-        let mut name_rule = None;
-        schema::visit_request(key, version, body, &mut |field, value| {
-            if field == "ResourceType" {
-                name_rule = config_name_rule(value, declared.operation);
-            }
-            denied =
-                denied.or_else(|| missing_permission(acls, name_rule.as_slice(), field, value));
-        })
-    } else if declared.resource == Cluster {
+    let missing = if CONFIG_APIS.contains(&key) {
+        first_missing_for_configs(acls, needed.operation, (key, version), body)
+    } else if needed.resource == Cluster {
         // The transport has already checked the permission on the cluster.
-        Ok(())
+        return Ok(());
+    } else if let Some(rules) = request_rules(key) {
+        first_missing(acls, rules, (key, version), body)
     } else {
-        let rules = request_rules(key)
-            .ok_or_else(|| format!("the console cannot check the names in API {key}"))?;
-        schema::visit_request(key, version, body, &mut |field, value| {
-            denied = denied.or_else(|| missing_permission(acls, rules, field, value));
-        })
+        return Err(format!("the console cannot check the names in API {key}"));
     };
-    visited.map_err(|error| error.to_string())?;
 
-    match denied {
-        Some(permission) => Err(format!("the user lacks the permission {permission}")),
-        None => Ok(()),
+    match missing {
+        Ok(None) => Ok(()),
+        Ok(Some(permission)) => Err(format!("the user lacks the permission {permission}")),
+        Err(malformed) => Err(malformed.to_string()),
     }
 }
 
+/// Returns the first permission that the user lacks for the fields of a request.
+fn first_missing(
+    acls: &dyn Acls,
+    rules: &[Rule],
+    (key, version): (i16, i16),
+    body: &[u8],
+) -> Result<Option<Permission>, WireError> {
+    let mut missing = None;
+    schema::visit_request(key, version, body, &mut |field, value| {
+        if missing.is_none() {
+            missing = missing_permission(acls, rules, field, value);
+        }
+    })?;
+    Ok(missing)
+}
+
+/// Like [`first_missing`] for a config request, which lists pairs of a type and a name. The type
+/// comes first, and selects the rule for the name that follows it.
+fn first_missing_for_configs(
+    acls: &dyn Acls,
+    operation: Operation,
+    (key, version): (i16, i16),
+    body: &[u8],
+) -> Result<Option<Permission>, WireError> {
+    let mut name_rule = None;
+    let mut missing = None;
+    schema::visit_request(key, version, body, &mut |field, value| {
+        if field == "ResourceType" {
+            name_rule = config_name_rule(value, operation);
+        } else if missing.is_none() {
+            missing = missing_permission(acls, name_rule.as_slice(), field, value);
+        }
+    })?;
+    Ok(missing)
+}
+
 /// Returns the rule for the name of a config resource, given the encoded type of that resource.
+/// The configs of a broker belong to the cluster, so they have no rule.
 fn config_name_rule(resource_type: &[u8], operation: Operation) -> Option<Rule> {
-    let &(_, resource) = CONFIG_TYPES
-        .iter()
-        .find(|(code, _)| resource_type == [*code])?;
-    Some(("ResourceName", operation, resource))
+    match resource_type {
+        [TOPIC_CONFIG] => Some(("ResourceName", operation, Topic)),
+        [GROUP_CONFIG] => Some(("ResourceName", operation, Group)),
+        _ => None,
+    }
 }
 
 /// Returns a response without the rows that the broker would have omitted for the user, or `None`
-/// if it needs no filter. `declared` has the permissions of the route.
+/// if it needs no filter. `declared` has the permissions that the route has declared.
 pub(super) fn filter_response(
     acls: &dyn Acls,
     declared: &[Permission],
@@ -209,23 +234,27 @@ pub(super) fn filter_response(
         return described_groups::filter(&may_describe, (key, version), body);
     }
 
-    let is_exempt = match key {
-        // Describe on the cluster allows listing all groups.
-        LIST_GROUPS => acls.allows(Describe, Cluster, ottla_security::acls::CLUSTER),
-        // The route that aborts hanging transactions declares Alter on the cluster. It treats a
-        // transaction that no coordinator lists as hanging. With a filtered list, it would abort a
-        // healthy transaction whose id is hidden from the user. With the complete list, it tries
-        // to describe that transaction, and `check_request` refuses the request.
-        LIST_TRANSACTIONS => declared.contains(&Permission::new(Alter, Cluster)),
-        _ => false,
-    };
-    if is_exempt {
+    if gets_all_rows(acls, declared, key) {
         return Ok(None);
     }
 
     let mut keep =
         |field: &'static str, value: &[u8]| missing_permission(acls, rules, field, value).is_none();
     schema::retain_rows(key, version, body, &mut keep).map(Some)
+}
+
+/// Returns whether a response is exempt from its [`response_rules`].
+fn gets_all_rows(acls: &dyn Acls, declared: &[Permission], key: i16) -> bool {
+    match key {
+        // Describe on the cluster allows listing all groups.
+        api_key::LIST_GROUPS => acls.allows(Describe, Cluster, ottla_security::acls::CLUSTER),
+        // The route that aborts hanging transactions declares Alter on the cluster. It treats a
+        // transaction that no coordinator lists as hanging. With a filtered list, it would abort a
+        // healthy transaction whose id is hidden from the user. With the complete list, it tries
+        // to describe that transaction, and `check_request` refuses the request.
+        api_key::LIST_TRANSACTIONS => declared.contains(&Permission::new(Alter, Cluster)),
+        _ => false,
+    }
 }
 
 #[cfg(test)]
@@ -254,14 +283,15 @@ mod tests {
             let Some((rules, (operation, resource))) = request_rules(row.key).zip(row.needs) else {
                 continue;
             };
-            let declared = Permission::new(operation, resource);
+            let needed = Permission::new(operation, resource);
 
             for version in row.versions.clone() {
                 let body = sample::sample(schema::message(row.key).unwrap(), version, false).body;
-                let check = |acls| check_request(&acls, declared, (row.key, version), &body);
+                let check = |acls| check_request(&acls, needed, (row.key, version), &body);
                 assert_eq!(check(Except(None)), Ok(()), "{} {version}", row.name);
 
-                let is_listing = [LIST_GROUPS, LIST_TRANSACTIONS].contains(&row.key);
+                let is_listing =
+                    [api_key::LIST_GROUPS, api_key::LIST_TRANSACTIONS].contains(&row.key);
                 let named = rules
                     .iter()
                     .map(|rule| rule.2)
@@ -282,19 +312,19 @@ mod tests {
         let (operation, resource) = table::row(11).unwrap().needs.unwrap();
         let body = sample::sample(schema::message(11).unwrap(), 0, false).body;
 
-        let declared = Permission::new(operation, resource);
-        assert!(check_request(&Except(None), declared, (11, 0), &body).is_err());
+        let needed = Permission::new(operation, resource);
+        assert!(check_request(&Except(None), needed, (11, 0), &body).is_err());
     }
 
     #[test]
     fn the_configs_of_a_topic_need_a_permission_on_it() {
-        let declared = Permission::new(Operation::DescribeConfigs, Cluster);
+        let needed = Permission::new(Operation::DescribeConfigs, Cluster);
 
         for (resource_type, is_allowed) in [(2, false), (4, true)] {
             // One resource with the name `1`, all its keys, and no synonyms.
             let body = [0, 0, 0, 1, resource_type, 0, 1, b'1', 255, 255, 255, 255, 0];
             assert_eq!(
-                check_request(&Except(Some(Topic)), declared, (32, 1), &body).is_ok(),
+                check_request(&Except(Some(Topic)), needed, (32, 1), &body).is_ok(),
                 is_allowed
             );
         }

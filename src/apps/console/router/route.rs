@@ -20,6 +20,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::access::Checks;
+use super::body::Admission;
 use super::call::Timeouts;
 use super::schema::{JsonSchema, Schemas};
 use super::{Access, Call, Items, Request, body, stream};
@@ -238,9 +239,8 @@ impl Route {
     ) -> Response {
         // Even a refused request must have its body read. `body::read` does that, and then returns
         // the refusal as its error.
-        let admitted = self.admit(&request);
-        let admitted_ref = admitted.as_ref().map(Option::as_ref);
-        request.body = match body::read(body, admitted_ref).await {
+        let admission = self.admit(&request).unwrap_or_else(Admission::Refused);
+        request.body = match body::read(body, &admission).await {
             Ok(body) => body,
             Err(error) => return error.into_response(),
         };
@@ -248,7 +248,7 @@ impl Route {
         let _running = connection.start_request();
 
         // A refused request has returned above, so only a public route has no account here.
-        let Ok(Some(account)) = admitted else {
+        let Admission::Admitted(account) = admission else {
             return self.handle(request, None).await.into_response();
         };
 
@@ -266,8 +266,8 @@ impl Route {
         response.into_response()
     }
 
-    /// Runs the checks that need no body. A public route has no account.
-    fn admit(&self, request: &Request) -> Result<Option<Account>, Error> {
+    /// Runs the checks that need no body.
+    fn admit(&self, request: &Request) -> Result<Admission, Error> {
         let is_public = matches!(self.handler, Handler::Public(_));
         if !is_public {
             request.logged_in()?;
@@ -277,9 +277,9 @@ impl Route {
         }
 
         if is_public {
-            Ok(None)
+            Ok(Admission::Public)
         } else {
-            request.admit().map(Some)
+            request.admit().map(Admission::Admitted)
         }
     }
 

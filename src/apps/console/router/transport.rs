@@ -27,19 +27,13 @@ use parking_lot::Mutex;
 use tokio::time::sleep;
 
 use super::access::Permission;
+use super::api_key::{API_VERSIONS, FETCH, PRODUCE, WRITE_TXN_MARKERS};
 use super::names;
 use super::quota::{Throttles, WAIT_MAX};
 use crate::Sources;
 use crate::budget::Account;
 
 pub const CLIENT_ID: &str = "ottla-console";
-
-const PRODUCE: i16 = 0;
-const FETCH: i16 = 1;
-/// The health check sends this API to find brokers that do not respond. Brokers require no
-/// permission for it.
-const API_VERSIONS: i16 = 18;
-const WRITE_TXN_MARKERS: i16 = 27;
 
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// Size of a Fetch response without partitions, in the version in which it is largest.
@@ -87,6 +81,13 @@ impl Brokers {
             throttles: Throttles::default(),
         }
     }
+}
+
+/// The outcome of a request that another broker has answered.
+struct Exchange {
+    version: i16,
+    request_bytes: usize,
+    response: Bytes,
 }
 
 /// Transport of one HTTP request.
@@ -144,14 +145,9 @@ impl UserTransport {
         &self.brokers.throttles
     }
 
-    /// Returns the connection and the permission for a request to another broker, or the reason why
-    /// it must not be sent.
-    fn authorize_relay(
-        &self,
-        broker_id: i32,
-        address: &Address,
-        key: i16,
-    ) -> Result<(Arc<Peer>, Permission), String> {
+    /// Returns the permission for a request to another broker, or the reason why it must not be
+    /// sent.
+    fn authorize_relay(&self, key: i16) -> Result<Permission, String> {
         let permission = check_declared(&self.declared, key)?;
         // The cluster has only one name, so this check does not depend on the handler.
         if permission.resource == Resource::Cluster
@@ -159,45 +155,45 @@ impl UserTransport {
         {
             return Err(format!("the user lacks the permission {permission}"));
         }
-        let others = self.brokers.others.as_ref().map_err(ToString::to_string)?;
+        Ok(permission)
+    }
 
-        // Each permission is listed once, at the position of its latest request.
+    /// Lists the permission in `relayed` once, at the position of its latest request.
+    fn record_relayed(&self, permission: Permission) {
         let mut relayed = self.relayed.lock();
         relayed.retain(|earlier| *earlier != permission);
         relayed.push(permission);
+    }
 
-        // A request that only describes resources uses a shared connection.
-        if permission.only_describes() {
-            // A restarted broker has a new epoch, and then gets a new connection. -1 stands for a
-            // broker that is not in the metadata of this node.
-            let epoch = self
-                .ctx
-                .image()
-                .brokers
-                .get(&broker_id)
-                .map_or(-1, |broker| broker.epoch);
-            let peer = others.shared.registered(broker_id, epoch, address.clone());
-            return Ok((peer, permission));
-        }
+    /// Returns the connection for a request that only describes resources.
+    fn shared_peer(&self, others: &OtherBrokers, broker_id: i32, address: &Address) -> Arc<Peer> {
+        // A restarted broker has a new epoch, and then gets a new connection. -1 stands for a
+        // broker that is not in the metadata of this node.
+        let image = self.ctx.image();
+        let epoch = image
+            .brokers
+            .get(&broker_id)
+            .map_or(-1, |broker| broker.epoch);
+        others.shared.registered(broker_id, epoch, address.clone())
+    }
 
-        // A request that reads records or makes a change needs current ACLs, and a dedicated
-        // connection.
-        if self.has_stale_acls() {
-            return Err(
-                "this broker cannot reach the controller, so its ACLs may be out of date"
-                    .to_owned(),
-            );
-        }
-
+    /// Returns the connection for a request that reads records or makes a change, and creates it at
+    /// the first use.
+    fn dedicated_peer(
+        &self,
+        others: &OtherBrokers,
+        broker_id: i32,
+        address: &Address,
+    ) -> Arc<Peer> {
         let mut dedicated = self.dedicated.lock();
-        let dedicated = dedicated.get_or_insert_with(|| {
+        let peers = dedicated.get_or_insert_with(|| {
             let settings = PeerSettings {
                 client_id: self.client_id(),
                 ..others.settings.clone()
             };
             BrokerPeers::new(settings).limited_by(self.account.memory())
         });
-        Ok((dedicated.at(broker_id, address.clone()), permission))
+        peers.at(broker_id, address.clone())
     }
 
     /// Returns the client id for the dedicated connections. Other brokers list a producer under the
@@ -229,7 +225,7 @@ impl UserTransport {
 
         // Without an authorizer, there are no ACLs that could be stale. An unknown age counts as
         // stale.
-        node.authorizer.is_some() && (self.brokers.heartbeat_age)().is_none_or(|age| age > limit)
+        self.has_acls() && (self.brokers.heartbeat_age)().is_none_or(|age| age > limit)
     }
 
     /// Sends a request to another broker, with the checks and the quotas that this broker would
@@ -241,20 +237,81 @@ impl UserTransport {
         request: UntypedRequest<'_>,
         limit: Duration,
     ) -> Result<(i16, Bytes), PeerError> {
-        let ctx = &self.ctx;
         let key = request.key();
-        let (peer, permission) = self
-            .authorize_relay(broker_id, address, key)
+        let permission = self
+            .authorize_relay(key)
             .map_err(|why| not_sent(address, why))?;
+        let others = self
+            .brokers
+            .others
+            .as_ref()
+            .map_err(|error| not_sent(address, error))?;
+        self.record_relayed(permission);
 
+        let is_shared = permission.only_describes();
+        let peer = if is_shared {
+            self.shared_peer(others, broker_id, address)
+        } else if self.has_stale_acls() {
+            // A request that reads records or makes a change needs current ACLs.
+            let why = "this broker cannot reach the controller, so its ACLs may be out of date";
+            return Err(not_sent(address, why));
+        } else {
+            self.dedicated_peer(others, broker_id, address)
+        };
+        let Exchange {
+            version,
+            request_bytes,
+            mut response,
+        } = self
+            .send_checked(&peer, address, permission, request, limit)
+            .await?;
+
+        // Produce and Fetch count towards the user's quotas. Their responses name only the topics
+        // of the checked request, so only other responses need the filter.
+        match key {
+            PRODUCE => {
+                self.throttles()
+                    .record(&self.ctx, Measured::ProducedBytes, request_bytes);
+            }
+            FETCH => self.charge_fetch(response.len()).await,
+            _ => response = self.filter_response(address, (key, version), response)?,
+        }
+
+        // A dedicated connection reserves memory before it reads a response. A shared connection
+        // has no account to charge, so its response is charged here.
+        if is_shared {
+            let reservation = self
+                .account
+                .memory()
+                .reserve(response.len())
+                .map_err(|error| not_sent(address, error))?;
+            response = reservation.attach(response);
+        }
+
+        Ok((version, response))
+    }
+
+    fn has_acls(&self) -> bool {
+        self.ctx.node.authorizer.is_some()
+    }
+
+    /// Sends a request, unless it names a resource on which the user lacks the permission.
+    async fn send_checked(
+        &self,
+        peer: &Arc<Peer>,
+        address: &Address,
+        permission: Permission,
+        request: UntypedRequest<'_>,
+        limit: Duration,
+    ) -> Result<Exchange, PeerError> {
         // The peer selects the version and encodes the request, so the names are checked in a
         // callback. The callback can only return a wire error, so `refusal` keeps the real reason.
-        let has_acls = ctx.node.authorizer.is_some();
+        let key = request.key();
         let refusal = OnceLock::new();
         let request_bytes = AtomicUsize::new(0);
         let check = |version: i16, body: &[u8]| {
-            if has_acls
-                && let Err(why) = names::check_request(ctx, permission, (key, version), body)
+            if self.has_acls()
+                && let Err(why) = names::check_request(&self.ctx, permission, (key, version), body)
             {
                 let why: &String = refusal.get_or_init(|| why);
                 return Err(WireError::Unencodable(why.clone()));
@@ -263,47 +320,48 @@ impl UserTransport {
             Ok(())
         };
 
-        let response = peer.call_untyped(request.checked_by(&check), limit).await;
-        let (version, mut body) = response.map_err(|error| match refusal.get() {
+        let result = peer.call_untyped(request.checked_by(&check), limit).await;
+        let (version, response) = result.map_err(|error| match refusal.get() {
             Some(why) => not_sent(address, why),
             None => error,
         })?;
+        Ok(Exchange {
+            version,
+            request_bytes: request_bytes.load(Ordering::Relaxed),
+            response,
+        })
+    }
 
-        // Produce and Fetch count towards the user's quotas. Their responses name only the topics
-        // of the checked request, so only other responses need the filter.
-        if key == PRODUCE {
-            let bytes = request_bytes.load(Ordering::Relaxed);
-            self.throttles().record(ctx, Measured::ProducedBytes, bytes);
-        } else if key == FETCH {
-            let wait = self
-                .throttles()
-                .record(ctx, Measured::FetchedBytes, body.len());
-            if self.paces_fetches && !wait.is_zero() {
-                sleep(wait).await;
-            }
-        } else if has_acls {
-            let filtered = names::filter_response(ctx, &self.declared, (key, version), &body)
-                .map_err(|source| PeerError::Wire {
-                    address: address.clone(),
-                    source,
-                })?;
-            if let Some(filtered) = filtered {
-                body = Bytes::from(filtered);
-            }
+    /// Charges a Fetch response to the user's quota. If fetches are paced, waits for the throttle
+    /// time.
+    async fn charge_fetch(&self, response_bytes: usize) {
+        let wait = self
+            .throttles()
+            .record(&self.ctx, Measured::FetchedBytes, response_bytes);
+        if self.paces_fetches && !wait.is_zero() {
+            sleep(wait).await;
+        }
+    }
+
+    /// Removes the resources that the user may not describe from a response.
+    fn filter_response(
+        &self,
+        address: &Address,
+        (key, version): (i16, i16),
+        response: Bytes,
+    ) -> Result<Bytes, PeerError> {
+        if !self.has_acls() {
+            return Ok(response);
         }
 
-        if permission.only_describes() {
-            // A dedicated connection reserves memory before it reads a response. A shared
-            // connection has no account to charge, so its response is charged here.
-            let reservation = self
-                .account
-                .memory()
-                .reserve(body.len())
-                .map_err(|error| not_sent(address, error))?;
-            body = reservation.attach(body);
+        match names::filter_response(&self.ctx, &self.declared, (key, version), &response) {
+            Ok(Some(filtered)) => Ok(Bytes::from(filtered)),
+            Ok(None) => Ok(response),
+            Err(source) => Err(PeerError::Wire {
+                address: address.clone(),
+                source,
+            }),
         }
-
-        Ok((version, body))
     }
 
     /// Sends a request to this node, which authorizes the user itself.
@@ -406,6 +464,8 @@ fn not_sent(address: &Address, why: impl std::fmt::Display) -> PeerError {
 /// Returns the permission that another broker requires for this API, if the route has declared it.
 fn check_declared(declared: &[Permission], key: i16) -> Result<Permission, String> {
     let needs = match key {
+        // The health check sends ApiVersions to find brokers that do not respond. Brokers require
+        // no permission for it.
         activity::KEY | repair::DESCRIBE_KEY | API_VERSIONS => {
             Some((Operation::Describe, Resource::Cluster))
         }

@@ -47,7 +47,7 @@ struct TopicQuery {
 }
 
 async fn list(call: Call, TopicQuery { topic }: TopicQuery) -> Result<Items<Summary>, Error> {
-    let scan = call.scan(read(call.clone(), topic.clone()));
+    let scan = call.scan(replay_topic(call.clone(), topic.clone()));
     let Ok(scanned) = timeout(READ_TIME_MAX, scan).await else {
         let why = format!(
             "Failed to read topic {topic} within {} s.",
@@ -81,9 +81,71 @@ fn summaries(call: &Call, topic: &str, states: StatusTopic) -> Vec<Summary> {
     summaries
 }
 
+/// The result of the records of a status topic that have been read so far.
+struct Replay<'a> {
+    topic: &'a str,
+    states: StatusTopic,
+    /// Follows the largest size that the states have had, and never shrinks.
+    reservation: Reservation,
+    valid_records: usize,
+    invalid_records: usize,
+}
+
+impl<'a> Replay<'a> {
+    fn new(topic: &'a str, reservation: Reservation) -> Self {
+        Self {
+            topic,
+            states: StatusTopic::default(),
+            reservation,
+            valid_records: 0,
+            invalid_records: 0,
+        }
+    }
+
+    fn apply(&mut self, found: FoundRecord) -> Result<(), Error> {
+        let record = found.consumed.record;
+        let key = record.key.as_deref().unwrap_or_default();
+        match self.states.apply(key, record.value.as_deref()) {
+            Ok(()) => self.valid_records += 1,
+            Err(StatusRecordError::InvalidKey | StatusRecordError::InvalidValue) => {
+                self.invalid_records += 1
+            }
+            Err(error @ StatusRecordError::TooLarge) => {
+                return Err(Error::invalid(sentence(&error.to_string())));
+            }
+        }
+
+        // Another kind of topic can be large, so the replay gives up early.
+        if self.invalid_records > INVALID_RECORDS_MAX {
+            return Err(self.not_a_status_topic());
+        }
+
+        let growth_bytes = self
+            .states
+            .size_bytes()
+            .saturating_sub(self.reservation.bytes());
+        Ok(self.reservation.grow(growth_bytes)?)
+    }
+
+    fn finish(self) -> Result<(StatusTopic, Reservation), Error> {
+        // A small topic of another kind ends before it reaches `INVALID_RECORDS_MAX`.
+        if self.invalid_records > self.valid_records {
+            return Err(self.not_a_status_topic());
+        }
+        Ok((self.states, self.reservation))
+    }
+
+    fn not_a_status_topic(&self) -> Error {
+        let name = self.topic;
+        Error::invalid(format!(
+            "Topic {name} is not the status.storage.topic of a Connect cluster."
+        ))
+    }
+}
+
 /// Replays a status topic from its start. Returns the states, and the reservation for their memory.
 /// Fails if too many records are not status records.
-async fn read(call: Call, name: String) -> Result<(StatusTopic, Reservation), Error> {
+async fn replay_topic(call: Call, name: String) -> Result<(StatusTopic, Reservation), Error> {
     call.wait_for_quota(Measured::FetchedBytes).await?;
 
     let topic = find(&call.ctx.image(), &name)?;
@@ -98,42 +160,14 @@ async fn read(call: Call, name: String) -> Result<(StatusTopic, Reservation), Er
         options: scan_options(&call, includes_uncommitted),
         ..SearchRequest::new(partitions, usize::MAX)
     };
-    let not_a_status_topic = || {
-        Error::invalid(format!(
-            "Topic {name} is not the status.storage.topic of a Connect cluster."
-        ))
-    };
 
-    let mut states = StatusTopic::default();
-    let mut valid_records = 0_usize;
-    let mut invalid_records = 0_usize;
-    let mut reservation = call.account.reserve(0)?;
-    let apply = |found: FoundRecord| {
-        let record = found.consumed.record;
-        let key = record.key.as_deref().unwrap_or_default();
-        match states.apply(key, record.value.as_deref()) {
-            Ok(()) => valid_records += 1,
-            Err(error @ StatusRecordError::TooLarge) => {
-                return Err(Error::invalid(sentence(&error.to_string())));
-            }
-            // Another kind of topic can be large, so the read gives up early.
-            Err(_) if invalid_records == INVALID_RECORDS_MAX => return Err(not_a_status_topic()),
-            Err(_) => invalid_records += 1,
-        }
-
-        // The reservation follows the largest size that the states have had, and never shrinks.
-        let growth_bytes = states.size_bytes().saturating_sub(reservation.bytes());
-        Ok(reservation.grow(growth_bytes)?)
-    };
-
+    let reservation = call.account.reserve(0)?;
+    let mut replay = Replay::new(&name, reservation);
     let encodings = Encodings::new(&call.state, &name, None, None);
     let mut match_all = Matcher::new(&call, "", encodings)?;
     let client = Arc::new(call.client().await?);
-    read_each(client, request, &mut match_all, apply).await?;
 
-    // A small topic of another kind ends before it reaches `INVALID_RECORDS_MAX`.
-    if invalid_records > valid_records {
-        return Err(not_a_status_topic());
-    }
-    Ok((states, reservation))
+    let apply = |found: FoundRecord| replay.apply(found);
+    read_each(client, request, &mut match_all, apply).await?;
+    replay.finish()
 }

@@ -149,7 +149,7 @@ impl ResetOffsets {
             .filter(|partition| partition.topic == topic && partition.offset.is_some())
             .map(|partition| partition.partition.to_string())
             .collect();
-        let is_partly_committed = (1..partition_count).contains(&committed.len());
+        let is_partly_committed = !committed.is_empty() && committed.len() < partition_count;
         if matches!(self.to, To::Shift(_)) && is_partly_committed {
             format!("{topic}:{}", committed.join(","))
         } else {
@@ -302,10 +302,10 @@ impl Change for SkipRecord {
         // The plan skips the record at the group's current position. If the group has moved since
         // the page was loaded, that is not the record that the user has seen. The plan is right
         // only if it moves the group to the offset directly after the requested one.
-        let next = offset
+        let Some(next) = offset
             .checked_add(1)
-            .filter(|next| plan.largest_offset == Some(*next));
-        let Some(next) = next else {
+            .filter(|next| plan.largest_offset == Some(*next))
+        else {
             let message = format!(
                 "Offset {offset} is not the first unread record of the group in {partition}."
             );
@@ -343,11 +343,17 @@ struct DeleteOffsets {
     topic: String,
 }
 
+/// The offsets that [`DeleteOffsets`] deletes.
+enum OffsetDeletion {
+    Partitions(Vec<TopicPartition>),
+    /// The request for a share group names only the topic.
+    WholeTopic,
+}
+
 impl Change for DeleteOffsets {
     const NAME: &'static str = "delete-offsets";
     const SUMMARY: &'static str = "Delete the offsets of a group for a topic";
-    /// `None` for a share group, whose request names only the topic.
-    type Plan = Option<Vec<TopicPartition>>;
+    type Plan = OffsetDeletion;
 
     fn access() -> Access<Self> {
         let on_topic = |operation| {
@@ -396,29 +402,32 @@ impl Change for DeleteOffsets {
         };
 
         if view.r#type == "share" {
-            return Ok((preview, None));
+            return Ok((preview, OffsetDeletion::WholeTopic));
         }
         let partitions = view
             .partitions
             .iter()
             .map(|partition| TopicPartition::new(topic.as_str(), partition.partition))
             .collect();
-        Ok((preview, Some(partitions)))
+        Ok((preview, OffsetDeletion::Partitions(partitions)))
     }
 
-    async fn apply(&self, call: &Call, partitions: Self::Plan) -> Result<(), Error> {
+    async fn apply(&self, call: &Call, deletion: Self::Plan) -> Result<(), Error> {
         let client = call.client().await?;
 
-        if let Some(partitions) = partitions {
-            let results = client.delete_offsets(&self.group, &partitions).await?;
-            for result in results.into_values() {
-                result?;
+        match deletion {
+            OffsetDeletion::Partitions(partitions) => {
+                let results = client.delete_offsets(&self.group, &partitions).await?;
+                for result in results.into_values() {
+                    result?;
+                }
             }
-        } else {
-            let topics = [self.topic.as_str()];
-            let results = client.delete_share_offsets(&self.group, &topics).await?;
-            for (_, result) in results {
-                result?;
+            OffsetDeletion::WholeTopic => {
+                let topics = [self.topic.as_str()];
+                let results = client.delete_share_offsets(&self.group, &topics).await?;
+                for (_, result) in results {
+                    result?;
+                }
             }
         }
         Ok(())

@@ -84,18 +84,8 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
         group: Some(id.to_owned()),
         ..Observations::query()
     };
-    let described = async {
-        let mut view = describe(&call, &client, id).await?;
-        survey::add_time_lag(&call, &client, slice::from_mut(&mut view)).await;
-        let tasks = match view.r#type.as_str() {
-            "streams" => Some(tasks(&call, &client, id).await?),
-            _ => None,
-        };
-        Ok::<_, Error>((view, tasks))
-    };
-
     let (described, (activity, mut omissions)) = tokio::join!(
-        described,
+        describe_with_tasks(&call, &client, id),
         call.activity_or_omission(&client, &activity_query, "history")
     );
     let (mut view, tasks) = described?;
@@ -123,6 +113,22 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
         operations,
         omissions,
     })
+}
+
+/// Describes a group with its lag in time. Only a streams group has tasks.
+async fn describe_with_tasks(
+    call: &Call,
+    client: &Client,
+    id: &str,
+) -> Result<(GroupView, Option<Vec<Tasks>>), Error> {
+    let mut view = describe(call, client, id).await?;
+    survey::add_time_lag(call, client, slice::from_mut(&mut view)).await;
+
+    let tasks = match view.r#type.as_str() {
+        "streams" => Some(tasks(call, client, id).await?),
+        _ => None,
+    };
+    Ok((view, tasks))
 }
 
 /// Describes a group without the topics that the user may not describe.

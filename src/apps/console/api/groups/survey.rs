@@ -79,17 +79,7 @@ impl Survey {
         // The offsets alone can make a healthy group look stuck: its lag may consist only of
         // transaction markers, or of an open transaction that it must not read yet. `examine` reads
         // the first unread records of the doubtful groups, and corrects their verdicts.
-        let is_doubtful = |group: &&mut Diagnosed| {
-            !matches!(
-                group.diagnosis.verdict,
-                Verdict::Current | Verdict::NoMembers
-            )
-        };
-        let mut doubtful: Vec<&mut Diagnosed> = groups.iter_mut().filter(is_doubtful).collect();
-        // `examine` has a limit, so the most urgent groups come first.
-        doubtful.sort_by_key(|Diagnosed { diagnosis, .. }| {
-            (severity(&diagnosis.verdict), Reverse(diagnosis.known_lag))
-        });
+        let doubtful = doubtful_groups(&mut groups);
         examine(call, client, &observations, doubtful).await;
 
         Ok(Self {
@@ -99,6 +89,24 @@ impl Survey {
             omissions,
         })
     }
+}
+
+/// Returns the groups whose verdict may change with their first unread records. [`examine`] has a
+/// limit, so the most urgent groups come first.
+fn doubtful_groups(groups: &mut [Diagnosed]) -> Vec<&mut Diagnosed> {
+    let mut doubtful: Vec<&mut Diagnosed> = groups
+        .iter_mut()
+        .filter(|group| {
+            !matches!(
+                group.diagnosis.verdict,
+                Verdict::Current | Verdict::NoMembers
+            )
+        })
+        .collect();
+    doubtful.sort_by_key(|Diagnosed { diagnosis, .. }| {
+        (severity(&diagnosis.verdict), Reverse(diagnosis.known_lag))
+    });
+    doubtful
 }
 
 /// Returns the checks for the offsets, the first unread records and the history of groups.
@@ -179,30 +187,36 @@ pub fn listing_omissions(call: &Call, failed_brokers: &[FailedBroker]) -> Vec<Om
     omissions
 }
 
-/// Adds the lag in time to the groups that still lack it, and repeats their diagnosis.
-///
-/// Takes the groups in order until they have [`READS_MAX`] partitions to read. The last group that
-/// it takes can exceed that limit, so even the largest group can be examined.
+/// Selects the groups that have partitions to read, in order, until they have [`READS_MAX`] of
+/// them. The last group can exceed that limit, so even the largest group can be examined.
+fn select_for_reading(candidates: Vec<&mut Diagnosed>) -> Vec<&mut Diagnosed> {
+    let mut selected = Vec::new();
+    let mut total_reads = 0;
+
+    for group in candidates {
+        let partitions = group.view.partitions.iter();
+        let reads = partitions
+            .filter(|partition| lacks_time_lag(partition))
+            .count();
+        if reads > 0 {
+            selected.push(group);
+            total_reads += reads;
+        }
+        if total_reads >= READS_MAX {
+            break;
+        }
+    }
+    selected
+}
+
+/// Adds the lag in time to the first groups that still lack it, and repeats their diagnosis.
 pub(super) async fn examine(
     call: &Call,
     client: &Client,
     observations: &Observations,
-    mut groups: Vec<&mut Diagnosed>,
+    candidates: Vec<&mut Diagnosed>,
 ) {
-    // Each partition that lacks its lag in time costs one read. A group stays if it needs reads,
-    // and if the groups before it have not reached the limit.
-    let mut earlier_reads = 0;
-    groups.retain(|group| {
-        let group_reads = group
-            .view
-            .partitions
-            .iter()
-            .filter(|partition| lacks_time_lag(partition))
-            .count();
-        let has_capacity = earlier_reads < READS_MAX;
-        earlier_reads += group_reads;
-        has_capacity && group_reads > 0
-    });
+    let mut groups = select_for_reading(candidates);
 
     // `add_time_lag` needs the views in one slice, so they leave their groups for the call.
     let mut views: Vec<GroupView> = groups
@@ -236,7 +250,10 @@ pub(super) async fn add_time_lag(call: &Call, client: &Client, views: &mut [Grou
     // An open transaction is shown, but without a transactional id that the user may not describe.
     let partitions = views.iter_mut().flat_map(|view| &mut view.partitions);
     for transaction in partitions.filter_map(|partition| partition.open_transaction.as_mut()) {
-        let is_hidden = |id: &mut String| !call.allows(Describe, Resource::TransactionalId, id);
-        transaction.transactional_id.take_if(is_hidden);
+        if let Some(id) = &transaction.transactional_id
+            && !call.allows(Describe, Resource::TransactionalId, id)
+        {
+            transaction.transactional_id = None;
+        }
     }
 }

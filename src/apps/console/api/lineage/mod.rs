@@ -131,21 +131,7 @@ pub async fn consequences_of_deletion(call: &Call, topic: &str) -> Vec<String> {
         "readers",
     ));
 
-    // The column of a node is its distance from the topic, positive downstream. Column 1 has the
-    // readers, so the last column has the topics to which they write.
-    let graph = sources.lineage.around(topic, STEPS_DEFAULT);
-    let downstream = graph
-        .nodes
-        .iter()
-        .filter(|placed| placed.column == i32::from(STEPS_DEFAULT))
-        .take(NAMED_MAX)
-        .map(|placed| &placed.node.name);
-    let downstream = join(downstream, ", ");
-    if !downstream.is_empty() {
-        sentences.push(format!(
-            "Its readers write to other topics, such as {downstream}."
-        ));
-    }
+    sentences.extend(downstream_topics(&sources.lineage, topic));
 
     if let Some(omission) = sources.omissions.first() {
         sentences.push(format!(
@@ -161,6 +147,28 @@ pub async fn consequences_of_deletion(call: &Call, topic: &str) -> Vec<String> {
     }
 
     sentences
+}
+
+/// Returns a sentence that names the topics to which the readers of a topic write, if there are
+/// any.
+fn downstream_topics(lineage: &Lineage, topic: &str) -> Option<String> {
+    // The column of a node is its distance from the topic, positive downstream. Column 1 has the
+    // readers, so the last column has the topics to which they write.
+    let graph = lineage.around(topic, STEPS_DEFAULT);
+    let names = graph
+        .nodes
+        .iter()
+        .filter(|placed| placed.column == i32::from(STEPS_DEFAULT))
+        .take(NAMED_MAX)
+        .map(|placed| &placed.node.name);
+
+    let downstream = join(names, ", ");
+    if downstream.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "Its readers write to other topics, such as {downstream}."
+    ))
 }
 
 /// Returns a sentence that names the writers or the readers of a topic, if it has any.

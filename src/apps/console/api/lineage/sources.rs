@@ -15,7 +15,7 @@ use ottla_api::authorizer::Resource;
 use ottla_client::groups::streams::StreamsGroup;
 use ottla_client::{Client, GroupKind};
 use ottla_client_connect::ConnectorType;
-use ottla_client_operations::clients::{Application, Query};
+use ottla_client_operations::clients::{Application, BrokerActivity, Query};
 use ottla_client_operations::groups::GroupView;
 use ottla_client_operations::lineage::{Connector, Direction, Lineage};
 use ottla_metadata::image::Topic;
@@ -61,13 +61,9 @@ impl Sources {
             read_groups(call, &client),
             read_connectors(call)
         );
-        let Groups {
-            views,
-            topologies,
-            omissions: group_omissions,
-        } = groups?;
+        let mut groups = groups?;
         let (connectors, connect_omissions) = connectors?;
-        omissions.extend(group_omissions);
+        omissions.append(&mut groups.omissions);
         omissions.extend(connect_omissions);
 
         call.blocking(move |call| {
@@ -79,40 +75,18 @@ impl Sources {
                 .filter(|application| !is_console(application))
                 .collect();
 
-            let mut lineage = Lineage::new(&applications, &connectors);
-            for topology in &topologies {
-                add_topology(&mut lineage, topology);
-            }
-            for view in &views {
-                for topic in view.topics() {
-                    lineage.add_group(&view.group, topic);
-                }
-            }
+            let lineage = visible_lineage(call, &applications, &connectors, &groups);
 
-            let image = call.ctx.image();
-            lineage.retain_topics(|topic| {
-                image.topics.by_name(topic).is_some()
-                    && call.allows(Describe, Resource::Topic, topic)
-            });
-
-            // A truncated report lacks rows because it was too large. An overflow means that the
-            // broker's table of applications was full. In both cases, a client may be missing.
-            let complete = activity
+            let complete: Vec<&BrokerActivity> = activity
                 .brokers
                 .iter()
-                .filter(|broker| !broker.is_truncated && !broker.has_overflowed);
-            // A broker knows its clients since its start, but for at most a day. All brokers
-            // together therefore cover only the time since the latest start, or the last day if
-            // that is shorter.
-            let last_start_ms = complete.clone().map(|broker| broker.started_ms).max();
-            let since_ms =
-                last_start_ms.map(|started_ms| started_ms.max(call.ctx.now_ms() - DAY_MS));
-
+                .filter(|broker| is_complete(broker))
+                .collect();
             Self {
                 lineage,
                 applications,
-                complete_brokers: complete.map(|broker| broker.broker).collect(),
-                since_ms,
+                complete_brokers: complete.iter().map(|broker| broker.broker).collect(),
+                since_ms: observed_since_ms(&complete, call.ctx.now_ms()),
                 omissions,
             }
         })
@@ -130,6 +104,44 @@ impl Sources {
     }
 }
 
+/// Joins the sources, and leaves out the topics that do not exist or that the user may not
+/// describe.
+fn visible_lineage(
+    call: &Call,
+    applications: &[Application],
+    connectors: &[Connector],
+    groups: &Groups,
+) -> Lineage {
+    let mut lineage = Lineage::new(applications, connectors);
+    for topology in &groups.topologies {
+        add_topology(&mut lineage, topology);
+    }
+    for view in &groups.views {
+        for topic in view.topics() {
+            lineage.add_group(&view.group, topic);
+        }
+    }
+
+    let image = call.ctx.image();
+    lineage.retain_topics(|topic| {
+        image.topics.by_name(topic).is_some() && call.allows(Describe, Resource::Topic, topic)
+    });
+    lineage
+}
+
+/// Returns whether a broker has reported all its clients. A truncated report lacks rows because it
+/// was too large. An overflow means that the broker's table of applications was full.
+fn is_complete(broker: &BrokerActivity) -> bool {
+    !broker.is_truncated && !broker.has_overflowed
+}
+
+/// Returns the time from which all these brokers have observed their clients. A broker knows its
+/// clients since its start, but for at most a day.
+fn observed_since_ms(brokers: &[&BrokerActivity], now_ms: i64) -> Option<i64> {
+    let last_start_ms = brokers.iter().map(|broker| broker.started_ms).max()?;
+    Some(last_start_ms.max(now_ms - DAY_MS))
+}
+
 /// The client id of the console can end with the user, as in `ottla-console (User:alice)`.
 fn is_console(application: &Application) -> bool {
     let client_id = application.client_id.as_deref();
@@ -140,26 +152,19 @@ async fn read_groups(call: &Call, client: &Client) -> Result<Groups, Error> {
     let (overview, mut omissions) = visible_groups(call, client, &|_| true, None).await?;
 
     let streams_type = GroupKind::Streams.name().to_lowercase();
-    let mut streams_groups = overview
+    let streams_groups = overview
         .groups
         .iter()
         .filter(|group| group.r#type == streams_type);
+    let streams_group_count = streams_groups.clone().count();
     let requests: Vec<_> = streams_groups
-        .by_ref()
         .take(TOPOLOGIES_MAX)
         .map(|group| client.describe_streams_group(&group.group))
         .collect();
-    let mut is_incomplete = streams_groups.next().is_some();
+    let responses = join_all(requests).await;
+    let topologies: Vec<StreamsGroup> = responses.into_iter().filter_map(Result::ok).collect();
 
-    let mut topologies = Vec::new();
-    for response in join_all(requests).await {
-        match response {
-            Ok(topology) => topologies.push(topology),
-            Err(_) => is_incomplete = true,
-        }
-    }
-
-    if is_incomplete {
+    if topologies.len() < streams_group_count {
         // The error of the coordinator could name a hidden topic.
         let error = Error::new(
             Code::Unavailable,

@@ -216,16 +216,7 @@ pub fn add_permissions(call: &Call, sources: &mut Sources, topic: &str) {
             .get(&(acl.principal.as_str(), direction))
             .is_some_and(|topics| topics.contains(topic));
 
-        // Another ACL can deny the operation, so the authorizer decides. The host `*` is not an
-        // address. The unspecified address stands in for it, so that ACLs for particular hosts do
-        // not apply.
-        let host: IpAddr = acl.host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        let holder = Ctx::inside(&call.ctx.node, &acl.principal, (host, 0).into());
-        let operation = match direction {
-            Direction::Reads => Operation::Read,
-            Direction::Writes => Operation::Write,
-        };
-        if !is_used && holder.allows(operation, Resource::Topic, topic) {
+        if !is_used && is_effective(call, acl, direction, topic) {
             unused.push((&acl.principal, direction));
         }
     }
@@ -235,6 +226,21 @@ pub fn add_permissions(call: &Call, sources: &mut Sources, topic: &str) {
             .lineage
             .add_unused_permission(principal, direction, topic);
     }
+}
+
+/// Returns whether the principal of an ACL may really read or write the topic. Another ACL can deny
+/// the operation, so the authorizer decides.
+fn is_effective(call: &Call, acl: &Acl, direction: Direction, topic: &str) -> bool {
+    // The host `*` is not an address. The unspecified address stands in for it, so that ACLs for
+    // particular hosts do not apply.
+    let host: IpAddr = acl.host.parse().unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+    let holder = Ctx::inside(&call.ctx.node, &acl.principal, (host, 0).into());
+
+    let operation = match direction {
+        Direction::Reads => Operation::Read,
+        Direction::Writes => Operation::Write,
+    };
+    holder.allows(operation, Resource::Topic, topic)
 }
 
 /// Returns whether an ACL allows reading or writing topics. Returns `None` for other ACLs,

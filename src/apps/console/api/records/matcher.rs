@@ -75,6 +75,71 @@ impl Matcher {
             turn_bytes: 0,
         })
     }
+
+    /// Applies the filter to a record, with the text that decoding has created in place of its
+    /// bytes.
+    fn apply_filter(&self, consumed: &ConsumedRecord, key: Part, value: Part) -> Verdict {
+        let is_undecodable = matches!(key, Part::Undecodable) || matches!(value, Part::Undecodable);
+
+        // The record is copied only if decoding has changed its key or its value.
+        let mut record = Cow::Borrowed(&consumed.record);
+        if let Part::Text(text) = key {
+            record.to_mut().key = Some(text.into());
+        }
+        if let Part::Text(text) = value {
+            record.to_mut().value = Some(text.into());
+        }
+
+        let partition = consumed.partition.partition;
+        let is_match = self.filter.matches_decoded(partition, &record, header_text);
+        Verdict {
+            is_match,
+            is_undecodable,
+        }
+    }
+}
+
+/// A key or a value as the filter gets it.
+enum Part {
+    /// The filter does not read it, or can read its original bytes.
+    Unchanged,
+    /// Decoding has created this text.
+    Text(String),
+    /// Decoding has failed, so the filter gets the original bytes.
+    Undecodable,
+}
+
+impl Part {
+    fn new(decoded: Option<Decoded<'_>>) -> Self {
+        let Some(decoded) = decoded else {
+            return Self::Unchanged;
+        };
+        if decoded.problem.is_some() {
+            return Self::Undecodable;
+        }
+
+        // Only owned text is new. Any other content is already in the record.
+        match decoded.content {
+            Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text)) => Self::Text(text),
+            _ => Self::Unchanged,
+        }
+    }
+
+    fn text_bytes(&self) -> usize {
+        match self {
+            Self::Text(text) => text.len(),
+            Self::Unchanged | Self::Undecodable => 0,
+        }
+    }
+}
+
+/// Returns the payload, unless decoding would certainly leave it unchanged. This test avoids the
+/// future of [`decode`], whose creation takes as long as searching a small record.
+fn worth_decoding<'a>(
+    payload: Option<Payload<'a>>,
+    options: &DecodeOptions,
+) -> Option<Payload<'a>> {
+    payload.filter(|payload| !payload.is_verbatim(options))
 }
 
 /// Decodes a key or value. Fails if the schema registry is unavailable, because a search would
@@ -119,60 +184,29 @@ impl RecordMatcher for Matcher {
             Filter::Expression(expression) => (expression.reads_key(), expression.reads_value()),
         };
 
-        // The record is copied only if decoding changes its key or its value.
-        let mut record = Cow::Borrowed(&consumed.record);
-        let mut is_undecodable = false;
-        let mut _key_reservation = None;
-        for is_key in [true, false] {
-            let (payload, options) = match is_key {
-                true if reads_key => (Payload::key(consumed), &self.encodings.key),
-                false if reads_value => (Payload::value(consumed), &self.encodings.value),
-                _ => continue,
-            };
+        let decoder = &self.call.state.decoder;
+        let encodings = &self.encodings;
 
-            // A verbatim payload is one that decoding would leave unchanged. Skipping it here
-            // avoids the future of `decode`, whose creation takes as long as searching a small
-            // record.
-            let is_verbatim = payload
-                .as_ref()
-                .is_none_or(|payload| payload.is_verbatim(options));
-            if is_verbatim {
-                continue;
-            }
-            let Some(decoded) = decode(&self.call.state.decoder, payload, options).await? else {
-                continue;
-            };
-
-            if decoded.problem.is_some() {
-                // The filter gets the original bytes.
-                is_undecodable = true;
-                continue;
-            }
-
-            // Only owned text is new. Any other content is already in the record.
-            let (Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text))) =
-                decoded.content
-            else {
-                continue;
-            };
-
-            self.turn_bytes += text.len();
-            let record = record.to_mut();
-            if is_key {
-                // Decoding the value may wait for the schema registry. Other scans run meanwhile,
-                // and each of them can hold a decoded key too, so the budget must cover the key.
-                _key_reservation = Some(self.call.account.reserve(text.len())?);
-                record.key = Some(text.into());
-            } else {
-                record.value = Some(text.into());
-            }
+        let mut key = Part::Unchanged;
+        if reads_key && let Some(payload) = worth_decoding(Payload::key(consumed), &encodings.key) {
+            key = Part::new(decode(decoder, Some(payload), &encodings.key).await?);
         }
 
-        let partition = consumed.partition.partition;
-        let is_match = self.filter.matches_decoded(partition, &record, header_text);
-        Ok(Verdict {
-            is_match,
-            is_undecodable,
-        })
+        // Decoding the value may wait for the schema registry. Other scans run meanwhile, and each
+        // of them can hold a decoded key too, so the budget must cover the key.
+        let _key_reservation = match &key {
+            Part::Text(text) => Some(self.call.account.reserve(text.len())?),
+            Part::Unchanged | Part::Undecodable => None,
+        };
+
+        let mut value = Part::Unchanged;
+        if reads_value
+            && let Some(payload) = worth_decoding(Payload::value(consumed), &encodings.value)
+        {
+            value = Part::new(decode(decoder, Some(payload), &encodings.value).await?);
+        }
+
+        self.turn_bytes += key.text_bytes() + value.text_bytes();
+        Ok(self.apply_filter(consumed, key, value))
     }
 }

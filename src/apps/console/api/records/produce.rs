@@ -81,6 +81,32 @@ struct Delivery {
     first_error: Option<Error>,
 }
 
+impl Delivery {
+    fn record(&mut self, batch: Completed<'_, ()>) {
+        match batch.result {
+            Ok(_) => self.acknowledged += batch.contexts.len(),
+            Err(failure) => {
+                self.first_error.get_or_insert_with(|| failure.into());
+            }
+        }
+    }
+
+    /// Fails if a batch has failed. The error tells how many records have been written anyway.
+    fn into_result(self, record_count: usize) -> Result<(), Error> {
+        let Some(error) = self.first_error else {
+            return Ok(());
+        };
+
+        let acknowledged = self.acknowledged;
+        let total = count(record_count, "record");
+        let message = format!(
+            "The leaders have acknowledged {acknowledged} of {total}. {}",
+            error.message
+        );
+        Err(Error { message, ..error })
+    }
+}
+
 /// Writes the records, and waits until all in-sync replicas have them.
 pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<(), Error> {
     call.wait_for_quota(Measured::ProducedBytes).await?;
@@ -100,15 +126,7 @@ pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<()
     };
     let delivery = Arc::new(Mutex::new(Delivery::default()));
     let shared = delivery.clone();
-    let on_completed = move |batch: Completed<'_, ()>| {
-        let mut delivery = shared.lock();
-        match batch.result {
-            Ok(_) => delivery.acknowledged += batch.contexts.len(),
-            Err(failure) => {
-                delivery.first_error.get_or_insert_with(|| failure.into());
-            }
-        }
-    };
+    let on_completed = move |batch: Completed<'_, ()>| shared.lock().record(batch);
     let client = Arc::new(call.client().await?);
     let producer = Producer::open(client, settings, on_completed).await?;
 
@@ -130,19 +148,8 @@ pub async fn write(call: &Call, topic: &str, records: &[NewRecord]) -> Result<()
     }
     producer.flush().await;
 
-    let Delivery {
-        acknowledged,
-        first_error,
-    } = std::mem::take(&mut *delivery.lock());
-    let Some(error) = first_error else {
-        return Ok(());
-    };
-    let total = count(records.len(), "record");
-    let message = format!(
-        "The leaders have acknowledged {acknowledged} of {total}. {}",
-        error.message
-    );
-    Err(Error { message, ..error })
+    let finished = std::mem::take(&mut *delivery.lock());
+    finished.into_result(records.len())
 }
 
 #[derive(Deserialize)]
@@ -246,7 +253,7 @@ impl Input {
             return self.encode_protobuf(call, configured.clone(), name).await;
         }
 
-        match self.encoder(call, format!("{topic}-{name}")).await? {
+        match self.load_encoder(call, format!("{topic}-{name}")).await? {
             Some(encoder) => self.encode_with_schema(call, encoder, name).await,
             None => self.encode_plain(name),
         }
@@ -326,7 +333,7 @@ impl Input {
     }
 
     /// Loads the schema of this input from the registry. Returns `None` if the input has no schema.
-    async fn encoder(&self, call: &Call, subject: String) -> Result<Option<Encoder>, Error> {
+    async fn load_encoder(&self, call: &Call, subject: String) -> Result<Option<Encoder>, Error> {
         if !matches!(self.encoding, InputEncoding::Auto | InputEncoding::Schema) {
             return Ok(None);
         }
@@ -346,17 +353,17 @@ impl Input {
                 version: None,
             },
         };
-        let error = match Encoder::load(&registry, &selector, self.message.as_deref()).await {
-            Ok(encoder) => return Ok(Some(encoder)),
-            Err(error) => error,
-        };
-
-        let code = match error {
-            RegistryError::NotFound(_) if may_be_text => return Ok(None),
-            RegistryError::Unavailable(_) => Code::Unavailable,
-            _ => Code::InvalidRequest,
-        };
-        Err(Error::new(code, sentence(&error.to_string())))
+        match Encoder::load(&registry, &selector, self.message.as_deref()).await {
+            Ok(encoder) => Ok(Some(encoder)),
+            Err(RegistryError::NotFound(_)) if may_be_text => Ok(None),
+            Err(error @ RegistryError::Unavailable(_)) => {
+                Err(Error::new(Code::Unavailable, sentence(&error.to_string())))
+            }
+            Err(error) => Err(Error::new(
+                Code::InvalidRequest,
+                sentence(&error.to_string()),
+            )),
+        }
     }
 }
 

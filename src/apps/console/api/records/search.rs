@@ -9,7 +9,6 @@
 //! tells the user which part of a response is missing and why, so that one failure does not fail
 //! the whole request.
 
-use std::mem::take;
 use std::slice;
 use std::sync::Arc;
 
@@ -206,48 +205,20 @@ impl Page {
         Items::new(|encode| self.chunks(call, format, encode))
     }
 
-    /// Sends a chunk when it is full, when the search reports progress, and at the end.
+    /// Sends the chunks from a scan, until the search ends or the browser disconnects.
     fn chunks<F: Format>(
-        self,
+        mut self,
         call: Call,
         format: F,
         encode: Encode<Chunk<F::Record>>,
     ) -> ItemStream {
-        let Self {
-            mut search,
-            mut matcher,
-            topic_id,
-            ..
-        } = self;
         let threads = call.state.scans.clone();
         let owner = call.account.owner().clone();
 
         // With a queue of one chunk, the scan pauses soon after the browser stops reading.
         threads.stream(owner, 1, |sender| async move {
-            let mut records = Vec::new();
-            let mut chunk_bytes = 0;
-
             loop {
-                let (coverage, is_last) = match search.next(&mut matcher).await? {
-                    SearchEvent::Match(found) => {
-                        let (record, size_bytes) =
-                            format.convert(&call, found, &matcher.encodings).await?;
-                        records.push(record);
-                        chunk_bytes += size_bytes;
-                        if chunk_bytes < CHUNK_BYTES {
-                            continue;
-                        }
-                        (search.coverage(), false)
-                    }
-                    SearchEvent::Progress(coverage) => (coverage, false),
-                    SearchEvent::Done(coverage) => (coverage, true),
-                };
-
-                chunk_bytes = 0;
-                let chunk = Chunk {
-                    records: take(&mut records),
-                    progress: Progress::new(&call, topic_id, coverage),
-                };
+                let NextChunk { chunk, is_last } = self.read_chunk(&call, &format).await?;
                 // Only the encoded item counts towards the budget, so the chunk is dropped before
                 // the scan waits.
                 let item = encode(&call, &chunk)?;
@@ -261,6 +232,41 @@ impl Page {
             }
         })
     }
+
+    /// Collects matches until the chunk is full, the search reports progress, or the search ends.
+    async fn read_chunk<F: Format>(
+        &mut self,
+        call: &Call,
+        format: &F,
+    ) -> Result<NextChunk<F::Record>, Error> {
+        let mut records = Vec::new();
+        let mut chunk_bytes = 0;
+
+        let (coverage, is_last) = loop {
+            let found = match self.search.next(&mut self.matcher).await? {
+                SearchEvent::Match(found) => found,
+                SearchEvent::Progress(coverage) => break (coverage, false),
+                SearchEvent::Done(coverage) => break (coverage, true),
+            };
+
+            let (record, size_bytes) = format.convert(call, found, &self.matcher.encodings).await?;
+            records.push(record);
+            chunk_bytes += size_bytes;
+            if chunk_bytes >= CHUNK_BYTES {
+                break (self.search.coverage(), false);
+            }
+        };
+
+        let progress = Progress::new(call, self.topic_id, coverage);
+        let chunk = Chunk { records, progress };
+        Ok(NextChunk { chunk, is_last })
+    }
+}
+
+struct NextChunk<R> {
+    chunk: Chunk<R>,
+    /// Whether the search has ended with this chunk.
+    is_last: bool,
 }
 
 /// The form in which a stream sends its matches.

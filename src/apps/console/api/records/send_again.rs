@@ -129,15 +129,7 @@ async fn read_offsets(
         matcher.offsets = offsets;
         let found = read_page(client.clone(), request, &mut matcher).await?;
 
-        // Both lists are sorted, so the first difference is the first missing record. If there is
-        // no difference but `found` is shorter, the missing record follows its end.
-        let matching_count = found
-            .iter()
-            .zip(&matcher.offsets)
-            .take_while(|(found, offset)| found.consumed.record.offset == **offset)
-            .count();
-        let missing = matcher.offsets.get(matching_count);
-        if let Some(offset) = missing {
+        if let Some(offset) = first_missing(&matcher.offsets, &found) {
             let why =
                 format!("{partition} has no record at offset {offset}. It may have been deleted.");
             return Err(Error::new(Code::NotFound, why));
@@ -145,6 +137,16 @@ async fn read_offsets(
         records.extend(found);
     }
     Ok(records)
+}
+
+/// Returns the first of the offsets that has no record. Both lists are sorted.
+fn first_missing(offsets: &[i64], records: &[FoundRecord]) -> Option<i64> {
+    let matching_count = records
+        .iter()
+        .zip(offsets)
+        .take_while(|(found, offset)| found.consumed.record.offset == **offset)
+        .count();
+    offsets.get(matching_count).copied()
 }
 
 fn is_uncommitted(found: &FoundRecord) -> bool {
@@ -236,18 +238,7 @@ impl Selection {
         let is_compacted = is_compacted(call, &self.to);
         let mut consequences = self.consequences(&records);
         if is_compacted {
-            let topic = &self.to;
-            consequences.push(format!(
-                "Topic {topic} is compacted. Each copy replaces the current value of its key, \
-                 even a newer one."
-            ));
-        }
-        if is_compacted && uses_default_partitioner {
-            consequences.push(
-                "The copies follow the partitioner of the Java client, so they can miss the keys \
-                 of librdkafka."
-                    .to_owned(),
-            );
+            consequences.extend(self.compaction_consequences(uses_default_partitioner));
         }
 
         let preview = Preview {
@@ -291,6 +282,21 @@ impl Selection {
             ));
         }
 
+        consequences
+    }
+
+    /// Returns the further consequences for a compacted target.
+    fn compaction_consequences(&self, uses_default_partitioner: bool) -> Vec<String> {
+        let topic = &self.to;
+        let mut consequences = vec![format!(
+            "Topic {topic} is compacted. Each copy replaces the current value of its key, even a \
+             newer one."
+        )];
+        if uses_default_partitioner {
+            let mismatch = "The copies follow the partitioner of the Java client, so they can \
+                            miss the keys of librdkafka.";
+            consequences.push(mismatch.to_owned());
+        }
         consequences
     }
 
