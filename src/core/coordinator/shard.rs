@@ -21,7 +21,7 @@ use std::sync::Arc;
 use ottla_activity::Rebalances;
 use ottla_base::ErrorCode;
 
-use crate::classic::transitions::{GroupTimers, GroupTransition, TimerKey};
+use crate::classic::transitions::{GroupTimers, GroupTransition, TimerAction, TimerKey};
 use crate::classic::{ClassicGroup, State};
 use crate::command::{
     Command, Heartbeat, JoinGroup, Joined, LeaveGroup, LeavingMember, LeftMember, Protocol,
@@ -169,29 +169,37 @@ impl GroupShard {
             return self.join_streams_group(request, token, now);
         }
 
-        let is_new_group = !self.groups.contains_key(request.group_id.as_str());
+        self.join_classic_group(request, token, now)
+    }
+
+    /// Handles JoinGroup for a classic group, which is created if it does not exist.
+    fn join_classic_group(
+        &mut self,
+        mut request: JoinGroup,
+        token: Token,
+        now: Now,
+    ) -> Outcome<Self> {
+        let id = std::mem::take(&mut request.group_id);
+        if self.groups.contains_key(id.as_str()) {
+            let outcome = self.with_group(&id, now, |transition| transition.join(request, token));
+            return outcome.unwrap_or_default();
+        }
+
         // The member id stems from a group that no longer exists. The error makes the client join
         // again without an id.
-        if is_new_group && !request.member_id.is_empty() {
-            return reject(&request.member_id, ErrorCode::UnknownMemberId);
+        if !request.member_id.is_empty() {
+            let joined = Joined::error(&request.member_id, ErrorCode::UnknownMemberId);
+            return Outcome::respond(token, Response::Joined(joined));
         }
 
-        let id = std::mem::take(&mut request.group_id);
-        if is_new_group {
-            let group = ClassicGroup::new(id.as_str().into(), now.wall_ms);
-            self.groups.insert(group.id.clone(), group);
-        }
+        let group = ClassicGroup::new(id.as_str().into(), now.wall_ms);
+        self.groups.insert(group.id.clone(), group);
 
-        let step = |transition: &mut GroupTransition<'_>| {
+        let outcome = self.with_group(&id, now, |transition| {
             transition.join(request, token);
-
-            // A new group needs a record in the log, unless the join has already written one.
-            if is_new_group && transition.out.records.is_empty() {
-                let record = transition.group.creation_record();
-                transition.resume_with(record, Resume::Created(transition.group.id.clone()));
-            }
-        };
-        self.with_group(&id, now, step).unwrap_or_default()
+            persist_new_group(transition);
+        });
+        outcome.unwrap_or_default()
     }
 
     /// Handles SyncGroup for a classic group, or for a classic member of a consumer group.
@@ -321,6 +329,20 @@ impl GroupShard {
         }
     }
 
+    /// Runs an expired timer of a classic group.
+    fn on_classic_timer(&mut self, key: TimerKey, action: TimerAction, now: Now) -> Outcome<Self> {
+        // The records in flight may convert the group to another type, so the timer waits for them.
+        let id = key.group().clone();
+        if self.is_writing(&id) {
+            let retry_at_ms = now.uptime_ms + TIMER_RETRY_MS;
+            self.timers.schedule(key, retry_at_ms, action);
+            return Outcome::default();
+        }
+
+        let outcome = self.with_group(&id, now, |transition| transition.on_timer(key, action));
+        outcome.unwrap_or_default()
+    }
+
     /// Removes a group whose first record could not be written, and fails its pending JoinGroup
     /// requests.
     fn undo_creation(&mut self, id: &str, error: ErrorCode) -> Outcome<Self> {
@@ -419,10 +441,14 @@ impl Machine for GroupShard {
     }
 
     fn handle(&mut self, command: Command, token: Token, now: Now) -> Outcome<Self> {
-        // `defer` keeps the command if a write of its group is in flight.
-        let Some((command, token)) = self.defer(command, token, now) else {
+        if let Some(queue) = self.write_queue(&command) {
+            queue.push_back(DeferredRequest {
+                command,
+                token,
+                since_ms: now.uptime_ms,
+            });
             return Outcome::default();
-        };
+        }
 
         // A heartbeat may queue regular expressions for matching. They are passed to the runtime's
         // pending poll in the same outcome.
@@ -452,20 +478,11 @@ impl Machine for GroupShard {
             return Some(self.handle(command, token, now));
         }
 
-        let Some((key, action)) = self.timers.pop_due(now.uptime_ms) else {
-            return self.expire_member(now);
-        };
-
-        // The records in flight may convert the group to another type, so the timer waits for them.
-        let id = key.group().clone();
-        if self.is_writing(&id) {
-            let retry_at_ms = now.uptime_ms + TIMER_RETRY_MS;
-            self.timers.schedule(key, retry_at_ms, action);
-            return Some(Outcome::default());
+        if let Some((key, action)) = self.timers.pop_due(now.uptime_ms) {
+            return Some(self.on_classic_timer(key, action, now));
         }
 
-        let outcome = self.with_group(&id, now, |transition| transition.on_timer(key, action));
-        Some(outcome.unwrap_or_default())
+        self.expire_member(now)
     }
 
     fn replay(&mut self, offset: i64, producer_id: i64, record: Record, now: Now) {
@@ -581,6 +598,14 @@ impl Machine for GroupShard {
             .into_iter()
             .map(|token| (token, Response::Failed(ErrorCode::NotCoordinator)))
             .collect()
+    }
+}
+
+/// Writes the first record of a new classic group, unless the join has already written one.
+fn persist_new_group(transition: &mut GroupTransition<'_>) {
+    if transition.out.records.is_empty() {
+        let record = transition.group.creation_record();
+        transition.resume_with(record, Resume::Created(transition.group.id.clone()));
     }
 }
 

@@ -117,13 +117,13 @@ impl GroupTransition<'_> {
 
     /// Runs the action of an expired timer.
     pub fn on_timer(&mut self, key: TimerKey, action: TimerAction) {
-        if let TimerKey::Session(_, member_id) = key {
-            return self.end_session(&member_id);
-        }
-
         match action {
-            // `EndSession` only makes the match exhaustive: session timers have returned above.
-            TimerAction::CompleteJoin | TimerAction::EndSession => self.complete_join(),
+            TimerAction::EndSession => {
+                if let TimerKey::Session(_, member_id) = key {
+                    self.end_session(&member_id);
+                }
+            }
+            TimerAction::CompleteJoin => self.complete_join(),
             TimerAction::CompleteInitialJoin {
                 delay_ms,
                 remaining_ms,
@@ -153,17 +153,7 @@ impl GroupTransition<'_> {
 
     /// Starts the join phase. It ends at once if all members have already joined.
     pub fn prepare_rebalance(&mut self, reason: &str) {
-        let generation = self.group.generation;
-        let members = self.group.members().len();
-        info!(
-            group = &*self.group.id,
-            generation, members, reason, "rebalance started"
-        );
-        self.rebalances.record(Rebalance {
-            group: self.group.id.to_string(),
-            time_ms: self.now.wall_ms,
-            reason: reason.to_owned(),
-        });
+        self.report_rebalance(reason);
 
         // The current generation ends, so the group no longer waits for its SyncGroup requests.
         if self.group.is_in(State::CompletingRebalance) {
@@ -189,6 +179,22 @@ impl GroupTransition<'_> {
         } else {
             self.schedule_join(self.group.rebalance_timeout_ms(), TimerAction::CompleteJoin);
         }
+    }
+
+    /// Logs the start of a rebalance, and records it for monitoring.
+    fn report_rebalance(&mut self, reason: &str) {
+        let generation = self.group.generation;
+        let members = self.group.members().len();
+        info!(
+            group = &*self.group.id,
+            generation, members, reason, "rebalance started"
+        );
+
+        self.rebalances.record(Rebalance {
+            group: self.group.id.to_string(),
+            time_ms: self.now.wall_ms,
+            reason: reason.to_owned(),
+        });
     }
 
     /// Removes a failed member, answers its pending requests, and starts a rebalance.
@@ -358,16 +364,7 @@ impl GroupTransition<'_> {
     pub fn complete_join(&mut self) {
         self.timers.cancel(&TimerKey::Join(self.group.id.clone()));
 
-        // A static member may just be restarting, so it stays until its session expires.
-        let missing: Vec<Arc<str>> = self
-            .group
-            .members()
-            .filter(|member| !member.is_awaiting_join() && !member.is_static())
-            .map(|member| member.id.clone())
-            .collect();
-        for id in missing {
-            self.remove_member(&id);
-        }
+        self.remove_absent_dynamic_members();
 
         let has_members = self.group.members().len() > 0;
         let has_leader = self.group.elect_joined_leader();
@@ -383,16 +380,36 @@ impl GroupTransition<'_> {
         if has_members {
             self.announce_generation();
         } else {
-            info!(
-                group = &*self.group.id,
-                generation = self.group.generation,
-                "group is empty"
-            );
-            // No SyncGroup will follow, so the generation is persisted here. Otherwise, the next
-            // coordinator would load the old members.
-            let record = self.group.metadata_record(|_| Bytes::new());
-            self.write(record, AfterCommit::Nothing);
+            self.persist_empty_generation();
         }
+    }
+
+    /// Removes the dynamic members that have not rejoined. A static member may just be restarting,
+    /// so it stays until its session expires.
+    fn remove_absent_dynamic_members(&mut self) {
+        let absent: Vec<Arc<str>> = self
+            .group
+            .members()
+            .filter(|member| !member.is_awaiting_join() && !member.is_static())
+            .map(|member| member.id.clone())
+            .collect();
+
+        for id in absent {
+            self.remove_member(&id);
+        }
+    }
+
+    /// Writes a generation without members, for which no SyncGroup will follow. Without this
+    /// record, the next coordinator would load the old members.
+    fn persist_empty_generation(&mut self) {
+        info!(
+            group = &*self.group.id,
+            generation = self.group.generation,
+            "group is empty"
+        );
+
+        let record = self.group.metadata_record(|_| Bytes::new());
+        self.write(record, AfterCommit::Nothing);
     }
 
     /// Responds to the pending JoinGroup requests, and starts to wait for SyncGroup from all

@@ -108,13 +108,13 @@ impl GroupType for Consumer {
     fn member_added(group: &mut ConsumerGroupDetails, member: &Member) {
         group.claim(&member.assigned, member.epoch);
         group.claim(&member.pending_revocation, member.epoch);
-        group.count_classic(member, |count| count + 1);
+        group.add_classic(member);
     }
 
     fn member_removed(group: &mut ConsumerGroupDetails, member: &Member) {
         group.release(&member.assigned, member.epoch);
         group.release(&member.pending_revocation, member.epoch);
-        group.count_classic(member, |count| count.saturating_sub(1));
+        group.remove_classic(member);
     }
 }
 
@@ -235,21 +235,35 @@ impl ConsumerGroup {
 }
 
 impl ConsumerGroupDetails {
-    /// Applies `change` to all counts that include this member. Ignores members of the consumer
-    /// protocol.
-    fn count_classic(&mut self, member: &Member, change: impl Fn(usize) -> usize) {
+    /// Counts a member of the classic protocol and its assignors. Ignores other members.
+    fn add_classic(&mut self, member: &Member) {
         let Some(classic) = &member.details.classic else {
             return;
         };
 
-        self.classic_members = change(self.classic_members);
-
+        self.classic_members += 1;
         for protocol in &classic.supported_protocols {
-            let supporters = self.classic_protocols.get(&protocol.name).copied();
-            match change(supporters.unwrap_or(0)) {
-                0 => self.classic_protocols.remove(&protocol.name),
-                count => self.classic_protocols.insert(protocol.name.clone(), count),
-            };
+            *self
+                .classic_protocols
+                .entry(protocol.name.clone())
+                .or_default() += 1;
+        }
+    }
+
+    /// Reverts `add_classic`. An assignor that no member supports has no entry.
+    fn remove_classic(&mut self, member: &Member) {
+        let Some(classic) = &member.details.classic else {
+            return;
+        };
+
+        self.classic_members = self.classic_members.saturating_sub(1);
+        for protocol in &classic.supported_protocols {
+            match self.classic_protocols.get_mut(&protocol.name) {
+                Some(count) if *count > 1 => *count -= 1,
+                _ => {
+                    self.classic_protocols.remove(&protocol.name);
+                }
+            }
         }
     }
 

@@ -140,7 +140,7 @@ impl MemberUpdate<'_> {
             return Err(ErrorCode::FencedInstanceId);
         }
 
-        Ok(self.replace(previous, member_id.into()))
+        Ok(self.replace_static_member(previous, member_id.into()))
     }
 }
 
@@ -160,15 +160,10 @@ fn is_unchanged(member: &Member, request: &ConsumerHeartbeat) -> bool {
 
 /// Applies a heartbeat request to a member. Omitted fields remain unchanged.
 fn apply_request(member: &mut Member, request: &ConsumerHeartbeat) {
-    let replace = |field: &mut Option<String>, value: &Option<String>| {
-        if value.is_some() {
-            field.clone_from(value);
-        }
-    };
-    replace(&mut member.instance_id, &request.instance_id);
-    replace(&mut member.rack_id, &request.rack_id);
-    replace(&mut member.details.assignor, &request.server_assignor);
-    replace(&mut member.details.regex, &request.topic_regex);
+    update_if_sent(&mut member.instance_id, &request.instance_id);
+    update_if_sent(&mut member.rack_id, &request.rack_id);
+    update_if_sent(&mut member.details.assignor, &request.server_assignor);
+    update_if_sent(&mut member.details.regex, &request.topic_regex);
 
     if request.rebalance_timeout_ms != TIMEOUT_UNCHANGED {
         member.rebalance_timeout_ms = request.rebalance_timeout_ms;
@@ -182,6 +177,12 @@ fn apply_request(member: &mut Member, request: &ConsumerHeartbeat) {
 
     // The member may have replaced a static member of the classic protocol.
     member.details.classic = None;
+}
+
+fn update_if_sent(stored: &mut Option<String>, sent: &Option<String>) {
+    if sent.is_some() {
+        stored.clone_from(sent);
+    }
 }
 
 /// Fences a member whose epoch is neither the current one nor explained by a lost response.

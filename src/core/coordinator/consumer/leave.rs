@@ -46,7 +46,7 @@ pub(super) fn after_static_leave(member: &Member) -> Member {
     Member {
         epoch: LEAVE_STATIC_EPOCH,
         pending_revocation: assignment::Owned::new(),
-        assigned: assignment::with_epoch(&member.assigned, 0),
+        assigned: assignment::reset_epochs(&member.assigned, 0),
         ..member.clone()
     }
 }

@@ -55,7 +55,7 @@ pub(super) struct Subscribed {
     /// The new group epoch.
     pub epoch: i32,
     /// The member's topic names or its regular expression have changed.
-    has_changed: bool,
+    subscription_changed: bool,
 }
 
 impl MemberUpdate<'_> {
@@ -68,26 +68,34 @@ impl MemberUpdate<'_> {
 
         let has_new_topics = old.topics != member.topics;
         let has_new_regex = old.regex() != member.regex();
+        if has_new_regex {
+            self.delete_unused_regex(old);
+            self.validate_regex(&member)?;
+        }
 
         // A new regular expression does not change the assignment until its matching topics are
-        // known. If they are not, `regex_refresh` increments the group epoch later.
-        let has_new_regex_topics = if has_new_regex {
-            self.change_regex(old, &member)?
-        } else {
-            false
-        };
+        // known. If they are not, `regex_refresh` increments the group epoch later. Without an
+        // expression, there is nothing to resolve.
+        let has_new_regex_topics =
+            has_new_regex && member.regex().is_none_or(|regex| self.is_resolved(regex));
 
         // The member's preference only matters if it changes the majority.
         let has_new_assignor = old.details.assignor != member.details.assignor
             && self.assignor_name(None) != self.assignor_name(Some(&member));
 
-        let needs_new_epoch = has_new_topics || has_new_regex_topics || has_new_assignor;
-        let epoch = self.update_epoch(&member, needs_new_epoch);
+        let epoch = if has_new_topics || has_new_regex_topics || has_new_assignor {
+            let hash = self.hash_subscribed_topics(&member);
+            self.start_epoch(hash)
+        } else if let Some(hash) = self.changed_metadata_hash(&member) {
+            self.start_epoch(hash)
+        } else {
+            self.group.epoch
+        };
 
         Ok(Subscribed {
             member,
             epoch,
-            has_changed: has_new_topics || has_new_regex,
+            subscription_changed: has_new_topics || has_new_regex,
         })
     }
 
@@ -119,7 +127,7 @@ impl MemberUpdate<'_> {
     }
 
     /// Replaces the previous instance of a static member and keeps its assignment.
-    pub fn replace(&mut self, old: &Member, new_id: Arc<str>) -> Member {
+    pub fn replace_static_member(&mut self, old: &Member, new_id: Arc<str>) -> Member {
         let group = self.group;
         let member = old.successor(new_id);
 
@@ -147,7 +155,7 @@ impl MemberUpdate<'_> {
             target_epoch,
             target,
             subscribed: &topic_ids,
-            subscription_changed: subscribed.has_changed,
+            subscription_changed: subscribed.subscription_changed,
             owned,
         };
         reconciliation
@@ -161,52 +169,56 @@ impl MemberUpdate<'_> {
         Ok(())
     }
 
-    /// Handles a changed regular expression. Deletes the old expression if no other member uses it,
-    /// and validates the new expression if the group does not have it yet.
-    ///
-    /// Returns whether the member's new topics are known at once, without a resolution.
-    fn change_regex(&mut self, old: &Member, new: &Member) -> Result<bool, ErrorCode> {
+    /// Deletes the previous regular expression of a member if no other member uses it.
+    fn delete_unused_regex(&mut self, old: &Member) {
         // The group still contains the old member, so a count of 1 is this member itself.
-        if let Some(old_regex) = old.regex()
-            && self.group.regex_subscriber_count(old_regex) == 1
+        if let Some(regex) = old.regex()
+            && self.group.regex_subscriber_count(regex) == 1
         {
-            self.records
-                .push(regex_tombstone(&self.group.id, old_regex));
+            self.records.push(regex_tombstone(&self.group.id, regex));
         }
-
-        // Without an expression, there is nothing to resolve.
-        let Some(regex) = new.regex() else {
-            return Ok(true);
-        };
-
-        let is_resolved = self.group.details.regexes.contains_key(regex);
-        // The expression is compiled only to reject an invalid one. If the group already has it, it
-        // has passed this check before.
-        if !is_resolved && self.group.regex_subscriber_count(regex) == 0 {
-            Re2Pattern::for_topics(regex).map_err(|_| ErrorCode::InvalidRegularExpression)?;
-        }
-        Ok(is_resolved)
     }
 
-    /// Returns the group epoch after this step. It is incremented if `needs_new_epoch` is set or
-    /// the metadata of the subscribed topics has changed.
-    fn update_epoch(&mut self, updated: &Member, needs_new_epoch: bool) -> i32 {
-        let group = self.group;
+    /// Rejects a member whose regular expression does not compile.
+    fn validate_regex(&self, updated: &Member) -> Result<(), ErrorCode> {
+        let Some(regex) = updated.regex() else {
+            return Ok(());
+        };
+        // If the group already has the expression, it has passed this check before.
+        if self.is_resolved(regex) || self.group.regex_subscriber_count(regex) > 0 {
+            return Ok(());
+        }
 
+        Re2Pattern::for_topics(regex).map_err(|_| ErrorCode::InvalidRegularExpression)?;
+        Ok(())
+    }
+
+    fn is_resolved(&self, regex: &str) -> bool {
+        self.group.details.regexes.contains_key(regex)
+    }
+
+    /// Returns the current metadata hash if it differs from the one that the group has stored.
+    fn changed_metadata_hash(&self, updated: &Member) -> Option<i64> {
         // The hash covers the subscriptions of all members, so it is not computed again for the
         // same topic metadata.
-        let is_hash_current = group.details.hash_checked_at == Some(self.topics.version());
-        if !needs_new_epoch && is_hash_current {
-            return group.epoch;
+        if self.group.details.hash_checked_at == Some(self.topics.version()) {
+            return None;
         }
 
-        let members = group.other_members(updated).chain([updated]);
-        let names = group.names_subscribed_by(members);
-        let hash = metadata_hash::of_topics(names, self.topics);
-        if !needs_new_epoch && hash == group.metadata_hash {
-            return group.epoch;
-        }
+        let hash = self.hash_subscribed_topics(updated);
+        (hash != self.group.metadata_hash).then_some(hash)
+    }
 
+    /// Computes the metadata hash of the topics that any member subscribes to.
+    fn hash_subscribed_topics(&self, updated: &Member) -> i64 {
+        let members = self.group.other_members(updated).chain([updated]);
+        let names = self.group.names_subscribed_by(members);
+        metadata_hash::of_topics(names, self.topics)
+    }
+
+    /// Adds the records of the next group epoch, which has this metadata hash. Returns that epoch.
+    fn start_epoch(&mut self, hash: i64) -> i32 {
+        let group = self.group;
         let epoch = group.epoch.saturating_add(1);
         self.records.push(group.epoch_record(epoch, hash));
 

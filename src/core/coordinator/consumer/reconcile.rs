@@ -115,9 +115,8 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Moves the member towards its target. It stays in `epoch` while it has partitions to revoke,
-    /// and otherwise advances to the target epoch.
-    fn advance(&self, member: &mut Member, epoch: i32) {
+    /// Splits the member's partitions into those that it retains and those that it must revoke.
+    fn split_by_target(&self, member: &Member) -> (Owned, Owned) {
         let mut retained = Owned::new();
         let mut revoked = Owned::new();
         for (topic, partition, assigned_epoch) in assignment::iter(&member.assigned) {
@@ -127,10 +126,17 @@ impl Reconciliation<'_> {
                 assignment::insert(&mut revoked, topic, partition, assigned_epoch);
             }
         }
+        (retained, revoked)
+    }
+
+    /// Moves the member towards its target. It stays in `revocation_epoch` while it has partitions
+    /// to revoke, and otherwise advances to the target epoch.
+    fn advance(&self, member: &mut Member, revocation_epoch: i32) {
+        let (mut retained, revoked) = self.split_by_target(member);
 
         // A member that has already released these partitions can skip the revocation.
         if !revoked.is_empty() && self.may_own(&revoked) {
-            return member.start_revocation(epoch, retained, revoked);
+            return member.start_revocation(revocation_epoch, retained, revoked);
         }
 
         let is_complete = self.add_free_partitions(member, &mut retained);
@@ -163,12 +169,7 @@ impl Reconciliation<'_> {
                     continue;
                 }
 
-                // The target may return a partition that this member has just revoked. The group
-                // lists the partition as owned until this step is committed, but the owner is the
-                // member itself.
-                let was_revoked_by_member =
-                    assignment::contains(&member.pending_revocation, topic, partition);
-                if was_revoked_by_member || !self.group.is_owned(topic, partition) {
+                if self.is_free_for(member, topic, partition) {
                     assignment::insert(assigned, topic, partition, self.target_epoch);
                 } else {
                     is_complete = false;
@@ -177,5 +178,14 @@ impl Reconciliation<'_> {
         }
 
         is_complete
+    }
+
+    /// Returns whether no other member owns the partition.
+    ///
+    /// The target may return a partition that this member has just revoked. The group lists the
+    /// partition as owned until this step is committed, but the owner is the member itself.
+    fn is_free_for(&self, member: &Member, topic: Uuid, partition: i32) -> bool {
+        assignment::contains(&member.pending_revocation, topic, partition)
+            || !self.group.is_owned(topic, partition)
     }
 }

@@ -19,6 +19,9 @@ use ottla_pattern::Re2Pattern;
 use crate::modern_group::topics::Topics;
 use crate::records::{ConsumerGroupRegularExpressionValue, Record, RegularExpressionKey};
 
+/// A version of the topic metadata that precedes all topics, so that every name counts as new.
+const BEFORE_ALL_TOPICS: i64 = i64::MIN;
+
 /// Topics that a member is authorized to see; a regular expression matches only these. Without an
 /// authorizer, all topics are visible.
 #[derive(Clone, Default)]
@@ -180,28 +183,34 @@ impl RegexResolution {
         has_time: impl FnMut() -> bool,
     ) -> Resolved {
         let matches = match previous {
-            // Without a previous result, all names are new: every version is after `i64::MIN`.
-            None => self.match_new_names(regex, &BTreeSet::new(), i64::MIN, has_time),
+            None => self.match_new_names(regex, &BTreeSet::new(), BEFORE_ALL_TOPICS, has_time),
             Some(Matches::Names { names, version }) => {
                 self.match_new_names(regex, names, *version, has_time)
             }
-            Some(Matches::Failed(error)) => Matches::Failed(*error),
-        };
-
-        let topics = match &matches {
-            Matches::Names { names, .. } => {
-                let visible = names.iter().filter(|name| self.visible.contains(name));
-                Some(visible.map(|name| name.to_string()).collect())
+            Some(Matches::Failed(error)) => {
+                return Resolved {
+                    matches: Matches::Failed(*error),
+                    has_just_failed: false,
+                    topics: None,
+                };
             }
-            Matches::Failed(_) => None,
         };
 
-        let had_failed = matches!(previous, Some(Matches::Failed(_)));
         Resolved {
-            has_just_failed: topics.is_none() && !had_failed,
+            has_just_failed: matches!(matches, Matches::Failed(_)),
+            topics: self.visible_matches(&matches),
             matches,
-            topics,
         }
+    }
+
+    /// Returns the matching topics that the member may describe, or `None` if matching failed.
+    fn visible_matches(&self, matches: &Matches) -> Option<BTreeSet<String>> {
+        let Matches::Names { names, .. } = matches else {
+            return None;
+        };
+
+        let visible = names.iter().filter(|name| self.visible.contains(name));
+        Some(visible.map(|name| name.to_string()).collect())
     }
 
     /// Matches the topic names that were added after `since_version`, and adds the `previous`

@@ -255,7 +255,6 @@ fn store_matches(
 
     let mut matches = BTreeMap::new();
     let mut updated = BTreeMap::new();
-    let mut has_changed = false;
     for (regex, resolved) in resolution.regexes {
         // The last subscriber may have left while the resolution was running.
         if !subscribed.contains(regex.as_str()) {
@@ -270,35 +269,56 @@ fn store_matches(
             .topics
             .or_else(|| old_topics.cloned())
             .unwrap_or_default();
-        // An unresolved expression matches no topics, so a first result without topics is no
-        // change.
-        has_changed |= match old_topics {
-            Some(old_topics) => *old_topics != new_topics,
-            None => !new_topics.is_empty(),
-        };
 
-        matches.insert(regex.clone(), resolved.matches);
-        let resolved = ResolvedRegex {
+        let stored = ResolvedRegex {
             topics: new_topics,
             version: resolution.version,
             timestamp_ms: resolution.timestamp_ms,
         };
-        updated.insert(regex, resolved);
+        updated.insert(regex.clone(), stored);
+        matches.insert(regex, resolved.matches);
+    }
+
+    let records = resolution_records(group, &subscribed, &updated, topics);
+    group.details.matches = matches;
+    records
+}
+
+/// Returns the records of the `updated` expressions, followed by a new group epoch if the group
+/// needs a new assignment.
+fn resolution_records(
+    group: &ConsumerGroup,
+    subscribed_regexes: &BTreeSet<&str>,
+    updated: &BTreeMap<String, ResolvedRegex>,
+    topics: &Topics,
+) -> Vec<Record> {
+    if updated.is_empty() {
+        return Vec::new();
     }
 
     let mut records: Vec<Record> = updated
         .iter()
         .map(|(regex, resolved)| resolved.record(&group.id, regex))
         .collect();
-    if !records.is_empty() {
-        let hash = updated_metadata_hash(group, &subscribed, &updated, topics);
-        if has_changed || hash != group.metadata_hash {
-            records.push(group.epoch_record(group.epoch.saturating_add(1), hash));
-        }
-    }
 
-    group.details.matches = matches;
+    let has_new_topics = updated
+        .iter()
+        .any(|(regex, resolved)| changes_topics(group, regex, resolved));
+    let hash = updated_metadata_hash(group, subscribed_regexes, updated, topics);
+    if has_new_topics || hash != group.metadata_hash {
+        records.push(group.epoch_record(group.epoch.saturating_add(1), hash));
+    }
     records
+}
+
+/// Returns whether `resolved` has other topics than the group has stored for the expression.
+fn changes_topics(group: &ConsumerGroup, regex: &str, resolved: &ResolvedRegex) -> bool {
+    match group.details.regexes.get(regex) {
+        Some(stored) => stored.topics != resolved.topics,
+        // An unresolved expression matches no topics, so a first result without topics is no
+        // change.
+        None => !resolved.topics.is_empty(),
+    }
 }
 
 /// Returns the metadata hash that the group has once the `updated` expressions replace the stored

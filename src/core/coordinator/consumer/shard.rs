@@ -35,24 +35,32 @@ impl GroupShard {
         now: Now,
     ) -> Outcome<Self> {
         let id: Arc<str> = request.group_id.as_str().into();
-        let is_leaving = request.member_epoch < 0;
 
-        let handled = if is_leaving {
-            self.consumer_leave(&id, &request, now)
-                .map_err(|error| self.consumer_error(error, &request))
-        } else {
-            self.consumer_join_or_update(&id, &request, now)
-        };
-        if handled.is_ok() && !is_leaving {
-            self.refresh_regexes(&id, &request, now);
-        }
-
-        let (mut step, result) = match handled {
+        let (mut step, result) = match self.consumer_heartbeat_step(&id, &request, now) {
             Ok((step, response)) => (step, Ok(response)),
             Err(error) => (GroupOutcome::default(), Err(error)),
         };
         step.response = Some((token, Response::ConsumerHeartbeat(result)));
         self.write_outcome(id, step)
+    }
+
+    /// Returns the step and the response of a heartbeat that the group accepts.
+    fn consumer_heartbeat_step(
+        &mut self,
+        id: &Arc<str>,
+        request: &ConsumerHeartbeat,
+        now: Now,
+    ) -> Result<(GroupOutcome, ConsumerHeartbeatResponse), HeartbeatError> {
+        let is_leaving = request.member_epoch < 0;
+        if is_leaving {
+            return self
+                .consumer_leave(id, request, now)
+                .map_err(|error| self.consumer_error(error, request));
+        }
+
+        let (step, response) = self.consumer_join_or_update(id, request, now)?;
+        self.refresh_regexes(id, request, now);
+        Ok((step, response))
     }
 
     /// Adds the message for the client to an error code.
@@ -118,10 +126,16 @@ impl GroupShard {
         let session_ms = config.session_timeout_ms;
 
         // A new group is only stored in the shard when its records are replayed.
-        let (new_group, records) = self.group_for_join(id, request, config)?;
+        let mut records = Vec::new();
+        let new_group = if self.consumer.contains(id) {
+            None
+        } else {
+            Some(self.create_consumer_group(id, request, config, &mut records)?)
+        };
         let Some(group) = new_group.as_ref().or_else(|| self.consumer.groups.get(id)) else {
             return Err(self.consumer_error(ErrorCode::GroupIdNotFound, request));
         };
+
         let update = MemberUpdate {
             group,
             topics: &self.topics,
@@ -182,24 +196,20 @@ impl GroupShard {
         }
     }
 
-    /// Returns the consumer group that this heartbeat creates, and the records that must precede
-    /// those of the member. The result depends on the current use of the group id:
+    /// Returns the consumer group that this heartbeat creates, and adds the records that must
+    /// precede those of the member. Both depend on the current use of the group id:
     ///
-    /// - A consumer group: no new group and no records.
     /// - Unused: an empty group and no records.
     /// - An empty classic group: an empty group, and the tombstone of the classic group.
     /// - A classic group with members: the converted group, the tombstone, and the records of the
     ///   converted group.
-    fn group_for_join(
+    fn create_consumer_group(
         &self,
         id: &Arc<str>,
         request: &ConsumerHeartbeat,
         config: &ConsumerGroupConfig,
-    ) -> Result<(Option<ConsumerGroup>, Vec<Record>), HeartbeatError> {
-        if self.consumer.contains(id) {
-            return Ok((None, Vec::new()));
-        }
-
+        records: &mut Vec<Record>,
+    ) -> Result<ConsumerGroup, HeartbeatError> {
         // Only a join creates a group, and it never takes over the id of a streams or share group.
         let has_other_type = self.streams.contains(id) || self.share.contains(id);
         if request.member_epoch != JOIN_EPOCH || has_other_type {
@@ -207,17 +217,17 @@ impl GroupShard {
         }
 
         let Some(classic) = self.groups.get(id) else {
-            return Ok((Some(ConsumerGroup::new(id.clone())), Vec::new()));
+            return Ok(ConsumerGroup::new(id.clone()));
         };
 
-        let mut records = vec![Record::GroupMetadata(classic.key(), None)];
+        records.push(Record::GroupMetadata(classic.key(), None));
         if classic.is_in(State::Empty) {
-            return Ok((Some(ConsumerGroup::new(id.clone())), records));
+            return Ok(ConsumerGroup::new(id.clone()));
         }
 
         let policy = self.config.consumer_migration;
         let group = migration::upgrade(classic, policy, config.max_size, &self.topics)?;
         records.extend(group.creation_records());
-        Ok((Some(group), records))
+        Ok(group)
     }
 }

@@ -59,7 +59,7 @@ pub fn partitions(sets: &[&Owned]) -> Partitions {
 }
 
 /// Returns the same partitions, all with the given epoch.
-pub fn with_epoch(owned: &Owned, epoch: i32) -> Owned {
+pub fn reset_epochs(owned: &Owned, epoch: i32) -> Owned {
     let mut updated = Owned::new();
     for (topic, partition, _) in iter(owned) {
         insert(&mut updated, topic, partition, epoch);
@@ -68,7 +68,7 @@ pub fn with_epoch(owned: &Owned, epoch: i32) -> Owned {
 }
 
 /// Returns the partitions as owned partitions that were assigned in the given epoch.
-pub fn in_epoch(partitions: &Partitions, epoch: i32) -> Owned {
+pub fn to_owned_in_epoch(partitions: &Partitions, epoch: i32) -> Owned {
     let mut owned = Owned::new();
     for (topic, partitions) in partitions {
         let epochs = partitions.iter().map(|partition| (*partition, epoch));

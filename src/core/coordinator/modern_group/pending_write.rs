@@ -90,24 +90,12 @@ impl GroupShard {
         outcome
     }
 
-    /// Queues a request if records of its group are being written. Otherwise returns it.
-    pub(crate) fn defer(
+    /// Returns the queue in which the command must wait, if records of its group are being written.
+    pub(crate) fn write_queue(
         &mut self,
-        command: Command,
-        token: Token,
-        now: Now,
-    ) -> Option<(Command, Token)> {
-        let group = command.member_group();
-        let Some(queue) = group.and_then(|group| self.writing.get_mut(group)) else {
-            return Some((command, token));
-        };
-
-        queue.push_back(DeferredRequest {
-            command,
-            token,
-            since_ms: now.uptime_ms,
-        });
-        None
+        command: &Command,
+    ) -> Option<&mut VecDeque<DeferredRequest<Command>>> {
+        self.writing.get_mut(command.member_group()?)
     }
 
     /// Called when the records of a group were written or the write failed. Continues with the

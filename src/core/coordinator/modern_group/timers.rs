@@ -84,7 +84,7 @@ impl MemberTimers {
 
     /// Starts the join timeout. It begins with the first heartbeat response that requests a rejoin,
     /// and later ones do not extend it.
-    pub fn join<T: GroupType>(&mut self, group: &Arc<str>, member: &Member<T>, now: Now) {
+    pub fn await_rejoin<T: GroupType>(&mut self, group: &Arc<str>, member: &Member<T>, now: Now) {
         if self.is_running(Wait::Join, group, &member.id) {
             return;
         }
@@ -99,6 +99,24 @@ impl MemberTimers {
 
     pub fn cancel(&mut self, wait: Wait, group: &Arc<str>, member: &Arc<str>) {
         self.timers.cancel(&key(wait, group, member));
+    }
+
+    /// Starts the session of a loaded member, and the timeout of a revocation that is in progress.
+    fn restart<T: GroupType>(
+        &mut self,
+        group: &Arc<str>,
+        member: &Member<T>,
+        session_timeout_ms: i32,
+        now: Now,
+    ) {
+        self.start(Wait::Session, group, &member.id, session_timeout_ms, now);
+        self.revocation(group, member, now);
+    }
+
+    /// Schedules an expired timer again, after a short delay.
+    fn retry(&mut self, key: TimerKey, epoch: RevocationEpoch, now: Now) {
+        self.timers
+            .schedule(key, now.uptime_ms + TIMER_RETRY_MS, epoch);
     }
 
     /// Cancels all timers of a removed member.
@@ -123,22 +141,31 @@ impl GroupShard {
     /// Handles one expired timer, if any.
     pub(crate) fn expire_member(&mut self, now: Now) -> Option<Outcome<Self>> {
         let (key, epoch) = self.member_timers.timers.pop_due(now.uptime_ms)?;
-        let retry_at_ms = now.uptime_ms + TIMER_RETRY_MS;
 
         // A group executes one step at a time, so the timer waits for the write in flight.
         if self.is_writing(&key.group) {
-            self.member_timers.timers.schedule(key, retry_at_ms, epoch);
+            self.member_timers.retry(key, epoch, now);
             return Some(Outcome::default());
         }
 
-        // This timer removes no member. It ends the delay before a streams group's first
-        // assignment.
-        if key.wait == Wait::FirstAssignment {
-            return Some(self.first_assignment(key.group, now));
-        }
+        let outcome = match key.wait {
+            Wait::FirstAssignment => self.first_assignment(key.group, now),
+            Wait::Session | Wait::Revocation | Wait::Join | Wait::Sync => {
+                self.remove_timed_out_member(key, epoch, now)
+            }
+        };
+        Some(outcome)
+    }
 
+    /// Starts the write that removes the member of an expired timer, if the timer still applies.
+    fn remove_timed_out_member(
+        &mut self,
+        key: TimerKey,
+        epoch: RevocationEpoch,
+        now: Now,
+    ) -> Outcome<Self> {
         let Some(step) = self.timed_out_member_removal(&key, epoch, now) else {
-            return Some(Outcome::default());
+            return Outcome::default();
         };
 
         let id = key.group.clone();
@@ -152,8 +179,8 @@ impl GroupShard {
 
         // The timer is scheduled again, so that the removal is retried if the write fails. A
         // successful write cancels all timers of the member.
-        self.member_timers.timers.schedule(key, retry_at_ms, epoch);
-        Some(self.write_outcome(id, step))
+        self.member_timers.retry(key, epoch, now);
+        self.write_outcome(id, step)
     }
 
     /// Returns the step that removes a member whose timer has expired, or `None` if the member has
@@ -188,9 +215,6 @@ impl GroupShard {
             return;
         }
 
-        // The timers are moved out, because the loops borrow the rest of the shard.
-        let mut timers = std::mem::take(&mut self.member_timers);
-
         for (id, group) in &self.consumer.groups {
             let timeout_ms = self.managed_config(id).consumer.session_timeout_ms;
             for member in group.members() {
@@ -198,9 +222,15 @@ impl GroupShard {
                 // revocation timer: its next heartbeat is told to rejoin, which starts the join
                 // timer.
                 if let Some(classic_timeout_ms) = member.classic_session_timeout_ms() {
-                    timers.start(Wait::Session, id, &member.id, classic_timeout_ms, now);
+                    self.member_timers.start(
+                        Wait::Session,
+                        id,
+                        &member.id,
+                        classic_timeout_ms,
+                        now,
+                    );
                 } else {
-                    restart(&mut timers, id, member, timeout_ms, now);
+                    self.member_timers.restart(id, member, timeout_ms, now);
                 }
             }
         }
@@ -208,18 +238,16 @@ impl GroupShard {
         for (id, group) in &self.streams.groups {
             let timeout_ms = self.managed_config(id).streams.session_timeout_ms;
             for member in group.members() {
-                restart(&mut timers, id, member, timeout_ms, now);
+                self.member_timers.restart(id, member, timeout_ms, now);
             }
         }
 
         for (id, group) in &self.share.groups {
             let timeout_ms = self.managed_config(id).share.session_timeout_ms;
             for member in group.members() {
-                restart(&mut timers, id, member, timeout_ms, now);
+                self.member_timers.restart(id, member, timeout_ms, now);
             }
         }
-
-        self.member_timers = timers;
     }
 }
 
@@ -235,16 +263,4 @@ fn timed_out_member<'a, T: GroupType>(
         Some(epoch) if member.epoch != epoch => None,
         _ => Some(member),
     }
-}
-
-/// Starts the session of a member, and the timeout of a revocation that is in progress.
-fn restart<T: GroupType>(
-    timers: &mut MemberTimers,
-    group: &Arc<str>,
-    member: &Member<T>,
-    session_timeout_ms: i32,
-    now: Now,
-) {
-    timers.start(Wait::Session, group, &member.id, session_timeout_ms, now);
-    timers.revocation(group, member, now);
 }

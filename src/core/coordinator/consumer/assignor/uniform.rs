@@ -42,50 +42,27 @@ fn assign_same_subscription(
     topics: &Topics,
 ) -> Assignment {
     let mut unassigned = all_partitions(subscribed, topics);
-
-    // Each member receives `quota` partitions, and `extra` members receive one more.
-    let quota = unassigned.len() / members.len().max(1);
-    let mut extra = unassigned.len() % members.len().max(1);
+    let mut quotas = Quotas::new(unassigned.len(), members.len());
 
     // First, the members keep as many of their previous partitions as their quota allows.
     let mut assignment = Assignment::new();
     // Members below their quota, with the number of partitions that each still needs.
     let mut unfilled: Vec<(&Arc<str>, usize)> = Vec::new();
-    for (index, (id, member)) in members.iter().enumerate() {
-        let mut takes_extra = extra > 0;
-        let mut capacity = quota + usize::from(takes_extra);
+    for (id, member) in members {
+        let retained = take_previous(&member.target, quotas.largest(), &mut unassigned);
+        let retained_count: usize = retained.values().map(BTreeSet::len).sum();
 
-        let mut retained = Partitions::new();
-        for (topic, partition) in pairs(&member.target) {
-            // Partitions that are no longer assignable or already belong to another member do not
-            // count towards the quota.
-            if capacity > 0 && unassigned.remove(&(topic, partition)) {
-                retained.entry(topic).or_default().insert(partition);
-                capacity -= 1;
-            }
-        }
-
-        // The larger quota should go to members that can fill it with their previous partitions,
-        // because fewer partitions move then. Example: there are 3 partitions, A had one and B had
-        // two. If A took the larger quota, a partition would move from B to A for no gain. A
-        // therefore passes it on, unless too few members follow to take all extra partitions.
-        let later_members = members.len() - index - 1;
-        if takes_extra && capacity > 0 && later_members >= extra {
-            takes_extra = false;
-            capacity -= 1;
-        }
-        extra -= usize::from(takes_extra);
-
-        if capacity > 0 {
-            unfilled.push((id, capacity));
+        let quota = quotas.take(retained_count);
+        if retained_count < quota {
+            unfilled.push((id, quota - retained_count));
         }
         assignment.insert(id.clone(), retained);
     }
 
     // Then, the remaining partitions fill the members that are below their quota.
-    for (id, capacity) in unfilled {
+    for (id, missing_count) in unfilled {
         let target = assignment.entry(id.clone()).or_default();
-        for _ in 0..capacity {
+        for _ in 0..missing_count {
             let Some((topic, partition)) = unassigned.pop_first() else {
                 break;
             };
@@ -95,6 +72,72 @@ fn assign_same_subscription(
     debug_assert!(unassigned.is_empty(), "the quotas add up to all partitions");
 
     assignment
+}
+
+/// Takes up to `count_max` of a member's previous partitions out of `unassigned`. Partitions that
+/// are no longer assignable or already belong to another member do not count.
+fn take_previous(
+    previous: &Partitions,
+    count_max: usize,
+    unassigned: &mut BTreeSet<(Uuid, i32)>,
+) -> Partitions {
+    let mut retained = Partitions::new();
+    let mut count = 0;
+    for (topic, partition) in pairs(previous) {
+        if count == count_max {
+            break;
+        }
+
+        let was_unassigned = unassigned.remove(&(topic, partition));
+        if was_unassigned {
+            retained.entry(topic).or_default().insert(partition);
+            count += 1;
+        }
+    }
+    retained
+}
+
+/// The quotas that are not given to a member yet. If the partitions cannot be divided evenly, some
+/// members receive one extra partition.
+struct Quotas {
+    /// Number of partitions that every member receives.
+    base: usize,
+    extras_left: usize,
+    members_left: usize,
+}
+
+impl Quotas {
+    fn new(partition_count: usize, member_count: usize) -> Self {
+        Self {
+            base: partition_count / member_count.max(1),
+            extras_left: partition_count % member_count.max(1),
+            members_left: member_count,
+        }
+    }
+
+    /// Returns the largest quota that the next member can receive.
+    fn largest(&self) -> usize {
+        self.base + usize::from(self.extras_left > 0)
+    }
+
+    /// Takes the quota of the next member, which keeps `retained_count` of its previous partitions.
+    ///
+    /// The larger quota should go to members that can fill it with their previous partitions,
+    /// because fewer partitions move then. Example: there are 3 partitions, A had one and B had
+    /// two. If A took the larger quota, a partition would move from B to A for no gain. A therefore
+    /// passes it on, unless too few members follow to take all extra partitions.
+    fn take(&mut self, retained_count: usize) -> usize {
+        self.members_left -= 1;
+
+        let has_retained_extra = retained_count > self.base;
+        let must_take_extra = self.members_left < self.extras_left;
+        if has_retained_extra || must_take_extra {
+            self.extras_left -= 1;
+            self.base + 1
+        } else {
+            self.base
+        }
+    }
 }
 
 fn all_partitions(subscribed: &BTreeSet<Uuid>, topics: &Topics) -> BTreeSet<(Uuid, i32)> {

@@ -21,7 +21,7 @@ use crate::machine::{Now, Outcome};
 use crate::modern_group::GroupOutcome;
 use crate::modern_group::assignment;
 use crate::modern_group::topics::Topics;
-use crate::records::ClassicProtocol;
+use crate::records::{ClassicProtocol, Record};
 use crate::shard::GroupShard;
 
 /// A classic group whose record is being written.
@@ -110,20 +110,21 @@ fn conversion_step(
     topics: &Topics,
     now: Now,
 ) -> Result<GroupOutcome, SchemaError> {
-    let mut classic = to_classic_group(group, members, topics, now)?;
-    let mut records = group.tombstones(replaced);
+    let classic = to_classic_group(group, members, topics, now)?;
 
     // The coordinator may fail over after this record is committed but before the members have
     // rejoined. The next coordinator would load a stable group and never finish the assignment. A
     // record with members but no leader tells it to start a rebalance
-    // (`ClassicGroup::from_record`). The leader is removed only for the record; the group in memory
-    // keeps it.
-    let leader = classic.leader.clone();
-    if rebalance_reason.is_some() {
-        classic.leader = None;
+    // (`ClassicGroup::from_record`).
+    let mut classic_record = classic.metadata_record(|member| member.assignment.clone());
+    if rebalance_reason.is_some()
+        && let Record::GroupMetadata(_, Some(value)) = &mut classic_record
+    {
+        value.leader = None;
     }
-    records.push(classic.metadata_record(|member| member.assignment.clone()));
-    classic.leader = leader;
+
+    let mut records = group.tombstones(replaced);
+    records.push(classic_record);
 
     let downgraded = Downgraded {
         group: classic,

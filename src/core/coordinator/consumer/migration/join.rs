@@ -21,6 +21,7 @@ use ottla_base::ids::uuid_to_string;
 use super::{MigrationPolicy, downgrade};
 use crate::classic::ClassicGroup;
 use crate::command::{Command, JoinGroup, Joined, Protocol, Response, TIMEOUT_UNCHANGED};
+use crate::config::ConsumerGroupConfig;
 use crate::consumer::group::ConsumerGroup;
 use crate::consumer::member::{ConsumerMemberDetails, Member};
 use crate::consumer::member_update::{MemberUpdate, Subscribed};
@@ -30,6 +31,17 @@ use crate::modern_group::assignment::Partitions;
 use crate::modern_group::{GroupOutcome, Wait};
 use crate::records::{ClassicMemberMetadata, ClassicProtocol, Record};
 use crate::shard::GroupShard;
+
+/// Effect of an accepted JoinGroup request on a consumer group.
+struct ClassicJoin {
+    /// The member as it is once the records are committed.
+    member: Member,
+    protocol_name: String,
+    /// Records of the member, and of the group epoch and the target if these change.
+    records: Vec<Record>,
+    /// The step that converts the group, if the join causes a downgrade.
+    downgrade_step: Option<GroupOutcome>,
+}
 
 impl GroupShard {
     /// Handles JoinGroup for a consumer group. An empty group becomes a classic group.
@@ -100,23 +112,62 @@ impl GroupShard {
         self.admit_classic(group, request, &member_id, config.max_size)?;
 
         // A dynamic member first receives its id, and then joins again with it (KIP-394).
-        let instance_id = request.group_instance_id.as_deref();
-        let needs_id = request.member_id.is_empty() && instance_id.is_none();
+        let needs_id = request.member_id.is_empty() && request.group_instance_id.is_none();
         if needs_id && request.requires_known_member_id {
             let joined = Joined::error(&member_id, ErrorCode::MemberIdRequired);
             return Ok((GroupOutcome::default(), joined));
         }
 
-        // The request takes the same steps as a heartbeat of the consumer protocol.
+        let mut join = self.compute_classic_join(group, request, member_id, config, now)?;
+        // Unless the records start a new group epoch, the subscribed topics are unchanged, and
+        // later requests can skip that check.
+        self.mark_hash_checked(id, &join.records);
+        self.member_timers.cancel(Wait::Join, id, &join.member.id);
+
+        let step = match join.downgrade_step {
+            None => {
+                self.await_sync(id, &join.member, request.session_timeout_ms, now);
+                GroupOutcome::records(join.records)
+            }
+            // The records of the member precede those of the downgrade. The classic group starts
+            // its own timers.
+            Some(mut step) => {
+                join.records.append(&mut step.records);
+                step.records = join.records;
+                step
+            }
+        };
+        Ok((step, join_response(&join.member, join.protocol_name)))
+    }
+
+    /// Starts the timers of a member that has joined and must send SyncGroup next.
+    fn await_sync(&mut self, id: &Arc<str>, member: &Member, session_timeout_ms: i32, now: Now) {
+        let timers = &mut self.member_timers;
+        timers.start(Wait::Session, id, &member.id, session_timeout_ms, now);
+        timers.start(Wait::Sync, id, &member.id, member.rebalance_timeout_ms, now);
+    }
+
+    /// Computes the effect of a join, in the same steps as for a heartbeat of the consumer
+    /// protocol.
+    fn compute_classic_join(
+        &self,
+        group: &ConsumerGroup,
+        request: &JoinGroup,
+        member_id: Arc<str>,
+        config: &ConsumerGroupConfig,
+        now: Now,
+    ) -> Result<ClassicJoin, ErrorCode> {
         let mut update = MemberUpdate {
             group,
             topics: &self.topics,
             config,
             executor: self.config.executor,
             now_ms: now.wall_ms,
-            is_oversized: self.is_oversized(id, now),
+            is_oversized: self.is_oversized(&group.id, now),
             records: Vec::new(),
         };
+
+        let instance_id = request.group_instance_id.as_deref();
         let static_member = instance_id.and_then(|instance_id| group.static_member(instance_id));
         let old = member_before_join(&mut update, request, static_member, member_id)?;
         let (protocol_name, subscription) = parse_subscription(&request.protocols)?;
@@ -124,37 +175,24 @@ impl GroupShard {
         let mut subscribed = update.subscribe(&old, updated)?;
 
         let owned = subscription.owned(update.topics);
-        let mut step = match static_member {
+        let downgrade_step = match static_member {
             Some(replaced) if self.replaces_last_consumer(group, replaced) => {
-                replace_and_downgrade(&mut update, replaced, &mut subscribed, &owned, now)?
+                let step =
+                    replace_and_downgrade(&mut update, replaced, &mut subscribed, &owned, now)?;
+                Some(step)
             }
             _ => {
                 update.assign(&mut subscribed, Some(&owned))?;
-                GroupOutcome::default()
+                None
             }
         };
 
-        let mut records = update.records;
-        let member = subscribed.member;
-        // Unless the records start a new group epoch, the subscribed topics are unchanged, and
-        // later requests can skip that check.
-        self.mark_hash_checked(id, &records);
-
-        // The member has rejoined and must send SyncGroup next. After a downgrade, the classic
-        // group starts its own timers instead.
-        let timers = &mut self.member_timers;
-        timers.cancel(Wait::Join, id, &member.id);
-        if step.downgraded.is_none() {
-            let session_timeout_ms = request.session_timeout_ms;
-            timers.start(Wait::Session, id, &member.id, session_timeout_ms, now);
-            timers.start(Wait::Sync, id, &member.id, member.rebalance_timeout_ms, now);
-        }
-
-        // The records of the member precede those of a downgrade.
-        records.append(&mut step.records);
-        step.records = records;
-
-        Ok((step, join_response(&member, protocol_name)))
+        Ok(ClassicJoin {
+            member: subscribed.member,
+            protocol_name,
+            records: update.records,
+            downgrade_step,
+        })
     }
 
     /// Checks that the migration policy, the size and the protocols of the group allow this member.
@@ -250,7 +288,7 @@ fn member_before_join(
 
     if let Some(static_member) = static_member {
         if !has_member_id {
-            return Ok(update.replace(static_member, member_id));
+            return Ok(update.replace_static_member(static_member, member_id));
         }
         // A newer instance has taken over the instance id.
         if static_member.id != member_id {

@@ -25,7 +25,7 @@ use crate::machine::{Now, Outcome, Token};
 use crate::modern_group::assignment;
 use crate::modern_group::topics::Topics;
 use crate::modern_group::{GroupOutcome, MemberState, Wait};
-use crate::records::ClassicMemberMetadata;
+use crate::records::{ClassicMemberMetadata, ClassicProtocol};
 use crate::shard::GroupShard;
 
 impl GroupShard {
@@ -58,13 +58,7 @@ impl GroupShard {
 
         // The JoinGroup response named the member's first protocol.
         let protocol = classic.supported_protocols.first();
-        let protocol_name = protocol.map(|protocol| protocol.name.as_str());
-        let differs = |requested: &Option<String>, current: Option<&str>| {
-            requested.is_some() && requested.as_deref() != current
-        };
-        if differs(&request.protocol_type, Some(PROTOCOL_TYPE))
-            || differs(&request.protocol_name, protocol_name)
-        {
+        if !matches_protocol(&request, protocol) {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
 
@@ -73,7 +67,7 @@ impl GroupShard {
         // revocation is complete, and only learns from this response which partitions to give up.
         let has_newer_target = group.assignment_epoch > member.epoch;
         if has_newer_target && member.state != MemberState::UnrevokedPartitions {
-            self.member_timers.join(&id, member, now);
+            self.member_timers.await_rejoin(&id, member, now);
             return Err(ErrorCode::RebalanceInProgress);
         }
 
@@ -118,7 +112,7 @@ impl GroupShard {
             .start(Wait::Session, &id, &member.id, timeout_ms, now);
 
         if must_rejoin(group, member) {
-            self.member_timers.join(&id, member, now);
+            self.member_timers.await_rejoin(&id, member, now);
             return Err(ErrorCode::RebalanceInProgress);
         }
 
@@ -167,6 +161,18 @@ impl GroupShard {
         step.response = Some((token, Response::Left(results)));
         self.write_outcome(id, step)
     }
+}
+
+/// Returns whether the request has the protocol type of consumers and the name of `protocol`. A
+/// request may omit both.
+fn matches_protocol(request: &SyncGroup, protocol: Option<&ClassicProtocol>) -> bool {
+    let sent_type = request.protocol_type.as_deref();
+    let sent_name = request.protocol_name.as_deref();
+    let expected_name = protocol.map(|protocol| protocol.name.as_str());
+
+    let has_same_type = sent_type.is_none() || sent_type == Some(PROTOCOL_TYPE);
+    let has_same_name = sent_name.is_none() || sent_name == expected_name;
+    has_same_type && has_same_name
 }
 
 /// Returns whether a join would move the member towards its target assignment.

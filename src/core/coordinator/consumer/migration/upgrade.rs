@@ -41,41 +41,58 @@ pub(in crate::consumer) fn upgrade(
     max_size: usize,
     topics: &Topics,
 ) -> Result<ConsumerGroup, HeartbeatError> {
-    // To the joining member, a group that cannot be converted is not a consumer group, which is
-    // reported as GROUP_ID_NOT_FOUND.
-    let refuse = |reason: &str| {
-        tracing::info!(
-            group = %classic.id,
-            reason,
-            "cannot upgrade classic group to the consumer protocol"
-        );
-        let message = format!(
-            "Cannot upgrade classic group {} to consumer group because {reason}.",
-            classic.id
-        );
-        HeartbeatError::new(ErrorCode::GroupIdNotFound, message)
-    };
+    check_upgrade(classic, policy, max_size)
+        .and_then(|()| to_consumer_group(classic, topics))
+        .map_err(|error| refuse_upgrade(classic, &error))
+}
 
+/// Logs why the group cannot be converted, and returns the error for the joining member. To that
+/// member, the group is not a consumer group, which is reported as GROUP_ID_NOT_FOUND.
+fn refuse_upgrade(classic: &ClassicGroup, error: &NotConvertible) -> HeartbeatError {
+    let reason = error.to_string();
+    tracing::info!(
+        group = %classic.id,
+        reason = reason.as_str(),
+        "cannot upgrade classic group to the consumer protocol"
+    );
+
+    let message = format!(
+        "Cannot upgrade classic group {} to consumer group because {reason}.",
+        classic.id
+    );
+    HeartbeatError::new(ErrorCode::GroupIdNotFound, message)
+}
+
+/// Checks that the migration policy, the protocol type and the size of the group allow an upgrade.
+fn check_upgrade(
+    classic: &ClassicGroup,
+    policy: MigrationPolicy,
+    max_size: usize,
+) -> Result<(), NotConvertible> {
     if !policy.allows_upgrade() {
-        return Err(refuse("online upgrade is disabled"));
+        return Err(NotConvertible::Disabled);
     }
     if !classic.uses_consumer_protocol() {
-        return Err(refuse(
-            "the group does not use the consumer embedded protocol",
-        ));
+        return Err(NotConvertible::OtherProtocolType);
     }
     if classic.members().len() > max_size {
-        return Err(refuse(
-            "the group size exceeds the consumer group maximum size",
-        ));
+        return Err(NotConvertible::TooLarge);
     }
 
+    Ok(())
+}
+
+/// Converts the group and all its members.
+fn to_consumer_group(
+    classic: &ClassicGroup,
+    topics: &Topics,
+) -> Result<ConsumerGroup, NotConvertible> {
     // A group without a completed generation has not selected a protocol yet.
     let protocol = classic
         .protocol
         .clone()
-        .or_else(|| classic.select_protocol());
-    let protocol = protocol.ok_or_else(|| refuse("the members have no common assignor"))?;
+        .or_else(|| classic.select_protocol())
+        .ok_or(NotConvertible::NoCommonAssignor)?;
 
     let mut group = ConsumerGroup::new(classic.id.clone());
     group.epoch = classic.generation;
@@ -86,8 +103,7 @@ pub(in crate::consumer) fn upgrade(
     let mut members: Vec<&ClassicMember> = classic.members().collect();
     members.sort_by_key(|member| member.assignment.is_empty());
     for member in members {
-        let member = to_consumer_member(member, &protocol, &group, topics)
-            .map_err(|error| refuse(&error.to_string()))?;
+        let member = to_consumer_member(member, &protocol, &group, topics)?;
         let target = assignment::partitions(&[&member.assigned]);
         group.targets.insert(member.id.clone(), target);
         group.insert(member);
@@ -109,9 +125,17 @@ pub(in crate::consumer) fn upgrade(
     Ok(group)
 }
 
-/// Reason why a member cannot be converted. The text completes the error message of the heartbeat.
+/// Reason why a group cannot be converted. The text completes the error message of the heartbeat.
 #[derive(Debug, thiserror::Error)]
 enum NotConvertible {
+    #[error("online upgrade is disabled")]
+    Disabled,
+    #[error("the group does not use the consumer embedded protocol")]
+    OtherProtocolType,
+    #[error("the group size exceeds the consumer group maximum size")]
+    TooLarge,
+    #[error("the members have no common assignor")]
+    NoCommonAssignor,
     #[error("the embedded consumer protocol is malformed")]
     Malformed(#[from] SchemaError),
     #[error(
@@ -157,7 +181,7 @@ fn to_consumer_member(
         },
         epoch: group.epoch,
         previous_epoch: group.epoch,
-        assigned: assignment::in_epoch(&assigned, group.epoch),
+        assigned: assignment::to_owned_in_epoch(&assigned, group.epoch),
         ..Member::new(classic.id.clone())
     })
 }
