@@ -25,7 +25,6 @@ use crate::consumer::ConsumerGroup;
 use crate::machine::{AfterCommit, Now, Outcome, Token};
 use crate::records::{OffsetCommitKey, OffsetCommitValue, Record};
 use crate::shard::GroupShard;
-use crate::streams::group::StreamsGroup;
 use crate::transaction::state::NO_PRODUCER_ID;
 use store::{Committed, NO_EXPIRE_TIMESTAMP, Partitions, Topics, Unstable, tombstone};
 
@@ -86,7 +85,8 @@ impl GroupShard {
         Outcome::write(records, token, Response::Offsets(results))
     }
 
-    /// Checks whether the group accepts commits from this client.
+    /// Checks whether the group accepts commits from this client. A classic group does so in a step
+    /// of its state machine, which can change the group.
     fn accept_commit(&mut self, request: &CommitOffsets, now: Now) -> Result<(), ErrorCode> {
         if let Some(group) = self.consumer.groups.get(request.group_id.as_str()) {
             return self.check_consumer_group_commit(group, request);
@@ -99,14 +99,8 @@ impl GroupShard {
             return Err(ErrorCode::GroupIdNotFound);
         }
 
-        // A classic group checks the commit in a step of its own state machine. `with_group` runs
-        // that step, and returns `None` if there is no classic group with this id.
-        let mut accepted = Ok(());
-        let classic_outcome = self.with_group(&request.group_id, now, |transition| {
-            accepted = transition.accept_commit(request)
-        });
-        if classic_outcome.is_some() {
-            return accepted;
+        if let Some(result) = self.accept_classic_group_commit(request, now) {
+            return result;
         }
 
         // The group does not exist. A commit without a generation (-1) creates it as a simple
@@ -119,6 +113,20 @@ impl GroupShard {
         } else {
             Err(ErrorCode::IllegalGeneration)
         }
+    }
+
+    /// Passes a commit to the state machine of a classic group. Returns `None` if there is no
+    /// classic group with this id.
+    fn accept_classic_group_commit(
+        &mut self,
+        request: &CommitOffsets,
+        now: Now,
+    ) -> Option<Result<(), ErrorCode>> {
+        let mut result = Ok(());
+        self.with_group(&request.group_id, now, |transition| {
+            result = transition.accept_commit(request);
+        })?;
+        Some(result)
     }
 
     /// Checks a commit to a consumer group. The whole request fails if the member may no longer
@@ -246,8 +254,7 @@ impl GroupShard {
             return fail(ErrorCode::GroupIdNotFound);
         }
 
-        let classic_groups = &self.groups;
-        let classic = classic_groups.get(id);
+        let classic = self.groups.get(id);
         if let Some(group) = classic
             && !group.is_in(State::Empty)
             && !group.uses_consumer_protocol()
@@ -255,18 +262,10 @@ impl GroupShard {
             return fail(ErrorCode::NonEmptyGroup);
         }
 
-        let consumer = self.consumer.groups.get(id);
-        let streams = self.streams.groups.get(id);
-        let consumer_topics = consumer
-            .map(|group| group.names_subscribed_by(group.members()))
-            .unwrap_or_default();
-        let streams_topics = streams
-            .map(StreamsGroup::subscribed_names)
-            .unwrap_or_default();
+        let modern_topics = self.topics_subscribed_by_modern_group(id);
         let is_subscribed = |topic: &str| {
-            classic.is_some_and(|group| group.is_subscribed_to(topic))
-                || streams_topics.contains(topic)
-                || consumer_topics.contains(topic)
+            modern_topics.contains(topic)
+                || classic.is_some_and(|group| group.is_subscribed_to(topic))
         };
 
         let mut records = Vec::new();
@@ -295,6 +294,18 @@ impl GroupShard {
         }
 
         Outcome::write(records, token, Response::Offsets(results))
+    }
+
+    /// Returns the topics that the consumer or streams group with this id subscribes to.
+    fn topics_subscribed_by_modern_group(&self, id: &str) -> BTreeSet<&str> {
+        let mut topics = BTreeSet::new();
+        if let Some(group) = self.consumer.groups.get(id) {
+            topics.append(&mut group.names_subscribed_by(group.members()));
+        }
+        if let Some(group) = self.streams.groups.get(id) {
+            topics.append(&mut group.subscribed_names());
+        }
+        topics
     }
 
     /// Removes deleted topics from all groups: their offsets, and their share partitions.

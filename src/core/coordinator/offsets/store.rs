@@ -152,7 +152,7 @@ impl OffsetStore {
     pub fn remove(&mut self, key: &OffsetCommitKey) {
         remove_offset(&mut self.committed, key);
 
-        let producer_ids = self.remove_from_index(&key.group, &key.topic, key.partition, None);
+        let producer_ids = self.remove_partition_from_index(key);
         for producer_id in producer_ids {
             if let Some(pending) = self.pending.get_mut(&producer_id) {
                 remove_offset(pending, key);
@@ -171,7 +171,7 @@ impl OffsetStore {
         for (group, topics) in pending {
             for (topic, partitions) in topics {
                 for (partition, offset) in partitions {
-                    self.remove_from_index(&group, &topic, partition, Some(producer_id));
+                    self.remove_producer_from_index(&group, &topic, partition, producer_id);
                     if committed {
                         self.commit_if_newer(&group, &topic, partition, offset);
                     }
@@ -248,40 +248,46 @@ impl OffsetStore {
             .collect()
     }
 
-    /// Removes one producer from the index entry of a partition, or all producers for `None`.
-    /// Returns the removed producer ids.
-    fn remove_from_index(
+    /// Removes the index entry of a partition. Returns the producers that it listed.
+    fn remove_partition_from_index(&mut self, key: &OffsetCommitKey) -> BTreeSet<i64> {
+        let Some(partitions) = self.pending_index.get_mut(&key.group) else {
+            return BTreeSet::new();
+        };
+
+        let producer_ids = partitions.remove(&(key.topic.clone(), key.partition));
+        if partitions.is_empty() {
+            self.pending_index.remove(&key.group);
+        }
+        producer_ids.unwrap_or_default()
+    }
+
+    /// Removes one producer from the index entry of a partition, and the entries that become empty.
+    fn remove_producer_from_index(
         &mut self,
         group: &str,
         topic: &str,
         partition: i32,
-        producer_id: Option<i64>,
-    ) -> BTreeSet<i64> {
+        producer_id: i64,
+    ) {
         let Some(partitions) = self.pending_index.get_mut(group) else {
-            return BTreeSet::new();
+            return;
         };
         let key = (topic.to_owned(), partition);
         let Some(producers) = partitions.get_mut(&key) else {
-            return BTreeSet::new();
+            return;
         };
         debug_assert!(
             !producers.is_empty(),
             "an empty entry would keep the partition unstable"
         );
 
-        let removed = match producer_id {
-            Some(producer_id) => producers.take(&producer_id).into_iter().collect(),
-            None => std::mem::take(producers),
-        };
-
+        producers.remove(&producer_id);
         if producers.is_empty() {
             partitions.remove(&key);
         }
         if partitions.is_empty() {
             self.pending_index.remove(group);
         }
-
-        removed
     }
 }
 

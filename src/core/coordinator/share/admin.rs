@@ -47,7 +47,7 @@ fn described_member(member: &Member, topics: &Topics) -> DescribedShareMember {
 /// Returns the records that remove a member. The group epoch is incremented, so its partitions are
 /// assigned to other members.
 pub(crate) fn removal(group: &ShareGroup, member: &Member, topics: &Topics) -> Vec<Record> {
-    let remaining_topics = group.subscribed_names(&member.id, None);
+    let remaining_topics = group.subscribed_names_without(member);
     let hash = metadata_hash::of_topics(remaining_topics, topics);
     let epoch = group.epoch.saturating_add(1);
 

@@ -170,29 +170,16 @@ impl<'a> Distribution<'a> {
         let mut queue: VecDeque<usize> = (0..self.subscribers.len()).collect();
 
         for readers in self.readers.values_mut() {
-            // Counts successive members that already read this partition. If all queued members do,
-            // the partition stays below its number of readers.
-            let mut skipped = 0;
-
-            while readers.len() < self.readers_per_partition
-                && skipped < queue.len()
-                && let Some(index) = queue.pop_front()
-            {
-                let Some(subscriber) = self.subscribers.get_mut(index) else {
-                    continue;
+            while readers.len() < self.readers_per_partition {
+                // Without another candidate, the partition stays below its number of readers.
+                let Some(index) = rotate_to_new_reader(&mut queue, &self.subscribers, readers)
+                else {
+                    break;
                 };
-                // A member without capacity leaves the queue.
-                if subscriber.capacity == 0 {
-                    continue;
-                }
-                queue.push_back(index);
 
-                let is_new_reader = readers.insert(index);
-                if is_new_reader {
+                readers.insert(index);
+                if let Some(subscriber) = self.subscribers.get_mut(index) {
                     subscriber.capacity -= 1;
-                    skipped = 0;
-                } else {
-                    skipped += 1;
                 }
             }
         }
@@ -210,6 +197,32 @@ impl<'a> Distribution<'a> {
             }
         }
     }
+}
+
+/// Rotates the queue past the next member that has capacity and is not among `readers`, and returns
+/// that member. Members without capacity leave the queue.
+fn rotate_to_new_reader(
+    queue: &mut VecDeque<usize>,
+    subscribers: &[Subscriber<'_>],
+    readers: &BTreeSet<usize>,
+) -> Option<usize> {
+    let mut skipped = 0;
+    while skipped < queue.len() {
+        let index = queue.pop_front()?;
+        if subscribers
+            .get(index)
+            .is_none_or(|subscriber| subscriber.capacity == 0)
+        {
+            continue;
+        }
+
+        queue.push_back(index);
+        if !readers.contains(&index) {
+            return Some(index);
+        }
+        skipped += 1;
+    }
+    None
 }
 
 #[cfg(test)]

@@ -88,19 +88,15 @@ impl GroupType for Share {
 }
 
 impl ShareGroup {
-    /// Returns the topics that the group would subscribe to if `replacement` took the place of the
-    /// member with the id `excluded`. This gives the subscriptions after a heartbeat or a removal
-    /// whose records are not replayed yet.
-    pub fn subscribed_names<'a>(
-        &'a self,
-        excluded: &str,
-        replacement: Option<&'a Member>,
-    ) -> BTreeSet<&'a str> {
-        self.members()
-            .filter(|member| *member.id != *excluded)
-            .chain(replacement)
-            .flat_map(|member| member.topics.iter().map(String::as_str))
-            .collect()
+    /// Returns the topics that the group subscribes to once the records of `updated` are replayed.
+    pub fn subscribed_names_with<'a>(&'a self, updated: &'a Member) -> BTreeSet<&'a str> {
+        let others = self.members().filter(|member| member.id != updated.id);
+        subscribed_names(others.chain([updated]))
+    }
+
+    /// Returns the topics that the group subscribes to once the removal of a member is replayed.
+    pub fn subscribed_names_without(&self, removed: &Member) -> BTreeSet<&str> {
+        subscribed_names(self.members().filter(|member| member.id != removed.id))
     }
 
     /// Returns the partitions whose state is initialized. Only these can be assigned to members.
@@ -128,8 +124,7 @@ impl ShareGroup {
             return false;
         }
 
-        // Member ids are not empty, so this excludes no member.
-        let subscribed = self.subscribed_names("", None);
+        let subscribed = subscribed_names(self.members());
 
         let mut assigned = Partitions::new();
         for (topic, partitions) in self.targets.values().flatten() {
@@ -156,4 +151,11 @@ impl ShareGroup {
     pub fn states_record(&self, states: &States, topics: &Topics) -> Record {
         Record::ShareGroupStatePartitionMetadata(self.key(), Some(states.to_record(topics)))
     }
+}
+
+/// Returns the topics that any of the members subscribes to.
+fn subscribed_names<'a>(members: impl Iterator<Item = &'a Member>) -> BTreeSet<&'a str> {
+    members
+        .flat_map(|member| member.topics.iter().map(String::as_str))
+        .collect()
 }

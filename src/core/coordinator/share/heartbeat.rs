@@ -23,7 +23,7 @@ use crate::command::{NewStates, ShareHeartbeat, ShareHeartbeatResponse};
 use crate::config::ShareGroupConfig;
 use crate::modern_group::assignment::Partitions;
 use crate::modern_group::topics::Topics;
-use crate::modern_group::{AssignorExecutor, metadata_hash};
+use crate::modern_group::{AssignorExecutor, JOIN_EPOCH, metadata_hash};
 use crate::records::Record;
 use crate::share_state::NO_START_OFFSET;
 
@@ -49,47 +49,26 @@ pub(super) struct HeartbeatResult {
 impl MemberUpdate<'_> {
     /// Handles a heartbeat with which a member joins or stays in the group.
     pub fn heartbeat(mut self, request: &ShareHeartbeat) -> Result<HeartbeatResult, ErrorCode> {
-        let group = self.group;
-
         let stored = self.stored_member(request)?;
         let mut member = stored.clone();
         member.apply(request);
         if member != stored {
-            self.records.push(member.metadata_record(&group.id));
+            self.records.push(member.metadata_record(&self.group.id));
         }
 
         // Most heartbeats find the subscriptions and the topics unchanged. They skip the two steps
         // that visit all members and partitions: the group epoch and the missing states.
         let has_new_subscription = member.topics != stored.topics;
-        let has_same_topics = group.details.settled_topics_version == Some(self.topics.version());
-        let was_settled = has_same_topics && !has_new_subscription;
-        let group_epoch = if was_settled {
-            group.epoch
-        } else {
-            self.update_group_epoch(has_new_subscription, &member)
-        };
-
-        let (target_epoch, target) = self.update_target_assignment(group_epoch, &member);
-        if group_epoch != group.epoch || member.epoch != target_epoch {
-            self.reconcile(&mut member, target_epoch, target);
-        }
-
-        let new_states = if was_settled {
+        let new_states = if self.was_settled() && !has_new_subscription {
+            self.update_assignment(self.group.epoch, &mut member);
             None
         } else {
+            let group_epoch = self.update_group_epoch(has_new_subscription, &member);
+            self.update_assignment(group_epoch, &mut member);
             self.initialize_missing_states(group_epoch, &member)
         };
 
-        let is_settled = self.records.is_empty()
-            && group.assignment_epoch >= group.epoch
-            && !group.is_initializing();
-
-        // A join (member epoch 0) or a request with the full subscription may come from a member
-        // that does not know its assignment. Other responses contain the assignment only if it has
-        // changed.
-        let sends_assignment = request.member_epoch == 0
-            || request.topic_names.is_some()
-            || member.assigned != stored.assigned;
+        let sends_assignment = may_lack_assignment(request) || member.assigned != stored.assigned;
         let response = ShareHeartbeatResponse {
             member_epoch: member.epoch,
             heartbeat_interval_ms: self.config.heartbeat_interval_ms,
@@ -98,10 +77,31 @@ impl MemberUpdate<'_> {
         };
 
         Ok(HeartbeatResult {
+            is_settled: self.leaves_nothing_pending(),
             records: self.records,
             response,
-            is_settled,
         })
+    }
+
+    /// Returns whether an earlier heartbeat found the group settled, and the topics are unchanged
+    /// since.
+    fn was_settled(&self) -> bool {
+        self.group.details.settled_topics_version == Some(self.topics.version())
+    }
+
+    /// Returns whether no record, target assignment or initialization is pending after this
+    /// heartbeat.
+    fn leaves_nothing_pending(&self) -> bool {
+        let group = self.group;
+        self.records.is_empty() && group.assignment_epoch >= group.epoch && !group.is_initializing()
+    }
+
+    /// Updates the target assignment for the group epoch, and then the assignment of the member.
+    fn update_assignment(&mut self, group_epoch: i32, member: &mut Member) {
+        let (target_epoch, target) = self.update_target_assignment(group_epoch, member);
+        if group_epoch != self.group.epoch || member.epoch != target_epoch {
+            self.reconcile(member, target_epoch, target);
+        }
     }
 
     /// Returns the member as it was before this heartbeat, or a new member for a join.
@@ -124,8 +124,8 @@ impl MemberUpdate<'_> {
         if self.group.members().len() >= self.config.max_size {
             return Err(ErrorCode::GroupMaxSizeReached);
         }
-        // Only a join, which has member epoch 0, may use an unknown member id.
-        if request.member_epoch != 0 {
+        // Only a join may use an unknown member id.
+        if request.member_epoch != JOIN_EPOCH {
             return Err(ErrorCode::UnknownMemberId);
         }
 
@@ -142,7 +142,7 @@ impl MemberUpdate<'_> {
         let needs_assignment = has_new_subscription
             || (is_target_current && group.has_unassigned_partitions(self.topics));
 
-        let subscribed = group.subscribed_names(&member.id, Some(member));
+        let subscribed = group.subscribed_names_with(member);
         let hash = metadata_hash::of_topics(subscribed, self.topics);
         if !needs_assignment && hash == group.metadata_hash {
             return group.epoch;
@@ -264,19 +264,29 @@ impl MemberUpdate<'_> {
     fn partitions_without_state(&self, states: &States, member: &Member) -> Partitions {
         let age_ms = self.now_ms.saturating_sub(states.replayed_at_ms);
         let is_initialization_recent = age_ms < i64::from(self.config.initialize_retry_interval_ms);
-        let subscribed = self.group.subscribed_names(&member.id, Some(member));
+        let needs_state = |topic: Uuid, partition: i32| {
+            let is_in_progress =
+                is_initialization_recent && states.is_initializing(topic, partition);
+            !is_in_progress && !states.is_initialized(topic, partition)
+        };
 
+        let subscribed = self.group.subscribed_names_with(member);
         let mut missing = Partitions::new();
         for topic in self.topics.ids(subscribed) {
             let mut partitions = all_partitions(topic, self.topics);
-            partitions
-                .retain(|partition| !states.has_state(topic, *partition, is_initialization_recent));
+            partitions.retain(|partition| needs_state(topic, *partition));
             if !partitions.is_empty() {
                 missing.insert(topic, partitions);
             }
         }
         missing
     }
+}
+
+/// Returns whether the sender may not know its assignment, which is the case for a join and for a
+/// request with the full subscription.
+fn may_lack_assignment(request: &ShareHeartbeat) -> bool {
+    request.member_epoch == JOIN_EPOCH || request.topic_names.is_some()
 }
 
 /// Returns the start offset for the partitions of a topic that have no state yet.

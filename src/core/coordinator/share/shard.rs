@@ -14,7 +14,7 @@ use super::group::ShareGroup;
 use super::heartbeat::MemberUpdate;
 use crate::command::{HeartbeatError, Response, ShareHeartbeat, ShareHeartbeatResponse};
 use crate::machine::{Now, Outcome, Token};
-use crate::modern_group::{GroupOutcome, LEAVE_EPOCH, Wait};
+use crate::modern_group::{GroupOutcome, JOIN_EPOCH, LEAVE_EPOCH, Wait};
 use crate::shard::GroupShard;
 
 /// The outcome of a heartbeat, and the response to send after its records are written.
@@ -92,11 +92,11 @@ impl GroupShard {
         let managed_config = self.managed_config(id);
         let config = &managed_config.share;
 
-        // A join (member epoch 0) creates the group, unless `has_group` finds a classic, consumer
-        // or streams group with this id. Such a group is not replaced, even if it is empty.
+        // A join creates the group, unless `has_group` finds a classic, consumer or streams group
+        // with this id. Such a group is not replaced, even if it is empty.
         let group = match self.share.groups.get(id) {
             Some(group) => group,
-            None if request.member_epoch == 0 && !self.has_group(id) => {
+            None if request.member_epoch == JOIN_EPOCH && !self.has_group(id) => {
                 &ShareGroup::new(id.clone())
             }
             None => return Err(ErrorCode::GroupIdNotFound),

@@ -65,11 +65,12 @@ impl States {
         }
     }
 
-    /// Returns whether the partition has a state. With `counts_initializing`, a pending
-    /// initialization counts as well.
-    pub fn has_state(&self, topic: Uuid, partition: i32, counts_initializing: bool) -> bool {
+    pub fn is_initialized(&self, topic: Uuid, partition: i32) -> bool {
         contains(&self.initialized, topic, partition)
-            || (counts_initializing && contains(&self.initializing, topic, partition))
+    }
+
+    pub fn is_initializing(&self, topic: Uuid, partition: i32) -> bool {
+        contains(&self.initializing, topic, partition)
     }
 
     /// Marks partitions as initializing. This supersedes a pending deletion of their topics.

@@ -74,6 +74,13 @@ impl Key {
     }
 }
 
+/// Effect of a valid request for one share partition.
+enum Decision {
+    Respond(Response),
+    /// The response is sent when the record is committed.
+    Write(ShareStateRecord, Response),
+}
+
 /// The state machine of the share coordinator.
 #[derive(Debug)]
 pub struct ShareStateShard {
@@ -116,14 +123,22 @@ impl ShareStateShard {
             return Outcome::default();
         }
 
-        let (record, response) = match self.decide(&key, command, now) {
-            Ok(decided) => decided,
-            Err(error) => return Outcome::respond(token, Response::Failed(error)),
-        };
-        let Some(record) = record else {
-            return Outcome::respond(token, response);
-        };
+        match self.decide(&key, command, now) {
+            Ok(Decision::Write(record, response)) => self.start_write(key, record, token, response),
+            Ok(Decision::Respond(response)) => Outcome::respond(token, response),
+            Err(error) => Outcome::respond(token, Response::Failed(error)),
+        }
+    }
 
+    /// Writes a record. Further requests for its share partition are queued until `resume` is
+    /// called with the result.
+    fn start_write(
+        &mut self,
+        key: Key,
+        record: ShareStateRecord,
+        token: Token,
+        response: Response,
+    ) -> Outcome<Self> {
         self.writing.insert(key, VecDeque::new());
         Outcome {
             records: vec![record.clone()],
@@ -133,13 +148,13 @@ impl ShareStateShard {
         }
     }
 
-    /// Returns the record to write, and the response to send after the write.
+    /// Validates a request and determines its effect, without changing any state.
     fn decide(
         &self,
         key: &Key,
         command: PartitionCommand,
         now: Now,
-    ) -> Result<(Option<ShareStateRecord>, Response), ErrorCode> {
+    ) -> Result<Decision, ErrorCode> {
         if command.key.partition < 0 {
             return Err(ErrorCode::InvalidRequest);
         }
@@ -161,25 +176,25 @@ impl ShareStateShard {
                 // A write keeps the stored leader epoch. Only the read of a new leader advances it.
                 let leader_epoch = state.current.leader_epoch;
                 let record = state.change_record(record_key, &change, leader_epoch, context);
-                Ok((Some(record), Response::Done))
+                Ok(Decision::Write(record, Response::Done))
             }
 
             StateOperation::Read { leader_epoch } => {
                 let state = state.ok_or(ErrorCode::InvalidRequest)?;
+                let response = Response::State(state.read());
+                if leader_epoch == state.leader_epoch {
+                    return Ok(Decision::Respond(response));
+                }
 
                 // The epoch of a new leader is persisted before the response, which fences the
                 // writes of the previous leader.
-                let record = if leader_epoch == state.leader_epoch {
-                    None
-                } else {
-                    Some(state.leader_epoch_record(record_key, leader_epoch, context))
-                };
-                Ok((record, Response::State(state.read())))
+                let record = state.leader_epoch_record(record_key, leader_epoch, context);
+                Ok(Decision::Write(record, response))
             }
 
             StateOperation::Summarize => {
                 let summary = state.map_or(NO_SUMMARY, PartitionState::summary);
-                Ok((None, Response::Summary(summary)))
+                Ok(Decision::Respond(Response::Summary(summary)))
             }
 
             StateOperation::Initialize {
@@ -188,13 +203,13 @@ impl ShareStateShard {
             } => {
                 let snapshot = initial_snapshot(state, state_epoch, start_offset, now.wall_ms);
                 let record = ShareStateRecord::Snapshot(record_key, Some(snapshot));
-                Ok((Some(record), Response::Done))
+                Ok(Decision::Write(record, Response::Done))
             }
 
-            StateOperation::Delete if state.is_none() => Ok((None, Response::Done)),
+            StateOperation::Delete if state.is_none() => Ok(Decision::Respond(Response::Done)),
             StateOperation::Delete => {
                 let tombstone = ShareStateRecord::Snapshot(record_key, None);
-                Ok((Some(tombstone), Response::Done))
+                Ok(Decision::Write(tombstone, Response::Done))
             }
         }
     }

@@ -77,17 +77,9 @@ impl PartitionState {
         let current = &self.current;
 
         // A write that arrives late must not undo the progress of a newer one, so the start offset
-        // never decreases. The count is relative to the start offset, and comes from the side with
-        // the higher one. At the same start offset, the count only grows, so the larger count is
-        // the newer one.
+        // never decreases.
         let start_offset = change.start_offset.max(current.start_offset);
-        let delivery_complete_count = match change.start_offset.cmp(&current.start_offset) {
-            Ordering::Less => current.delivery_complete_count,
-            Ordering::Equal => change
-                .delivery_complete_count
-                .max(current.delivery_complete_count),
-            Ordering::Greater => change.delivery_complete_count,
-        };
+        let delivery_complete_count = self.complete_count_after(change);
 
         // A snapshot is due. If it would be too large to write, the change becomes another update.
         if self.updates >= context.updates_per_snapshot {
@@ -115,6 +107,18 @@ impl PartitionState {
             state_batches: combine(&[], &change.batches, start_offset),
         };
         ShareStateRecord::Update(key, Some(update))
+    }
+
+    /// Returns the delivery-complete count after a change. The count is relative to the start
+    /// offset, so it comes from the side with the higher one.
+    fn complete_count_after(&self, change: &StateChange) -> i32 {
+        let stored_count = self.current.delivery_complete_count;
+        match change.start_offset.cmp(&self.current.start_offset) {
+            Ordering::Less => stored_count,
+            // At the same start offset, the count only grows, so the larger count is the newer one.
+            Ordering::Equal => change.delivery_complete_count.max(stored_count),
+            Ordering::Greater => change.delivery_complete_count,
+        }
     }
 
     /// Returns the record that stores a new leader epoch and changes nothing else.

@@ -76,6 +76,13 @@ fn tasks_of<'a>(subtopologies: impl Iterator<Item = &'a SubtopologySpec<'a>>) ->
     tasks
 }
 
+/// Returns the number of tasks of the given subtopologies.
+fn count_tasks<'a>(subtopologies: impl Iterator<Item = &'a SubtopologySpec<'a>>) -> usize {
+    subtopologies
+        .map(|spec| usize::try_from(spec.task_count).unwrap_or_default())
+        .sum()
+}
+
 /// Suitability of a member that has state of a task. The field order defines the precedence, and
 /// greater is better.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -240,15 +247,9 @@ impl<'a> Assignment<'a> {
             });
         }
 
-        let mut active_count = 0;
-        let mut standby_count = 0;
-        for subtopology in subtopologies {
-            let task_count = usize::try_from(subtopology.task_count).unwrap_or_default();
-            active_count += task_count;
-            if subtopology.is_stateful {
-                standby_count += task_count * standby_replicas;
-            }
-        }
+        let stateful = subtopologies.iter().filter(|spec| spec.is_stateful);
+        let active_count = count_tasks(subtopologies.iter());
+        let standby_count = count_tasks(stateful) * standby_replicas;
 
         Self {
             members,
@@ -268,40 +269,43 @@ impl<'a> Assignment<'a> {
         tasks.sort_by(|a, b| (a.partition, &a.subtopology).cmp(&(b.partition, &b.subtopology)));
 
         // A task stays with the member that runs it.
-        tasks.retain(|task| {
-            let owner = self.previous_active.get(task).copied();
-            let is_assigned = self.try_assign_active(owner, task);
-            !is_assigned
-        });
+        let without_owner = self.assign_sticky_active(tasks, Self::previous_owner);
 
         // Otherwise, it moves to a member that has its state and needs less time to restore it.
-        tasks.retain(|task| {
-            let candidate = self.best_with_state(task);
-            let is_assigned = self.try_assign_active(candidate, task);
-            !is_assigned
-        });
+        let mut remaining = self.assign_sticky_active(without_owner, Self::best_with_state);
 
         // The remaining tasks even out the load.
-        tasks.sort();
-        for task in tasks {
-            if let Some(member) = self.least_loaded(None) {
+        remaining.sort();
+        for task in remaining {
+            if let Some(member) = self.least_loaded(|_| true) {
                 self.assign(member, task, Role::Active);
             }
         }
     }
 
-    /// Assigns an active task to the candidate, unless this exceeds the quota. Returns whether the
-    /// task was assigned.
-    fn try_assign_active(&mut self, candidate: Option<MemberIndex>, task: &TaskId) -> bool {
-        let Some(member) = candidate else {
-            return false;
-        };
-        if !self.is_below_quota(member, &self.active_quota) {
-            return false;
+    /// Assigns each active task to its preferred member, unless this exceeds the quota. Returns the
+    /// tasks that are left.
+    fn assign_sticky_active(
+        &mut self,
+        tasks: Vec<TaskId>,
+        preferred_member: impl Fn(&Self, &TaskId) -> Option<MemberIndex>,
+    ) -> Vec<TaskId> {
+        let mut unassigned = Vec::new();
+        for task in tasks {
+            if let Some(member) = preferred_member(self, &task)
+                && self.is_below_quota(member, &self.active_quota)
+            {
+                self.assign(member, task, Role::Active);
+            } else {
+                unassigned.push(task);
+            }
         }
+        unassigned
+    }
 
-        self.assign(member, task.clone(), Role::Active);
-        true
+    /// Returns the member that currently runs the active task.
+    fn previous_owner(&self, task: &TaskId) -> Option<MemberIndex> {
+        self.previous_active.get(task).copied()
     }
 
     /// Assigns standby tasks. A process never has a task twice, because a standby next to the
@@ -326,7 +330,8 @@ impl<'a> Assignment<'a> {
         unassigned.sort_by(|(a, _), (b, _)| b.cmp(a));
         for (task, missing_replicas) in unassigned {
             for _ in 0..missing_replicas {
-                let Some(member) = self.least_loaded(Some(&task)) else {
+                let lacks_task = |process: &ProcessLoad| !process.tasks.contains(&task);
+                let Some(member) = self.least_loaded(lacks_task) else {
                     tracing::debug!(?task, "not enough processes for all standby tasks");
                     break;
                 };
@@ -341,10 +346,10 @@ impl<'a> Assignment<'a> {
             self.process_lacks(*member, task) && self.is_below_quota(*member, &self.total_quota)
         };
 
-        if let Some(previous_owner) = self.previous_active.get(task)
-            && can_take(previous_owner)
+        if let Some(owner) = self.previous_owner(task)
+            && can_take(&owner)
         {
-            return Some(*previous_owner);
+            return Some(owner);
         }
         self.best_with_state(task).filter(can_take)
     }
@@ -368,14 +373,13 @@ impl<'a> Assignment<'a> {
         Some(best)
     }
 
-    /// Returns the least loaded member of the least loaded process. With `without_task`, only
-    /// processes that do not have this task are considered.
-    fn least_loaded(&self, without_task: Option<&TaskId>) -> Option<MemberIndex> {
+    /// Returns the least loaded member of the least loaded process that is eligible.
+    fn least_loaded(&self, is_eligible: impl Fn(&ProcessLoad) -> bool) -> Option<MemberIndex> {
         let process = self
             .by_load
             .iter()
             .filter_map(|(_, index)| self.processes.get(*index))
-            .find(|process| without_task.is_none_or(|task| !process.tasks.contains(task)))?;
+            .find(|process| is_eligible(process))?;
 
         let task_count =
             |index: &MemberIndex| self.members.get(*index).map(|member| member.task_count);

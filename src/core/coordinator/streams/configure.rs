@@ -203,49 +203,26 @@ impl<'a> Configurator<'a> {
     /// keeps Kafka's order of visits, but after the first round it only visits a subtopology if one
     /// of its inputs has received a count.
     fn count_repartition_topics(&self) -> Result<PartitionCounts, HeartbeatError> {
-        let subtopologies: Vec<&Subtopology> = self.topology.subtopologies.values().collect();
-
-        // Find the readers of each topic, and start with the counts that the application sets.
-        let mut readers: HashMap<&str, Vec<usize>> = HashMap::new();
         let mut counts = PartitionCounts::new();
-        for (index, subtopology) in subtopologies.iter().enumerate() {
-            for topic in &subtopology.repartition_source_topics {
-                readers.entry(&topic.name).or_default().push(index);
-                if topic.partitions != UNSET_PARTITIONS {
-                    counts.insert(topic.name.clone(), topic.partitions);
-                }
+        for topic in self.topology.repartition_topics() {
+            if topic.partitions != UNSET_PARTITIONS {
+                counts.insert(topic.name.clone(), topic.partitions);
             }
         }
 
-        // The queue is ordered by round and position. The first round visits all subtopologies.
-        let mut queue: BTreeSet<(usize, usize)> =
-            (0..subtopologies.len()).map(|index| (0, index)).collect();
-        let mut unresolved: BTreeMap<usize, &Subtopology> =
-            subtopologies.into_iter().enumerate().collect();
-        while let Some((round, index)) = queue.pop_first() {
-            // A subtopology can be queued once for each input, but only its first visit with a
-            // count matters.
-            let Some(&subtopology) = unresolved.get(&index) else {
-                continue;
-            };
-            // No input has a count yet. The subtopology is queued again when one receives a count.
+        let mut queue = VisitQueue::new(self.topology);
+        while let Some((visit, subtopology)) = queue.pop() {
+            // If no input has a count yet, the subtopology is queued again when one receives it.
             let Some(largest) = self.largest_input(subtopology, &counts) else {
                 continue;
             };
-            unresolved.remove(&index);
+            queue.mark_resolved(visit);
 
             for sink in &subtopology.repartition_sink_topics {
                 // A count from the application or from an earlier writer of the topic is final.
-                if counts.contains_key(sink) {
-                    continue;
-                }
-                counts.insert(sink.clone(), largest);
-
-                // A reader at a later position sees the new count in this round, the others in the
-                // next one.
-                for &reader in readers.get(sink.as_str()).into_iter().flatten() {
-                    let reader_round = if reader > index { round } else { round + 1 };
-                    queue.insert((reader_round, reader));
+                if !counts.contains_key(sink) {
+                    counts.insert(sink.clone(), largest);
+                    queue.push_readers(sink, visit);
                 }
             }
         }
@@ -301,52 +278,52 @@ impl<'a> Configurator<'a> {
             .partition(|name| repartition.all.contains(name));
 
         let common = if !sources.is_empty() {
-            Some(self.common_count(&sources)?)
+            self.common_count(&sources)?
         } else if !repartition.fixed.is_empty() {
-            Some(self.common_fixed_count(repartition)?)
+            // As in Kafka, this includes fixed topics that are not copartitioned. Copartitioning
+            // does not change fixed counts, so they are compared only once.
+            let count = match repartition.common_fixed_count {
+                Some(count) => count,
+                None => self.common_count(&repartition.fixed)?,
+            };
+            repartition.common_fixed_count = Some(count);
+            count
+        } else if let Some(largest) = self.largest_count(&internal) {
+            largest
         } else {
-            internal
-                .iter()
-                .filter_map(|name| self.partition_count(name))
-                .max()
-        };
-        let Some(common) = common else {
             return Ok(());
         };
 
-        // A count that the application has set cannot be adjusted.
         for name in internal.intersection(&repartition.fixed) {
-            let count = self.partition_count(name);
-            if count != Some(common) {
-                let message = format!(
-                    "Number of partitions [{}] of repartition topic [{name}] doesn't match number \
-                     of partitions [{common}] of the source topic.",
-                    count.unwrap_or(0)
-                );
-                return Err(TopologyError::incorrectly_partitioned(message));
-            }
+            self.check_fixed_count(name, common)?;
         }
-
         for name in internal {
             self.computed.insert(name.to_owned(), common);
         }
         Ok(())
     }
 
-    /// Returns the common partition count of all topics with a fixed count. As in Kafka, this
-    /// includes topics that are not copartitioned. Copartitioning does not change fixed counts, so
-    /// they are compared only once.
-    fn common_fixed_count(
-        &self,
-        repartition: &mut RepartitionTopics<'_>,
-    ) -> Result<i32, TopologyError> {
-        if let Some(count) = repartition.common_fixed_count {
-            return Ok(count);
+    fn largest_count(&self, names: &BTreeSet<&str>) -> Option<i32> {
+        names
+            .iter()
+            .filter_map(|name| self.partition_count(name))
+            .max()
+    }
+
+    /// Checks that a topic already has the common count of its copartition group. A count that the
+    /// application has set cannot be adjusted.
+    fn check_fixed_count(&self, name: &str, common: i32) -> Result<(), TopologyError> {
+        let count = self.partition_count(name);
+        if count == Some(common) {
+            return Ok(());
         }
 
-        let count = self.common_count(&repartition.fixed)?;
-        repartition.common_fixed_count = Some(count);
-        Ok(count)
+        let message = format!(
+            "Number of partitions [{}] of repartition topic [{name}] doesn't match number \
+             of partitions [{common}] of the source topic.",
+            count.unwrap_or(0)
+        );
+        Err(TopologyError::incorrectly_partitioned(message))
     }
 
     /// Returns the common partition count of the topics. Fails if the counts differ.
@@ -389,6 +366,76 @@ impl<'a> Configurator<'a> {
             }
         }
         Ok(task_counts)
+    }
+}
+
+/// One visit of a subtopology. The field order defines the order of the visits.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Visit {
+    round: usize,
+    /// Position of the subtopology in the topology.
+    position: usize,
+}
+
+/// The visits that [`Configurator::count_repartition_topics`] has yet to make, in Kafka's order.
+struct VisitQueue<'a> {
+    visits: BTreeSet<Visit>,
+    /// The subtopologies that have not passed a count to their sinks yet, by position.
+    unresolved: BTreeMap<usize, &'a Subtopology>,
+    /// Positions of the subtopologies that read each repartition topic.
+    readers: HashMap<&'a str, Vec<usize>>,
+}
+
+impl<'a> VisitQueue<'a> {
+    /// Queues the first round, which visits all subtopologies.
+    fn new(topology: &'a Topology) -> Self {
+        let unresolved: BTreeMap<usize, &Subtopology> =
+            topology.subtopologies.values().enumerate().collect();
+        let visits = (0..unresolved.len())
+            .map(|position| Visit { round: 0, position })
+            .collect();
+
+        let mut readers: HashMap<&str, Vec<usize>> = HashMap::new();
+        for (&position, &subtopology) in &unresolved {
+            for topic in &subtopology.repartition_source_topics {
+                readers.entry(&topic.name).or_default().push(position);
+            }
+        }
+
+        Self {
+            visits,
+            unresolved,
+            readers,
+        }
+    }
+
+    /// Removes and returns the next visit of an unresolved subtopology.
+    fn pop(&mut self) -> Option<(Visit, &'a Subtopology)> {
+        while let Some(visit) = self.visits.pop_first() {
+            if let Some(&subtopology) = self.unresolved.get(&visit.position) {
+                return Some((visit, subtopology));
+            }
+        }
+        None
+    }
+
+    /// Cancels all further visits of a subtopology. It can be queued once for each input, but only
+    /// its first visit with a count matters.
+    fn mark_resolved(&mut self, visit: Visit) {
+        self.unresolved.remove(&visit.position);
+    }
+
+    /// Queues the readers of a topic that has received its count during the visit `writer`. A
+    /// reader at a later position sees the count in the same round, the others in the next one.
+    fn push_readers(&mut self, topic: &str, writer: Visit) {
+        for &position in self.readers.get(topic).into_iter().flatten() {
+            let round = if position > writer.position {
+                writer.round
+            } else {
+                writer.round + 1
+            };
+            self.visits.insert(Visit { round, position });
+        }
     }
 }
 

@@ -27,11 +27,12 @@ use super::task_offsets::ReportedOffsets;
 use super::tasks::TaskSets;
 use super::topology::Topology;
 use crate::command::{
-    HeartbeatError, StreamsHeartbeat, StreamsHeartbeatResponse, StreamsStatus, StreamsStatusCode,
+    EndpointPartitions, HeartbeatError, StreamsHeartbeat, StreamsHeartbeatResponse, StreamsStatus,
+    StreamsStatusCode,
 };
 use crate::config::StreamsGroupConfig;
 use crate::modern_group::topics::Topics;
-use crate::modern_group::{AssignorExecutor, LEAVE_STATIC_EPOCH, metadata_hash};
+use crate::modern_group::{AssignorExecutor, JOIN_EPOCH, LEAVE_STATIC_EPOCH, metadata_hash};
 use crate::records::Record;
 
 // The settings that cause a new assignment when they change, as named in the group's record.
@@ -44,6 +45,16 @@ const NO_VALIDATED_EPOCH: i32 = -1;
 /// Rebalance timeout in a request that leaves the timeout unchanged.
 const UNCHANGED_TIMEOUT_MS: i32 = -1;
 
+/// Reason why a heartbeat must not compute a new target assignment.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AssignmentHold {
+    /// The group waits for more members before its first assignment.
+    InitialDelay,
+    /// The last target assignment was too large to be written, so the previous one stays in use for
+    /// now.
+    Oversized,
+}
+
 /// The inputs of one heartbeat, and the results that it has produced so far.
 pub(super) struct MemberUpdate<'a> {
     pub group: &'a StreamsGroup,
@@ -54,14 +65,12 @@ pub(super) struct MemberUpdate<'a> {
     /// Runs the assignor, so that a large assignment does not block other async tasks.
     pub executor: AssignorExecutor,
     pub now_ms: i64,
-    /// The first assignment is delayed to wait for more members.
-    pub is_delayed: bool,
-    /// The last target assignment was too large to be written, so the previous one stays in use for
-    /// now.
-    pub is_oversized: bool,
+    pub hold: Option<AssignmentHold>,
 
     pub records: Vec<Record>,
     pub status: Vec<StreamsStatus>,
+    /// A copy of the group's volatile state, so that a rejected heartbeat has no effect on it.
+    pub volatile: VolatileState,
     /// Task offsets of the member, if its request has changed them.
     pub offsets: Option<ReportedOffsets>,
 }
@@ -98,10 +107,8 @@ impl MemberUpdate<'_> {
             self.records.push(member.metadata_record(&self.group.id));
         }
 
-        // The volatile state is changed in a copy, so a rejected heartbeat has no effect.
-        let mut volatile = self.group.details.volatile.clone();
         let topology = self.resolve_topology(&member, request)?;
-        let (hash, configured) = self.configure_topology(&topology, &mut volatile)?;
+        let (hash, configured) = self.configure_topology(&topology)?;
         // The reported tasks are only checked once all topics exist. While a source topic is
         // missing, for example, the group has no tasks, and each task that a member still runs
         // would count as unknown.
@@ -116,82 +123,88 @@ impl MemberUpdate<'_> {
         let target = self.update_target_assignment(group_epoch, &member, &topology, &configured);
         let has_new_assignment = self.reconcile(&mut member, &target, request)?;
 
+        let has_new_tasks = member.assigned != stored.assigned;
+        if changes_endpoint_partitions(&stored, &member, has_new_tasks) {
+            // The next response to each member then includes all endpoints.
+            self.volatile.endpoint_epoch = self.volatile.endpoint_epoch.wrapping_add(1);
+        }
         if request.shutdown_application {
-            volatile.request_shutdown(&member.id);
+            self.volatile.request_shutdown(&member.id);
         }
 
         // The response omits the tasks if the member already knows them.
-        let has_new_tasks = member.assigned != stored.assigned;
         let is_target_current = target.epoch >= group_epoch;
-        let sends_tasks = request.member_epoch == 0
+        let sends_tasks = request.member_epoch == JOIN_EPOCH
             || has_new_tasks
             || (is_target_current && has_missed_response(request, &member));
 
-        // A new endpoint epoch makes the next response to each member include all endpoints.
-        if changes_endpoint_partitions(&stored, &member, has_new_tasks) {
-            volatile.endpoint_epoch = volatile.endpoint_epoch.wrapping_add(1);
-        }
-
-        // Without task counts, the topics do not match the topology, and there is nothing to route.
-        let knows_endpoints = volatile.endpoint_epoch == request.endpoint_epoch;
-        let sends_endpoints = !knows_endpoints && !configured.task_counts.is_empty();
-        let endpoints = sends_endpoints
-            .then(|| endpoints::of_members(self.group, &member, &topology, self.topics));
-
-        // The in-memory state of a new group is only kept after the first records of the group
-        // are written, so the endpoint epoch is still 0.
-        let endpoint_epoch = if self.is_new_group {
-            0
-        } else {
-            volatile.endpoint_epoch
-        };
-
-        let mut status = self.status;
-        status.extend(configured.problem.clone());
-        status.extend(shutdown_status(&volatile));
-        status.extend(missing_tags_status(self.config, &member));
-
+        self.report_problems(&member, &configured);
         let response = StreamsHeartbeatResponse {
             member_epoch: member.epoch,
             heartbeat_interval_ms: self.config.heartbeat_interval_ms,
             task_offset_interval_ms: self.config.task_offset_interval_ms,
             acceptable_recovery_lag: self.config.acceptable_recovery_lag,
-            status,
             tasks: sends_tasks.then(|| member.assigned.sets()),
-            endpoint_epoch,
-            endpoints,
+            endpoint_epoch: self.endpoint_epoch_to_send(),
+            endpoints: self.endpoints_to_send(request, &member, &topology, &configured),
             missing_topics: configured.missing_topics.clone(),
+            status: self.status,
         };
         Ok(HeartbeatResult {
             records: self.records,
             response,
             member,
             has_new_assignment,
-            volatile,
+            volatile: self.volatile,
             offsets: self.offsets,
         })
     }
 
-    /// Returns the records of the first target assignment, after the initial rebalance delay.
-    pub fn first_assignment(mut self, configured: &Configured) -> Vec<Record> {
-        let group = self.group;
-        let Some(topology) = &group.details.topology else {
-            return self.records;
-        };
+    /// Adds a status for each condition that keeps the member from running as configured.
+    fn report_problems(&mut self, member: &Member, configured: &Configured) {
+        self.status.extend(configured.problem.clone());
+        self.status.extend(shutdown_status(&self.volatile));
+        self.status.extend(missing_tags_status(self.config, member));
+    }
 
-        // The assignment is for the current group epoch, so it uses the setting of that epoch.
-        let setting = group.details.assignment_configs.get(STANDBY_REPLICAS);
-        let standbys = setting.and_then(|count| count.parse().ok()).unwrap_or(0);
+    /// Returns the endpoint epoch that the group has after this heartbeat.
+    fn endpoint_epoch_to_send(&self) -> i32 {
+        // The in-memory state of a new group is only kept after the first records of the group
+        // are written, so the endpoint epoch is still 0.
+        if self.is_new_group {
+            0
+        } else {
+            self.volatile.endpoint_epoch
+        }
+    }
 
-        self.executor.run(self.assignment_size(configured), || {
-            self.assign(group.epoch, None, topology, configured, standbys);
-        });
-        self.records
+    /// Returns the endpoints of all members, unless the sender already knows them.
+    fn endpoints_to_send(
+        &self,
+        request: &StreamsHeartbeat,
+        member: &Member,
+        topology: &Topology,
+        configured: &Configured,
+    ) -> Option<Vec<EndpointPartitions>> {
+        if request.endpoint_epoch == self.volatile.endpoint_epoch {
+            return None;
+        }
+        // Without task counts, the topics do not match the topology, and there is nothing to route.
+        if configured.task_counts.is_empty() {
+            return None;
+        }
+
+        Some(endpoints::of_members(
+            self.group,
+            member,
+            topology,
+            self.topics,
+        ))
     }
 
     /// Returns the member as it was before this heartbeat.
     fn stored_member(&mut self, request: &StreamsHeartbeat) -> Result<Member, HeartbeatError> {
-        if request.member_epoch == 0 {
+        if request.member_epoch == JOIN_EPOCH {
             return self.joining_member(request);
         }
 
@@ -312,10 +325,10 @@ impl MemberUpdate<'_> {
     /// Returns the metadata hash and the configured topology. The hash is only recomputed when the
     /// topics have changed, and the configuration only when the hash has changed.
     fn configure_topology(
-        &self,
+        &mut self,
         topology: &Topology,
-        volatile: &mut VolatileState,
     ) -> Result<(i64, Arc<Configured>), HeartbeatError> {
+        let volatile = &mut self.volatile;
         let stored_hash = self.group.metadata_hash;
         let topics_version = self.topics.version();
         if let Some(cached) = &volatile.configured
@@ -368,7 +381,7 @@ impl MemberUpdate<'_> {
     /// after this heartbeat.
     fn update_group_epoch(
         &mut self,
-        has_member_changed: bool,
+        needs_rebalance: bool,
         hash: i64,
         topology: &Topology,
         configured: &Configured,
@@ -381,7 +394,7 @@ impl MemberUpdate<'_> {
         };
         let configs = assignment_configs(self.config);
 
-        let has_changed = has_member_changed
+        let has_changed = needs_rebalance
             || hash != group.metadata_hash
             || validated_epoch != group.details.validated_topology_epoch
             || configs != group.details.assignment_configs;
@@ -405,57 +418,46 @@ impl MemberUpdate<'_> {
         configured: &Configured,
     ) -> Target {
         let group = self.group;
-        let stored_target = || Target {
-            epoch: group.assignment_epoch,
-            tasks: group.inherited_target(member),
-        };
 
         // No member receives tasks during the initial delay, which starts when a member joins an
         // empty group.
-        if self.is_delayed {
+        if self.hold == Some(AssignmentHold::InitialDelay) {
             self.report_delay("Assignment delayed due to the configured initial rebalance delay.");
             return Target {
                 epoch: group.assignment_epoch,
                 tasks: TaskSets::default(),
             };
         }
-        if group.assignment_epoch >= group_epoch {
-            return stored_target();
+
+        let is_target_outdated = group.assignment_epoch < group_epoch;
+        if is_target_outdated {
+            match self.reason_to_keep_target() {
+                None => return self.assign(group_epoch, member, topology, configured),
+                Some(reason) => self.report_delay(reason),
+            }
         }
 
-        // The target assignment is outdated, but the next one may have to wait.
-        if self.is_oversized {
-            self.report_delay(
+        Target {
+            epoch: group.assignment_epoch,
+            tasks: group.inherited_target(member),
+        }
+    }
+
+    /// Returns why an outdated target assignment cannot be replaced yet.
+    fn reason_to_keep_target(&self) -> Option<&'static str> {
+        if self.hold == Some(AssignmentHold::Oversized) {
+            return Some(
                 "The last assignment was too large for a batch of __consumer_offsets \
                  (max.message.bytes).",
             );
-            return stored_target();
         }
-        if group.is_assignment_recent(self.now_ms, self.config.assignment_interval_ms) {
-            self.report_delay("Assignment delayed due to the configured assignment interval.");
-            return stored_target();
+        if self
+            .group
+            .is_assignment_recent(self.now_ms, self.config.assignment_interval_ms)
+        {
+            return Some("Assignment delayed due to the configured assignment interval.");
         }
-
-        let standbys = usize::try_from(self.config.num_standby_replicas).unwrap_or_default();
-        self.executor.run(self.assignment_size(configured), || {
-            let mut assignment =
-                self.assign(group_epoch, Some(member), topology, configured, standbys);
-            Target {
-                epoch: group_epoch,
-                tasks: assignment.remove(&member.id).unwrap_or_default(),
-            }
-        })
-    }
-
-    /// Returns the number of members plus tasks, from which the executor estimates the assignor's
-    /// work.
-    fn assignment_size(&self, configured: &Configured) -> usize {
-        let task_count: usize = configured
-            .task_counts
-            .values()
-            .filter_map(|count| usize::try_from(*count).ok())
-            .sum();
-        self.group.members().count() + task_count
+        None
     }
 
     fn report_delay(&mut self, reason: &str) {
@@ -463,59 +465,39 @@ impl MemberUpdate<'_> {
         self.status.push(status);
     }
 
-    /// Computes the target assignment of all members and adds its records. `updated` replaces the
-    /// stored version of that member.
+    /// Computes the target assignment of all members and adds its records. Returns the target of
+    /// `member`.
     fn assign(
         &mut self,
         epoch: i32,
-        updated: Option<&Member>,
+        member: &Member,
         topology: &Topology,
         configured: &Configured,
-        standbys: usize,
-    ) -> BTreeMap<Arc<str>, TaskSets> {
-        let members = self.member_specs(updated);
-        let subtopologies = subtopology_specs(topology, configured);
-        let assignment = assignor::assign(&members, &subtopologies, standbys);
-
-        // If a static member was replaced, `self.records` already contains the record of its
-        // inherited target.
-        let records: Vec<Record> = self
-            .group
-            .assignment_records(&assignment, epoch, self.now_ms)
-            .filter(|record| !self.records.contains(record))
-            .collect();
-        self.records.extend(records);
-
-        assignment
-    }
-
-    /// Returns the members as input for the assignor. They are sorted by id, which breaks ties
-    /// between them.
-    fn member_specs<'a>(&'a self, updated: Option<&'a Member>) -> Vec<MemberSpec<'a>> {
-        let group = self.group;
-        let mut members: Vec<&Member> = match updated {
-            Some(updated) => group.other_members(updated).chain([updated]).collect(),
-            None => group.members().collect(),
+    ) -> Target {
+        let input = AssignorInput {
+            group: self.group,
+            topology,
+            configured,
+            standby_replicas: usize::try_from(self.config.num_standby_replicas).unwrap_or_default(),
+            updated_member: Some(member),
+            updated_offsets: self.offsets.as_ref(),
         };
-        members.sort_by_key(|member| &member.id);
 
-        let mut specs = Vec::with_capacity(members.len());
-        for member in members {
-            // The offsets in this heartbeat are not stored in the group yet.
-            let is_updated = updated.is_some_and(|updated| updated.id == member.id);
-            let reported = match &self.offsets {
-                Some(offsets) if is_updated => Some(offsets),
-                _ => group.details.task_offsets.get(&member.id),
-            };
+        self.executor.run(input.size(), || {
+            let mut assignment = input.compute_targets();
 
-            specs.push(MemberSpec {
-                id: &member.id,
-                process_id: &member.details.process_id,
-                current: member.assigned.sets(),
-                offsets: reported.map(|reported| &reported.offsets),
-            });
-        }
-        specs
+            // If a static member was replaced, `self.records` already contains the record of its
+            // inherited target.
+            let records: Vec<Record> = self
+                .group
+                .assignment_records(&assignment, epoch, self.now_ms)
+                .filter(|record| !self.records.contains(record))
+                .collect();
+            self.records.extend(records);
+
+            let tasks = assignment.remove(&member.id).unwrap_or_default();
+            Target { epoch, tasks }
+        })
     }
 
     /// Moves the member towards its target. Returns whether its current assignment has changed.
@@ -545,20 +527,113 @@ impl MemberUpdate<'_> {
     }
 }
 
-/// Returns the subtopologies as input for the assignor.
-fn subtopology_specs<'a>(
-    topology: &'a Topology,
+/// Returns the records of the first target assignment, after the initial rebalance delay.
+pub(super) fn first_assignment_records(
+    group: &StreamsGroup,
     configured: &Configured,
-) -> Vec<SubtopologySpec<'a>> {
-    topology
-        .subtopologies
-        .values()
-        .map(|subtopology| SubtopologySpec {
-            id: &subtopology.subtopology_id,
-            task_count: configured.assignable_task_count(&subtopology.subtopology_id),
-            is_stateful: !subtopology.state_changelog_topics.is_empty(),
-        })
-        .collect()
+    executor: AssignorExecutor,
+    now_ms: i64,
+) -> Vec<Record> {
+    let Some(topology) = &group.details.topology else {
+        return Vec::new();
+    };
+
+    // The assignment is for the current group epoch, so it uses the setting of that epoch.
+    let setting = group.details.assignment_configs.get(STANDBY_REPLICAS);
+    let input = AssignorInput {
+        group,
+        topology,
+        configured,
+        standby_replicas: setting.and_then(|count| count.parse().ok()).unwrap_or(0),
+        updated_member: None,
+        updated_offsets: None,
+    };
+
+    executor.run(input.size(), || {
+        let assignment = input.compute_targets();
+        group
+            .assignment_records(&assignment, group.epoch, now_ms)
+            .collect()
+    })
+}
+
+/// The state from which a target assignment is computed.
+struct AssignorInput<'a> {
+    group: &'a StreamsGroup,
+    topology: &'a Topology,
+    configured: &'a Configured,
+    standby_replicas: usize,
+
+    /// The member whose heartbeat is being handled. It replaces its stored version.
+    updated_member: Option<&'a Member>,
+    /// The task offsets in that heartbeat, which are not stored in the group yet.
+    updated_offsets: Option<&'a ReportedOffsets>,
+}
+
+impl AssignorInput<'_> {
+    /// Returns the number of members plus tasks, from which the executor estimates the assignor's
+    /// work.
+    fn size(&self) -> usize {
+        let task_count: usize = self
+            .configured
+            .task_counts
+            .values()
+            .filter_map(|count| usize::try_from(*count).ok())
+            .sum();
+        self.group.members().count() + task_count
+    }
+
+    /// Runs the assignor. Returns the target tasks by member id.
+    fn compute_targets(&self) -> BTreeMap<Arc<str>, TaskSets> {
+        let members = self.member_specs();
+        let subtopologies = self.subtopology_specs();
+        assignor::assign(&members, &subtopologies, self.standby_replicas)
+    }
+
+    /// Returns the members sorted by id, which breaks ties between them.
+    fn member_specs(&self) -> Vec<MemberSpec<'_>> {
+        let mut members: Vec<&Member> = match self.updated_member {
+            Some(updated) => self.group.other_members(updated).chain([updated]).collect(),
+            None => self.group.members().collect(),
+        };
+        members.sort_by_key(|member| &member.id);
+
+        members
+            .into_iter()
+            .map(|member| MemberSpec {
+                id: &member.id,
+                process_id: &member.details.process_id,
+                current: member.assigned.sets(),
+                offsets: self
+                    .latest_offsets(member)
+                    .map(|reported| &reported.offsets),
+            })
+            .collect()
+    }
+
+    fn latest_offsets(&self, member: &Member) -> Option<&ReportedOffsets> {
+        let is_updated = self
+            .updated_member
+            .is_some_and(|updated| updated.id == member.id);
+        match self.updated_offsets {
+            Some(offsets) if is_updated => Some(offsets),
+            _ => self.group.details.task_offsets.get(&member.id),
+        }
+    }
+
+    fn subtopology_specs(&self) -> Vec<SubtopologySpec<'_>> {
+        self.topology
+            .subtopologies
+            .values()
+            .map(|subtopology| SubtopologySpec {
+                id: &subtopology.subtopology_id,
+                task_count: self
+                    .configured
+                    .assignable_task_count(&subtopology.subtopology_id),
+                is_stateful: !subtopology.state_changelog_topics.is_empty(),
+            })
+            .collect()
+    }
 }
 
 /// Returns whether the member reports other tasks than it was assigned, as it does if the response
@@ -638,7 +713,7 @@ fn apply_request(member: &mut Member, request: &StreamsHeartbeat) {
         details.process_id = process_id.as_str().into();
     }
     // A join contains all properties, so a missing endpoint means that the member has none.
-    if request.user_endpoint.is_some() || request.member_epoch == 0 {
+    if request.user_endpoint.is_some() || request.member_epoch == JOIN_EPOCH {
         details.user_endpoint.clone_from(&request.user_endpoint);
     }
     if let Some(tags) = &request.client_tags {

@@ -44,6 +44,24 @@ struct Difference {
     is_incomplete: bool,
 }
 
+impl Difference {
+    /// Returns the tasks that the member has after the step: the retained and the added ones.
+    fn into_assigned(self) -> OwnedTasks {
+        let added = self.added;
+        let mut assigned = self.retained;
+
+        // A standby or warm-up task ends when the member receives the active task.
+        let stays_replica = |task: &TaskId| !added.active.contains_key(task);
+        assigned.standby.retain(stays_replica);
+        assigned.warmup.retain(stays_replica);
+
+        assigned.active.extend(added.active);
+        assigned.standby.extend(added.standby);
+        assigned.warmup.extend(added.warmup);
+        assigned
+    }
+}
+
 impl Reconciliation<'_> {
     /// Takes the next step, if the member can take one.
     pub fn apply(&self, member: &mut Member) -> Result<(), MustRejoin> {
@@ -91,19 +109,8 @@ impl Reconciliation<'_> {
             return;
         }
 
-        // A standby or warm-up task ends when the member receives the active task.
-        let added = difference.added;
-        let mut assigned = difference.retained;
-        assigned
-            .standby
-            .retain(|task| !added.active.contains_key(task));
-        assigned
-            .warmup
-            .retain(|task| !added.active.contains_key(task));
-
-        assigned.active.extend(added.active);
-        assigned.standby.extend(added.standby);
-        assigned.warmup.extend(added.warmup);
+        let is_complete = !difference.is_incomplete;
+        let assigned = difference.into_assigned();
 
         debug_assert!(
             assigned
@@ -113,10 +120,10 @@ impl Reconciliation<'_> {
             "a member must reach the target epoch only with active tasks of its target"
         );
         debug_assert!(
-            difference.is_incomplete || assigned.active.len() == self.target.active.len(),
+            !is_complete || assigned.active.len() == self.target.active.len(),
             "a stable member must have all active tasks of its target"
         );
-        member.assign(self.target_epoch, assigned, !difference.is_incomplete);
+        member.assign(self.target_epoch, assigned, is_complete);
     }
 
     fn difference(&self, member: &Member) -> Difference {
@@ -191,7 +198,10 @@ impl Reconciliation<'_> {
 
             // A task that only changes its role counts as retained, so that the member keeps it
             // during a revocation.
-            if is_demoted || difference.revoked.warmup.remove(task) {
+            if is_demoted {
+                difference.retained.standby.insert(task.clone());
+            } else if difference.revoked.warmup.contains(task) {
+                difference.revoked.warmup.remove(task);
                 difference.retained.standby.insert(task.clone());
             } else {
                 difference.added.standby.insert(task.clone());

@@ -17,15 +17,17 @@ use ottla_base::ErrorCode;
 
 use super::admin;
 use super::group::StreamsGroup;
-use super::heartbeat::{HeartbeatResult, MemberUpdate, find_sender};
+use super::heartbeat::{
+    AssignmentHold, HeartbeatResult, MemberUpdate, find_sender, first_assignment_records,
+};
 use crate::classic::State;
 use crate::command::{
     HeartbeatError, JoinGroup, Joined, Response, StreamsHeartbeat, StreamsHeartbeatResponse,
 };
 use crate::config::StreamsGroupConfig;
 use crate::machine::{Now, Outcome, Token};
-use crate::modern_group::{GroupOutcome, LEAVE_STATIC_EPOCH, Wait};
-use crate::records::{GroupKey, Record};
+use crate::modern_group::{GroupOutcome, JOIN_EPOCH, LEAVE_STATIC_EPOCH, Wait};
+use crate::records::Record;
 use crate::shard::GroupShard;
 
 /// The outcome of a heartbeat, and the response to send after its records are written.
@@ -109,27 +111,38 @@ impl GroupShard {
         let managed_config = self.managed_config(id);
         let config = &managed_config.streams;
 
-        let mut records = Vec::new();
         let group = match self.streams.groups.get(id) {
             Some(group) => group,
-            None => &self.new_streams_group(id, request, &mut records)?,
+            None if self.may_create_streams_group(request) => &StreamsGroup::new(id.clone()),
+            None => return Err(self.no_streams_group_error(request)),
         };
 
-        let delay = self.initial_rebalance_delay(group, config);
         let classic_groups = &self.groups;
-        let is_new_group = !self.streams.contains(id) && !classic_groups.contains_key(id);
+        let is_stored = self.streams.contains(id);
+        let replaces_classic_group = !is_stored && classic_groups.contains_key(id);
+        let mut records = Vec::new();
+        if replaces_classic_group {
+            records.push(Record::GroupMetadata(group.key(), None));
+        }
+
+        let delay = self.initial_rebalance_delay(group, config);
+        let hold = match delay {
+            InitialDelay::Starting | InitialDelay::Running => Some(AssignmentHold::InitialDelay),
+            InitialDelay::Inactive if self.is_oversized(id, now) => Some(AssignmentHold::Oversized),
+            InitialDelay::Inactive => None,
+        };
 
         let update = MemberUpdate {
             group,
-            is_new_group,
+            is_new_group: !is_stored && !replaces_classic_group,
             topics: &self.topics,
             config,
             executor: self.config.executor,
             now_ms: now.wall_ms,
-            is_delayed: delay != InitialDelay::Inactive,
-            is_oversized: self.is_oversized(id, now),
+            hold,
             records,
             status: Vec::new(),
+            volatile: group.details.volatile.clone(),
             offsets: None,
         };
         let result = update.heartbeat(request)?;
@@ -213,32 +226,19 @@ impl GroupShard {
         (GroupOutcome::records(result.records), result.response)
     }
 
-    /// Returns the group that a join creates. An empty classic group with the same id is replaced:
-    /// its tombstone is added to `records`.
-    fn new_streams_group(
-        &self,
-        id: &Arc<str>,
-        request: &StreamsHeartbeat,
-        records: &mut Vec<Record>,
-    ) -> Result<StreamsGroup, HeartbeatError> {
-        let is_join = request.member_epoch == 0;
-        let has_other_type = self.consumer.contains(id) || self.share.contains(id);
-        if !is_join || has_other_type {
-            return Err(self.no_streams_group_error(request));
+    /// Returns whether a heartbeat creates the group that it names. Only a join does, and only if
+    /// the id is unused or belongs to an empty classic group.
+    fn may_create_streams_group(&self, request: &StreamsHeartbeat) -> bool {
+        let id = request.group_id.as_str();
+        if request.member_epoch != JOIN_EPOCH {
+            return false;
+        }
+        if self.consumer.contains(id) || self.share.contains(id) {
+            return false;
         }
 
-        let classic_groups = &self.groups;
-        if let Some(classic) = classic_groups.get(id) {
-            if !classic.is_in(State::Empty) {
-                return Err(self.no_streams_group_error(request));
-            }
-            let key = GroupKey {
-                group: id.to_string(),
-            };
-            records.push(Record::GroupMetadata(key, None));
-        }
-
-        Ok(StreamsGroup::new(id.clone()))
+        let classic_group = self.groups.get(id);
+        classic_group.is_none_or(|group| group.is_in(State::Empty))
     }
 
     /// Handles JoinGroup for a streams group. An empty group is replaced by a classic one;
@@ -281,22 +281,8 @@ impl GroupShard {
             return Outcome::default();
         };
 
-        let config = self.managed_config(&id);
-        let update = MemberUpdate {
-            group,
-            is_new_group: false,
-            topics: &self.topics,
-            config: &config.streams,
-            executor: self.config.executor,
-            now_ms: now.wall_ms,
-            is_delayed: false,
-            is_oversized: false,
-            records: Vec::new(),
-            status: Vec::new(),
-            offsets: None,
-        };
-        let records = update.first_assignment(configured);
-
+        let records =
+            first_assignment_records(group, configured, self.config.executor, now.wall_ms);
         self.write_outcome(id, GroupOutcome::records(records))
     }
 }

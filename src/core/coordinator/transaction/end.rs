@@ -18,7 +18,8 @@ use tracing::{info, warn};
 use super::command::{EndTransaction, Response, Work};
 use super::shard::{Entry, TransactionShard};
 use super::state::{
-    CLIENT_EPOCH_MAX, EPOCH_BUMP_VERSION, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, State, Transaction,
+    CLIENT_EPOCH_MAX, EPOCH_BUMP_VERSION, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, NeedsProducerId,
+    State, Transaction,
 };
 use crate::machine::{Now, Outcome, Token};
 
@@ -109,27 +110,27 @@ impl TransactionShard {
     }
 
     /// Returns the state with which the coordinator aborts an open transaction and fences its
-    /// producer. Returns `None` if this requires a new producer id and none was passed.
+    /// producer.
     pub(super) fn fencing_abort(
         &self,
-        id: &str,
+        current: &Transaction,
         fresh_producer_id: Option<i64>,
         now: Now,
-    ) -> Option<Transaction> {
-        let current = &self.entries.get(id)?.current;
+    ) -> Result<Transaction, NeedsProducerId> {
         let committed = false;
-
         if self.version >= EPOCH_BUMP_VERSION {
-            let next_producer_id = next_producer_id(current, fresh_producer_id)?;
-            let next =
-                current.prepared_with_bump(committed, next_producer_id, self.version, now.wall_ms);
-            return Some(next);
+            return current.prepared_with_bump(
+                committed,
+                fresh_producer_id,
+                self.version,
+                now.wall_ms,
+            );
         }
 
         // In older versions, the end of a transaction keeps the epoch. It is incremented here to
         // fence the producer. The last epoch is cleared, so that an InitProducerId request of the
         // fenced producer cannot pass as a retry.
-        Some(Transaction {
+        Ok(Transaction {
             producer_epoch: current.producer_epoch.saturating_add(1),
             last_producer_epoch: NO_PRODUCER_EPOCH,
             ..current.prepared(committed, now.wall_ms)
@@ -145,19 +146,16 @@ impl TransactionShard {
         now: Now,
     ) -> Outcome<Self> {
         // The transaction may have ended since its timeout was detected.
-        let has_timed_out = match self.entries.get(id) {
-            Some(entry) => {
-                !entry.has_pending_transition() && entry.current.has_timed_out(now.wall_ms)
-            }
-            None => false,
-        };
-        if !has_timed_out {
+        let timed_out = self.entries.get(id).filter(|entry| {
+            !entry.has_pending_transition() && entry.current.has_timed_out(now.wall_ms)
+        });
+        let Some(entry) = timed_out else {
             // The timer has been consumed, so a transaction that is still open needs a new one.
             self.watch_timeout(id, now);
             return Outcome::default();
-        }
+        };
 
-        let Some(next) = self.fencing_abort(id, fresh_producer_id, now) else {
+        let Ok(next) = self.fencing_abort(&entry.current, fresh_producer_id, now) else {
             self.queue_work(Work::FetchProducerId(id.clone()));
             return Outcome::default();
         };
@@ -205,44 +203,49 @@ fn end_with_bump(entry: &Entry, request: &EndTransaction, now: Now) -> Result<En
         return Err(ErrorCode::ConcurrentTransactions);
     }
 
-    // A retry carries the id and the epoch from before the bump, so it is exempt from the two
-    // checks that would reject the request as outdated.
-    let is_retry = is_retry(current, request);
-    if current.producer_id != request.producer_id && !is_retry {
+    // A retry carries the id and the epoch from before the bump, so the checks below would reject
+    // it as outdated.
+    if is_retry(current, request) {
+        return end_again(current, request);
+    }
+    if current.producer_id != request.producer_id {
         return Err(ErrorCode::InvalidProducerIdMapping);
     }
-
-    let is_complete = matches!(current.state, State::CompleteCommit | State::CompleteAbort);
-    let is_retry_of_completed = is_complete && is_retry;
-    if current.producer_epoch != request.producer_epoch && !is_retry_of_completed {
+    if current.producer_epoch != request.producer_epoch {
         return Err(ErrorCode::ProducerFenced);
     }
+    if request.committed && current.state != State::Ongoing {
+        return Err(ErrorCode::InvalidTxnState);
+    }
 
+    Ok(prepare_with_bump(current, request, now))
+}
+
+/// Handles a retry of EndTxn with `transaction.version` 2.
+fn end_again(current: &Transaction, request: &EndTransaction) -> Result<End, ErrorCode> {
     match (current.state, request.committed) {
-        (State::Ongoing, _) => Ok(prepare_with_bump(current, request, now)),
-
         // The response to the original request was lost.
-        (State::CompleteCommit, true) | (State::CompleteAbort, false) if is_retry => {
+        (State::CompleteCommit, true) | (State::CompleteAbort, false) => {
             Ok(End::Unchanged(completed_response(current)))
         }
-
-        // An abort of a transaction without partitions.
-        (_, false) if !is_retry => Ok(prepare_with_bump(current, request, now)),
-
-        // A commit without an open transaction, or a retry with the opposite outcome.
-        _ => Err(ErrorCode::InvalidTxnState),
+        // The transaction has ended with the opposite outcome.
+        (State::CompleteCommit | State::CompleteAbort, _) => Err(ErrorCode::InvalidTxnState),
+        // A new transaction or producer session has started, so the request is outdated.
+        _ => Err(ErrorCode::ProducerFenced),
     }
 }
 
 /// Moves a transaction to its Prepare state with the next epoch.
 fn prepare_with_bump(current: &Transaction, request: &EndTransaction, now: Now) -> End {
-    let Some(next_producer_id) = next_producer_id(current, request.fresh_producer_id) else {
+    let prepared = current.prepared_with_bump(
+        request.committed,
+        request.fresh_producer_id,
+        request.client_version,
+        now.wall_ms,
+    );
+    let Ok(next) = prepared else {
         return End::Unchanged(Response::NeedsProducerId);
     };
-
-    let version = request.client_version;
-    let next =
-        current.prepared_with_bump(request.committed, next_producer_id, version, now.wall_ms);
 
     // The producer needs the id and epoch of its next transaction, which are those of the completed
     // state.
@@ -268,16 +271,5 @@ fn completed_response(transaction: &Transaction) -> Response {
     Response::Ended {
         producer_id: transaction.producer_id,
         producer_epoch: transaction.producer_epoch,
-    }
-}
-
-/// Returns the value for `Transaction::next_producer_id`: the fresh id if the epochs of the current
-/// id are exhausted, and `NO_PRODUCER_ID` otherwise. Returns `None` if a fresh id is required and
-/// none was passed.
-fn next_producer_id(current: &Transaction, fresh_producer_id: Option<i64>) -> Option<i64> {
-    if current.is_epoch_exhausted() {
-        fresh_producer_id
-    } else {
-        Some(NO_PRODUCER_ID)
     }
 }

@@ -55,38 +55,32 @@ impl TransactionShard {
         if !is_valid_producer_id(&entry.current, request.expected) {
             return fail(ErrorCode::ProducerFenced);
         }
-        if entry.current.state == State::Ongoing {
-            return self.abort_before_init(request, token, now);
-        }
 
-        match next_session(&entry.current, request, timeout_ms, now.wall_ms) {
-            Ok(next) => {
-                let response = Response::Initialized {
-                    producer_id: next.producer_id,
-                    producer_epoch: next.producer_epoch,
-                };
-                self.write(id, next, Some((token, response)))
-            }
+        let current = &entry.current;
+        let step = if current.state == State::Ongoing {
+            self.abort_before_init(current, request, now)
+        } else {
+            next_session(current, request, timeout_ms, now.wall_ms).map(with_initialized_response)
+        };
+        match step {
+            Ok((next, response)) => self.write(id, next, Some((token, response))),
             Err(response) => Outcome::respond(token, response),
         }
     }
 
-    /// Aborts the open transaction of the previous session, and responds with
-    /// CONCURRENT_TRANSACTIONS. The new producer retries, and its session starts when the abort is
-    /// complete. The abort uses an epoch of its own, which fences the previous producer.
+    /// Returns the state that aborts the open transaction of the previous session, with the
+    /// response CONCURRENT_TRANSACTIONS. The new producer retries, and its session starts when the
+    /// abort is complete. The abort uses an epoch of its own, which fences the previous producer.
     fn abort_before_init(
-        &mut self,
+        &self,
+        current: &Transaction,
         request: &InitProducerId,
-        token: Token,
         now: Now,
-    ) -> Outcome<Self> {
-        let id = request.transactional_id.as_str();
-        let Some(next) = self.fencing_abort(id, request.fresh_producer_id, now) else {
-            return Outcome::respond(token, Response::NeedsProducerId);
+    ) -> Result<(Transaction, Response), Response> {
+        let Ok(next) = self.fencing_abort(current, request.fresh_producer_id, now) else {
+            return Err(Response::NeedsProducerId);
         };
-
-        let retry = Response::Failed(ErrorCode::ConcurrentTransactions);
-        self.write(id, next, Some((token, retry)))
+        Ok((next, Response::Failed(ErrorCode::ConcurrentTransactions)))
     }
 }
 
@@ -138,33 +132,54 @@ fn next_session(
     now_ms: i64,
 ) -> Result<Transaction, Response> {
     let epoch = current.producer_epoch;
-    let expected_epoch = request.expected.map(|(_, epoch)| epoch);
-    let is_up_to_date = expected_epoch.is_none_or(|expected| expected == epoch);
 
-    // The response with the new epoch may be lost, and the producer then sends its old epoch again.
-    // That epoch is stored as `last_producer_epoch`, so that the retry is not fenced (KIP-360). A
-    // producer that has sent no epoch needs no such protection: its retry starts another session.
-    let last_epoch = match expected_epoch {
-        Some(_) => epoch,
-        None => NO_PRODUCER_EPOCH,
+    // A producer that has sent no epoch needs no protection against a lost response: its retry
+    // starts another session.
+    let Some((_, expected_epoch)) = request.expected else {
+        return session_with_next_epoch(current, request, NO_PRODUCER_EPOCH, timeout_ms, now_ms);
     };
 
-    if current.is_epoch_exhausted() && is_up_to_date {
-        let producer_id = request.fresh_producer_id.ok_or(Response::NeedsProducerId)?;
-        return Ok(current.rotated(producer_id, last_epoch, timeout_ms, now_ms));
-    }
-
     // A new transactional id has no epoch yet, and starts at 0 whatever the producer expects.
-    if is_up_to_date || epoch == NO_PRODUCER_EPOCH {
-        return Ok(current.initialized(epoch + 1, last_epoch, timeout_ms, now_ms));
+    if expected_epoch == epoch || epoch == NO_PRODUCER_EPOCH {
+        return session_with_next_epoch(current, request, epoch, timeout_ms, now_ms);
     }
 
     // If the response to the previous request was lost and the producer retries, send the same
     // response again.
-    let is_retry = expected_epoch == Some(current.last_producer_epoch);
+    let is_retry = expected_epoch == current.last_producer_epoch;
     if is_retry && !current.is_epoch_exhausted() {
         return Ok(current.initialized(epoch, current.last_producer_epoch, timeout_ms, now_ms));
     }
 
     Err(Response::Failed(ErrorCode::ProducerFenced))
+}
+
+/// Returns the state for a session with the next epoch, or with a new producer id if the current
+/// one is exhausted.
+///
+/// The response may be lost, and the producer then sends `last_epoch` again. That epoch is stored,
+/// so that the retry is not fenced (KIP-360).
+fn session_with_next_epoch(
+    current: &Transaction,
+    request: &InitProducerId,
+    last_epoch: i16,
+    timeout_ms: i32,
+    now_ms: i64,
+) -> Result<Transaction, Response> {
+    if current.is_epoch_exhausted() {
+        let producer_id = request.fresh_producer_id.ok_or(Response::NeedsProducerId)?;
+        return Ok(current.rotated(producer_id, last_epoch, timeout_ms, now_ms));
+    }
+
+    let epoch = current.producer_epoch;
+    Ok(current.initialized(epoch + 1, last_epoch, timeout_ms, now_ms))
+}
+
+/// Pairs the state of a new session with the response that announces it to the producer.
+fn with_initialized_response(session: Transaction) -> (Transaction, Response) {
+    let response = Response::Initialized {
+        producer_id: session.producer_id,
+        producer_epoch: session.producer_epoch,
+    };
+    (session, response)
 }

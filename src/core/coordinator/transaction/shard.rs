@@ -1,7 +1,7 @@
 //! Transaction coordinator for one partition of `__transaction_state`.
 //!
 //! Each transactional id has at most one transition in flight. `write` starts it, and
-//! `write_completed` applies the next state when its record is committed.
+//! `write_committed` applies the next state when its record is committed.
 //!
 //! The state machine cannot send markers or allocate producer ids itself. It queues such [`Work`]
 //! for a worker in the runtime, which passes the results back as commands.
@@ -139,7 +139,7 @@ pub struct TransactionShard {
     overdue: Vec<Arc<str>>,
 
     /// Retries of transactions that could not be completed, by uptime.
-    retries: Timers<Arc<str>, ()>,
+    retry_timers: Timers<Arc<str>, ()>,
     /// Time limits of the requests that wait for a transactional id, by uptime.
     pub(super) request_timeouts: Timers<Arc<str>, ()>,
 
@@ -160,7 +160,7 @@ impl TransactionShard {
             timeouts: Timers::new(),
             next_abort_check_ms: None,
             overdue: Vec::new(),
-            retries: Timers::new(),
+            retry_timers: Timers::new(),
             request_timeouts: Timers::new(),
             work: Vec::new(),
             worker: None,
@@ -259,7 +259,8 @@ impl TransactionShard {
         let backoff_ms = exponential_ms.min(self.config.retry_backoff_ms);
         entry.retries += 1;
 
-        self.retries.schedule(id, now.uptime_ms + backoff_ms, ());
+        self.retry_timers
+            .schedule(id, now.uptime_ms + backoff_ms, ());
     }
 
     /// Starts the timeout of an open transaction, unless a transition is in progress.
@@ -306,44 +307,45 @@ impl TransactionShard {
             has_open_transactions.then_some(now.uptime_ms + self.config.abort_interval_ms);
     }
 
-    /// Called when the record of the next state was written or the write failed.
-    fn write_completed(
-        &mut self,
-        transition: Transition,
-        appended: Result<(), ErrorCode>,
-        now: Now,
-    ) -> Outcome<Self> {
-        let Transition {
-            transactional_id: id,
-            next,
-        } = transition;
+    /// Applies the next state after its record was committed.
+    fn write_committed(&mut self, transition: Transition, now: Now) -> Outcome<Self> {
+        let id = transition.transactional_id;
         let Some(entry) = self.entries.get_mut(&id) else {
             return Outcome::default();
         };
 
+        entry.current = transition.next;
         entry.is_writing = false;
-        if appended.is_ok() {
-            entry.current = next;
-            entry.is_loaded = false;
-            entry.retries = 0;
-        } else if entry.current.producer_epoch < 0 {
-            // The first record of the transactional id could not be written, so no producer uses
-            // the id and it can be removed.
+        entry.is_loaded = false;
+        entry.retries = 0;
+
+        if entry.current.state.is_prepared() {
+            return self.complete(&id, now);
+        }
+
+        self.watch_timeout(&id, now);
+        self.admit_waiting(&id, now)
+    }
+
+    /// Continues with the current state after the record of the next state could not be written.
+    fn write_failed(&mut self, id: Arc<str>, now: Now) -> Outcome<Self> {
+        let Some(entry) = self.entries.get_mut(&id) else {
+            return Outcome::default();
+        };
+        entry.is_writing = false;
+
+        // If this was the first record of the transactional id, no producer uses the id.
+        let was_first_record = entry.current.producer_epoch < 0;
+        if was_first_record {
             let rejections = self.reject_waiting(&id);
             self.entries.remove(&id);
             return rejections;
         }
 
-        // The outcome of a prepared transaction is decided, so it must be completed even after a
-        // failed write.
+        // The outcome of a prepared transaction is decided, so it must still be completed.
         if entry.current.state.is_prepared() {
-            return match appended {
-                Ok(()) => self.complete(&id, now),
-                Err(_) => {
-                    self.retry_later(id, now);
-                    Outcome::default()
-                }
-            };
+            self.retry_later(id, now);
+            return Outcome::default();
         }
 
         self.watch_timeout(&id, now);
@@ -477,7 +479,7 @@ impl Machine for TransactionShard {
 
     fn next_deadline_ms(&self) -> Option<i64> {
         let deadlines = [
-            self.retries.next_deadline_ms(),
+            self.retry_timers.next_deadline_ms(),
             self.request_timeouts.next_deadline_ms(),
             self.next_abort_check_ms,
         ];
@@ -485,7 +487,7 @@ impl Machine for TransactionShard {
     }
 
     fn expire(&mut self, now: Now) -> Option<Outcome<Self>> {
-        let outcome = if let Some((id, ())) = self.retries.pop_due(now.uptime_ms) {
+        let outcome = if let Some((id, ())) = self.retry_timers.pop_due(now.uptime_ms) {
             self.complete(&id, now)
         } else if let Some((id, ())) = self.request_timeouts.pop_due(now.uptime_ms) {
             self.reject_waiting(&id)
@@ -526,7 +528,10 @@ impl Machine for TransactionShard {
         appended: Result<i64, ErrorCode>,
         now: Now,
     ) -> Outcome<Self> {
-        let outcome = self.write_completed(transition, appended.map(|_| ()), now);
+        let outcome = match appended {
+            Ok(_offset) => self.write_committed(transition, now),
+            Err(_) => self.write_failed(transition.transactional_id, now),
+        };
         self.deliver_work(outcome)
     }
 
@@ -545,7 +550,7 @@ impl Machine for TransactionShard {
                 // Completing a transaction can write a record, and an outcome carries only one
                 // transition. A retry that is due immediately gives each transaction its own
                 // outcome.
-                self.retries.schedule(id, now.uptime_ms, ());
+                self.retry_timers.schedule(id, now.uptime_ms, ());
             } else {
                 self.watch_timeout(&id, now);
             }

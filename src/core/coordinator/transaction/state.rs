@@ -38,6 +38,10 @@ pub(super) const TRANSIENT_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];
 /// Partitions of a transaction, by topic.
 pub type Partitions = BTreeMap<Arc<str>, BTreeSet<i32>>;
 
+/// The epochs of the producer id are exhausted, and the caller has passed no unused id.
+#[derive(Debug)]
+pub struct NeedsProducerId;
+
 /// State of one transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
@@ -173,14 +177,14 @@ impl Transaction {
     }
 
     /// Returns the prepared state with the next epoch (KIP-890). If no partition was added, the
-    /// start time is set now.
+    /// start time is set now. `fresh_producer_id` is only used if the epochs are exhausted.
     pub fn prepared_with_bump(
         &self,
         committed: bool,
-        next_producer_id: i64,
+        fresh_producer_id: Option<i64>,
         version: i16,
         now_ms: i64,
-    ) -> Self {
+    ) -> Result<Self, NeedsProducerId> {
         debug_assert!(
             !self.state.is_prepared(),
             "the outcome of a prepared transaction must not change"
@@ -190,7 +194,13 @@ impl Transaction {
             "only an ongoing transaction can commit"
         );
 
-        Self {
+        let next_producer_id = if self.is_epoch_exhausted() {
+            fresh_producer_id.ok_or(NeedsProducerId)?
+        } else {
+            NO_PRODUCER_ID
+        };
+
+        Ok(Self {
             producer_epoch: self.producer_epoch.saturating_add(1),
             last_producer_epoch: self.producer_epoch,
             next_producer_id,
@@ -198,7 +208,7 @@ impl Transaction {
             last_update_ms: now_ms,
             client_version: version,
             ..self.next(State::prepared(committed))
-        }
+        })
     }
 
     /// Returns the completed state, after all partitions have received the marker.
