@@ -132,6 +132,16 @@ pub enum AdmissionError {
     TooOften(Duration),
 }
 
+/// Result of one attempt to admit a connection.
+enum Decision {
+    /// The connection is counted as open.
+    Admitted(Arc<ConnectionActivity>),
+    /// The connection exceeds a limit of its address.
+    Rejected(AdmissionError),
+    /// `max.connections` is reached, so the connection must wait until another one closes.
+    Full,
+}
+
 /// Counts the connections of a group of listeners, and admits or rejects new ones.
 #[derive(Debug)]
 pub struct ConnectionCount {
@@ -168,6 +178,10 @@ struct Counters {
 }
 
 impl Counters {
+    fn listener_open(&self, listener: &str) -> usize {
+        self.open_by_listener.get(listener).copied().unwrap_or(0)
+    }
+
     fn listener_rate(&mut self, listener: &str) -> &mut WindowedRate {
         self.rate_by_listener
             .entry(listener.to_owned())
@@ -243,7 +257,7 @@ impl ConnectionCounts {
         let counters = self.of(listener).counters.lock();
 
         ListenerStats {
-            open: counters.open_by_listener.get(name).copied().unwrap_or(0) as u64,
+            open: counters.listener_open(name) as u64,
             accepted: counters.accepted.get(name).copied().unwrap_or(0),
             failed_tls_handshakes: counters.failed_handshakes.get(name).copied().unwrap_or(0),
         }
@@ -371,31 +385,44 @@ impl ConnectionCount {
             sleep(delay).await;
         }
 
-        let mut has_waited = false;
-        let admitted = loop {
-            // The future is created before the check, so that it also completes for a connection
-            // that closes between the check and the wait.
-            let freed = self.freed.notified();
-            if let Some(admitted) = self.try_admit(&listener.name, ip) {
-                break admitted;
-            }
-
-            if !has_waited && let Some(held_back) = self.disconnect_log.admit() {
-                tracing::warn!(
-                    listener = %listener.name,
-                    held_back,
-                    "max.connections reached; new connections wait"
-                );
-            }
-            has_waited = true;
-            freed.await;
-        };
+        let admitted = self.admit_when_free(&listener.name, ip).await;
+        let permit = admitted.map(|activity| self.permit(listener, ip, activity));
 
         // The new connection may have taken the total above a limit: it is protected, or file
         // descriptors are running out.
-        let permit = admitted.map(|activity| self.permit(listener, ip, activity));
         self.evict_idle();
         permit
+    }
+
+    /// Repeats [`Self::try_admit`] until the connection is admitted or rejected.
+    async fn admit_when_free(
+        &self,
+        listener: &str,
+        ip: IpAddr,
+    ) -> Result<Arc<ConnectionActivity>, AdmissionError> {
+        let mut has_waited = false;
+        loop {
+            // The future is created before the check, so that it also completes for a connection
+            // that closes between the check and the wait.
+            let freed = self.freed.notified();
+            match self.try_admit(listener, ip) {
+                Decision::Admitted(activity) => return Ok(activity),
+                Decision::Rejected(error) => return Err(error),
+                Decision::Full => {}
+            }
+
+            if !has_waited {
+                self.log_full(listener);
+                has_waited = true;
+            }
+            freed.await;
+        }
+    }
+
+    fn log_full(&self, listener: &str) {
+        if let Some(held_back) = self.disconnect_log.admit() {
+            tracing::warn!(%listener, held_back, "max.connections reached; new connections wait");
+        }
     }
 
     /// Creates the permit for a connection that [`Self::try_admit`] has counted.
@@ -446,37 +473,28 @@ impl ConnectionCount {
         at_most_one_window(windows, total_wait_ms.max(listener_wait_ms))
     }
 
-    /// Counts a connection as open, or rejects it because of the limits of its address. Returns
-    /// `None` while the listener has reached its limit.
-    fn try_admit(
-        &self,
-        listener: &str,
-        ip: IpAddr,
-    ) -> Option<Result<Arc<ConnectionActivity>, AdmissionError>> {
+    /// Counts a connection as open if all limits allow it.
+    fn try_admit(&self, listener: &str, ip: IpAddr) -> Decision {
         let admission = self.admission.load();
         let is_protected = admission.is_protected(listener);
         let mut counters = self.counters.lock();
 
-        let listener_open = counters
-            .open_by_listener
-            .get(listener)
-            .copied()
-            .unwrap_or(0);
+        let listener_open = counters.listener_open(listener);
         let is_listener_full = listener_open >= admission.listener_limits(listener).connections_max;
         let is_node_full = counters.open >= admission.all.connections_max;
         if is_listener_full || (is_node_full && !is_protected) {
-            return None;
+            return Decision::Full;
         }
 
         if let Some(delay) = self.throttle_ip(&mut counters, &admission, listener, ip) {
-            return Some(Err(AdmissionError::TooOften(delay)));
+            return Decision::Rejected(AdmissionError::TooOften(delay));
         }
 
         let ip_open = counters.open_by_ip.get(&ip).copied().unwrap_or(0);
         let ip_open_max = admission.ip_connections_max(ip);
         if ip_open >= ip_open_max {
             let reason = format!("max.connections.per.ip is {ip_open_max}");
-            return Some(Err(AdmissionError::TooMany(reason)));
+            return Decision::Rejected(AdmissionError::TooMany(reason));
         }
 
         counters.open += 1;
@@ -487,7 +505,7 @@ impl ConnectionCount {
             .insert(listener.to_owned(), listener_open + 1);
 
         let activity = counters.connections.add(is_protected);
-        Some(Ok(activity))
+        Decision::Admitted(activity)
     }
 
     /// Records a new connection in the rate of its address. If that exceeds the quota, returns the

@@ -226,6 +226,24 @@ enum Intake {
     Closing(String),
 }
 
+/// Reason why a request must wait until nothing is in flight.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum BlockReason {
+    /// Requests of its kind never overlap.
+    RunsAlone,
+    /// It could overlap, but the request before it is exclusive.
+    BehindExclusive,
+}
+
+/// Result of starting the buffered requests once.
+#[derive(Default)]
+struct Turn {
+    /// A request was started or blocked.
+    has_taken_request: bool,
+    /// Responses were queued, so that one system call writes them all.
+    has_unwritten_responses: bool,
+}
+
 /// Events that resume the connection task.
 enum Event {
     Readable,
@@ -302,7 +320,9 @@ impl<T: Transport> Connection<'_, T> {
 
             Some(response) = poll_fn(|context| self.in_flight.poll_response(may_respond, context)),
                 if has_in_flight => Event::Response(response),
-            loaded = loaded(&mut self.loading), if self.loading.is_some() => Event::Loaded(loaded),
+            loaded = join_load(&mut self.loading), if self.loading.is_some() => {
+                Event::Loaded(loaded)
+            }
             () = writable(&self.transport), if self.may_write() => Event::Writable,
 
             () = yield_now(), if is_buffered && self.may_start() => Event::NextTurn,
@@ -361,68 +381,91 @@ impl<T: Transport> Connection<'_, T> {
 
     /// Starts the complete frames, as far as the limits allow, and writes responses that are ready.
     fn start_requests(&mut self) -> Result<(), Closed> {
-        // The last event may have been a read, so the buffer may contain complete frames. The loop
-        // returns to `Reading` when it finds none.
+        // The last event may have been a read, so the buffer may contain complete frames. The
+        // intake returns to `Reading` when none is found.
         if matches!(self.intake, Intake::Reading) {
             self.intake = Intake::Buffered;
         }
 
-        let mut must_write = false;
-        let mut has_taken_request = false;
-        let mut second_request_at = None;
-        while self.may_start() {
-            // A client that pipelines many requests must not occupy the thread. After
-            // `ITERATION_MAX`, the remaining frames stay buffered until `Event::NextTurn`. Most
-            // calls start a single request, so the clock is only read from the second request on.
-            if has_taken_request && self.inbound.has_partial_frame() {
-                let since = second_request_at.get_or_insert_with(Instant::now);
-                if since.elapsed() >= ITERATION_MAX {
-                    break;
-                }
-            }
+        let turn = self.start_buffered_requests()?;
 
-            let Some(frame) = self.next_request()? else {
-                self.intake = Intake::Reading;
-                break;
-            };
-            has_taken_request = true;
-
-            if !self.in_flight.is_empty() {
-                let may_overlap = self.service.may_overlap(&frame);
-                if self.is_exclusive || !may_overlap {
-                    // A Fetch in flight that waits for records returns early when it is signalled
-                    // that a request is blocked behind it. A blocked Produce or Fetch does not send
-                    // this signal. Otherwise, each pipelined Fetch would end the wait of the
-                    // previous Fetch, and the client would poll without delay.
-                    self.info.next_request.set_waiting(!may_overlap);
-                    self.intake = Intake::Blocked(frame);
-                    break;
-                }
-            }
-
-            if let Some(response) = self.start_request(frame) {
-                self.queue_response(response)?;
-
-                // Responses are collected, so that one system call writes them. A muted connection
-                // writes at once, because its next request waits for that.
-                must_write = !self.is_muted_until_written;
-                if self.is_muted_until_written {
-                    self.write()?;
-                }
-            }
-        }
-
-        if has_taken_request {
+        if turn.has_taken_request {
             self.record_login();
             self.last_active = Instant::now();
             self.permit.activity.record_request(self.last_active);
         }
         self.update_frame_deadline();
 
-        if must_write {
+        if turn.has_unwritten_responses {
             self.write()?;
         }
         Ok(())
+    }
+
+    /// Starts requests until none is left, one is blocked, or a limit is reached.
+    fn start_buffered_requests(&mut self) -> Result<Turn, Closed> {
+        let mut turn = Turn::default();
+        let mut second_request_at = None;
+
+        while self.may_start() {
+            let Some(frame) = self.take_request()? else {
+                self.intake = Intake::Reading;
+                break;
+            };
+            turn.has_taken_request = true;
+
+            if let Some(reason) = self.block_reason(&frame) {
+                self.block(frame, reason);
+                break;
+            }
+
+            if let Some(response) = self.start_request(frame) {
+                self.queue_response(response)?;
+                turn.has_unwritten_responses = true;
+
+                // A muted connection writes at once, because its next request waits for that.
+                if self.is_muted_until_written {
+                    self.write()?;
+                    turn.has_unwritten_responses = false;
+                }
+            }
+
+            // A client that pipelines many requests must not occupy the thread. After
+            // `ITERATION_MAX`, the remaining frames stay buffered until `Event::NextTurn`. Most
+            // turns start a single request, so the clock is only read if more bytes follow.
+            if self.inbound.has_partial_frame() {
+                let since = second_request_at.get_or_insert_with(Instant::now);
+                if since.elapsed() >= ITERATION_MAX {
+                    break;
+                }
+            }
+        }
+        Ok(turn)
+    }
+
+    /// Returns why this request cannot start yet, or `None` if it can.
+    fn block_reason(&self, frame: &Bytes) -> Option<BlockReason> {
+        if self.in_flight.is_empty() {
+            None
+        } else if !self.service.may_overlap(frame) {
+            Some(BlockReason::RunsAlone)
+        } else if self.is_exclusive {
+            Some(BlockReason::BehindExclusive)
+        } else {
+            None
+        }
+    }
+
+    /// Keeps a request until those in flight are complete.
+    fn block(&mut self, frame: Bytes, reason: BlockReason) {
+        // A Fetch in flight that waits for records returns early when it is signalled that a
+        // request is blocked behind it. A blocked Produce or Fetch does not send this signal.
+        // Otherwise, each pipelined Fetch would end the wait of the previous Fetch, and the client
+        // would poll without delay.
+        self.info
+            .next_request
+            .set_waiting(reason == BlockReason::RunsAlone);
+        self.intake = Intake::Blocked(frame);
     }
 
     /// Passes a request to the service. Returns the response if it is ready and no earlier one is
@@ -481,7 +524,7 @@ impl<T: Transport> Connection<'_, T> {
     }
 
     /// Takes the blocked request or the next complete frame. Requires [`Self::may_start`].
-    fn next_request(&mut self) -> Result<Option<Bytes>, Closed> {
+    fn take_request(&mut self) -> Result<Option<Bytes>, Closed> {
         let previous = mem::replace(&mut self.intake, Intake::Buffered);
         if let Intake::Blocked(frame) = previous {
             return Ok(Some(frame));
@@ -698,7 +741,7 @@ impl<T: Transport> Connection<'_, T> {
                     Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                         self.queue_response(response)?;
                     }
-                    loaded = loaded(&mut self.loading), if self.loading.is_some() => {
+                    loaded = join_load(&mut self.loading), if self.loading.is_some() => {
                         self.write_loaded(loaded?)?;
                     }
                     () = writable(&self.transport), if self.may_write() => {}
@@ -762,7 +805,7 @@ async fn writable<T: Transport>(transport: &T) {
 }
 
 /// Waits for the thread that loads a file range.
-async fn loaded(loading: &mut Option<LoadTask>) -> io::Result<Option<Bytes>> {
+async fn join_load(loading: &mut Option<LoadTask>) -> io::Result<Option<Bytes>> {
     match loading {
         Some(task) => task.await.map_err(io::Error::other)?,
         None => Ok(None),

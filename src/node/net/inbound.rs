@@ -117,7 +117,8 @@ impl Inbound {
         };
 
         // The claim comes first, because the bytes of an incomplete frame count as well.
-        if !self.claim_received_bytes(size) || self.buffer.len() < SIZE_BYTES + size {
+        self.claim_received_bytes(size);
+        if self.lacks_memory() || self.buffer.len() < SIZE_BYTES + size {
             return Ok(None);
         }
 
@@ -163,21 +164,21 @@ impl Inbound {
         frame
     }
 
-    /// Reserves memory for the received part of a large request of `size` bytes. Returns false if
-    /// no memory is available.
-    fn claim_received_bytes(&mut self, size: usize) -> bool {
+    /// Claims memory for the received part of a large request of `size` bytes. If none is
+    /// available, [`Self::lacks_memory`] is true afterwards.
+    fn claim_received_bytes(&mut self, size: usize) {
         // No claim is needed without a limit, for a short request, or before the login.
         let Some(requests) = &self.pool.requests else {
-            return true;
+            return;
         };
         if size <= SHORT_REQUEST_BYTES || !self.is_authenticated {
-            return true;
+            return;
         }
 
         // Bytes beyond this frame belong to the next request.
         let received_bytes = self.buffer.len().min(SIZE_BYTES + size);
         let claim = self.claim.get_or_insert_with(|| requests.claim());
-        claim.grow_to(received_bytes)
+        claim.grow_to(received_bytes);
     }
 
     /// Returns whether the partial frame must wait until other requests release memory.
@@ -218,8 +219,7 @@ impl Inbound {
         }
     }
 
-    /// Returns the buffer with space for the next read. The space grows with the received part of
-    /// the frame, so a large frame needs few reads and an announced size alone reserves no memory.
+    /// Makes space for the next read, and returns the buffer.
     pub fn read_buffer(&mut self) -> &mut BytesMut {
         // An unauthenticated client gets no pool buffer, which would count towards the login
         // memory.
@@ -229,25 +229,35 @@ impl Inbound {
         }
 
         // An empty buffer is kept if its allocation still has room for a full read.
-        if self.buffer.is_empty() && !self.buffer.try_reclaim(PREFERRED_READ_BYTES) {
-            self.buffer = self.pool.take();
+        if self.buffer.is_empty() {
+            let has_room = self.buffer.try_reclaim(PREFERRED_READ_BYTES);
+            if !has_room {
+                self.buffer = self.pool.take();
+            }
         }
 
-        // Make space for the rest of the frame. The announced size is untrusted, so one step at
-        // most doubles the received bytes, or adds `RESERVE_AHEAD_BYTES`.
+        // Use the larger, preferred size only if the existing allocation has room for it.
+        let space_bytes = self.read_space_bytes();
+        let has_room = self
+            .buffer
+            .try_reclaim(space_bytes.max(PREFERRED_READ_BYTES));
+        if !has_room {
+            self.buffer.reserve(space_bytes);
+        }
+        &mut self.buffer
+    }
+
+    /// Returns the space that the next read needs for the rest of the frame.
+    ///
+    /// The announced size is untrusted, so one step at most doubles the received bytes, or adds
+    /// `RESERVE_AHEAD_BYTES`. A large frame still needs only a few reads.
+    fn read_space_bytes(&self) -> usize {
         let missing_bytes = match self.announced_size() {
             Ok(Some(size)) => (SIZE_BYTES + size).saturating_sub(self.buffer.len()),
             Ok(None) | Err(_) => 0,
         };
         let growth_bytes_max = self.buffer.len().max(RESERVE_AHEAD_BYTES);
-        let space_bytes = missing_bytes.min(growth_bytes_max).max(READ_BYTES);
-
-        // Use the larger, preferred size only if the existing allocation has room for it.
-        let preferred_bytes = space_bytes.max(PREFERRED_READ_BYTES);
-        if !self.buffer.try_reclaim(preferred_bytes) {
-            self.buffer.reserve(space_bytes);
-        }
-        &mut self.buffer
+        missing_bytes.min(growth_bytes_max).max(READ_BYTES)
     }
 
     /// Returns an unused buffer to the pool.

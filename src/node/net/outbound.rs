@@ -84,10 +84,10 @@ impl Outbound {
                 Chunk::Bytes(bytes) | Chunk::New(bytes, _) if bytes.len() <= SMALL_BYTES => {
                     self.small.extend_from_slice(&bytes);
                 }
-                Chunk::File(range) => {
-                    if !self.try_read_short_range(&range, &mut read_budget_bytes) {
-                        self.push_chunk(Chunk::File(range));
-                    }
+                Chunk::File(range) if range.len <= read_budget_bytes => {
+                    // A failed read also counts, because its buffer stays allocated.
+                    read_budget_bytes -= range.len;
+                    self.push_short_range(range);
                 }
                 Chunk::New(_, range) if is_behind_others => self.push_chunk(Chunk::File(range)),
                 chunk => self.push_chunk(chunk),
@@ -111,16 +111,9 @@ impl Outbound {
         }
     }
 
-    /// Reads a range into the buffer for small parts, if it is within the budget and in the page
-    /// cache. Returns whether it was read.
-    fn try_read_short_range(&mut self, range: &FileSlice, budget_bytes: &mut usize) -> bool {
-        if range.len > *budget_bytes {
-            return false;
-        }
-
-        // A failed read also counts, because its buffer stays allocated.
-        *budget_bytes -= range.len;
-
+    /// Reads a range into the buffer for small parts. If it is not in the page cache, appends it as
+    /// a file range instead.
+    fn push_short_range(&mut self, range: FileSlice) {
         if self.small.len() > SMALL_BYTES {
             // Start a new buffer, because the reservation below could reallocate this one and copy
             // the ranges that it already holds.
@@ -129,7 +122,10 @@ impl Outbound {
 
         // The reservation includes space for the end of the response.
         self.small.reserve(range.len + SMALL_BYTES);
-        page_residency::read_resident(range, &mut self.small)
+        let is_read = page_residency::read_resident(&range, &mut self.small);
+        if !is_read {
+            self.push_chunk(Chunk::File(range));
+        }
     }
 
     /// Appends a chunk after the small parts that were collected so far.

@@ -153,24 +153,30 @@ impl Claim {
     /// The claim succeeds if any memory is free, even less than `bytes`. The bytes are already in
     /// the read buffer, so refusing them would save nothing.
     fn take(&mut self, bytes: i64) -> Option<i64> {
-        let memory = &self.memory;
         let subtract = |free: i64| {
             let is_allowed = free > 0 || self.may_exceed;
             is_allowed.then_some(free.saturating_sub(bytes))
         };
-        let updated = memory
-            .free_bytes
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, subtract);
-        if let Ok(free_before) = updated {
-            return Some(free_before);
-        }
+        let updated =
+            self.memory
+                .free_bytes
+                .fetch_update(Ordering::AcqRel, Ordering::Acquire, subtract);
 
-        // No memory is free. One request that already holds memory may exceed the limit, so that it
-        // can complete and release its memory. A request that holds none is not part of a deadlock,
-        // and waits.
+        match updated {
+            Ok(free_before) => Some(free_before),
+            Err(_) => self.take_beyond_limit(bytes),
+        }
+    }
+
+    /// Like [`Self::take`], when no memory is free. One request that already holds memory may
+    /// exceed the limit, so that it can complete and release its memory.
+    fn take_beyond_limit(&mut self, bytes: i64) -> Option<i64> {
+        // A request that holds no memory is not part of a deadlock, and waits.
         if self.bytes == 0 {
             return None;
         }
+
+        let memory = &self.memory;
         let is_another_exceeding = memory.is_exceeded.swap(true, Ordering::AcqRel);
         if is_another_exceeding {
             return None;

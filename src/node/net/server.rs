@@ -136,13 +136,13 @@ impl Server {
     ) -> Result<(), ListenError> {
         // Limits how many TLS handshakes compute their signature at the same time.
         let signers = Arc::new(Semaphore::new(cores()));
-        let (served, waiting): (Vec<_>, Vec<_>) = self
+        let (selected, others): (Vec<_>, Vec<_>) = self
             .bound
             .drain(..)
             .partition(|bound| which(&bound.listener));
-        self.bound = waiting;
+        self.bound = others;
 
-        for Bound { listener, socket } in served {
+        for Bound { listener, socket } in selected {
             let listener_tls = identity(&listener.name).map(|identity| {
                 Arc::new(ListenerTls {
                     identity,
@@ -232,31 +232,34 @@ impl Acceptor {
         let mut stop = self.stop.clone();
 
         loop {
-            tokio::select! {
+            let accepted = tokio::select! {
                 () = stopped(&mut stop) => break,
                 Some(ended) = connections.join_next(), if !connections.is_empty() => {
                     if let Err(error) = ended {
                         error!(listener = %self.listener.name, %error, "connection task panicked");
                     }
+                    continue;
                 }
-                accepted = socket.accept() => match accepted {
-                    // While the admission waits, further connections stay in the listen backlog.
-                    Ok((stream, peer)) => tokio::select! {
-                        () = stopped(&mut stop) => break,
-                        admitted = self.count.admit(&self.listener, peer.ip()) => match admitted {
-                            Ok(permit) => self.spawn(stream, peer, permit, &mut connections),
-                            Err(refusal) => self.refuse(stream, peer, refusal, &mut delayed_closes),
-                        },
-                    },
-                    Err(error) => {
-                        warn!(
-                            listener = %self.listener.name,
-                            %error,
-                            "failed to accept connection"
-                        );
-                        sleep(ACCEPT_PAUSE).await;
-                    }
-                },
+                accepted = socket.accept() => accepted,
+            };
+
+            let (stream, peer) = match accepted {
+                Ok(connection) => connection,
+                Err(error) => {
+                    warn!(listener = %self.listener.name, %error, "failed to accept connection");
+                    sleep(ACCEPT_PAUSE).await;
+                    continue;
+                }
+            };
+
+            // While the admission waits, further connections stay in the listen backlog.
+            let admitted = tokio::select! {
+                () = stopped(&mut stop) => break,
+                admitted = self.count.admit(&self.listener, peer.ip()) => admitted,
+            };
+            match admitted {
+                Ok(permit) => self.spawn(stream, peer, permit, &mut connections),
+                Err(refusal) => self.refuse(stream, peer, refusal, &mut delayed_closes),
             }
         }
 

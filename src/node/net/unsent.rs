@@ -49,6 +49,57 @@ struct Backlog {
     activity: Arc<ConnectionActivity>,
 }
 
+impl Backlogs {
+    fn allocate_id(&mut self) -> u64 {
+        self.next_id += 1;
+        self.next_id
+    }
+
+    /// Closes the connections that have waited longest, until the others are within `bytes_max`.
+    /// Returns their number.
+    fn evict_above(&mut self, bytes_max: usize) -> usize {
+        let mut closed = 0;
+        while self.bytes > bytes_max {
+            let open = self
+                .by_id
+                .values_mut()
+                .filter(|backlog| !backlog.is_closing);
+            let Some(longest) = open.min_by_key(|backlog| backlog.since) else {
+                break;
+            };
+
+            longest.is_closing = true;
+            longest.activity.evict(Eviction::UnreadResponses);
+            self.bytes -= longest.bytes;
+            closed += 1;
+        }
+        closed
+    }
+}
+
+impl Backlog {
+    /// Starts a wait for `queued_bytes`. No memory is counted yet.
+    fn new(queued_bytes: usize, activity: Arc<ConnectionActivity>) -> Self {
+        Self {
+            bytes: 0,
+            since: Instant::now(),
+            old_bytes: queued_bytes,
+            is_closing: false,
+            activity,
+        }
+    }
+
+    /// Records a write. Once the oldest bytes are sent, the wait starts again for the remaining
+    /// ones. A client that keeps reading is therefore not the first to be closed.
+    fn record_write(&mut self, sent_bytes: usize, unsent_bytes: usize) {
+        self.old_bytes = self.old_bytes.saturating_sub(sent_bytes);
+        if self.old_bytes == 0 {
+            self.since = Instant::now();
+            self.old_bytes = unsent_bytes;
+        }
+    }
+}
+
 impl Default for UnsentResponses {
     fn default() -> Self {
         Self::new(usize::MAX)
@@ -65,23 +116,9 @@ impl UnsentResponses {
         }
     }
 
-    /// Closes the longest waiting connections until the others are within the limit.
+    /// Closes connections if the limit is exceeded, and updates `is_half_full`.
     fn enforce_limit(&self, backlogs: &mut Backlogs) {
-        let mut closed = 0;
-        while backlogs.bytes > self.bytes_max {
-            let open = backlogs
-                .by_id
-                .values_mut()
-                .filter(|backlog| !backlog.is_closing);
-            let Some(longest) = open.min_by_key(|backlog| backlog.since) else {
-                break;
-            };
-
-            longest.is_closing = true;
-            longest.activity.evict(Eviction::UnreadResponses);
-            backlogs.bytes -= longest.bytes;
-            closed += 1;
-        }
+        let closed = backlogs.evict_above(self.bytes_max);
 
         let is_half_full = backlogs.bytes > self.bytes_max / 2;
         self.is_half_full.store(is_half_full, Ordering::Relaxed);
@@ -122,50 +159,42 @@ impl Unsent {
         self.id.is_some() && self.all.is_half_full.load(Ordering::Relaxed)
     }
 
-    /// Records that the socket accepted `sent` bytes. `unsent` bytes remain, of which `in_memory`
-    /// use memory.
+    /// Records that the socket accepted `sent_bytes`. `unsent_bytes` remain, of which
+    /// `memory_bytes` use memory.
     pub fn update(
         &mut self,
-        sent: usize,
-        unsent: usize,
-        in_memory: usize,
+        sent_bytes: usize,
+        unsent_bytes: usize,
+        memory_bytes: usize,
         activity: &Arc<ConnectionActivity>,
     ) {
-        if in_memory < COUNTED_BYTES_MIN {
+        if memory_bytes < COUNTED_BYTES_MIN {
             self.clear();
             return;
         }
 
         let mut backlogs = self.all.backlogs.lock();
-        let id = *self.id.get_or_insert_with(|| {
-            backlogs.next_id += 1;
-            backlogs.next_id
-        });
-        let backlog = backlogs.by_id.entry(id).or_insert_with(|| Backlog {
-            bytes: 0,
-            since: Instant::now(),
-            // Includes `sent`, because that is subtracted below for new and existing backlogs
-            // alike.
-            old_bytes: unsent + sent,
-            is_closing: false,
-            activity: activity.clone(),
-        });
+        let id = match self.id {
+            Some(id) => id,
+            None => backlogs.allocate_id(),
+        };
+        self.id = Some(id);
+
+        // A new backlog starts with the bytes that were queued before this write.
+        let backlog = backlogs
+            .by_id
+            .entry(id)
+            .or_insert_with(|| Backlog::new(sent_bytes + unsent_bytes, activity.clone()));
+
         // An evicted connection may write once more before it closes. Its bytes must not be counted
         // again.
         if backlog.is_closing {
             return;
         }
+        backlog.record_write(sent_bytes, unsent_bytes);
 
-        // Once the oldest bytes are sent, the wait starts again for the remaining ones. A client
-        // that keeps reading is therefore not the first to be closed.
-        backlog.old_bytes = backlog.old_bytes.saturating_sub(sent);
-        if backlog.old_bytes == 0 {
-            backlog.since = Instant::now();
-            backlog.old_bytes = unsent;
-        }
-
-        let previous_bytes = std::mem::replace(&mut backlog.bytes, in_memory);
-        backlogs.bytes = backlogs.bytes - previous_bytes + in_memory;
+        let previous_bytes = std::mem::replace(&mut backlog.bytes, memory_bytes);
+        backlogs.bytes = backlogs.bytes - previous_bytes + memory_bytes;
         self.all.enforce_limit(&mut backlogs);
     }
 

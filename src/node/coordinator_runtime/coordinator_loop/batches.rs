@@ -36,7 +36,7 @@ pub(super) fn units<M: Machine>(
     outcome: Outcome<M>,
     transaction: Option<InTransaction>,
     batch_bytes_max: usize,
-) -> Result<Vec<Unit<M>>, Refused<M>> {
+) -> Result<Vec<Unit<M>>, FailedWrite<M>> {
     let Outcome {
         records,
         splittable,
@@ -52,7 +52,7 @@ pub(super) fn units<M: Machine>(
     let Some(encoded) = encode_all::<M>(&records, bytes_max) else {
         // The records are too large, or a string or an array of the request is too long for its
         // field. Only this request fails.
-        return Err(Refused {
+        return Err(FailedWrite {
             delayed_responses,
             then,
             error: ErrorCode::UnknownServerError,
@@ -71,8 +71,34 @@ pub(super) fn units<M: Machine>(
         }]);
     }
 
-    // The records may be split: fill one unit after the other.
-    let mut units: Vec<Unit<M>> = Vec::with_capacity(1);
+    let mut units = split(records, encoded, &then, transaction, capacity);
+
+    // The responses wait for the last unit, which is committed after the others.
+    match units.last_mut() {
+        Some(last) if last.size_bytes <= capacity => {
+            last.delayed_responses = delayed_responses;
+            last.then = then;
+            Ok(units)
+        }
+        // The last record alone is larger than a batch.
+        _ => Err(FailedWrite {
+            delayed_responses,
+            then,
+            error: ErrorCode::UnknownServerError,
+        }),
+    }
+}
+
+/// Distributes the records over units of at most `capacity` bytes, without responses. A record that
+/// is larger than that gets a unit of its own.
+fn split<M: Machine>(
+    records: Vec<M::Record>,
+    encoded: Vec<Encoded>,
+    then: &AfterCommit<M>,
+    transaction: Option<InTransaction>,
+    capacity: usize,
+) -> Vec<Unit<M>> {
+    let mut units: Vec<Unit<M>> = Vec::new();
     for (record, encoded) in records.into_iter().zip(encoded) {
         let size_bytes = size_in_batch(&encoded);
         match units.last_mut() {
@@ -85,28 +111,13 @@ pub(super) fn units<M: Machine>(
                 records: vec![record],
                 encoded: vec![encoded],
                 delayed_responses: Vec::new(),
-                // Each unit is replayed separately after its commit.
-                then: replayed_like(&then),
+                then: without_resume(then),
                 transaction,
                 size_bytes,
             }),
         }
     }
-
-    // The responses wait for the last unit, which is committed after the others.
-    match units.last_mut() {
-        Some(last) if last.size_bytes <= capacity => {
-            last.delayed_responses = delayed_responses;
-            last.then = then;
-            Ok(units)
-        }
-        // The last record alone is larger than a batch.
-        _ => Err(Refused {
-            delayed_responses,
-            then,
-            error: ErrorCode::UnknownServerError,
-        }),
-    }
+    units
 }
 
 /// Encodes the records. Returns `None` if one cannot be encoded, or as soon as they exceed
@@ -126,8 +137,8 @@ fn size_in_batch(record: &Encoded) -> usize {
     record.size_bytes() + RECORD_OVERHEAD_BYTES
 }
 
-/// An outcome whose records cannot be written.
-pub(super) struct Refused<M: Machine> {
+/// The responses and the action of records that were not committed, and the error to report.
+pub(super) struct FailedWrite<M: Machine> {
     pub delayed_responses: Vec<(Token, M::Response)>,
     pub then: AfterCommit<M>,
     pub error: ErrorCode,
@@ -135,7 +146,7 @@ pub(super) struct Refused<M: Machine> {
 
 /// Returns the action for the units before the last one. Each unit replays its own records, but the
 /// machine must be resumed only once, so only the last unit does that.
-fn replayed_like<M: Machine>(then: &AfterCommit<M>) -> AfterCommit<M> {
+fn without_resume<M: Machine>(then: &AfterCommit<M>) -> AfterCommit<M> {
     match then {
         AfterCommit::Replay => AfterCommit::Replay,
         AfterCommit::Nothing | AfterCommit::Resume(_) => AfterCommit::Nothing,

@@ -59,9 +59,6 @@ pub(super) struct Summary {
     invalid: u64,
     /// Offset of the first of these records, and the reason.
     first_invalid: Option<(i64, RecordError)>,
-    /// Whether an undecodable record may have superseded a valid record of its key in the first
-    /// pass.
-    ignored_latest_value: bool,
 }
 
 impl Summary {
@@ -105,26 +102,16 @@ pub(super) fn load<M: Machine>(
         end,
         read_bytes: options.load_buffer_bytes,
     };
-    let replay = |superseded| -> Result<Loader<M>, LoadError> {
-        let mut loader = Loader {
-            machine: new_machine(),
-            now,
-            superseded,
-            summary: Summary::default(),
-        };
-        range.each_batch(|batch| loader.replay_batch(batch))?;
-        Ok(loader)
-    };
 
     let superseded = range.find_superseded::<M>()?;
-    let mut loader = replay(superseded)?;
-    if loader.summary.ignored_latest_value {
+    let mut loader = range.replay(new_machine(), now, superseded)?;
+    if loader.may_have_lost_key {
         // The first pass does not decode values. If the latest value of a key turns out to be
         // undecodable, the second pass has already skipped the earlier, valid one, and the key
         // would be lost. Start again and skip nothing. The first machine is dropped before the
         // second one takes memory.
         drop(loader);
-        loader = replay(SupersededRecords::none())?;
+        loader = range.replay(new_machine(), now, SupersededRecords::none())?;
     }
 
     loader.summary.log_ignored_records(&options.name);
@@ -168,49 +155,69 @@ impl<J: CoordinatorLog> LogRange<'_, J> {
         Ok(finder.finish())
     }
 
+    /// Second pass: replays all records into `machine`, except for those in `superseded`.
+    fn replay<M: Machine>(
+        &self,
+        machine: M,
+        now: Now,
+        superseded: SupersededRecords,
+    ) -> Result<Loader<M>, LoadError> {
+        let mut loader = Loader {
+            machine,
+            now,
+            superseded,
+            summary: Summary::default(),
+            may_have_lost_key: false,
+        };
+        self.each_batch(|batch| loader.replay_batch(batch))?;
+        Ok(loader)
+    }
+
     /// Calls `visit` for each batch that ends within the range.
     fn each_batch(
         &self,
         mut visit: impl FnMut(&BatchToReplay<'_>) -> Result<(), LoadError>,
     ) -> Result<(), LoadError> {
         let mut buffer = Vec::new();
-        let mut offset = self.start;
+        let mut next_offset = self.start;
 
-        while offset < self.end {
-            self.log.read(offset, self.read_bytes, &mut buffer)?;
+        while next_offset < self.end {
+            let read_offset = next_offset;
+            self.log.read(read_offset, self.read_bytes, &mut buffer)?;
             if buffer.is_empty() {
                 // The last records before the end were compacted away.
                 break;
             }
 
             let mut bytes = buffer.as_slice();
-            let mut next = offset;
-            while let Some(batch) = next_batch(&mut bytes, next, offset)? {
+            while let Some(batch) = take_batch(&mut bytes, next_offset, read_offset)? {
                 // The range can end before the log does, if only the committed part is loaded.
                 if batch.header.next_offset() > self.end {
                     return Ok(());
                 }
                 visit(&batch)?;
-                next = batch.header.next_offset();
+                next_offset = batch.header.next_offset();
             }
 
-            // The read returned data, but no complete batch beyond `offset`. Repeating it would
-            // loop forever.
-            if next <= offset {
-                return Err(LoadError::Short(offset));
+            // The read returned data, but no complete batch beyond `read_offset`. Repeating it
+            // would loop forever.
+            if next_offset <= read_offset {
+                return Err(LoadError::Short(read_offset));
             }
-            offset = next;
         }
         Ok(())
     }
 }
 
-/// Second pass: replays the records that are not superseded.
+/// State of the second pass.
 struct Loader<M> {
     machine: M,
     now: Now,
     superseded: SupersededRecords,
     summary: Summary,
+    /// Whether an undecodable record may have superseded a valid record of its key in the first
+    /// pass.
+    may_have_lost_key: bool,
 }
 
 impl<M: Machine> Loader<M> {
@@ -219,20 +226,17 @@ impl<M: Machine> Loader<M> {
     fn replay_batch(&mut self, batch: &BatchToReplay<'_>) -> Result<(), LoadError> {
         self.summary.bytes += batch.bytes.len() as u64;
 
-        if let AnyBatch::Current(header) = &batch.header
-            && header.is_control()
-        {
-            return self.replay_marker(header, batch);
-        }
+        if let AnyBatch::Current(header) = &batch.header {
+            if header.is_control() {
+                return self.replay_marker(header, batch);
+            }
 
-        // If all records are superseded, the batch need not be decompressed.
-        if let AnyBatch::Current(header) = &batch.header
-            && self
-                .superseded
-                .contains_all(header.base_offset..=header.last_offset())
-        {
-            self.summary.records += u64::from(header.record_count.unsigned_abs());
-            return Ok(());
+            // If all records are superseded, the batch need not be decompressed.
+            let offsets = header.base_offset..=header.last_offset();
+            if self.superseded.contains_all(offsets) {
+                self.summary.records += u64::from(header.record_count.unsigned_abs());
+                return Ok(());
+            }
         }
 
         batch.each_record(|record| {
@@ -286,13 +290,13 @@ impl<M: Machine> Loader<M> {
             return Err(batch.invalid_batch(BatchError::BadCrc));
         }
 
-        let summary = &mut self.summary;
         // If the first pass has treated this record as the latest value of its key, a valid earlier
         // value was skipped. The flag makes `load` start again without skipping.
         if let (Some(key), Some(value)) = (record.key, record.value) {
-            summary.ignored_latest_value |= M::replaces_earlier(key, value);
+            self.may_have_lost_key |= M::replaces_earlier(key, value);
         }
 
+        let summary = &mut self.summary;
         if let RecordError::UnknownType(_) = error {
             summary.unknown += 1;
         } else {
@@ -356,11 +360,11 @@ impl BatchToReplay<'_> {
     }
 }
 
-/// Takes the next batch from `bytes`, or returns `None` if it is incomplete. `offset` is the log
-/// offset that an error reports. Records before the offset `from` are not replayed.
-fn next_batch<'a>(
+/// Takes the next batch from `bytes`, or returns `None` if it is incomplete. An error reports
+/// `expected_offset`. Records before the offset `from` are not replayed.
+fn take_batch<'a>(
     bytes: &mut &'a [u8],
-    offset: i64,
+    expected_offset: i64,
     from: i64,
 ) -> Result<Option<BatchToReplay<'a>>, LoadError> {
     /// Position of the length, which follows the base offset.
@@ -382,7 +386,10 @@ fn next_batch<'a>(
     };
     *bytes = rest;
 
-    let header = AnyBatch::parse(batch).map_err(|error| LoadError::Batch { offset, error })?;
+    let header = AnyBatch::parse(batch).map_err(|error| LoadError::Batch {
+        offset: expected_offset,
+        error,
+    })?;
     Ok(Some(BatchToReplay {
         header,
         bytes: batch,

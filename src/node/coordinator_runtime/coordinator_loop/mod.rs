@@ -82,7 +82,7 @@ pub struct ShardHandle<M: Machine> {
     /// State loaded from the committed records only, while the shard waits for the high watermark
     /// to reach the log end. It serves list requests, which would otherwise fail for all partitions
     /// of this node.
-    committed: Arc<Mutex<Option<CommittedState<M>>>>,
+    listing: Arc<Mutex<Option<ListingMachine<M>>>>,
 }
 
 impl<M: Machine> Clone for ShardHandle<M> {
@@ -90,7 +90,7 @@ impl<M: Machine> Clone for ShardHandle<M> {
         Self {
             commands: self.commands.clone(),
             phase: self.phase.clone(),
-            committed: self.committed.clone(),
+            listing: self.listing.clone(),
         }
     }
 }
@@ -184,24 +184,26 @@ impl<M: Machine> ShardHandle<M> {
     ) -> Self {
         let (sender, commands) = mpsc::unbounded_channel();
         let phase = Arc::new(Phase::default());
-        let committed = Arc::new(Mutex::new(None));
+        let listing = Arc::new(Mutex::new(None));
         let handle = Self {
             commands: sender,
             phase: phase.clone(),
-            committed: committed.clone(),
+            listing: listing.clone(),
         };
 
         // The task catches the panics of a serving machine, and `reload` then replaces the shard.
         // Any other panic stops the node, because the task is `critical`.
         let log = Arc::new(log);
         let reload = reload_after_panic(phase.clone(), reload);
-        if log.start_offset() == log.end_offset() && phase.activate() {
+        if log.start_offset() == log.end_offset() {
             // An empty log does not need to be loaded. This is common, because the first request to
-            // a coordinator creates the topic and then waits for the coordinator.
+            // a coordinator creates the topic and then waits for the coordinator. The activation
+            // cannot fail, because the caller has no handle yet to close the shard.
+            phase.activate();
             let task = Task::new(new_machine(), log, options, commands, phase);
             runtime.spawn(critical("coordinator", task.run().then(|()| reload)));
         } else {
-            let task = load_and_serve(new_machine, log, options, commands, phase, committed);
+            let task = load_and_serve(new_machine, log, options, commands, phase, listing);
             runtime.spawn(critical("coordinator", task.then(|()| reload)));
         }
 
@@ -220,12 +222,12 @@ impl<M: Machine> ShardHandle<M> {
         transaction: Option<InTransaction>,
         command: M::Command,
     ) -> impl Future<Output = M::Response> + Send + use<M> {
-        // `committed` is set only while the load waits for the high watermark. A list request is
-        // then answered from it, and does not fail with COORDINATOR_LOAD_IN_PROGRESS.
+        // `listing` is set only while the load waits for the high watermark. A list request is then
+        // answered from it, and does not fail with COORDINATOR_LOAD_IN_PROGRESS.
         let queued = if M::is_listing(&command)
-            && let Some(committed) = &mut *self.committed.lock()
+            && let Some(listing) = &mut *self.listing.lock()
         {
-            committed.respond(command)
+            listing.respond(command)
         } else {
             self.enqueue(|sender| Queued::Command {
                 command,
@@ -351,7 +353,7 @@ async fn load_and_serve<M: Machine>(
     options: LoopOptions,
     mut commands: mpsc::UnboundedReceiver<Queued<M>>,
     phase: Arc<Phase>,
-    committed: Arc<Mutex<Option<CommittedState<M>>>>,
+    listing: Arc<Mutex<Option<ListingMachine<M>>>>,
 ) {
     let started = Instant::now();
     // Only this task appends to the log, so the log does not grow while it is loaded.
@@ -375,15 +377,16 @@ async fn load_and_serve<M: Machine>(
         }
     };
 
-    // `offer_committed` never returns. It only serves list requests while the wait lasts.
+    // `offer_listing` never returns. It only serves list requests while the wait lasts.
     tokio::select! {
         () = wait_committed(&*log, end, &phase) => {}
-        () = offer_committed(new_machine, &log, &options, &committed) => {}
+        () = offer_listing(new_machine, &log, &options, &listing) => {}
     }
-    *committed.lock() = None;
+    *listing.lock() = None;
 
     // The wait also ends when the shard is closed.
-    if !phase.activate() {
+    let is_activated = phase.activate();
+    if !is_activated {
         drain(&mut commands).await;
         return;
     }
@@ -425,12 +428,12 @@ async fn wait_committed(log: &impl CoordinatorLog, end: i64, phase: &Phase) {
 }
 
 /// A state machine loaded from the committed records of a log. It serves only list requests.
-struct CommittedState<M> {
+struct ListingMachine<M> {
     machine: M,
     clock: Arc<dyn Clock>,
 }
 
-impl<M: Machine> CommittedState<M> {
+impl<M: Machine> ListingMachine<M> {
     /// Responds at once. The response is in a channel, like that of a queued command.
     fn respond(
         &mut self,
@@ -459,12 +462,12 @@ impl<M: Machine> CommittedState<M> {
 /// A shard becomes active only when its whole log is committed. Below `min.insync.replicas`, the
 /// high watermark does not advance, so that may take long. Meanwhile, this one partition would make
 /// list requests fail for the whole node. After the commit timeout, this function therefore loads a
-/// second machine from the committed records only, and stores it in `state`.
-async fn offer_committed<M: Machine>(
+/// second machine from the committed records only, and stores it in `listing`.
+async fn offer_listing<M: Machine>(
     new_machine: Arc<impl Fn() -> M + Send + Sync + 'static>,
     log: &Arc<impl CoordinatorLog>,
     options: &LoopOptions,
-    state: &Mutex<Option<CommittedState<M>>>,
+    listing: &Mutex<Option<ListingMachine<M>>>,
 ) {
     tokio::time::sleep(options.commit_timeout).await;
 
@@ -477,7 +480,7 @@ async fn offer_committed<M: Machine>(
         );
         if let Ok(machine) = load(new_machine, log.clone(), end, options.clone()).await {
             let clock = options.clock.clone();
-            *state.lock() = Some(CommittedState { machine, clock });
+            *listing.lock() = Some(ListingMachine { machine, clock });
         }
     }
 

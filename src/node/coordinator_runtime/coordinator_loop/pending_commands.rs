@@ -12,9 +12,9 @@ use tokio::time::Instant;
 
 use super::{Queued, send_marker_result};
 
-/// Maximum number of queued commands whose callers have already received a timeout. Callers retry,
-/// and the log may be blocked for hours, so the queue needs a limit.
-const TIMED_OUT_MAX: usize = 10_000;
+/// Queue length above which the commands are discarded whose callers have already received a
+/// timeout. Callers retry, and the log may be blocked for hours, so the queue needs a limit.
+const DISCARD_ABOVE_LEN: usize = 10_000;
 
 /// Commands in the order of their arrival, and therefore of their deadlines.
 pub(super) struct PendingCommands<M: Machine>(VecDeque<Waiting<M>>);
@@ -49,7 +49,7 @@ impl<M: Machine> PendingCommands<M> {
     pub fn push_back(&mut self, queued: Queued<M>, deadline: Instant) {
         // A command that waits by design, such as the long poll of a background worker, never times
         // out.
-        let has_caller = match &queued {
+        let has_time_limit = match &queued {
             Queued::Command {
                 command, sender, ..
             } => sender.is_some() && !M::may_wait_indefinitely(command),
@@ -59,7 +59,7 @@ impl<M: Machine> PendingCommands<M> {
 
         self.0.push_back(Waiting {
             queued,
-            deadline: has_caller.then_some(deadline),
+            deadline: has_time_limit.then_some(deadline),
             has_timed_out: false,
         });
     }
@@ -86,9 +86,7 @@ impl<M: Machine> PendingCommands<M> {
             }
         }
 
-        // The length of the whole queue is compared, which is an upper bound of the timed-out
-        // commands. All of those are then discarded; their callers already have an error.
-        if self.0.len() > TIMED_OUT_MAX {
+        if self.0.len() > DISCARD_ABOVE_LEN {
             self.0.retain(|waiting| !waiting.has_timed_out);
         }
     }
@@ -146,13 +144,13 @@ mod tests {
             response
         };
 
-        let mut late: Vec<_> = (0..TIMED_OUT_MAX)
+        let mut late: Vec<_> = (0..DISCARD_ABOVE_LEN)
             .map(|_| ask(&mut held, started))
             .collect();
 
         held.time_out(started, ErrorCode::RequestTimedOut);
         assert!(late.iter_mut().all(|response| response.try_recv().is_ok()));
-        assert_eq!(held.len(), TIMED_OUT_MAX, "they are still carried out");
+        assert_eq!(held.len(), DISCARD_ABOVE_LEN, "they are still carried out");
 
         let _not_expired = ask(&mut held, started + Duration::from_secs(1));
         held.time_out(started, ErrorCode::RequestTimedOut);

@@ -43,6 +43,26 @@ struct Shard<M: Machine> {
     handle: ShardHandle<M>,
 }
 
+impl<M: Machine> Shard<M> {
+    /// Returns whether this shard may continue when the metadata names this node as the leader in
+    /// `leader_epoch`.
+    fn is_valid_for(&self, topic_id: Uuid, leader_epoch: i32) -> bool {
+        if topic_id != self.topic_id {
+            return false;
+        }
+        // An older epoch is ignored.
+        if leader_epoch < self.leader_epoch {
+            return true;
+        }
+
+        // The loaded state is valid as long as no other node has written to the partition. If an
+        // epoch was skipped, another node may have led the partition in it. A shard that is closed,
+        // for example after a failed load, is opened again.
+        let skips_epoch = leader_epoch > self.leader_epoch + 1;
+        !skips_epoch && !self.handle.is_closed()
+    }
+}
+
 impl<M: Machine> Shards<M> {
     /// `partitions` is the count with which the topic will be created; it is used until the topic
     /// exists.
@@ -137,12 +157,9 @@ impl<M: Machine> Shards<M> {
             return;
         };
 
-        // Only the first count of the topic is adopted. With a later one, keys would map to
-        // partitions that do not have their state.
         let count = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        if !self.is_count_fixed.swap(true, Ordering::Relaxed) {
-            self.partitions.store(count, Ordering::Relaxed);
-        }
+        self.adopt_first_partition_count(count);
+
         let used = self.partitions.load(Ordering::Relaxed);
         if changed.partitions.iter().any(|index| *index >= used) {
             warn!(
@@ -163,6 +180,15 @@ impl<M: Machine> Shards<M> {
             } else {
                 self.resign(*index);
             }
+        }
+    }
+
+    /// Adopts the partition count of the topic, but only the first one. With a later one, keys
+    /// would map to partitions that do not have their state.
+    fn adopt_first_partition_count(&self, count: i32) {
+        let was_fixed = self.is_count_fixed.swap(true, Ordering::Relaxed);
+        if !was_fixed {
+            self.partitions.store(count, Ordering::Relaxed);
         }
     }
 
@@ -194,14 +220,7 @@ impl<M: Machine> Shards<M> {
     ) {
         let mut shards = self.shards.write();
         if let Some(shard) = shards.get_mut(&index) {
-            // The loaded state is valid as long as no other node has written to the partition. That
-            // is certain if the epoch is the same or the next one. If an epoch was skipped, another
-            // node may have led the partition in it. An older epoch is ignored. A shard that is
-            // closed, for example after a failed load, is opened again.
-            let is_stale = leader_epoch < shard.leader_epoch;
-            let skips_no_epoch = leader_epoch <= shard.leader_epoch + 1;
-            let is_still_valid = is_stale || (skips_no_epoch && !shard.handle.is_closed());
-            if shard.topic_id == topic_id && is_still_valid {
+            if shard.is_valid_for(topic_id, leader_epoch) {
                 shard.leader_epoch = shard.leader_epoch.max(leader_epoch);
                 return;
             }

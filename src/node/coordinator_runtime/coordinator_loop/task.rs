@@ -36,7 +36,7 @@ use tokio::task::yield_now;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tracing::error;
 
-use super::batches::{self, Refused, Unit};
+use super::batches::{self, FailedWrite, Unit};
 use super::pending_commands::PendingCommands;
 use super::transaction::{self, InTransaction};
 use super::{
@@ -65,7 +65,7 @@ pub(super) struct Task<M: Machine, J: CoordinatorLog> {
     _watch: J::Watch,
 
     /// Callers that have no response yet.
-    waiting: HashMap<Token, oneshot::Sender<M::Response>>,
+    callers: HashMap<Token, oneshot::Sender<M::Response>>,
     /// The token of the latest command.
     last_token: u64,
 
@@ -124,6 +124,31 @@ impl<M: Machine> UncommittedWrite<M> {
             Written::End { sender, .. } => sender.is_some(),
         }
     }
+
+    /// Removes everything that a timeout fails, so that the commit does not respond or resume a
+    /// second time. The caller of a marker gets `error` here; for records, the failure is returned.
+    fn time_out(&mut self, error: ErrorCode) -> Option<FailedWrite<M>> {
+        let unit = match &mut self.written {
+            Written::Records(unit) => unit,
+            Written::End { sender, .. } => {
+                send_marker_result(sender.take(), Err(error));
+                return None;
+            }
+        };
+
+        // Any other action still waits for the commit.
+        let then = if continues_after_timeout(&unit.then) {
+            std::mem::replace(&mut unit.then, AfterCommit::Nothing)
+        } else {
+            AfterCommit::Nothing
+        };
+        let delayed_responses = std::mem::take(&mut unit.delayed_responses);
+        Some(FailedWrite {
+            delayed_responses,
+            then,
+            error,
+        })
+    }
 }
 
 impl<M: Machine, J: CoordinatorLog> Task<M, J> {
@@ -144,7 +169,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             phase,
             started: Instant::now(),
             log_changed,
-            waiting: HashMap::new(),
+            callers: HashMap::new(),
             last_token: 0,
             units: Vec::new(),
             uncommitted: VecDeque::new(),
@@ -165,7 +190,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             );
         }
 
-        for (_, sender) in self.waiting.drain() {
+        for (_, sender) in self.callers.drain() {
             let _ = sender.send(M::failure(ErrorCode::NotCoordinator));
         }
         self.held.clear();
@@ -204,7 +229,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
         tokio::select! {
             queued = self.commands.recv() => match queued {
-                Some(queued) => self.queue_command(queued),
+                Some(queued) => self.hold(queued),
                 // All handles have been dropped, so no more commands can arrive.
                 None => self.phase.close(),
             },
@@ -227,13 +252,14 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             self.process_commands().await;
         }
 
-        if self.update_timer_backlog() {
+        self.count_commands_before_timers();
+        if self.may_expire_timers() {
             self.expire_timers();
         }
 
         self.append_and_complete().await;
         self.time_out_uncommitted();
-        self.time_out_queued();
+        self.time_out_held();
     }
 
     fn expire_timers(&mut self) {
@@ -245,7 +271,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     /// Adds a command to `held`. If the loop is blocked, this also moves the rest of the channel
     /// there: only commands in `held` have a deadline, and their callers must get a timeout error
     /// if the block lasts.
-    fn queue_command(&mut self, queued: Queued<M>) {
+    fn hold(&mut self, queued: Queued<M>) {
         let was_blocked = self.is_blocked();
         let deadline = Instant::now() + self.options.commit_timeout;
         self.held.push_back(queued, deadline);
@@ -257,8 +283,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         }
     }
 
-    /// Updates `commands_before_timers`, and returns whether the timers may expire now. This
-    /// prevents the following:
+    /// Updates `commands_before_timers`, which prevents the following:
     ///
     /// 1. The loop is blocked for longer than a session timeout, and heartbeats queue up.
     /// 2. The block ends, and the session timers are overdue.
@@ -266,17 +291,21 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     ///
     /// So the queued commands are counted once, and the timers wait until that many are processed.
     /// Later commands do not count, because a steady load would then postpone the timers forever.
-    fn update_timer_backlog(&mut self) -> bool {
+    fn count_commands_before_timers(&mut self) {
         if self.is_blocked() {
             self.commands_before_timers = None;
-            return false;
+            return;
         }
 
-        let remaining = self
-            .commands_before_timers
-            .unwrap_or_else(|| self.commands.len() + self.held.len());
+        let remaining = match self.commands_before_timers {
+            Some(remaining) => remaining,
+            None => self.commands.len() + self.held.len(),
+        };
         self.commands_before_timers = (remaining > 0).then_some(remaining);
-        remaining == 0
+    }
+
+    fn may_expire_timers(&self) -> bool {
+        !self.is_blocked() && self.commands_before_timers.is_none()
     }
 
     /// Returns whether commands are blocked by uncommitted records.
@@ -289,18 +318,18 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
     async fn process_commands(&mut self) {
         for _ in 0..COMMANDS_PER_ROUND_MAX {
-            let Some(queued) = self.next_command() else {
+            let Some(queued) = self.take_command() else {
                 break;
             };
             self.handle(queued).await;
         }
     }
 
-    /// Returns the next command that may be processed now.
+    /// Takes the next command if it may be processed now.
     ///
     /// An exclusive command is put into `held` until all earlier records are committed, and all
     /// later commands wait behind it.
-    fn next_command(&mut self) -> Option<Queued<M>> {
+    fn take_command(&mut self) -> Option<Queued<M>> {
         if self.is_blocked() {
             return None;
         }
@@ -310,7 +339,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
             None => self.commands.try_recv().ok()?,
         };
         if is_exclusive(&next) && !self.is_idle() {
-            self.queue_command(next);
+            self.hold(next);
             return None;
         }
 
@@ -333,18 +362,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 transaction,
                 sender,
             } => {
-                self.last_token += 1;
-                let token = Token(self.last_token);
-                if let Some(sender) = sender {
-                    self.waiting.insert(token, sender);
-                }
-
-                let now = self.now();
-                let outcome = if self.machine.is_long_running(&command) {
-                    run_blocking(|| self.machine.handle(command, token, now))
-                } else {
-                    self.machine.handle(command, token, now)
-                };
+                let outcome = self.run_command(command, sender);
                 self.apply_outcome_in(transaction, outcome);
             }
             Queued::End { marker, sender } => self.end_transaction(marker, sender).await,
@@ -357,6 +375,26 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
         // The loop was idle before an exclusive command, so any pending records are its own.
         self.has_exclusive_write = is_exclusive && !self.is_idle();
+    }
+
+    /// Passes a command to the machine, and registers its caller for the response.
+    fn run_command(
+        &mut self,
+        command: M::Command,
+        sender: Option<oneshot::Sender<M::Response>>,
+    ) -> Outcome<M> {
+        self.last_token += 1;
+        let token = Token(self.last_token);
+        if let Some(sender) = sender {
+            self.callers.insert(token, sender);
+        }
+
+        let now = self.now();
+        if self.machine.is_long_running(&command) {
+            run_blocking(|| self.machine.handle(command, token, now))
+        } else {
+            self.machine.handle(command, token, now)
+        }
     }
 
     /// Appends a transaction marker. It must follow the records of its transaction, so those are
@@ -400,11 +438,7 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
         match batches::units(outcome, transaction, self.log.batch_bytes_max()) {
             Ok(units) => self.units.extend(units),
-            Err(Refused {
-                delayed_responses,
-                then,
-                error,
-            }) => self.fail(delayed_responses, then, error),
+            Err(failed) => self.fail(failed),
         }
     }
 
@@ -447,7 +481,11 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
                 Ok(first_offset) => self.add_uncommitted(units, first_offset),
                 Err(error) => {
                     for unit in units {
-                        self.fail(unit.delayed_responses, unit.then, client_error(error));
+                        self.fail(FailedWrite {
+                            delayed_responses: unit.delayed_responses,
+                            then: unit.then,
+                            error: client_error(error),
+                        });
                     }
                 }
             }
@@ -530,18 +568,13 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     }
 
     /// Reports a failed write to its callers and, if it waits for the result, to the machine.
-    fn fail(
-        &mut self,
-        delayed_responses: Vec<(Token, M::Response)>,
-        then: AfterCommit<M>,
-        error: ErrorCode,
-    ) {
-        for (token, _) in delayed_responses {
-            self.respond(token, M::failure(error));
+    fn fail(&mut self, write: FailedWrite<M>) {
+        for (token, _) in write.delayed_responses {
+            self.respond(token, M::failure(write.error));
         }
 
-        if let AfterCommit::Resume(resume) = then {
-            let outcome = self.machine.resume(resume, Err(error), self.now());
+        if let AfterCommit::Resume(resume) = write.then {
+            let outcome = self.machine.resume(resume, Err(write.error), self.now());
             self.apply_outcome(outcome);
         }
     }
@@ -553,38 +586,23 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
         let now = Instant::now();
         let error = client_error(ErrorCode::RequestTimedOut);
 
-        let mut late = Vec::new();
+        let mut failed_writes = Vec::new();
         for write in &mut self.uncommitted {
-            if write.deadline > now || !write.has_waiting_callers() {
-                continue;
-            }
-
-            match &mut write.written {
-                Written::Records(unit) => {
-                    // The write stays queued, but loses everything that is failed now, so that its
-                    // commit does not respond or resume a second time. Any other action still waits
-                    // for the commit.
-                    let delayed_responses = std::mem::take(&mut unit.delayed_responses);
-                    let then = if continues_after_timeout(&unit.then) {
-                        std::mem::replace(&mut unit.then, AfterCommit::Nothing)
-                    } else {
-                        AfterCommit::Nothing
-                    };
-                    late.push((delayed_responses, then));
-                }
-                Written::End { sender, .. } => send_marker_result(sender.take(), Err(error)),
+            if write.deadline <= now && write.has_waiting_callers() {
+                let failed = write.time_out(error);
+                failed_writes.extend(failed);
             }
         }
 
-        for (delayed_responses, then) in late {
-            self.fail(delayed_responses, then, error);
+        for failed in failed_writes {
+            self.fail(failed);
         }
     }
 
     /// Sends a timeout error to callers whose commands wait behind uncommitted records. The
     /// commands are still executed, as in Kafka: a member that has sent LeaveGroup leaves the
     /// group.
-    fn time_out_queued(&mut self) {
+    fn time_out_held(&mut self) {
         let now = Instant::now();
         let error = client_error(ErrorCode::RequestTimedOut);
         self.held.time_out(now, error);
@@ -609,9 +627,9 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
     }
 
     fn respond(&mut self, token: Token, response: M::Response) {
-        if let Some(waiting) = self.waiting.remove(&token) {
+        if let Some(sender) = self.callers.remove(&token) {
             // The caller may have stopped waiting; the command has been executed anyway.
-            let _ = waiting.send(response);
+            let _ = sender.send(response);
             self.has_responded = true;
         }
     }
@@ -626,40 +644,42 @@ impl<M: Machine, J: CoordinatorLog> Task<M, J> {
 
     /// Returns when the loop must run again without a command or a commit.
     fn next_deadline(&self) -> Instant {
-        // Timers do not expire while the loop is blocked.
-        let machine_timer = match self.machine.next_deadline_ms() {
-            Some(at_ms) if !self.is_blocked() => {
-                Some(self.started + Duration::from_millis(u64::try_from(at_ms).unwrap_or(0)))
-            }
-            _ => None,
-        };
+        let deadlines = [
+            self.timer_deadline(),
+            self.commit_deadline(),
+            self.deferred_check_deadline(),
+            self.held.deadline(),
+        ];
+        let earliest = deadlines.into_iter().flatten().min();
+        earliest.unwrap_or_else(|| Instant::now() + IDLE_SLEEP)
+    }
 
-        let write_timeout = self
+    /// Returns when the next timer of the machine is due. Timers do not expire while the loop is
+    /// blocked.
+    fn timer_deadline(&self) -> Option<Instant> {
+        let uptime_ms = self.machine.next_deadline_ms()?;
+        if self.is_blocked() {
+            return None;
+        }
+        Some(self.started + Duration::from_millis(u64::try_from(uptime_ms).unwrap_or(0)))
+    }
+
+    /// Returns when the next uncommitted write must be reported as timed out.
+    fn commit_deadline(&self) -> Option<Instant> {
+        let write = self
             .uncommitted
             .iter()
-            .find(|write| write.has_waiting_callers())
-            .map(|write| write.deadline);
+            .find(|write| write.has_waiting_callers())?;
+        Some(write.deadline)
+    }
 
-        // The machine may have deferred commands until an overdue write is committed. Their
-        // deadlines are not known here, so wake up periodically for `time_out_queued`. Their errors
-        // are then at most an eighth of the timeout late.
-        let deferred_check = match self.uncommitted.front() {
-            Some(oldest) if oldest.deadline <= Instant::now() => {
-                Some(Instant::now() + self.options.commit_timeout / 8)
-            }
-            _ => None,
-        };
-
-        [
-            machine_timer,
-            write_timeout,
-            deferred_check,
-            self.held.deadline(),
-        ]
-        .into_iter()
-        .flatten()
-        .min()
-        .unwrap_or_else(|| Instant::now() + IDLE_SLEEP)
+    /// The machine may have deferred commands until an overdue write is committed. Their deadlines
+    /// are not known here, so the loop wakes up periodically for `time_out_held`. Their errors are
+    /// then at most an eighth of the timeout late.
+    fn deferred_check_deadline(&self) -> Option<Instant> {
+        let oldest = self.uncommitted.front()?;
+        let now = Instant::now();
+        (oldest.deadline <= now).then(|| now + self.options.commit_timeout / 8)
     }
 }
 

@@ -196,11 +196,11 @@ impl DeadLetterWriter {
     /// batch.
     async fn write_batch(&self, letters: &DeadLetters) -> Result<Vec<DeadLetterRange>, WriteError> {
         check_source(letters)?;
-        let queue = self.queue(letters).await?;
+        let queue = self.find_or_create_queue(letters).await?;
 
         let permits = self.with_group(&letters.group_id, |group| group.batch_permits.clone());
         let _permit = permits.acquire().await;
-        let batch = self.build(letters, &queue).await?;
+        let batch = self.build_batch(letters, &queue).await?;
 
         // After a leader change, the source log may have been truncated while it was read.
         check_source(letters)?;
@@ -219,19 +219,21 @@ impl DeadLetterWriter {
     }
 
     /// Returns the queue for these records, and creates its topic if that is necessary and allowed.
-    async fn queue(&self, letters: &DeadLetters) -> Result<Queue, WriteError> {
-        let find = || {
-            let config = self.replicas.config();
-            let partition = letters.source.id().partition;
-            Queue::find(&config, &self.image(), &letters.group_id, partition)
-        };
-        let name = match find() {
+    async fn find_or_create_queue(&self, letters: &DeadLetters) -> Result<Queue, WriteError> {
+        let name = match self.find_queue(letters) {
+            Ok(queue) => return Ok(queue),
             Err(QueueError::NotCreated(name)) => name,
-            result => return Ok(result?),
+            Err(error) => return Err(error.into()),
         };
 
         self.create_topic(name, &letters.group_id).await?;
-        Ok(find()?)
+        Ok(self.find_queue(letters)?)
+    }
+
+    fn find_queue(&self, letters: &DeadLetters) -> Result<Queue, QueueError> {
+        let config = self.replicas.config();
+        let partition = letters.source.id().partition;
+        Queue::find(&config, &self.image(), &letters.group_id, partition)
     }
 
     /// Creates the topic of a queue, unless it exists by now.
@@ -268,7 +270,7 @@ impl DeadLetterWriter {
     }
 
     /// Builds the next batch on a thread that may block on the disk.
-    async fn build(&self, letters: &DeadLetters, queue: &Queue) -> Result<Batch, WriteError> {
+    async fn build_batch(&self, letters: &DeadLetters, queue: &Queue) -> Result<Batch, WriteError> {
         let downloaded = if queue.copies_records {
             originals::download(letters, self.timeout).await
         } else {
@@ -291,9 +293,12 @@ impl DeadLetterWriter {
 
         let copies_records = queue.copies_records;
         let batch = letters.source.cold_read(move |log| {
-            let mut originals =
-                copies_records.then(|| Originals::new(log, downloaded, spec.bytes_max));
-            spec.build(|offset| originals.as_mut()?.get(offset))
+            if !copies_records {
+                return spec.build(|_| None);
+            }
+
+            let mut originals = Originals::new(log, downloaded, spec.bytes_max);
+            spec.build(|offset| originals.get(offset))
         });
         batch.await.ok_or(WriteError::ReadCancelled)
     }

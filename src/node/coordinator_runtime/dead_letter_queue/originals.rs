@@ -102,8 +102,8 @@ pub(super) struct Originals<'a> {
     decompressed_bytes_max: usize,
     /// Remaining records of the current batch; `None` if it has none to copy.
     records: Option<Peekable<Records>>,
-    /// Offset from which the next batch must be read; `i64::MAX` if nothing more can be read.
-    next_offset: i64,
+    /// Offset from which the next batch must be read; `None` if nothing more can be read.
+    next_offset: Option<i64>,
 }
 
 impl<'a> Originals<'a> {
@@ -116,17 +116,19 @@ impl<'a> Originals<'a> {
             decompressed_bytes_max: queue_bytes_max
                 .clamp(DECOMPRESSED_BYTES_MAX, DECOMPRESSED_BATCH_BYTES_MAX),
             records: None,
-            next_offset: log.log_start_offset(),
+            next_offset: Some(log.log_start_offset()),
         }
     }
 
     /// Returns the record at `offset`, or `None` if it was deleted or cannot be read. Offsets must
     /// increase from call to call. Blocks on disk I/O.
     pub fn get(&mut self, offset: i64) -> Option<Record> {
-        if offset >= self.next_offset
-            && let Err(error) = self.read_batch(offset)
-        {
-            log_failure(self.log, offset, &*error);
+        let needs_next_batch = self.next_offset.is_some_and(|next| offset >= next);
+        if needs_next_batch {
+            let result = self.read_batch(offset);
+            if let Err(error) = result {
+                log_failure(self.log, offset, &*error);
+            }
         }
 
         let records = self.records.as_mut()?;
@@ -145,8 +147,8 @@ impl<'a> Originals<'a> {
     fn read_batch(&mut self, offset: i64) -> Result<(), Box<dyn Error>> {
         self.records = None;
         // Assume a failure, after which `get` reads nothing more instead of failing again for each
-        // offset. The paths below lower `next_offset` if reading can continue.
-        self.next_offset = i64::MAX;
+        // offset. `next_offset` is set again if reading can continue.
+        self.next_offset = None;
 
         // Downloaded batches that end before `offset` are discarded.
         while let Some(first) = self.first_downloaded() {
@@ -156,6 +158,11 @@ impl<'a> Originals<'a> {
             }
         }
 
+        self.read_local_batch(offset)
+    }
+
+    /// Like [`Self::read_batch`], for an offset after the downloaded batches.
+    fn read_local_batch(&mut self, offset: i64) -> Result<(), Box<dyn Error>> {
         // A read returns at least one whole batch, so this limit selects exactly one.
         let max_bytes = 1;
         let read = self
@@ -164,8 +171,8 @@ impl<'a> Originals<'a> {
 
         // The records after a damaged or a remote range are readable.
         match read {
-            Err(ReadError::Corrupt { next_offset, .. }) => self.next_offset = next_offset,
-            Err(ReadError::Tiered) => self.next_offset = self.log.local_start_offset(),
+            Err(ReadError::Corrupt { next_offset, .. }) => self.next_offset = Some(next_offset),
+            Err(ReadError::Tiered) => self.next_offset = Some(self.log.local_start_offset()),
             _ => {}
         }
         let Some(slice) = read?.slice else {
@@ -186,7 +193,7 @@ impl<'a> Originals<'a> {
 
     /// Makes a batch the current one. A control batch has no records to copy.
     fn open(&mut self, batch: AnyBatch, bytes: &[u8]) -> Result<(), Box<dyn Error>> {
-        self.next_offset = batch.next_offset();
+        self.next_offset = Some(batch.next_offset());
 
         let is_control = matches!(batch, AnyBatch::Current(header) if header.is_control());
         if !is_control {

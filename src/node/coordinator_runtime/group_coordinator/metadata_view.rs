@@ -52,33 +52,24 @@ impl MetadataView {
         delta: &Delta,
         broker: &EffectiveConfig,
     ) -> MetadataChanges {
-        let mut all = Vec::new();
         let is_first = self.topics.version() == NO_VERSION;
-        if self.update_topics(image, delta, is_first) {
+        let mut all = Vec::new();
+
+        let have_topics_changed = self.update_topics(image, delta, is_first);
+        if have_topics_changed {
             all.push(Command::SetTopics(self.topics.clone()));
         }
 
-        let affected_groups: Vec<String> = if self.update_managed(delta, broker, is_first) {
+        let has_managed_changed = self.update_managed(delta, broker, is_first);
+        if has_managed_changed {
             all.push(Command::SetManagedConfig(self.managed.clone()));
+        }
 
-            // Update all groups with their own settings, because they inherit the other settings
-            // from the broker.
-            let configured = image
-                .configs
-                .of_kind(ConfigKind::Group)
-                .map(|(name, _)| name);
-            let previously_configured = self.groups.keys().map(String::as_str);
-            configured
-                .chain(previously_configured)
-                .map(str::to_owned)
-                .collect()
+        // Groups inherit from the broker the settings that they do not override.
+        let affected_groups = if has_managed_changed {
+            self.groups_with_overrides(image)
         } else {
-            delta
-                .configs
-                .iter()
-                .filter(|resource| resource.kind == ConfigKind::Group)
-                .map(|resource| resource.name.clone())
-                .collect()
+            reconfigured_groups(delta)
         };
 
         let mut groups = Vec::new();
@@ -102,14 +93,25 @@ impl MetadataView {
         std::iter::once(topics).chain(groups)
     }
 
-    /// Returns whether anything has changed that is visible to groups.
+    /// Returns the groups that override settings in `image`, or did so before. A group can appear
+    /// twice.
+    fn groups_with_overrides(&self, image: &Image) -> Vec<String> {
+        let current = image
+            .configs
+            .of_kind(ConfigKind::Group)
+            .map(|(name, _)| name);
+        let previous = self.groups.keys().map(String::as_str);
+        current.chain(previous).map(str::to_owned).collect()
+    }
+
+    /// Updates the topics, and returns whether anything has changed that is visible to groups.
     fn update_topics(&mut self, image: &Image, delta: &Delta, is_first: bool) -> bool {
         // The metadata offset serves as the version. It can be 0 or less in a new cluster, but the
         // version must differ from `NO_VERSION`, or the next update would count as the first again.
         let version = image.offset.max(NO_VERSION + 1);
 
         // The rack of a broker may appear in any topic, so a change rebuilds all of them.
-        let racks_changed = !delta.brokers.is_empty() && self.update_racks(image);
+        let racks_changed = self.update_racks(image, delta);
         if is_first || racks_changed {
             let topics = image.topics.iter().map(|topic| self.topic(topic));
             self.topics = Arc::new(Topics::new(version, topics));
@@ -140,7 +142,7 @@ impl MetadataView {
         true
     }
 
-    /// Returns whether the group settings of the broker have changed.
+    /// Updates the group settings of the broker, and returns whether they have changed.
     fn update_managed(&mut self, delta: &Delta, broker: &EffectiveConfig, is_first: bool) -> bool {
         let is_broker = |resource: &ConfigResource| resource.kind == ConfigKind::Broker;
         if !is_first && !delta.configs.iter().any(is_broker) {
@@ -153,8 +155,12 @@ impl MetadataView {
         has_changed
     }
 
-    /// Returns whether the rack of a broker has changed.
-    fn update_racks(&mut self, image: &Image) -> bool {
+    /// Updates the racks of the brokers, and returns whether one has changed.
+    fn update_racks(&mut self, image: &Image, delta: &Delta) -> bool {
+        if delta.brokers.is_empty() {
+            return false;
+        }
+
         let racks: BTreeMap<i32, String> = image
             .brokers
             .values()
@@ -184,7 +190,7 @@ impl MetadataView {
         }
     }
 
-    /// Returns the command for the group's shard if its settings have changed.
+    /// Updates the settings of a group. Returns the command for its shard if they have changed.
     fn update_group(
         &mut self,
         group: &str,
@@ -212,6 +218,16 @@ impl MetadataView {
         }
         Some(Command::SetGroupConfig(group.to_owned(), config))
     }
+}
+
+/// Returns the groups whose overrides have changed.
+fn reconfigured_groups(delta: &Delta) -> Vec<String> {
+    delta
+        .configs
+        .iter()
+        .filter(|resource| resource.kind == ConfigKind::Group)
+        .map(|resource| resource.name.clone())
+        .collect()
 }
 
 #[cfg(test)]

@@ -89,7 +89,7 @@ impl RequestBatcher {
     ) where
         F: Future<Output = Responses> + Send,
     {
-        while let Some(batch) = self.next_batch(&key) {
+        while let Some(batch) = self.take_batch(&key) {
             let mut operations = Vec::with_capacity(batch.len());
             let mut senders = Vec::with_capacity(batch.len());
             for batched in batch {
@@ -112,7 +112,7 @@ impl RequestBatcher {
 
     /// Takes the operations for the next request. If there are none, removes the key, so that the
     /// next operation starts a new task.
-    fn next_batch(&self, key: &BatchKey) -> Option<Vec<BatchedOperation>> {
+    fn take_batch(&self, key: &BatchKey) -> Option<Vec<BatchedOperation>> {
         let mut pending = self.pending.lock();
         let waiting = pending.get_mut(key)?;
         if waiting.is_empty() {
@@ -122,12 +122,22 @@ impl RequestBatcher {
 
         // A request includes each partition only once, because a response identifies an operation
         // only by its partition.
-        let mut seen = HashSet::new();
-        let (taken, postponed) = std::mem::take(waiting)
-            .into_iter()
-            .partition(|operation| seen.len() < PARTITIONS_MAX && seen.insert(operation.partition));
-        *waiting = postponed;
-        Some(taken)
+        let mut partitions = HashSet::new();
+        let mut batch = Vec::new();
+        for operation in std::mem::take(waiting) {
+            if batch.len() == PARTITIONS_MAX {
+                waiting.push(operation);
+                continue;
+            }
+
+            let is_new_partition = partitions.insert(operation.partition);
+            if is_new_partition {
+                batch.push(operation);
+            } else {
+                waiting.push(operation);
+            }
+        }
+        Some(batch)
     }
 }
 
