@@ -32,7 +32,7 @@ pub struct Cluster {
     /// `None` if the URL or the TLS stores are invalid.
     client: Option<Connect>,
     /// The latest read of the list. All requests share it.
-    refresh: Mutex<Option<Refresh>>,
+    latest_read: Mutex<Option<ListRead>>,
 }
 
 /// The connectors of a cluster. Their secrets are masked, but the names of topics are not filtered.
@@ -47,11 +47,27 @@ type Outcome = Result<Arc<Listing>, Error>;
 
 /// A running or finished read of the list.
 #[derive(Clone)]
-struct Refresh {
+struct ListRead {
     started_at: Instant,
     outcome: Shared<BoxFuture<'static, Outcome>>,
     /// The outcome of the read before this one, unless it was too old when this one started.
-    previous: Option<Outcome>,
+    fallback: Option<Outcome>,
+}
+
+impl ListRead {
+    /// Returns whether the read is still running or has started recently.
+    fn is_current(&self) -> bool {
+        let is_running = self.outcome.peek().is_none();
+        is_running || self.started_at.elapsed() <= CURRENT_AGE_MAX
+    }
+
+    /// Returns the outcome, if it is recent enough to stand in while the next read is late.
+    fn fallback_for_next(&self) -> Option<Outcome> {
+        if self.started_at.elapsed() >= FALLBACK_AGE_MAX {
+            return None;
+        }
+        self.outcome.peek().cloned()
+    }
 }
 
 /// Returns the clusters by name, without connecting to them.
@@ -86,7 +102,7 @@ impl Cluster {
             name: name.to_owned(),
             settings: settings.clone(),
             client: client.ok(),
-            refresh: Mutex::default(),
+            latest_read: Mutex::default(),
         }
     }
 
@@ -154,60 +170,55 @@ impl Cluster {
     /// Returns the outcome of the latest read of the list. If that read is still running `wait`
     /// after it has started, returns the outcome of the read before it, and fails if there is none.
     pub async fn listing(self: &Arc<Self>, wait: Duration) -> Outcome {
-        let refresh = self.refresh();
+        let read = self.join_or_start_read();
+
         // After a failed read, the cluster is probably still down, and waiting would delay each
         // page. The earlier error is then returned at once, unless the new read has finished.
-        let current = if matches!(refresh.previous, Some(Err(_))) {
-            refresh.outcome.now_or_never()
+        let current = if matches!(read.fallback, Some(Err(_))) {
+            read.outcome.now_or_never()
         } else {
-            let deadline = refresh.started_at + wait;
-            timeout_at(deadline, refresh.outcome).await.ok()
+            let deadline = read.started_at + wait;
+            timeout_at(deadline, read.outcome).await.ok()
         };
 
-        let Some(outcome) = current.or(refresh.previous) else {
+        let Some(outcome) = current.or(read.fallback) else {
             let why = format!("Connect cluster {} has not responded yet.", self.name);
             return Err(Error::new(Code::Unavailable, why));
         };
         outcome
     }
 
-    /// Starts to read the list, unless a read is running or has started recently.
-    fn refresh(self: &Arc<Self>) -> Refresh {
-        let mut latest = self.refresh.lock();
-
-        let mut previous = None;
-        if let Some(refresh) = latest.as_ref() {
-            let age = refresh.started_at.elapsed();
-            let Some(outcome) = refresh.outcome.peek() else {
-                // The read is still running, so this request shares it.
-                return refresh.clone();
-            };
-            if age <= CURRENT_AGE_MAX {
-                return refresh.clone();
-            }
-
-            // The outcome is too old to be current, but can stand in while the new read is late.
-            if age < FALLBACK_AGE_MAX {
-                previous = Some(outcome.clone());
-            }
+    /// Returns the latest read if it is current, and otherwise starts a new one.
+    fn join_or_start_read(self: &Arc<Self>) -> ListRead {
+        let mut latest = self.latest_read.lock();
+        if let Some(read) = latest.as_ref()
+            && read.is_current()
+        {
+            return read.clone();
         }
 
-        // The task completes the read even if no request waits for it any longer.
-        let previous_listing = previous.clone().and_then(Result::ok);
-        let outcome = self.clone().read(previous_listing).boxed().shared();
-        tokio::spawn(outcome.clone());
-
-        let refresh = Refresh {
-            started_at: Instant::now(),
-            outcome,
-            previous,
-        };
-        latest.insert(refresh).clone()
+        let fallback = latest.as_ref().and_then(ListRead::fallback_for_next);
+        let read = self.start_read(fallback);
+        *latest = Some(read.clone());
+        read
     }
 
-    /// Reads the connectors. Reuses the topics of `previous` if they are recent and the number of
-    /// connectors is unchanged.
-    async fn read(self: Arc<Self>, previous: Option<Arc<Listing>>) -> Outcome {
+    /// Spawns a task that reads the list. It completes even if no request waits for it any longer.
+    fn start_read(self: &Arc<Self>, fallback: Option<Outcome>) -> ListRead {
+        let previous = fallback.clone().and_then(Result::ok);
+        let outcome = self.clone().fetch_listing(previous).boxed().shared();
+        tokio::spawn(outcome.clone());
+
+        ListRead {
+            started_at: Instant::now(),
+            outcome,
+            fallback,
+        }
+    }
+
+    /// Requests the connectors from the workers. Reuses the topics of `previous` if they are recent
+    /// and the number of connectors is unchanged.
+    async fn fetch_listing(self: Arc<Self>, previous: Option<Arc<Listing>>) -> Outcome {
         let client = self.client()?;
         let connectors = client
             .connectors()

@@ -44,41 +44,37 @@ pub fn to_reserved(
 fn write_reserved(
     account: &Account,
     suffix: &[u8],
-    serialize: &dyn Fn(&mut Output) -> serde_json::Result<()>,
+    serialize: &dyn Fn(Output<'_>) -> serde_json::Result<()>,
 ) -> Result<Bytes, Error> {
-    let write = |output: &mut Output| {
-        serialize(output).map_err(|error| {
-            tracing::error!(%error, "failed to serialize a response of the console");
-            Error::internal()
-        })
-    };
+    let mut size_bytes = 0;
+    serialize(Output::Counter(&mut size_bytes)).map_err(log_failure)?;
+    let reservation = account.reserve(size_bytes + suffix.len())?;
 
-    // Without a buffer, this pass only counts.
-    let mut output = Output::default();
-    write(&mut output)?;
-    let reservation = account.reserve(output.size_bytes + suffix.len())?;
-
-    output.bytes = Some(Vec::with_capacity(reservation.bytes()));
-    write(&mut output)?;
-    let mut bytes = output.bytes.unwrap_or_default();
+    let mut bytes = Vec::with_capacity(reservation.bytes());
+    serialize(Output::Buffer(&mut bytes)).map_err(log_failure)?;
     bytes.extend_from_slice(suffix);
 
     Ok(reservation.attach(bytes.into()))
 }
 
-/// A writer that fills its buffer, or only counts the bytes if it has none. Both passes use this
-/// type, so each serializer is compiled once.
-#[derive(Default)]
-struct Output {
-    bytes: Option<Vec<u8>>,
-    size_bytes: usize,
+/// Logs a failed serialization, and returns the error for the client.
+fn log_failure(error: serde_json::Error) -> Error {
+    tracing::error!(%error, "failed to serialize a response of the console");
+    Error::internal()
 }
 
-impl io::Write for Output {
+/// The destination of a pass. Both passes use this type, so each serializer is compiled once.
+enum Output<'a> {
+    /// Only counts the bytes.
+    Counter(&'a mut usize),
+    Buffer(&'a mut Vec<u8>),
+}
+
+impl io::Write for Output<'_> {
     fn write(&mut self, part: &[u8]) -> io::Result<usize> {
-        match &mut self.bytes {
-            Some(bytes) => bytes.extend_from_slice(part),
-            None => self.size_bytes += part.len(),
+        match self {
+            Self::Counter(size_bytes) => **size_bytes += part.len(),
+            Self::Buffer(bytes) => bytes.extend_from_slice(part),
         }
         Ok(part.len())
     }

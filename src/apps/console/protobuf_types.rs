@@ -43,31 +43,10 @@ pub struct ProtobufTypes {
 impl ProtobufTypes {
     /// Reads the descriptor set. Failures are logged, and affect only the configured topics.
     pub fn load(settings: &ConsoleSettings) -> Self {
-        let path = settings.descriptor_set.as_deref();
-        let warn = |error: String| {
-            let key = keys::OTTLA_CONSOLE_PROTOBUF_DESCRIPTOR_SET.name();
-            tracing::warn!(key, path, %error, "the console cannot use the Protobuf descriptor set");
-        };
-        let set = path.and_then(|path| read_descriptor_set(path).map_err(warn).ok());
-
-        let load_type = |name: &str| {
-            let set = set.clone()?;
-            match set.message(name) {
-                Ok(message) => Some(ProtobufType { set, message }),
-                Err(error) => {
-                    warn(error.to_string());
-                    None
-                }
-            }
-        };
-        let entry = |(pattern, name): &(String, String)| Entry {
-            pattern: pattern.clone(),
-            loaded: load_type(name),
-        };
-
+        let file = DescriptorFile::open(settings.descriptor_set.as_deref());
         Self {
-            keys: settings.protobuf_key_types.iter().map(entry).collect(),
-            values: settings.protobuf_value_types.iter().map(entry).collect(),
+            keys: file.load_entries(&settings.protobuf_key_types),
+            values: file.load_entries(&settings.protobuf_value_types),
         }
     }
 
@@ -87,6 +66,62 @@ impl ProtobufTypes {
         };
         Ok(Some(loaded))
     }
+}
+
+/// The configured descriptor set, with its path for the log.
+struct DescriptorFile<'a> {
+    path: Option<&'a str>,
+    /// `None` if no file is configured, or if it could not be read.
+    set: Option<Arc<DescriptorSet>>,
+}
+
+impl<'a> DescriptorFile<'a> {
+    fn open(path: Option<&'a str>) -> Self {
+        let Some(configured_path) = path else {
+            return Self { path, set: None };
+        };
+
+        match read_descriptor_set(configured_path) {
+            Ok(set) => Self {
+                path,
+                set: Some(set),
+            },
+            Err(error) => {
+                warn_unusable(path, &error);
+                Self { path, set: None }
+            }
+        }
+    }
+
+    /// Loads the type of each pair of a topic pattern and a type name.
+    fn load_entries(&self, types: &[(String, String)]) -> Vec<Entry> {
+        let mut entries = Vec::with_capacity(types.len());
+        for (pattern, type_name) in types {
+            let loaded = self.load_type(type_name);
+            entries.push(Entry {
+                pattern: pattern.clone(),
+                loaded,
+            });
+        }
+        entries
+    }
+
+    /// Looks up a message type, and logs a warning if that fails.
+    fn load_type(&self, name: &str) -> Option<ProtobufType> {
+        let set = self.set.clone()?;
+        match set.message(name) {
+            Ok(message) => Some(ProtobufType { set, message }),
+            Err(error) => {
+                warn_unusable(self.path, &error.to_string());
+                None
+            }
+        }
+    }
+}
+
+fn warn_unusable(path: Option<&str>, error: &str) {
+    let key = keys::OTTLA_CONSOLE_PROTOBUF_DESCRIPTOR_SET.name();
+    tracing::warn!(key, path, %error, "the console cannot use the Protobuf descriptor set");
 }
 
 fn read_descriptor_set(path: &str) -> Result<Arc<DescriptorSet>, String> {

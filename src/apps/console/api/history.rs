@@ -121,18 +121,9 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
         .flat_map(|name| combined_or_by_broker(&activity, name))
         .collect();
 
-    // The lines end with the latest step that all brokers have sampled completely. A later one
-    // would look like a drop in traffic.
     let step_ms = query.range.step_ms();
-    let end_step = (call.ctx.node.clock.now_ms() - SAMPLE_DELAY_MS) / step_ms;
-    // They start with the oldest sample, so a new cluster has no long empty stretch, but at most
-    // `STEPS_MAX` steps before their end. Without any series, there are no steps.
-    let oldest_step = all_series
-        .iter()
-        .map(|(_, series)| series.start_ms / step_ms)
-        .min();
-    let start_step = oldest_step.unwrap_or(end_step).max(end_step - STEPS_MAX);
-    let times_ms: Vec<i64> = (start_step..end_step).map(|step| step * step_ms).collect();
+    let oldest_ms = all_series.iter().map(|(_, series)| series.start_ms).min();
+    let times_ms = step_times(oldest_ms, call.ctx.node.clock.now_ms(), step_ms);
 
     let lines = all_series
         .into_iter()
@@ -146,6 +137,22 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
     })
 }
 
+/// Returns the start of each step of the response. `oldest_ms` is the time of the oldest sample, if
+/// there is one.
+fn step_times(oldest_ms: Option<i64>, now_ms: i64, step_ms: i64) -> Vec<i64> {
+    let Some(oldest_ms) = oldest_ms else {
+        return Vec::new();
+    };
+
+    // The lines end with the latest step that all brokers have sampled completely. A later one
+    // would look like a drop in traffic.
+    let end_step = (now_ms - SAMPLE_DELAY_MS) / step_ms;
+    // They start with the oldest sample, so that a new cluster has no long empty stretch.
+    let start_step = (oldest_ms / step_ms).max(end_step - STEPS_MAX);
+
+    (start_step..end_step).map(|step| step * step_ms).collect()
+}
+
 /// Parses the metrics, and checks the permission on their subject.
 fn series_names(call: &Call, query: &HistoryQuery) -> Result<Vec<SeriesName>, Error> {
     let mut names = Vec::new();
@@ -156,31 +163,39 @@ fn series_names(call: &Call, query: &HistoryQuery) -> Result<Vec<SeriesName>, Er
             )));
         }
 
-        let metric = Metric::deserialize(StrDeserializer::<ValueError>::new(text))
-            .map_err(|_| Error::invalid(format!("There is no metric {text}.")))?;
-
-        let resource = match metric.subject() {
-            Subject::Topic => Some(Resource::Topic),
-            Subject::Group => Some(Resource::Group),
-            Subject::Node | Subject::Disk => None,
-        };
-        let subject = match (resource, &query.subject) {
-            (None, _) => None,
-            (Some(_), None) => {
-                return Err(Error::invalid(format!(
-                    "The metric {text} needs a subject."
-                )));
-            }
-            (Some(resource), Some(subject)) => {
-                call.require(Describe, resource, subject)?;
-                Some(subject.clone())
-            }
-        };
-
-        names.push(SeriesName { metric, subject });
+        names.push(series_name(call, text, query.subject.as_deref())?);
     }
 
     Ok(names)
+}
+
+/// Parses one metric. A metric of a topic or group needs a subject that the user may describe; the
+/// others ignore the subject.
+fn series_name(call: &Call, text: &str, subject: Option<&str>) -> Result<SeriesName, Error> {
+    let metric = Metric::deserialize(StrDeserializer::<ValueError>::new(text))
+        .map_err(|_| Error::invalid(format!("There is no metric {text}.")))?;
+
+    let resource = match metric.subject() {
+        Subject::Topic => Resource::Topic,
+        Subject::Group => Resource::Group,
+        Subject::Node | Subject::Disk => {
+            return Ok(SeriesName {
+                metric,
+                subject: None,
+            });
+        }
+    };
+    let Some(subject) = subject else {
+        return Err(Error::invalid(format!(
+            "The metric {text} needs a subject."
+        )));
+    };
+    call.require(Describe, resource, subject)?;
+
+    Ok(SeriesName {
+        metric,
+        subject: Some(subject.to_owned()),
+    })
 }
 
 /// Returns one series for the cluster, without a broker id. Latencies and disks cannot be added, so

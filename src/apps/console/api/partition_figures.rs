@@ -13,6 +13,7 @@ use ottla_api::authorizer::Operation;
 use ottla_base::TopicPartition;
 use ottla_client::{ApiError, Client, Isolation, OffsetSpec};
 use ottla_metadata::image::Topic;
+use ottla_wire::messages::describe_log_dirs::DescribeLogDirsResult;
 
 use crate::error::{Code, Error};
 use crate::router::{Call, Omission};
@@ -194,42 +195,54 @@ pub async fn sizes(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Figur
         .collect();
     let responses = join_all(requests).await;
 
-    let mut by_partition = BTreeMap::new();
-    let mut omissions = Vec::new();
+    let mut figures = Figures::default();
     for (broker, response) in brokers.into_iter().zip(responses) {
-        let dirs = match response {
-            Ok(dirs) => dirs,
+        match response {
+            Ok(dirs) => add_leader_sizes(&mut figures, broker, dirs, &leaders),
             Err(error) => {
-                let count = leaders
-                    .values()
-                    .filter(|leader| **leader == Some(broker))
-                    .count();
-                omissions.push(call.omission("sizes", Some(broker), Some(count), error.into()));
-                continue;
-            }
-        };
-
-        for topic in dirs.into_iter().flat_map(|dir| dir.topics) {
-            let name: Arc<str> = topic.name.into();
-
-            // A future replica is the incomplete copy of a move to another log directory.
-            let replicas = topic
-                .partitions
-                .iter()
-                .filter(|replica| !replica.is_future_key);
-            for replica in replicas {
-                let partition = TopicPartition::new(name.clone(), replica.partition_index);
-                let is_leader = leaders.get(&partition) == Some(&Some(broker));
-                if is_leader {
-                    by_partition.insert(partition, replica.partition_size);
-                }
+                let count = count_led_by(&leaders, broker);
+                let omission = call.omission("sizes", Some(broker), Some(count), error.into());
+                figures.omissions.push(omission);
             }
         }
     }
-    omissions.extend(offline_omission(call, "sizes", &leaders));
+    figures
+        .omissions
+        .extend(offline_omission(call, "sizes", &leaders));
 
-    Figures {
-        by_partition,
-        omissions,
+    figures
+}
+
+fn count_led_by(leaders: &Leaders, broker: i32) -> usize {
+    leaders
+        .values()
+        .filter(|leader| **leader == Some(broker))
+        .count()
+}
+
+/// Adds the sizes of the partitions that a broker leads, from its log directories.
+fn add_leader_sizes(
+    figures: &mut Figures,
+    broker: i32,
+    dirs: Vec<DescribeLogDirsResult>,
+    leaders: &Leaders,
+) {
+    for topic in dirs.into_iter().flat_map(|dir| dir.topics) {
+        let name: Arc<str> = topic.name.into();
+
+        for replica in &topic.partitions {
+            // A future replica is the incomplete copy of a move to another log directory.
+            if replica.is_future_key {
+                continue;
+            }
+
+            let partition = TopicPartition::new(name.clone(), replica.partition_index);
+            let is_leader = leaders.get(&partition) == Some(&Some(broker));
+            if is_leader {
+                figures
+                    .by_partition
+                    .insert(partition, replica.partition_size);
+            }
+        }
     }
 }

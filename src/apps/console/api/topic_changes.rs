@@ -9,12 +9,14 @@
 //! this node or the controller, as for a Kafka client.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ottla_api::authorizer::{Operation, Resource};
 use ottla_base::TopicPartition;
 use ottla_client::configs::{ConfigResource, ResourceKind};
 use ottla_client::{Isolation, NewPartitions, NewTopic, Position, TopicResults, count};
 use ottla_client_operations::configs;
+use ottla_metadata::image::Topic;
 use serde::Deserialize;
 
 use super::lineage;
@@ -82,11 +84,6 @@ impl Change for Create {
             .create_topic(&topic, validate_only)
             .await?;
 
-        let added = |name: &str, value: String| Difference {
-            name: name.to_owned(),
-            old: None,
-            new: Some(value),
-        };
         let mut differences = Vec::new();
         let mut options = Vec::new();
         if let Some(partitions) = self.partitions {
@@ -116,6 +113,40 @@ impl Change for Create {
         let client = call.client().await?;
         let validate_only = false;
         Ok(client.create_topic(&topic, validate_only).await?)
+    }
+}
+
+/// Returns the difference for a value that was not set before.
+fn added(name: &str, value: String) -> Difference {
+    Difference {
+        name: name.to_owned(),
+        old: None,
+        new: Some(value),
+    }
+}
+
+/// The contents and the users of a topic that is to be deleted. In the default, all are unknown.
+#[derive(Default)]
+struct DeletionImpact {
+    partitions: Option<usize>,
+    records: Option<i64>,
+    effects_on_others: Vec<String>,
+}
+
+impl DeletionImpact {
+    /// The user must have Describe on the topic.
+    async fn read(call: &Call, topic: &Arc<Topic>) -> Result<Self, Error> {
+        let client = call.client().await?;
+        let (ranges, effects_on_others) = tokio::join!(
+            OffsetRanges::of(call, &client, std::slice::from_ref(topic)),
+            lineage::consequences_of_deletion(call, &topic.name)
+        );
+
+        Ok(Self {
+            partitions: Some(topic.partitions.len()),
+            records: ranges.records(topic),
+            effects_on_others,
+        })
     }
 }
 
@@ -149,21 +180,13 @@ impl Change for Delete {
 
         // Delete on the cluster allows deleting a topic that the user may not describe. The preview
         // then reveals no details.
-        let mut partitions = None;
-        let mut records = None;
-        let mut effects_on_others = Vec::new();
-        if call.allows(Operation::Describe, Resource::Topic, &self.topic) {
-            let client = call.client().await?;
-            let (ranges, effects) = tokio::join!(
-                OffsetRanges::of(call, &client, std::slice::from_ref(&topic)),
-                lineage::consequences_of_deletion(call, &self.topic)
-            );
-            partitions = Some(topic.partitions.len().to_string());
-            records = ranges.records(&topic);
-            effects_on_others = effects;
-        }
+        let impact = if call.allows(Operation::Describe, Resource::Topic, &self.topic) {
+            DeletionImpact::read(call, &topic).await?
+        } else {
+            DeletionImpact::default()
+        };
 
-        let loss = match records {
+        let loss = match impact.records {
             Some(records) => loss_text(records),
             None => "Deletes all records. Their number is unknown.".to_owned(),
         };
@@ -171,13 +194,13 @@ impl Change for Delete {
             loss,
             "Groups lose their committed offsets for this topic.".to_owned(),
         ];
-        consequences.extend(effects_on_others);
+        consequences.extend(impact.effects_on_others);
 
         let preview = Preview {
             summary: format!("Delete topic {}", self.topic),
             differences: vec![Difference {
                 name: "partitions".to_owned(),
-                old: partitions,
+                old: impact.partitions.map(|count| count.to_string()),
                 new: None,
             }],
             consequences,
@@ -291,6 +314,23 @@ impl Before {
     }
 }
 
+/// The offsets that a trim deletes from one partition: from `start` to just before `new_start`.
+struct TrimmedRange {
+    partition: TopicPartition,
+    start: i64,
+    new_start: i64,
+}
+
+impl TrimmedRange {
+    fn difference(&self) -> Difference {
+        Difference {
+            name: format!("start offset of partition {}", self.partition.partition),
+            old: Some(self.start.to_string()),
+            new: Some(self.new_start.to_string()),
+        }
+    }
+}
+
 impl Trim {
     /// Fails if the topic is only compacted. DeleteRecords has no `validate_only`, so this repeats
     /// the check of the leader.
@@ -305,6 +345,40 @@ impl Trim {
             "Topic {} is only compacted. Write tombstones, or add delete to its cleanup.policy.",
             self.topic
         )))
+    }
+
+    /// Returns the range of each selected partition that has records before the position. Fails if
+    /// the position is past the end of a partition.
+    async fn ranges_before(
+        &self,
+        call: &Call,
+        position: Position,
+    ) -> Result<Vec<TrimmedRange>, Error> {
+        let starts = self.look_up(call, Position::Earliest).await?;
+        let new_starts = self.look_up(call, position).await?;
+        let ends = self.look_up(call, Position::Latest).await?;
+
+        let mut ranges = Vec::new();
+        for (partition, new_start) in new_starts {
+            let (Some(&start), Some(&end)) = (starts.get(&partition), ends.get(&partition)) else {
+                continue;
+            };
+            if new_start > end {
+                return Err(Error::invalid(format!(
+                    "Partition {} ends at offset {end}.",
+                    partition.partition
+                )));
+            }
+
+            if new_start > start {
+                ranges.push(TrimmedRange {
+                    partition,
+                    start,
+                    new_start,
+                });
+            }
+        }
+        Ok(ranges)
     }
 
     /// Returns the offset at a position in each selected partition.
@@ -352,35 +426,11 @@ impl Change for Trim {
         self.check_policy(call)?;
         let (position, before) = self.before.position_and_argument()?;
 
-        let starts = self.look_up(call, Position::Earliest).await?;
-        let targets = self.look_up(call, position).await?;
-        let ends = self.look_up(call, Position::Latest).await?;
-
-        let mut plan = Offsets::new();
-        let mut differences = Vec::new();
-        let mut records = 0_i64;
-        for (partition, target) in targets {
-            let (Some(&start), Some(&end)) = (starts.get(&partition), ends.get(&partition)) else {
-                continue;
-            };
-            if target > end {
-                return Err(Error::invalid(format!(
-                    "Partition {} ends at offset {end}.",
-                    partition.partition
-                )));
-            }
-
-            // A partition that already starts at or after the target has nothing to delete.
-            if target > start {
-                records = records.saturating_add(target - start);
-                differences.push(Difference {
-                    name: format!("start offset of partition {}", partition.partition),
-                    old: Some(start.to_string()),
-                    new: Some(target.to_string()),
-                });
-                plan.insert(partition, target);
-            }
-        }
+        let ranges = self.ranges_before(call, position).await?;
+        let records = ranges
+            .iter()
+            .map(|range| range.new_start - range.start)
+            .fold(0, i64::saturating_add);
 
         let mut options = vec!["--before".to_owned(), before];
         if let Some(partition) = self.partition {
@@ -394,12 +444,15 @@ impl Change for Trim {
 
         let preview = Preview {
             summary: format!("Delete the oldest records of topic {}", self.topic),
-            differences,
+            differences: ranges.iter().map(TrimmedRange::difference).collect(),
             consequences,
             command: command("topic trim", &self.topic, &options),
             confirm: Some(self.topic.clone()),
         };
-        Ok((preview, plan))
+        let new_starts = ranges
+            .into_iter()
+            .map(|range| (range.partition, range.new_start));
+        Ok((preview, new_starts.collect()))
     }
 
     async fn apply(&self, call: &Call, offsets: Offsets) -> Result<(), Error> {

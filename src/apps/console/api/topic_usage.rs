@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use ottla_client::Client;
 use ottla_client_operations::clients::{self, Query};
+use ottla_client_operations::groups::{GroupView, PartitionView};
 use ottla_metadata::image::Topic;
 use serde::Serialize;
 
@@ -64,13 +65,57 @@ pub struct Reads {
     pub lag_max_group: Option<String>,
 }
 
+/// Accumulates the [`Reads`] of one topic.
+#[derive(Default)]
+struct ReadsTally {
+    groups: usize,
+    lag_max: Option<i64>,
+    lag_max_group: Option<String>,
+    has_unknown_lag: bool,
+}
+
+impl ReadsTally {
+    /// Adds a group with its partitions of the topic.
+    fn add(&mut self, group: &str, partitions: &[PartitionView]) {
+        self.groups += 1;
+        self.has_unknown_lag |= partitions.iter().any(|partition| partition.end.is_none());
+
+        let lag = partitions
+            .iter()
+            .filter_map(|partition| partition.lag)
+            .reduce(i64::saturating_add);
+        // `None` is less than any `Some`, so the first known lag becomes the maximum.
+        if lag > self.lag_max {
+            self.lag_max = lag;
+            self.lag_max_group = Some(group.to_owned());
+        }
+    }
+
+    fn to_reads(&self) -> Reads {
+        let groups = Some(self.groups);
+
+        // If the lag of one group is unknown, so is the largest lag of the topic.
+        if self.has_unknown_lag {
+            return Reads {
+                groups,
+                ..Reads::default()
+            };
+        }
+        Reads {
+            groups,
+            lag_max: self.lag_max,
+            lag_max_group: self.lag_max_group.clone(),
+        }
+    }
+}
+
 /// Figures by topic name. Those of a missing topic are unknown.
 type ByTopic<T> = HashMap<Arc<str>, T>;
 
 /// The writes and reads of some topics.
 pub struct Usage {
     writes: ByTopic<Writes>,
-    reads: ByTopic<Reads>,
+    reads: ByTopic<ReadsTally>,
     pub omissions: Vec<Omission>,
 }
 
@@ -78,8 +123,10 @@ impl Usage {
     /// Reads the usage of the topics from all brokers. The route must declare Describe on groups,
     /// topics and the cluster. The user must have it on these topics.
     pub async fn of(call: &Call, client: &Client, topics: &[Arc<Topic>]) -> Self {
-        let ((writes, mut omissions), (reads, group_omissions)) =
-            tokio::join!(writes(call, client, topics), reads(call, client, topics));
+        let ((writes, mut omissions), (reads, group_omissions)) = tokio::join!(
+            sum_writes(call, client, topics),
+            tally_reads(call, client, topics)
+        );
         omissions.extend(group_omissions);
 
         Self {
@@ -94,12 +141,15 @@ impl Usage {
     }
 
     pub fn reads(&self, topic: &Topic) -> Reads {
-        self.reads.get(&topic.name).cloned().unwrap_or_default()
+        self.reads
+            .get(&topic.name)
+            .map(ReadsTally::to_reads)
+            .unwrap_or_default()
     }
 }
 
 /// Sums the writes of all applications by topic. Omits the topics whose figures could be too low.
-async fn writes(
+async fn sum_writes(
     call: &Call,
     client: &Client,
     topics: &[Arc<Topic>],
@@ -150,23 +200,19 @@ async fn writes(
 
 /// Counts the groups of each topic, and finds the one with the largest lag. Omits all topics if
 /// groups may be missing.
-async fn reads(
+async fn tally_reads(
     call: &Call,
     client: &Client,
     topics: &[Arc<Topic>],
-) -> (ByTopic<Reads>, Vec<Omission>) {
-    let without_groups = Reads {
-        groups: Some(0),
-        ..Reads::default()
-    };
-    let mut by_topic: ByTopic<Reads> = topics
+) -> (ByTopic<ReadsTally>, Vec<Omission>) {
+    let mut tallies: ByTopic<ReadsTally> = topics
         .iter()
-        .map(|topic| (topic.name.clone(), without_groups.clone()))
+        .map(|topic| (topic.name.clone(), ReadsTally::default()))
         .collect();
 
-    let is_listed = |topic: &str| by_topic.contains_key(topic);
-    // `views` has the groups with any id that read one of these topics.
-    let views = match visible_groups(call, client, &|_| true, Some(&is_listed)).await {
+    let any_group = |_: &str| true;
+    let is_listed = |topic: &str| tallies.contains_key(topic);
+    let groups = match visible_groups(call, client, &any_group, Some(&is_listed)).await {
         Ok((overview, omissions)) if omissions.is_empty() => overview.groups,
         Ok((_, omissions)) => return (ByTopic::new(), omissions),
         Err(error) => {
@@ -175,37 +221,20 @@ async fn reads(
         }
     };
 
-    let mut topics_with_unknown_lag = HashSet::new();
-    for view in &views {
-        // The partitions of a group are sorted by topic, so each chunk is one topic.
-        for partitions in view.partitions.chunk_by(|a, b| a.topic == b.topic) {
-            let Some(name) = partitions.first().map(|partition| partition.topic.as_str()) else {
-                continue;
-            };
-            let Some(usage) = by_topic.get_mut(name) else {
-                continue;
-            };
+    for group in &groups {
+        add_group(&mut tallies, group);
+    }
+    (tallies, Vec::new())
+}
 
-            usage.groups = usage.groups.map(|count| count + 1);
-
-            // If the lag of one group is unknown, so is the largest lag of the topic.
-            if partitions.iter().any(|partition| partition.end.is_none()) {
-                topics_with_unknown_lag.insert(name);
-            }
-            let lag = partitions
-                .iter()
-                .filter_map(|partition| partition.lag)
-                .reduce(i64::saturating_add);
-            if topics_with_unknown_lag.contains(name) {
-                usage.lag_max = None;
-                usage.lag_max_group = None;
-            } else if lag > usage.lag_max {
-                // `None` is less than any `Some`, so the first known lag becomes the maximum.
-                usage.lag_max = lag;
-                usage.lag_max_group = Some(view.group.clone());
-            }
+/// Adds a group to the tally of each topic that it reads.
+fn add_group(tallies: &mut ByTopic<ReadsTally>, view: &GroupView) {
+    // The partitions of a group are sorted by topic, so each chunk is one topic.
+    for partitions in view.partitions.chunk_by(|a, b| a.topic == b.topic) {
+        if let Some(first) = partitions.first()
+            && let Some(tally) = tallies.get_mut(first.topic.as_str())
+        {
+            tally.add(&view.group, partitions);
         }
     }
-
-    (by_topic, Vec::new())
 }

@@ -93,27 +93,34 @@ impl Create {
 
 /// Rejects the values that only filters may have, and completes the name of the cluster or a user.
 fn normalize(resource: &ResourcePattern) -> Result<ResourcePattern, Error> {
-    let is_concrete = matches!(
+    let resource_type = resource.resource_type;
+    if resource_type == ResourceType::Cluster {
+        return Ok(ResourcePattern {
+            resource_type,
+            name: CLUSTER.to_owned(),
+            pattern_type: PatternType::Literal,
+        });
+    }
+
+    let has_concrete_type = !resource_type.operations().is_empty();
+    let has_concrete_pattern = matches!(
         resource.pattern_type,
         PatternType::Literal | PatternType::Prefixed
     );
-    let (name, pattern_type) = match resource.resource_type {
-        ResourceType::Cluster => (CLUSTER.to_owned(), PatternType::Literal),
-        kind if kind.operations().is_empty() || !is_concrete || resource.name.is_empty() => {
-            return Err(Error::invalid(
-                "A resource needs a type, and a name or a prefix.",
-            ));
-        }
-        ResourceType::User if resource.name != "*" => {
-            (principal(&resource.name), resource.pattern_type)
-        }
-        _ => (resource.name.clone(), resource.pattern_type),
-    };
+    if !has_concrete_type || !has_concrete_pattern || resource.name.is_empty() {
+        return Err(Error::invalid(
+            "A resource needs a type, and a name or a prefix.",
+        ));
+    }
 
+    let name = match resource_type {
+        ResourceType::User if resource.name != "*" => principal(&resource.name),
+        _ => resource.name.clone(),
+    };
     Ok(ResourcePattern {
-        resource_type: resource.resource_type,
+        resource_type,
         name,
-        pattern_type,
+        pattern_type: resource.pattern_type,
     })
 }
 
@@ -160,14 +167,12 @@ fn preview_creation(call: &Call, rules: &[Rule]) -> Result<(Preview, Vec<Acl>), 
         count(created.len(), "ACL"),
         entry.principal
     );
-    let verb = format!("acl {}", label(entry.permission.name()));
-    let command = |rule: &Rule| {
-        let host = (rule.host != ANY_HOST).then(|| format!("--host={}", rule.host));
-        acl_command(&verb, rule, host.as_slice())
-    };
+    // If one rule has no command line, the preview shows none.
+    let commands: Option<Vec<String>> = rules.iter().map(creation_command).collect();
+    let command_line = commands.unwrap_or_default().join(" && ");
 
     let effect = Effect::new(before, &created, &[]);
-    let mut preview = effect.preview(call, summary, rules, command);
+    let mut preview = effect.preview(call, summary, rules, command_line);
     preview
         .consequences
         .extend(rules.iter().filter_map(wildcard_warning));
@@ -226,13 +231,10 @@ fn preview_deletion(call: &Call, rule: Rule) -> Result<(Preview, Vec<Acl>), Erro
         rule.principal
     );
     let confirm = Some(user_name(&rule.principal).to_owned());
-    let command = |rule: &Rule| {
-        let only = format!("--only={}", label(rule.permission.name()));
-        acl_command("acl remove", rule, &[format!("--host={}", rule.host), only])
-    };
+    let command_line = deletion_command(&rule).unwrap_or_default();
 
     let effect = Effect::new(before, &[], &deleted);
-    let preview = effect.preview(call, summary, &[rule], command);
+    let preview = effect.preview(call, summary, &[rule], command_line);
     Ok((Preview { confirm, ..preview }, deleted))
 }
 
@@ -251,6 +253,18 @@ fn wildcard_warning(rule: &Rule) -> Option<String> {
         )),
         _ => None,
     }
+}
+
+fn creation_command(rule: &Rule) -> Option<String> {
+    let verb = format!("acl {}", label(rule.permission.name()));
+    let host = (rule.host != ANY_HOST).then(|| format!("--host={}", rule.host));
+    acl_command(&verb, rule, host.as_slice())
+}
+
+fn deletion_command(rule: &Rule) -> Option<String> {
+    let host = format!("--host={}", rule.host);
+    let only = format!("--only={}", label(rule.permission.name()));
+    acl_command("acl remove", rule, &[host, only])
 }
 
 /// Returns the command line for a rule, or `None` if `ottla acl` cannot name the resource or the
@@ -284,13 +298,12 @@ impl Effect {
     }
 
     /// Describes the change of the rules, with the warnings that creations and deletions share.
-    /// `command` returns the command line for one rule.
     fn preview(
         &self,
         call: &Call,
         summary: String,
         rules: &[Rule],
-        command: impl Fn(&Rule) -> Option<String>,
+        command_line: String,
     ) -> Preview {
         let mut consequences = Vec::new();
         let mut confirm = None;
@@ -317,13 +330,11 @@ impl Effect {
             consequences.extend(self.open_access_warning(&rule.resource));
         }
 
-        // If one rule has no command line, the preview shows none.
-        let commands: Option<Vec<String>> = rules.iter().map(command).collect();
         Preview {
             summary,
             differences: rules.iter().map(|rule| self.difference(rule)).collect(),
             consequences,
-            command: commands.unwrap_or_default().join(" && "),
+            command: command_line,
             confirm,
         }
     }
@@ -400,33 +411,29 @@ impl Effect {
     /// Warns of the first new ACL that has no effect: a Deny ACL overrules it, or its principal is
     /// a super user.
     fn overruled_warning(&self, created: &[Acl]) -> Option<String> {
-        for Acl { resource, entry } in created {
-            let host = entry.host.parse().ok();
-            let question =
-                Question::for_pattern(entry.principal.clone(), host, entry.operation, resource);
-            let Ok(question) = question else {
-                continue;
-            };
+        created.iter().find_map(|acl| self.why_overruled(acl))
+    }
 
-            match (entry.permission, self.after.decide(&question)) {
-                (Permission::Allow, Decision::DeniedByAcl) => {
-                    let explanation = self.after.explain(&question);
-                    let denials = join(explanation.acls.iter().map(describe), "; ");
-                    return Some(format!(
-                        "A Deny ACL takes precedence until it is deleted: {denials}."
-                    ));
-                }
-                (_, Decision::SuperUser) => {
-                    return Some(format!(
-                        "ACLs have no effect on {}, which is in super.users.",
-                        entry.principal
-                    ));
-                }
-                _ => {}
+    /// Explains why a new ACL has no effect, or returns `None` if it has one.
+    fn why_overruled(&self, Acl { resource, entry }: &Acl) -> Option<String> {
+        let host = entry.host.parse().ok();
+        let question =
+            Question::for_pattern(entry.principal.clone(), host, entry.operation, resource).ok()?;
+
+        match (entry.permission, self.after.decide(&question)) {
+            (Permission::Allow, Decision::DeniedByAcl) => {
+                let explanation = self.after.explain(&question);
+                let denials = join(explanation.acls.iter().map(describe), "; ");
+                Some(format!(
+                    "A Deny ACL takes precedence until it is deleted: {denials}."
+                ))
             }
+            (_, Decision::SuperUser) => Some(format!(
+                "ACLs have no effect on {}, which is in super.users.",
+                entry.principal
+            )),
+            _ => None,
         }
-
-        None
     }
 }
 

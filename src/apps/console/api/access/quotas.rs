@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use ottla_api::authorizer::Operation::{AlterConfigs, DescribeConfigs};
+use ottla_client::Client;
 use ottla_client::quotas::{Quota, QuotaEntity, QuotaEntityKind};
 use ottla_client_operations::access::quotas::describe;
 use serde::Deserialize;
@@ -78,20 +79,49 @@ struct Edit {
 }
 
 impl Edit {
+    /// Rejects a change without limits, and a host name in the place of an IP address.
+    fn validate(&self) -> Result<(), Error> {
+        // The controller would look up a host name in the DNS, for each preview.
+        if let Some(Some(ip)) = self.entity.get(&QuotaEntityKind::Ip)
+            && ip.parse::<IpAddr>().is_err()
+        {
+            return Err(Error::invalid(format!(
+                "{ip} is not an IP address. For a host name, use ottla quota."
+            )));
+        }
+        if self.limits.is_empty() {
+            return Err(Error::invalid("Name at least one limit."));
+        }
+        Ok(())
+    }
+
+    /// Reads the limits that the entity has now. They are empty if the user may not see them:
+    /// AlterConfigs implies DescribeConfigs, but an ACL can deny the latter.
+    async fn read_old_limits(
+        &self,
+        call: &Call,
+        client: &Client,
+    ) -> Result<BTreeMap<String, f64>, Error> {
+        if !call.allows_on_cluster(DescribeConfigs) {
+            return Ok(BTreeMap::new());
+        }
+
+        let quotas = client.quotas(&[]).await?;
+        let quota = quotas.into_iter().find(|quota| quota.entity == self.entity);
+        Ok(quota.map(|quota| quota.limits).unwrap_or_default())
+    }
+
+    /// Returns the text that confirms a removal: the first name in the entity, or `default` if it
+    /// consists only of defaults.
+    fn confirmation(&self) -> String {
+        match self.entity.values().flatten().next() {
+            Some(name) => name.clone(),
+            None => "default".to_owned(),
+        }
+    }
+
     /// Returns `ottla quota set`, `ottla quota delete`, or both.
     fn command(&self) -> String {
-        let entity_options = self.entity.iter().map(|(kind, name)| {
-            let (option, default_option) = match kind {
-                QuotaEntityKind::User => ("--user", "--user-defaults"),
-                QuotaEntityKind::ClientId => ("--client-id", "--client-defaults"),
-                QuotaEntityKind::Ip => ("--ip", "--ip-defaults"),
-            };
-            match name {
-                Some(name) => format!("{option}={name}"),
-                None => default_option.to_owned(),
-            }
-        });
-
         let mut set = Vec::new();
         let mut deleted = Vec::new();
         for (name, value) in &self.limits {
@@ -104,11 +134,29 @@ impl Edit {
         let mut commands = Vec::new();
         for (verb, limits) in [("set", set), ("delete", deleted)] {
             if !limits.is_empty() {
-                let arguments: Vec<String> = entity_options.clone().chain(limits).collect();
+                let mut arguments = self.entity_options();
+                arguments.extend(limits);
                 commands.push(command("quota", verb, &arguments));
             }
         }
         commands.join(" && ")
+    }
+
+    /// Returns the options of `ottla quota` that select the entity.
+    fn entity_options(&self) -> Vec<String> {
+        let mut options = Vec::new();
+        for (kind, name) in &self.entity {
+            let (option, default_option) = match kind {
+                QuotaEntityKind::User => ("--user", "--user-defaults"),
+                QuotaEntityKind::ClientId => ("--client-id", "--client-defaults"),
+                QuotaEntityKind::Ip => ("--ip", "--ip-defaults"),
+            };
+            options.push(match name {
+                Some(name) => format!("{option}={name}"),
+                None => default_option.to_owned(),
+            });
+        }
+        options
     }
 }
 
@@ -126,17 +174,7 @@ impl Change for Edit {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Self::Plan), Error> {
-        // The controller would look up a host name in the DNS, for each preview.
-        if let Some(Some(ip)) = self.entity.get(&QuotaEntityKind::Ip)
-            && ip.parse::<IpAddr>().is_err()
-        {
-            return Err(Error::invalid(format!(
-                "{ip} is not an IP address. For a host name, use ottla quota."
-            )));
-        }
-        if self.limits.is_empty() {
-            return Err(Error::invalid("Name at least one limit."));
-        }
+        self.validate()?;
 
         let changes: Self::Plan = self.limits.clone().into_iter().collect();
         let client = call.client().await?;
@@ -145,15 +183,7 @@ impl Change for Edit {
             .alter_quotas(&self.entity, &changes, validate_only)
             .await?;
 
-        // AlterConfigs implies DescribeConfigs, but an ACL can deny the latter. The preview then
-        // omits the old values.
-        let mut old_limits = BTreeMap::new();
-        if call.allows_on_cluster(DescribeConfigs) {
-            let quotas = client.quotas(&[]).await?;
-            if let Some(quota) = quotas.into_iter().find(|quota| quota.entity == self.entity) {
-                old_limits = quota.limits;
-            }
-        }
+        let old_limits = self.read_old_limits(call, &client).await?;
         let differences = changes.iter().map(|(name, new)| Difference {
             name: name.clone(),
             old: old_limits.get(name).map(f64::to_string),
@@ -172,17 +202,13 @@ impl Change for Edit {
                 "Each broker enforces the limits separately, and delays clients that exceed them.",
             )
         };
-        // To confirm a removal, the user types the first name in the entity, or `default` if it
-        // consists only of defaults.
-        let first_name = self.entity.values().flatten().next();
-        let entity_name = first_name.map_or("default", String::as_str);
 
         let preview = Preview {
             summary: format!("{verb} limits of {}", describe(&self.entity)),
             differences: differences.collect(),
             consequences: vec![consequence.to_owned()],
             command: self.command(),
-            confirm: is_removal.then(|| entity_name.to_owned()),
+            confirm: is_removal.then(|| self.confirmation()),
         };
         Ok((preview, changes))
     }

@@ -23,6 +23,7 @@ use ottla_client_operations::balancer::{
 use ottla_client_operations::groups::duration_text;
 use ottla_client_operations::sizes::bytes_text;
 use ottla_config::balancer::Directive;
+use ottla_metadata::image::Topic;
 use serde::Deserialize;
 
 use super::{OBSERVE, may_control, may_observe, require_driver, shortened, with_all_topics};
@@ -38,7 +39,7 @@ const MESSAGES_MAX: usize = 5;
 
 /// A request with its plan.
 pub struct Planned {
-    preview: balancer::Preview,
+    proposal: balancer::Preview,
     observation: Observation,
 }
 
@@ -56,15 +57,15 @@ impl Planned {
         let plan = |client| async move {
             let observation = Observation::read(&client).await?;
             require_driver(&observation)?;
-            let preview = request.preview(&observation.cluster).await?;
+            let proposal = request.preview(&observation.cluster).await?;
             Ok(Self {
-                preview,
+                proposal,
                 observation,
             })
         };
         let planned = with_all_topics(call, OBSERVE, plan).await?;
 
-        let refusals = &planned.preview.refusals;
+        let refusals = &planned.proposal.refusals;
         if !refusals.is_empty() {
             let reasons = shortened(refusals.iter().map(obstacle_text).collect(), MESSAGES_MAX);
             let why = format!("This request is impossible.\n{}", reasons.join("\n"));
@@ -76,7 +77,7 @@ impl Planned {
     /// Returns the preview of the plan: the load of each changed broker, the cost, and the
     /// obstacles.
     fn describe(&self, summary: String, command: String) -> Preview {
-        let plan = &self.preview.plan;
+        let plan = &self.proposal.plan;
         let cluster = &self.observation.cluster;
 
         let changed = plan
@@ -118,8 +119,8 @@ impl Planned {
 
     /// Stores the request in the cluster, unless there is nothing to do.
     async fn submit(self, call: &Call) -> Result<(), Error> {
-        if !self.preview.is_needless {
-            self.preview.submit(&call.client().await?).await?;
+        if !self.proposal.is_needless {
+            self.proposal.submit(&call.client().await?).await?;
         }
         Ok(())
     }
@@ -185,6 +186,52 @@ enum Scope {
     Fill(Vec<i32>),
 }
 
+impl Scope {
+    /// Rejects a list of brokers that is empty or repeats an id.
+    fn validate(&self, call: &Call) -> Result<(), Error> {
+        let Self::Fill(ids) = self else {
+            return Ok(());
+        };
+
+        // A list with more ids than there are brokers must contain a repeated or an unknown id.
+        let is_too_long = ids.len() > call.ctx.image().brokers.len();
+        if ids.is_empty() || is_too_long || BTreeSet::from_iter(ids).len() < ids.len() {
+            return Err(Error::invalid(
+                "Name at least one broker, and each only once.",
+            ));
+        }
+        Ok(())
+    }
+
+    fn goals(&self) -> Vec<Goal> {
+        match self {
+            Self::All => vec![Goal::Balance],
+            Self::Leaders => vec![Goal::BalanceLeaders],
+            Self::Fill(ids) => ids.iter().copied().map(Goal::Fill).collect(),
+        }
+    }
+
+    fn summary(&self) -> String {
+        match self {
+            Self::All => "Even out the replicas and leaders".to_owned(),
+            Self::Leaders => "Even out the leaders".to_owned(),
+            Self::Fill(ids) => {
+                let noun = if ids.len() == 1 { "broker" } else { "brokers" };
+                format!("Fill {noun} {}", join(ids, ", "))
+            }
+        }
+    }
+
+    /// Returns the option of `ottla balance run` that selects this scope.
+    fn command_option(&self) -> Option<String> {
+        match self {
+            Self::All => None,
+            Self::Leaders => Some("--leaders-only".to_owned()),
+            Self::Fill(ids) => Some(format!("--to={}", join(ids, ","))),
+        }
+    }
+}
+
 impl Change for BalanceCluster {
     const NAME: &'static str = "balance";
     const SUMMARY: &'static str = "Even out the replicas and leaders of the brokers";
@@ -200,39 +247,15 @@ impl Change for BalanceCluster {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Planned), Error> {
-        let mut options = Vec::new();
-        let (goals, summary) = match &self.scope {
-            Scope::All => (
-                vec![Goal::Balance],
-                "Even out the replicas and leaders".to_owned(),
-            ),
-            Scope::Leaders => {
-                options.push("--leaders-only".to_owned());
-                (
-                    vec![Goal::BalanceLeaders],
-                    "Even out the leaders".to_owned(),
-                )
-            }
-            Scope::Fill(ids) => {
-                // A list with more ids than there are brokers must contain a repeated or an unknown
-                // id.
-                let is_too_long = ids.len() > call.ctx.image().brokers.len();
-                if ids.is_empty() || is_too_long || BTreeSet::from_iter(ids).len() < ids.len() {
-                    return Err(Error::invalid(
-                        "Name at least one broker, and each only once.",
-                    ));
-                }
+        self.scope.validate(call)?;
+        let request = Request::new(self.scope.goals());
+        let planned = Planned::new(call, request, self.rate_bytes_per_s).await?;
 
-                options.push(format!("--to={}", join(ids, ",")));
-                let goals = ids.iter().copied().map(Goal::Fill).collect();
-                let noun = if ids.len() == 1 { "broker" } else { "brokers" };
-                (goals, format!("Fill {noun} {}", join(ids, ", ")))
-            }
-        };
+        let mut options = Vec::new();
+        options.extend(self.scope.command_option());
         options.extend(rate_option(self.rate_bytes_per_s));
 
-        let planned = Planned::new(call, Request::new(goals), self.rate_bytes_per_s).await?;
-        let preview = planned.describe(summary, command("balance", "run", &options));
+        let preview = planned.describe(self.scope.summary(), command("balance", "run", &options));
         Ok((preview, planned))
     }
 
@@ -404,20 +427,17 @@ impl Change for SetReplicationFactor {
     }
 
     async fn preview(&self, call: &Call) -> Result<(Preview, Planned), Error> {
-        let topic = self.topic.clone();
         let factor = usize::from(self.replication_factor);
+        let topic = find(&call.ctx.image(), &self.topic)?;
+        let old_factor = replica_counts(&topic).max();
+        let deleted_replicas: usize = replica_counts(&topic)
+            .map(|replicas| replicas.saturating_sub(factor))
+            .sum();
 
-        // Replicas that a reassignment is already removing do not count.
-        let mut old_factor = None;
-        let mut deleted_replicas = 0;
-        for partition in find(&call.ctx.image(), &topic)?.partitions.values() {
-            let removing = partition.removing.len();
-            let replicas = partition.replicas.len().saturating_sub(removing);
-            old_factor = old_factor.max(Some(replicas));
-            deleted_replicas += replicas.saturating_sub(factor);
-        }
-
-        let request = Request::new([Goal::ReplicationFactor { topic, factor }]);
+        let request = Request::new([Goal::ReplicationFactor {
+            topic: self.topic.clone(),
+            factor,
+        }]);
         let planned = Planned::new(call, request, self.rate_bytes_per_s).await?;
 
         let mut options = vec![format!("--replication-factor={factor}")];
@@ -437,14 +457,9 @@ impl Change for SetReplicationFactor {
 
         if deleted_replicas > 0 {
             preview.confirm = Some(self.topic.clone());
-            let replicas = count(deleted_replicas, "replica");
-            preview.consequences.push(match factor {
-                1 => format!("Deletes {replicas}. If a disk then fails, its records are lost."),
-                _ => format!(
-                    "Deletes {replicas}. The topic then survives fewer failures of brokers and \
-                     disks."
-                ),
-            });
+            preview
+                .consequences
+                .push(deletion_warning(deleted_replicas, factor));
         }
 
         Ok((preview, planned))
@@ -452,5 +467,25 @@ impl Change for SetReplicationFactor {
 
     async fn apply(&self, call: &Call, planned: Planned) -> Result<(), Error> {
         planned.submit(call).await
+    }
+}
+
+/// Returns the number of replicas of each partition, without those that a reassignment is already
+/// removing.
+fn replica_counts(topic: &Topic) -> impl Iterator<Item = usize> {
+    topic.partitions.values().map(|partition| {
+        let removing = partition.removing.len();
+        partition.replicas.len().saturating_sub(removing)
+    })
+}
+
+/// Describes the risk of lowering the replication factor to `factor`.
+fn deletion_warning(deleted_replicas: usize, factor: usize) -> String {
+    let replicas = count(deleted_replicas, "replica");
+    match factor {
+        1 => format!("Deletes {replicas}. If a disk then fails, its records are lost."),
+        _ => format!(
+            "Deletes {replicas}. The topic then survives fewer failures of brokers and disks."
+        ),
     }
 }

@@ -12,6 +12,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use kafka_protocol::messages::describe_producers_response::ProducerState;
 use ottla_api::authorizer::Operation::{Describe, Read};
 use ottla_api::authorizer::Resource;
 use ottla_base::TopicPartition;
@@ -82,6 +83,25 @@ struct ProducerId {
     has_open_transaction: bool,
 }
 
+impl ProducerId {
+    /// Returns a row to which no partition has been added yet.
+    fn new(state: &ProducerState) -> Self {
+        Self {
+            producer_id: state.producer_id.0,
+            partitions: Vec::new(),
+            last_timestamp_ms: state.last_timestamp,
+            has_open_transaction: false,
+        }
+    }
+
+    fn add_partition(&mut self, index: i32, state: &ProducerState) {
+        self.partitions.push(index);
+        self.last_timestamp_ms = self.last_timestamp_ms.max(state.last_timestamp);
+        // The offset is -1 if the producer has no open transaction.
+        self.has_open_transaction |= state.current_txn_start_offset >= 0;
+    }
+}
+
 impl Producer {
     /// Returns `None` if the application has not written to the topic. The query selects one topic,
     /// so the application has no other writes.
@@ -116,9 +136,8 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
         .await;
 
     let unobserved = Unobserved::of(&topic, &activity);
-    let (producer_ids, failure) =
-        producer_ids(&call, &client, &topic.name, &unobserved.reachable).await;
-    if let Some(error) = failure {
+    let producer_ids = read_producer_ids(&call, &client, &topic.name, &unobserved.reachable).await;
+    if let Some(error) = producer_ids.why_incomplete {
         omissions.push(call.omission("producer ids", None, None, error));
     }
 
@@ -145,7 +164,7 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
         producers,
         refusals,
         unobserved_partitions: unobserved.partitions,
-        producer_ids,
+        producer_ids: producer_ids.rows,
         omissions,
     })
 }
@@ -154,8 +173,13 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
 #[derive(Default)]
 struct Unobserved {
     partitions: usize,
-    /// The index and the leader of those that can be queried with DescribeProducers.
-    reachable: Vec<(i32, i32)>,
+    /// The partitions that can be queried with DescribeProducers.
+    reachable: Vec<PartitionLeader>,
+}
+
+struct PartitionLeader {
+    index: i32,
+    leader: i32,
 }
 
 impl Unobserved {
@@ -177,68 +201,79 @@ impl Unobserved {
 
             // A second request to a broker that has failed would only delay the page.
             if partition.has_leader() && !has_failed(partition.leader) {
-                unobserved.reachable.push((index, partition.leader));
+                unobserved.reachable.push(PartitionLeader {
+                    index,
+                    leader: partition.leader,
+                });
             }
         }
         unobserved
     }
 }
 
-/// Sends DescribeProducers for each pair of partition and leader. The error is a reason why the
-/// result is incomplete.
-async fn producer_ids(
+/// The idempotent producers of some partitions.
+struct ProducerIds {
+    /// The latest first.
+    rows: Vec<ProducerId>,
+    why_incomplete: Option<Error>,
+}
+
+/// Sends DescribeProducers to the leader of each partition, and merges the responses.
+async fn read_producer_ids(
     call: &Call,
     client: &Client,
     topic: &str,
-    leaders: &[(i32, i32)],
-) -> (Vec<ProducerId>, Option<Error>) {
-    if !leaders.is_empty() && !call.allows(Read, Resource::Topic, topic) {
+    partitions: &[PartitionLeader],
+) -> ProducerIds {
+    if !partitions.is_empty() && !call.allows(Read, Resource::Topic, topic) {
         let why = "Producer ids need the permission Read on the topic.";
-        return (Vec::new(), Some(Error::new(Code::Forbidden, why)));
+        return ProducerIds {
+            rows: Vec::new(),
+            why_incomplete: Some(Error::new(Code::Forbidden, why)),
+        };
     }
 
     let mut requests = Vec::new();
-    for &(index, leader) in leaders.iter().take(PARTITIONS_MAX) {
+    for &PartitionLeader { index, leader } in partitions.iter().take(PARTITIONS_MAX) {
         let partition = TopicPartition::new(topic, index);
         requests.push(async move { (index, client.producers(&partition, Some(leader)).await) });
     }
-    let responses = join_all(requests).await;
 
     let mut by_id = BTreeMap::new();
-    let mut failure = None;
-    for (index, response) in responses {
-        let states = match response {
-            Ok(states) => states,
-            Err(error) => {
-                failure = Some(Error::from(error));
-                continue;
-            }
-        };
-
-        for state in states {
-            let row = by_id.entry(state.producer_id.0).or_insert(ProducerId {
-                producer_id: state.producer_id.0,
-                partitions: Vec::new(),
-                last_timestamp_ms: state.last_timestamp,
-                has_open_transaction: false,
-            });
-            row.partitions.push(index);
-            row.last_timestamp_ms = row.last_timestamp_ms.max(state.last_timestamp);
-            // The offset is -1 if the producer has no open transaction.
-            row.has_open_transaction |= state.current_txn_start_offset >= 0;
+    let mut last_failure = None;
+    for (index, response) in join_all(requests).await {
+        match response {
+            Ok(states) => add_producers(&mut by_id, index, &states),
+            Err(error) => last_failure = Some(Error::from(error)),
         }
     }
 
-    if leaders.len() > PARTITIONS_MAX || by_id.len() > ROWS_MAX {
-        let why = format!(
-            "Only the latest {ROWS_MAX} producer ids of the first {PARTITIONS_MAX} partitions are \
-             listed."
-        );
-        failure.get_or_insert(Error::new(Code::Unavailable, why));
-    }
+    let is_truncated = partitions.len() > PARTITIONS_MAX || by_id.len() > ROWS_MAX;
+    let mut rows: Vec<ProducerId> = by_id.into_values().collect();
+    rows.sort_by_key(|row| Reverse(row.last_timestamp_ms));
+    rows.truncate(ROWS_MAX);
 
-    let mut ids: Vec<ProducerId> = by_id.into_values().collect();
-    ids.sort_by_key(|id| Reverse(id.last_timestamp_ms));
-    ids.truncate(ROWS_MAX);
-    (ids, failure)
+    let truncation = is_truncated.then(truncation_error);
+    ProducerIds {
+        rows,
+        why_incomplete: last_failure.or(truncation),
+    }
+}
+
+/// Adds the producers of one partition to the rows, which are keyed by producer id.
+fn add_producers(rows: &mut BTreeMap<i64, ProducerId>, index: i32, states: &[ProducerState]) {
+    for state in states {
+        let row = rows
+            .entry(state.producer_id.0)
+            .or_insert_with(|| ProducerId::new(state));
+        row.add_partition(index, state);
+    }
+}
+
+fn truncation_error() -> Error {
+    let why = format!(
+        "Only the latest {ROWS_MAX} producer ids of the first {PARTITIONS_MAX} partitions are \
+         listed."
+    );
+    Error::new(Code::Unavailable, why)
 }

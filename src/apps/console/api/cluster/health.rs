@@ -108,31 +108,11 @@ fn visible_directives(call: &Call) -> BTreeSet<Directive> {
 /// Adds the topics that the user may describe to the state of the nodes, and finds the problems.
 fn evaluate(call: &Call, mut state: State) -> Checked {
     let image = call.ctx.image();
-    let defaults = effective(&call.ctx, &image);
 
     state.topics = topics_with(call, &image, Describe);
     state.has_hidden_topics = state.topics.len() < image.topics.iter().count();
-
-    for topic in &state.topics {
-        if call.allows(DescribeConfigs, Resource::Topic, &topic.name) {
-            let overrides = dynamic_configs(&image, &ConfigResource::topic(topic.name.as_str()));
-            let min_insync = defaults
-                .topic(overrides)
-                .get(keys::topic::MIN_INSYNC_REPLICAS);
-            let min_insync = usize::try_from(min_insync).unwrap_or(1);
-            state.min_insync.insert(topic.name.clone(), min_insync);
-        }
-    }
-
-    // The reports of the brokers can name topics that the user may not describe.
-    for status in state.repairs.values_mut() {
-        status
-            .damage
-            .retain(|damage| call.allows(Describe, Resource::Topic, &damage.offsets.topic));
-        status
-            .remote_topics
-            .retain(|remote| call.allows(Describe, Resource::Topic, &remote.topic));
-    }
+    add_min_insync(call, &image, &mut state);
+    remove_hidden_repairs(call, &mut state);
 
     state.directives.extend(visible_directives(call));
 
@@ -150,6 +130,38 @@ fn evaluate(call: &Call, mut state: State) -> Checked {
         problems: problems.map(ProblemRow::from).collect(),
         required_nodes: health.required_nodes,
         unchecked: health.unchecked,
+    }
+}
+
+/// Adds `min.insync.replicas` for each topic of the state whose settings the user may see.
+fn add_min_insync(call: &Call, image: &Image, state: &mut State) {
+    let defaults = effective(&call.ctx, image);
+
+    for topic in &state.topics {
+        if !call.allows(DescribeConfigs, Resource::Topic, &topic.name) {
+            continue;
+        }
+
+        let overrides = dynamic_configs(image, &ConfigResource::topic(topic.name.as_str()));
+        let min_insync = defaults
+            .topic(overrides)
+            .get(keys::topic::MIN_INSYNC_REPLICAS);
+        let min_insync = usize::try_from(min_insync).unwrap_or(1);
+        state.min_insync.insert(topic.name.clone(), min_insync);
+    }
+}
+
+/// Removes the hidden topics from the brokers' reports of repairs.
+fn remove_hidden_repairs(call: &Call, state: &mut State) {
+    let is_visible = |topic: &str| call.allows(Describe, Resource::Topic, topic);
+
+    for status in state.repairs.values_mut() {
+        status
+            .damage
+            .retain(|damage| is_visible(&damage.offsets.topic));
+        status
+            .remote_topics
+            .retain(|remote| is_visible(&remote.topic));
     }
 }
 

@@ -34,21 +34,15 @@ pub(super) fn on_cluster<I: 'static>(operation: Operation) -> Access<I> {
     Access::requires(operation, Resource::Cluster, |_| CLUSTER)
 }
 
-/// Returns whether a broker is fenced, or an error if it is not registered.
-fn is_fenced(image: &Image, id: i32) -> Result<bool, Error> {
+/// Returns the registration of a broker, or a `NotFound` error.
+fn require_registered(image: &Image, id: i32) -> Result<&image::Broker, Error> {
     match image.brokers.get(&id) {
-        Some(broker) => Ok(broker.fenced),
+        Some(broker) => Ok(broker.as_ref()),
         None => Err(Error::new(
             Code::NotFound,
             format!("There is no broker {id}."),
         )),
     }
-}
-
-/// Fails unless a broker is registered.
-fn require_registered(image: &Image, id: i32) -> Result<(), Error> {
-    is_fenced(image, id)?;
-    Ok(())
 }
 
 /// Returns the topics on which the user has both Describe and `operation`, ordered by name.

@@ -17,6 +17,7 @@ use ottla_base::TopicPartition;
 use ottla_client::{Client, count, join};
 use ottla_client_operations::reassignment::{self, Moving};
 use ottla_client_operations::{elections, log_dirs};
+use ottla_metadata::Image;
 use serde::{Deserialize, Serialize};
 
 use super::{on_cluster, topics_with};
@@ -104,25 +105,35 @@ struct Progress {
     copied_bytes: Option<i64>,
 }
 
+impl Progress {
+    fn new(moving: Moving, image: &Image, sizes: &ReplicaSizes) -> Self {
+        let size_on = |broker: i32| {
+            let key = (moving.topic.clone(), moving.partition, broker);
+            sizes.get(&key).copied()
+        };
+
+        let partition = image.partition(&moving.topic, moving.partition);
+        let size_bytes = partition.and_then(|partition| size_on(partition.leader));
+        // An unknown size is the minimum, because `None` sorts first.
+        let copied_bytes = moving.adding.iter().map(|id| size_on(*id)).min().flatten();
+
+        Self {
+            moving,
+            size_bytes,
+            copied_bytes,
+        }
+    }
+}
+
 async fn list(call: Call, _: NoInput) -> Result<Reassignments, Error> {
     let client = call.client().await?;
     let image = call.ctx.image();
     let moves = visible_moves(&call, &client, &[]).await?;
     let (sizes, omissions) = replica_sizes(&call, &client, &moves).await;
 
-    let moves = moves.into_iter().map(|moving| {
-        let size = |broker: i32| {
-            let key = (moving.topic.clone(), moving.partition, broker);
-            sizes.get(&key).copied()
-        };
-        let partition = image.partition(&moving.topic, moving.partition);
-        Progress {
-            size_bytes: partition.and_then(|partition| size(partition.leader)),
-            // An unknown size is the minimum, because `None` sorts first.
-            copied_bytes: moving.adding.iter().map(|id| size(*id)).min().flatten(),
-            moving,
-        }
-    });
+    let moves = moves
+        .into_iter()
+        .map(|moving| Progress::new(moving, &image, &sizes));
 
     Ok(Reassignments {
         moves: moves.collect(),
@@ -209,18 +220,7 @@ impl Change for ElectLeaders {
                 new: Some(candidate.preferred.to_string()),
             });
 
-        let effect = if electable.is_empty() {
-            "No partition gets another leader."
-        } else {
-            "Clients of these partitions retry their requests on the new leaders."
-        };
-        let mut consequences = vec![effect.to_owned()];
-        if !skipped.is_empty() {
-            let partitions = count(skipped.len(), "partition");
-            consequences.push(format!(
-                "Skips {partitions} whose preferred leader is not in sync."
-            ));
-        }
+        let consequences = election_consequences(electable.len(), skipped.len());
 
         let preview = Preview {
             summary: format!(
@@ -251,6 +251,24 @@ impl Change for ElectLeaders {
         let message = format!("{failed} of {total} failed, such as {first}");
         Err(Error::new(Code::Unavailable, sentence(&message)))
     }
+}
+
+/// Describes an election, from its numbers of electable and of skipped partitions.
+fn election_consequences(electable: usize, skipped: usize) -> Vec<String> {
+    let effect = if electable == 0 {
+        "No partition gets another leader."
+    } else {
+        "Clients of these partitions retry their requests on the new leaders."
+    };
+
+    let mut consequences = vec![effect.to_owned()];
+    if skipped > 0 {
+        let partitions = count(skipped, "partition");
+        consequences.push(format!(
+            "Skips {partitions} whose preferred leader is not in sync."
+        ));
+    }
+    consequences
 }
 
 #[derive(Deserialize)]

@@ -11,7 +11,7 @@ use futures::future::join_all;
 use ottla_activity::Certificate;
 use ottla_api::authorizer::Operation::Describe;
 use ottla_api::authorizer::Resource;
-use ottla_client::Client;
+use ottla_client::{Client, repairs};
 use ottla_client_operations::log_dirs::{self, Directory, TopicUsage};
 use ottla_metadata::features::{METADATA_VERSION, MetadataVersion};
 use serde::{Deserialize, Serialize};
@@ -67,6 +67,24 @@ struct Repairs {
     scrub_age_ms: Option<i64>,
 }
 
+impl Repairs {
+    fn of(status: &repairs::Status) -> Self {
+        // Until the first pass is complete, `pass_age_ms` counts from the start of that pass, which
+        // is not the age of a scrub.
+        let scrub_age_ms = if status.has_complete_pass {
+            status.pass_age_ms
+        } else {
+            None
+        };
+
+        Self {
+            repaired_segments: status.repaired_segments,
+            is_scrub_enabled: status.pass_age_ms.is_some(),
+            scrub_age_ms,
+        }
+    }
+}
+
 #[derive(Serialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -86,7 +104,7 @@ async fn list(call: Call, selection: Selection) -> Result<Reports, Error> {
     for broker in image.brokers.values() {
         let is_selected = selection.broker.is_none_or(|id| id == broker.id);
         if is_selected && !broker.fenced {
-            requests.push(report(&call, &client, broker.id));
+            requests.push(collect_report(&call, &client, broker.id));
         }
     }
     let (reports, omissions): (Vec<Report>, Vec<Option<Omission>>) =
@@ -100,7 +118,7 @@ async fn list(call: Call, selection: Selection) -> Result<Reports, Error> {
 
 /// Collects the report of one broker. Returns at most one omission, because the requests usually
 /// fail for the same reason.
-async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Omission>) {
+async fn collect_report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Omission>) {
     let query = log_dirs::history_query();
     let brokers = [broker];
     let (activity, usage, repairs) = tokio::join!(
@@ -113,54 +131,56 @@ async fn report(call: &Call, client: &Client, broker: i32) -> (Report, Option<Om
         broker,
         ..Report::default()
     };
-    let mut omission = None;
 
     // Repairs are optional: a timeout, an error and a broker without that API all leave them out,
-    // without an omission. `pass_age_ms` is `None` if the scrub is disabled. Until the first pass
-    // is complete, it counts from the start of that pass, which is not the age of a scrub.
+    // without an omission.
     if let Ok(Ok(Some(status))) = repairs {
-        report.repairs = Some(Repairs {
-            repaired_segments: status.repaired_segments,
-            is_scrub_enabled: status.pass_age_ms.is_some(),
-            scrub_age_ms: status.pass_age_ms.filter(|_| status.has_complete_pass),
-        });
+        report.repairs = Some(Repairs::of(&status));
     }
 
-    let mut history = Vec::new();
-    match activity {
+    let (history, version_omission) = match activity {
         Ok(Some(activity)) => {
             report.product = Some(Product::Ottla);
             report.version = Some(activity.version);
             report.started_ms = Some(activity.started_ms);
             report.certificates = Some(activity.certificates);
-            history = activity.series;
+            (activity.series, None)
         }
         Ok(None) => {
             // Only Ottla brokers support the activity request.
             report.product = Some(Product::ApacheKafka);
             report.version = kafka_release(call, broker);
+            (Vec::new(), None)
         }
-        Err(error) => omission = Some(call.omission("version", Some(broker), None, error.into())),
-    }
-
-    match usage {
-        Ok((mut directories, replicas)) => {
-            for directory in &mut directories {
-                directory.forecast(&history);
-            }
-            report.disks = Some(directories);
-
-            let largest_topics = log_dirs::by_topic(&replicas)
-                .into_iter()
-                .filter(|usage| call.allows(Describe, Resource::Topic, &usage.topic))
-                .take(LARGEST_TOPICS_MAX)
-                .collect();
-            report.largest_topics = Some(largest_topics);
+        Err(error) => {
+            let omission = call.omission("version", Some(broker), None, error.into());
+            (Vec::new(), Some(omission))
         }
-        Err(error) => omission = Some(call.omission("disks", Some(broker), None, error.into())),
-    }
+    };
 
-    (report, omission)
+    let (mut directories, replicas) = match usage {
+        Ok(usage) => usage,
+        Err(error) => {
+            let disks_omission = call.omission("disks", Some(broker), None, error.into());
+            return (report, Some(disks_omission));
+        }
+    };
+    for directory in &mut directories {
+        directory.forecast(&history);
+    }
+    report.disks = Some(directories);
+    report.largest_topics = Some(largest_visible(call, log_dirs::by_topic(&replicas)));
+
+    (report, version_omission)
+}
+
+/// Keeps the largest topics that the user may describe. `topics` is ordered by descending size.
+fn largest_visible(call: &Call, topics: Vec<TopicUsage>) -> Vec<TopicUsage> {
+    topics
+        .into_iter()
+        .filter(|usage| call.allows(Describe, Resource::Topic, &usage.topic))
+        .take(LARGEST_TOPICS_MAX)
+        .collect()
 }
 
 /// Returns a release such as `4.3`. Apache Kafka reports no version, but registers its highest

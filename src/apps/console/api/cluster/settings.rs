@@ -13,7 +13,7 @@ use ottla_client_operations::configs;
 use ottla_config::{Scope, UpdateMode, find};
 use serde::{Deserialize, Serialize};
 
-use super::{is_fenced, on_cluster};
+use super::{on_cluster, require_registered};
 use crate::error::{Code, Error, sentence};
 use crate::router::{Access, Call, Change, Difference, Preview, Route, command};
 
@@ -49,7 +49,7 @@ struct OfBroker {
 /// Returns the settings or loggers of a broker as a resource. Fails if the broker cannot serve
 /// requests.
 fn resource_of(call: &Call, kind: ResourceKind, id: i32) -> Result<ConfigResource, Error> {
-    if is_fenced(&call.ctx.image(), id)? {
+    if require_registered(&call.ctx.image(), id)?.fenced {
         let why = format!("Broker {id} is fenced, and only a running broker knows its settings.");
         return Err(Error::new(Code::Unavailable, why));
     }
