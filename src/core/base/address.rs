@@ -66,27 +66,17 @@ impl FromStr for AddressRange {
     type Err = RangeError;
 
     fn from_str(text: &str) -> Result<Self, RangeError> {
-        let (address, prefix) = text.split_once('/').ok_or(RangeError::Syntax)?;
-        let address = if address.contains(':') {
-            without_brackets_and_zone(address)
-        } else if has_ipv4_digits(address, prefix) {
-            address
+        let (address_text, prefix) = text.split_once('/').ok_or(RangeError::Syntax)?;
+        let is_ipv6 = address_text.contains(':');
+        let address = if is_ipv6 {
+            without_brackets_and_zone(address_text)
+        } else if has_ipv4_digits(address_text, prefix) {
+            address_text
         } else {
             return Err(RangeError::Syntax);
         };
 
-        // Rust's parser rejects leading zeros in an IPv4 address.
-        let address: String = address
-            .split_inclusive([':', '.'])
-            .map(without_leading_zeros)
-            .collect();
-        let address: IpAddr = address.parse().map_err(|_| RangeError::Syntax)?;
-
-        // Only an IPv4-mapped IPv6 address, such as `::ffff:10.0.0.1`, differs from its canonical
-        // form.
-        if address.to_canonical() != address {
-            return Err(RangeError::Ipv4Mapped);
-        }
+        let address = parse_address(address)?;
 
         let bits_max = Self::single(address).prefix_bits;
         let prefix_bits =
@@ -97,6 +87,22 @@ impl FromStr for AddressRange {
             prefix_bits,
         })
     }
+}
+
+/// Parses an address whose numbers may have leading zeros. Rejects IPv4-mapped IPv6 addresses.
+fn parse_address(text: &str) -> Result<IpAddr, RangeError> {
+    // Rust's parser rejects leading zeros in an IPv4 address.
+    let normalized: String = text
+        .split_inclusive([':', '.'])
+        .map(without_leading_zeros)
+        .collect();
+    let address: IpAddr = normalized.parse().map_err(|_| RangeError::Syntax)?;
+
+    // Only an IPv4-mapped IPv6 address, such as `::ffff:10.0.0.1`, differs from its canonical form.
+    if address.to_canonical() != address {
+        return Err(RangeError::Ipv4Mapped);
+    }
+    Ok(address)
 }
 
 /// Returns the IPv6 address in a text such as `[fe80::1%eth0]`.

@@ -74,40 +74,27 @@ impl ActiveController {
         code_of: impl Fn(&C::Response) -> i16,
     ) -> Result<C::Response, PeerError> {
         let deadline = Instant::now() + limit;
-        let mut leader = self.leader.clone();
+        let mut leader_changes = self.leader.clone();
         let mut previous_failure = None;
 
         loop {
-            let (leader_id, peer) = timeout_at(deadline, self.leader_peer(&mut leader))
+            let (leader_id, peer) = timeout_at(deadline, self.leader_peer(&mut leader_changes))
                 .await
                 .map_err(|_| PeerError::NoController)??;
 
             let remaining = deadline.saturating_duration_since(Instant::now());
+            let attempt_limit = remaining.min(self.request_timeout);
             let result = tokio::select! {
-                result = peer.call(request, remaining.min(self.request_timeout)) => result,
-                () = leader_replaced(&mut leader, leader_id) => continue,
+                result = peer.call(request, attempt_limit) => result,
+                () = leader_replaced(&mut leader_changes, leader_id) => continue,
             };
 
             let failure = match result {
-                Ok(response) => {
-                    let code = decode_error(code_of(&response));
-                    if code != ErrorCode::NotController {
-                        // Logs errors that indicate a misconfiguration, and replaces a connection
-                        // that seems to lead to the wrong node. The caller still handles the error
-                        // code.
-                        peer.check_errors([code]);
-                        return Ok(response);
-                    }
-
-                    // The leader's host name may have resolved to another controller.
-                    peer.reconnect();
-                    let address = peer.address().clone();
-                    PeerError::NotActive { address }
-                }
-                // A retry would fail in the same way.
-                Err(error @ (PeerError::UnsupportedVersion { .. } | PeerError::Wire { .. })) => {
-                    return Err(error);
-                }
+                Ok(response) => match handle_error_code(&peer, code_of(&response)) {
+                    Ok(()) => return Ok(response),
+                    Err(not_active) => not_active,
+                },
+                Err(error) if is_permanent(&error) => return Err(error),
                 // The deadline interrupted this retry, so the error of the previous attempt is more
                 // informative.
                 Err(error) if Instant::now() >= deadline => previous_failure.unwrap_or(error),
@@ -189,6 +176,31 @@ impl ActiveController {
         *connection = Some((current, peer.clone()));
         Ok((leader_id, peer))
     }
+}
+
+/// Updates the connection for the error code of a response. Fails only for NOT_CONTROLLER, because
+/// the caller of the request handles all other codes.
+fn handle_error_code(peer: &Peer, code: i16) -> Result<(), PeerError> {
+    let code = decode_error(code);
+    if code == ErrorCode::NotController {
+        // The leader's host name may have resolved to another controller.
+        peer.reconnect();
+        let address = peer.address().clone();
+        return Err(PeerError::NotActive { address });
+    }
+
+    // Logs errors that indicate a misconfiguration, and replaces a connection that seems to lead to
+    // the wrong node.
+    peer.check_errors([code]);
+    Ok(())
+}
+
+/// Returns whether a retry would fail in the same way.
+fn is_permanent(error: &PeerError) -> bool {
+    matches!(
+        error,
+        PeerError::UnsupportedVersion { .. } | PeerError::Wire { .. }
+    )
 }
 
 /// Resolves when a request to the controller `leader_id` should be abandoned and sent again.

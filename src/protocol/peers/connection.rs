@@ -101,13 +101,20 @@ pub(super) struct Connection {
 
 /// A request that waits to be written.
 struct RequestFrame {
-    correlation_id: i32,
     /// Encoded request, including the size field.
     frame: Bytes,
-    response_sender: oneshot::Sender<Bytes>,
-    deadline: Deadline,
-    /// False for Produce requests with `acks=0`.
-    has_response: bool,
+    completion: Completion,
+}
+
+/// The event for which the caller of a request waits.
+enum Completion {
+    /// The response has arrived.
+    Response(PendingResponse),
+    /// The frame has been written. Produce requests with `acks=0` have no response.
+    Written {
+        sender: oneshot::Sender<()>,
+        deadline: Deadline,
+    },
 }
 
 /// A request in flight that waits for its response.
@@ -163,18 +170,19 @@ impl Connection {
                 others,
             };
 
-            // Dropping `in_flight` notifies the waiting callers. The error is set before that, so
-            // they can read it.
+            let writing = write_requests(writer, requests, pending, &progress);
+            let reading = read_responses(
+                reader,
+                &mut in_flight,
+                response_bytes_max,
+                &memory,
+                &progress,
+            );
+
+            // Dropping `in_flight` or `writing` notifies the waiting callers. The error is set
+            // before that, so they can read it.
             let reading = async {
-                let result = read_responses(
-                    reader,
-                    &mut in_flight,
-                    response_bytes_max,
-                    &memory,
-                    &progress,
-                )
-                .await;
-                if let Err(error) = result {
+                if let Err(error) = reading.await {
                     tracing::debug!(%error, "connection to node closed");
                     let _ = task_close_error.set(error);
                 }
@@ -183,7 +191,7 @@ impl Connection {
             // When either the reader or the writer ends, the other is cancelled and the stream is
             // closed.
             tokio::select! {
-                _ = write_requests(writer, requests, pending, &progress) => {}
+                _ = writing => {}
                 () = reading => {}
             }
         });
@@ -207,40 +215,31 @@ impl Connection {
         frame: Bytes,
         deadline: Deadline,
     ) -> Option<Bytes> {
-        let has_response = true;
-        self.request(correlation_id, frame, deadline, has_response)
+        let (response_sender, response) = oneshot::channel();
+        let completion = Completion::Response(PendingResponse {
+            correlation_id,
+            response_sender,
+            deadline,
+        });
+
+        self.requests
+            .send(RequestFrame { frame, completion })
             .await
+            .ok()?;
+        response.await.ok()
     }
 
     /// Sends a request frame to which there is no response. Returns `None` if the connection has
     /// ended.
     pub async fn send(&self, frame: Bytes, deadline: Deadline) -> Option<()> {
-        // The correlation id only serves to match a response.
-        let unused_correlation_id = 0;
-        let has_response = false;
-        self.request(unused_correlation_id, frame, deadline, has_response)
-            .await?;
-        Some(())
-    }
+        let (sender, written) = oneshot::channel();
+        let completion = Completion::Written { sender, deadline };
 
-    async fn request(
-        &self,
-        correlation_id: i32,
-        frame: Bytes,
-        deadline: Deadline,
-        has_response: bool,
-    ) -> Option<Bytes> {
-        let (response_sender, receiver) = oneshot::channel();
-        let request = RequestFrame {
-            correlation_id,
-            frame,
-            response_sender,
-            deadline,
-            has_response,
-        };
-
-        self.requests.send(request).await.ok()?;
-        receiver.await.ok()
+        self.requests
+            .send(RequestFrame { frame, completion })
+            .await
+            .ok()?;
+        written.await.ok()
     }
 
     pub fn is_closed(&self) -> bool {
@@ -267,36 +266,26 @@ async fn write_requests(
     pending: mpsc::Sender<PendingResponse>,
     progress: &FrameProgress,
 ) -> io::Result<()> {
-    while let Some(request) = requests.recv().await {
-        let RequestFrame {
-            correlation_id,
-            frame,
-            response_sender,
-            deadline,
-            has_response,
-        } = request;
-
-        if has_response {
-            // The reader must know the request before its response can arrive. It also enforces the
-            // deadline.
-            let response = PendingResponse {
-                correlation_id,
-                response_sender,
-                deadline,
-            };
-            if pending.send(response).await.is_err() {
-                break;
+    while let Some(RequestFrame { frame, completion }) = requests.recv().await {
+        match completion {
+            Completion::Response(response) => {
+                // The reader must know the request before its response can arrive. It also enforces
+                // the deadline.
+                if pending.send(response).await.is_err() {
+                    break;
+                }
+                write_frame(&mut writer, frame, progress).await?;
             }
-            write_frame(&mut writer, frame, progress).await?;
-        } else {
-            let writing = write_frame(&mut writer, frame, progress);
-            progress
-                .within(deadline, writing)
-                .await
-                .ok_or(io::ErrorKind::TimedOut)??;
+            Completion::Written { sender, deadline } => {
+                let writing = write_frame(&mut writer, frame, progress);
+                progress
+                    .within(deadline, writing)
+                    .await
+                    .ok_or(io::ErrorKind::TimedOut)??;
 
-            // An empty response tells the caller that the request was written.
-            let _ = response_sender.send(Bytes::new());
+                // The caller may have stopped waiting.
+                let _ = sender.send(());
+            }
         }
     }
     Ok(())
@@ -332,28 +321,22 @@ async fn read_responses(
     progress: &FrameProgress,
 ) -> io::Result<()> {
     let mut reader = BufReader::with_capacity(READ_BYTES, reader);
-    let mut largest_bytes = 0;
+    let mut bytes_max = response_bytes_max.min(FIRST_RESPONSE_BYTES_MAX);
+    let mut initial_bytes = INITIAL_RESPONSE_BYTES;
 
     loop {
-        // `deliver` rejects an empty frame, so the size is positive after any response.
-        let is_first_response = largest_bytes == 0;
-        let bytes_max = if is_first_response {
-            response_bytes_max.min(FIRST_RESPONSE_BYTES_MAX)
-        } else {
-            response_bytes_max
-        };
-
-        // A node that has sent large responses will probably send more. Allocating for them at once
-        // avoids the copies of a growing buffer. The factor leaves room for a response that is
-        // larger than before.
-        let initial_bytes = INITIAL_RESPONSE_BYTES.max(2 * largest_bytes);
-
         let frame = tokio::select! {
             biased;
             frame = read_frame(&mut reader, initial_bytes, bytes_max, memory, progress) => frame?,
             () = in_flight.overdue(progress) => return Err(io::ErrorKind::TimedOut.into()),
         };
-        largest_bytes = largest_bytes.max(frame.len());
+
+        // The lower limit applies only to the first response.
+        bytes_max = response_bytes_max;
+        // A node that has sent large responses will probably send more. Allocating for them at once
+        // avoids the copies of a growing buffer. The factor leaves room for a response that is
+        // larger than before.
+        initial_bytes = initial_bytes.max(2 * frame.len());
 
         deliver(frame, in_flight)?;
     }
@@ -378,6 +361,26 @@ fn deliver(frame: Bytes, in_flight: &mut InFlight) -> io::Result<()> {
     Ok(())
 }
 
+/// Reads the size field of a frame, and checks it against `bytes_max`.
+async fn read_frame_size(
+    reader: &mut BufReader<ReadHalf<Stream>>,
+    bytes_max: usize,
+) -> io::Result<usize> {
+    let announced = reader.read_i32().await?;
+    if let Ok(size) = usize::try_from(announced)
+        && size <= bytes_max
+    {
+        return Ok(size);
+    }
+
+    let reason = if announced.to_be_bytes().starts_with(&TLS_ALERT) {
+        "the listener requires TLS".to_owned()
+    } else {
+        format!("response of {announced} bytes exceeds the limit of {bytes_max} bytes")
+    };
+    Err(io::Error::new(io::ErrorKind::InvalidData, reason))
+}
+
 /// Reads a frame without its size field. The announced size is untrusted, so at most
 /// `initial_bytes` are allocated before data has arrived. Beyond that, the buffer grows with the
 /// received data, which copies it.
@@ -388,17 +391,7 @@ async fn read_frame(
     memory: &Memory,
     progress: &FrameProgress,
 ) -> io::Result<Bytes> {
-    let announced = reader.read_i32().await?;
-    // A negative size fails the same check as one that is too large.
-    let size = usize::try_from(announced).unwrap_or(usize::MAX);
-    if size > bytes_max {
-        let reason = if announced.to_be_bytes().starts_with(&TLS_ALERT) {
-            "the listener requires TLS".to_owned()
-        } else {
-            format!("response of {announced} bytes exceeds the limit of {bytes_max} bytes")
-        };
-        return Err(io::Error::new(io::ErrorKind::InvalidData, reason));
-    }
+    let size = read_frame_size(reader, bytes_max).await?;
 
     // A large response counts towards the caller's memory limit until its last slice is dropped.
     let reservation = memory.reserve_response(size).map_err(io::Error::other)?;

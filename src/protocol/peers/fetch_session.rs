@@ -64,11 +64,8 @@ impl FollowedPeer {
         }
 
         let has_succeeded = matches!(&response, Ok(fetched) if fetched.error == ErrorCode::None);
-        // After a failure, it is unknown which changes the leader has applied. The id is kept, so
-        // that the next full request closes the old session on the leader.
         if !has_succeeded {
-            session.epoch = INITIAL_EPOCH;
-            session.partitions.clear();
+            session.reset();
         }
 
         *self.session.lock() = session;
@@ -122,8 +119,15 @@ struct SessionPartition {
     /// leader fills it in request order, so in a full request the partitions that have waited
     /// longest for records come first.
     last_update: u64,
-    /// High watermark and log start offset; `None` if the previous response contained an error.
-    leader_offsets: Option<(i64, i64)>,
+    /// `None` before the first response, and if the previous one contained an error.
+    leader_offsets: Option<LeaderOffsets>,
+}
+
+/// The offsets that the leader has last reported for a partition.
+#[derive(Clone, Copy)]
+struct LeaderOffsets {
+    high_watermark: i64,
+    log_start_offset: i64,
 }
 
 impl Session {
@@ -142,6 +146,13 @@ impl Session {
             .with_session_id(self.id)
             .with_session_epoch(self.epoch)
             .with_forgotten_topics_data(forgotten)
+    }
+
+    /// Empties the session after a failure, because it is unknown which changes the leader has
+    /// applied. The id is kept, so that the next full request closes the old session on the leader.
+    fn reset(&mut self) {
+        self.epoch = INITIAL_EPOCH;
+        self.partitions.clear();
     }
 
     /// Stores the fetch positions, and returns those that are new or have changed.
@@ -204,12 +215,7 @@ impl Session {
             return fetched;
         }
 
-        for response in &fetched.partitions {
-            if let Some(partition) = self.partitions.get_mut(&response.partition) {
-                let offsets = (response.high_watermark, response.log_start_offset);
-                partition.leader_offsets = (response.error == ErrorCode::None).then_some(offsets);
-            }
-        }
+        self.store_leader_offsets(&fetched.partitions);
         self.add_omitted(fetch, &mut fetched);
 
         self.id = session_id;
@@ -220,6 +226,22 @@ impl Session {
         };
 
         fetched
+    }
+
+    fn store_leader_offsets(&mut self, responses: &[FetchedPartition]) {
+        for response in responses {
+            let Some(partition) = self.partitions.get_mut(&response.partition) else {
+                continue;
+            };
+
+            partition.leader_offsets = match response.error {
+                ErrorCode::None => Some(LeaderOffsets {
+                    high_watermark: response.high_watermark,
+                    log_start_offset: response.log_start_offset,
+                }),
+                _ => None,
+            };
+        }
     }
 
     /// Adds an entry with the last known offsets for each partition of `fetch` that the response
@@ -246,12 +268,12 @@ impl Session {
                 .partitions
                 .get(&partition)
                 .and_then(|state| state.leader_offsets);
-            if let Some((high_watermark, log_start_offset)) = leader_offsets {
+            if let Some(offsets) = leader_offsets {
                 fetched.partitions.push(FetchedPartition {
                     partition,
                     error: ErrorCode::None,
-                    high_watermark,
-                    log_start_offset,
+                    high_watermark: offsets.high_watermark,
+                    log_start_offset: offsets.log_start_offset,
                     diverging_epoch: None,
                     leader: None,
                     snapshot: None,

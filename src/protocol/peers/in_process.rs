@@ -149,18 +149,24 @@ impl InProcess {
             (None, _) => return Err(disconnected("the request has no response".to_owned())),
         };
 
-        let reservation = self
-            .memory
-            .reserve_response(body.len())
-            .map_err(|error| disconnected(error.to_string()))?;
-        let loaded = load(body)
+        let mut bytes = self
+            .load_within_limit(body)
             .await
             .map_err(|error| disconnected(error.to_string()))?;
-        let mut bytes = reservation.attach(loaded);
 
         ResponseHeader::read(request.key(), version, &mut bytes)
             .map_err(|source| wire_error(address, source))?;
         Ok(bytes)
+    }
+
+    /// Copies a response into a buffer that counts towards the memory limit.
+    async fn load_within_limit(&self, body: Body) -> io::Result<Bytes> {
+        let reservation = self
+            .memory
+            .reserve_response(body.len())
+            .map_err(io::Error::other)?;
+        let bytes = load(body).await?;
+        Ok(reservation.attach(bytes))
     }
 
     /// Encodes the header and the body. The service expects no size field.

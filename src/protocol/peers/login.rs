@@ -116,33 +116,37 @@ pub(super) async fn log_in(
         credentials,
         deadline: Instant::now() + LOGIN_WAIT_MAX,
     };
-    let error = match login.run().await {
-        Ok(renew_at) => return Ok(renew_at),
-        Err(error) => error,
-    };
-
-    let mechanism = credentials.mechanism.name();
-    let error = match error {
-        // Report a network failure as such and not as a login error, because the node has not
-        // rejected the credentials.
-        LoginError::Request(error) if error.is_unreachable() => match *error {
-            PeerError::Disconnected { address, why } => PeerError::Disconnected {
-                address,
-                why: format!(" during {mechanism} authentication{why}"),
-            },
-            error => error,
-        },
-        error => PeerError::Login {
-            address: peer.address().clone(),
-            listener: security.listener.clone(),
-            mechanism,
-            source: Box::new(error),
-        },
-    };
-    Err(error)
+    login
+        .run()
+        .await
+        .map_err(|error| login.peer_error(error, &security.listener))
 }
 
 impl Login<'_> {
+    /// Converts the reason for a failed login to the error of the request that needed the
+    /// connection.
+    fn peer_error(&self, error: LoginError, listener: &str) -> PeerError {
+        let mechanism = self.credentials.mechanism.name();
+
+        match error {
+            // Report a network failure as such and not as a login error, because the node has not
+            // rejected the credentials.
+            LoginError::Request(error) if error.is_unreachable() => match *error {
+                PeerError::Disconnected { address, why } => PeerError::Disconnected {
+                    address,
+                    why: format!(" during {mechanism} authentication{why}"),
+                },
+                error => error,
+            },
+            error => PeerError::Login {
+                address: self.peer.address().clone(),
+                listener: listener.to_owned(),
+                mechanism,
+                source: Box::new(error),
+            },
+        }
+    }
+
     /// Returns the time at which the session must be renewed, if it expires.
     async fn run(&self) -> Result<Option<Instant>, LoginError> {
         self.handshake().await?;
@@ -160,16 +164,7 @@ impl Login<'_> {
             PeerSecret::Ticket(tickets) => self.gssapi(tickets).await?,
         };
 
-        // A lifetime of 0 means that the session does not expire. A negative one is treated alike.
-        let lifetime_ms = u64::try_from(final_response.session_lifetime_ms).unwrap_or(0);
-        if lifetime_ms == 0 {
-            return Ok(None);
-        }
-
-        // Renew after 80 % of the lifetime, so that requests sent before the renewal still arrive
-        // before the session expires.
-        let renew_after = Duration::from_millis(lifetime_ms / 10 * 8);
-        Ok(Some(Instant::now() + renew_after))
+        Ok(renewal_time(final_response.session_lifetime_ms))
     }
 
     /// Selects the mechanism.
@@ -305,6 +300,19 @@ impl Login<'_> {
             .await
             .map_err(|error| LoginError::Request(Box::new(error)))
     }
+}
+
+/// Returns when a session that starts now must be renewed, or `None` if it does not expire.
+fn renewal_time(session_lifetime_ms: i64) -> Option<Instant> {
+    // A lifetime of 0 means that the session does not expire. A negative one is treated alike.
+    if session_lifetime_ms <= 0 {
+        return None;
+    }
+
+    // Renew after 80 % of the lifetime, so that requests sent before the renewal still arrive
+    // before the session expires.
+    let renew_after_ms = session_lifetime_ms.unsigned_abs() / 10 * 8;
+    Some(Instant::now() + Duration::from_millis(renew_after_ms))
 }
 
 fn timed_out(what: &str) -> io::Error {

@@ -106,7 +106,7 @@ pub struct Peer {
     /// destination. The web console uses it to serve some requests within the process.
     transport: Option<(i32, Arc<dyn Transport>)>,
 
-    connection: Mutex<ConnectionSlot>,
+    slot: Mutex<ConnectionSlot>,
     progress: Arc<FrameProgress>,
     correlation_id: AtomicI32,
     /// API versions from the latest ApiVersions response.
@@ -128,7 +128,21 @@ struct ConnectionSlot {
     /// Earliest time of the next attempt.
     retry_at: Instant,
     /// IP address and port of the last TCP connection.
-    previous: Option<SocketAddr>,
+    last_addr: Option<SocketAddr>,
+}
+
+impl ConnectionSlot {
+    fn record_success(&mut self, connected: Arc<Connected>) {
+        // The minimum backoff also applies if the node closes this connection at once.
+        self.backoff = BACKOFF_MIN;
+        self.retry_at = Instant::now() + BACKOFF_MIN;
+        self.connected = Some(connected);
+    }
+
+    fn record_failure(&mut self) {
+        self.retry_at = Instant::now() + self.backoff;
+        self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
+    }
 }
 
 /// An open connection and the API versions that were negotiated on it.
@@ -152,11 +166,11 @@ impl Peer {
             address,
             settings,
             transport: None,
-            connection: Mutex::new(ConnectionSlot {
+            slot: Mutex::new(ConnectionSlot {
                 connected: None,
                 backoff: BACKOFF_MIN,
                 retry_at: Instant::now(),
-                previous: None,
+                last_addr: None,
             }),
             progress: Arc::default(),
             correlation_id: AtomicI32::new(0),
@@ -243,7 +257,7 @@ impl Peer {
 
         let deadline = Deadline::after(limit);
         let sending = async {
-            let connected = self.connected().await?;
+            let connected = self.get_or_connect().await?;
             let version = request.version(&connected.versions, &self.address)?;
             let unused_correlation_id = 0;
             let frame = self
@@ -300,7 +314,7 @@ impl Peer {
     /// Removes the current connection, so that the next request connects without a backoff.
     fn take_connection(&self) -> Option<Arc<Connected>> {
         // If the lock is held, a connection is still being opened and there is none to take.
-        let mut slot = self.connection.try_lock().ok()?;
+        let mut slot = self.slot.try_lock().ok()?;
         let connected = slot.connected.take()?;
         slot.retry_at = Instant::now();
         Some(connected)
@@ -351,7 +365,7 @@ impl Peer {
     /// Opens a connection for the next request if there is none. Returns whether there is a
     /// connection.
     pub(super) async fn connect_if_needed(&self) -> bool {
-        match self.connected().await {
+        match self.get_or_connect().await {
             Ok(_) => true,
             Err(error) => {
                 tracing::debug!(%error, "failed to connect to node");
@@ -388,7 +402,7 @@ impl Peer {
         }
 
         let deadline = Deadline::after(limit);
-        let connected = timeout_at(deadline.at, self.connected())
+        let connected = timeout_at(deadline.at, self.get_or_connect())
             .await
             .map_err(|_| PeerError::Connect {
                 address: self.address.clone(),
@@ -478,8 +492,8 @@ impl Peer {
     }
 
     /// Returns the current connection, or makes one attempt to open a new one after the backoff.
-    async fn connected(&self) -> Result<Arc<Connected>, PeerError> {
-        let mut slot = self.connection.lock().await;
+    async fn get_or_connect(&self) -> Result<Arc<Connected>, PeerError> {
+        let mut slot = self.slot.lock().await;
         if let Some(connected) = &slot.connected
             && connected.is_usable()
         {
@@ -489,21 +503,16 @@ impl Peer {
         // The lock stays held during the backoff and the attempt, so that concurrent callers share
         // one new connection.
         sleep_until(slot.retry_at).await;
-        match self.connect(&mut slot.previous).await {
+        match self.open_and_log_in(&mut slot.last_addr).await {
             Ok(connected) => {
                 *self.misrouted_since.lock() = None;
 
-                // The minimum backoff also applies if the node closes this connection at once.
-                slot.backoff = BACKOFF_MIN;
-                slot.retry_at = Instant::now() + BACKOFF_MIN;
-
                 let connected = Arc::new(connected);
-                slot.connected = Some(connected.clone());
+                slot.record_success(connected.clone());
                 Ok(connected)
             }
             Err(error) => {
-                slot.retry_at = Instant::now() + slot.backoff;
-                slot.backoff = (slot.backoff * 2).min(BACKOFF_MAX);
+                slot.record_failure();
                 Err(error)
             }
         }
@@ -511,13 +520,13 @@ impl Peer {
 
     /// Connects and authenticates. The future is boxed so that TLS and SASL are compiled once, not
     /// in each crate that sends requests.
-    fn connect<'a>(
+    fn open_and_log_in<'a>(
         &'a self,
-        previous: &'a mut Option<SocketAddr>,
+        last_addr: &'a mut Option<SocketAddr>,
     ) -> BoxFuture<'a, Result<Connected, PeerError>> {
         Box::pin(async move {
             let security = &self.settings.security;
-            let (connection, versions) = self.open_with_any_stores(previous).await?;
+            let (connection, versions) = self.open_with_fallback(last_addr).await?;
             let versions = Arc::new(NodeApiVersions::new(versions));
             self.api_versions.store(Some(versions.clone()));
 
@@ -533,22 +542,22 @@ impl Peer {
 
     /// Like [`Self::open`], but falls back to the previous key store and trust store if the
     /// reloaded ones fail.
-    async fn open_with_any_stores(
+    async fn open_with_fallback(
         &self,
-        previous: &mut Option<SocketAddr>,
+        last_addr: &mut Option<SocketAddr>,
     ) -> Result<(Connection, Vec<ApiVersion>), PeerError> {
-        let opened = self.open(previous, None).await;
+        let first_attempt = self.open(last_addr, None).await;
 
         // The fallback is looked up after the attempt, because the attempt reloads changed stores
         // and thereby creates it. Without a fallback, the first result is final.
         let Some(stores) = &self.settings.security.tls else {
-            return opened;
+            return first_attempt;
         };
         let Some(fallback) = stores.fallback(&self.address) else {
-            return opened;
+            return first_attempt;
         };
 
-        match opened {
+        match first_attempt {
             Ok(opened) => {
                 // This node accepts the new stores, so the fallback is no longer used for it.
                 stores.confirm(&self.address);
@@ -560,7 +569,7 @@ impl Peer {
                     %error,
                     "replaced key or trust store failed; trying the previous one"
                 );
-                self.open(previous, Some(fallback)).await
+                self.open(last_addr, Some(fallback)).await
             }
             Err(error) => Err(error),
         }
@@ -570,10 +579,10 @@ impl Peer {
     /// shows that the node has accepted the client certificate.
     async fn open(
         &self,
-        previous: &mut Option<SocketAddr>,
+        last_addr: &mut Option<SocketAddr>,
         fallback: Option<Arc<rustls::ClientConfig>>,
     ) -> Result<(Connection, Vec<ApiVersion>), PeerError> {
-        let stream = dial(&self.address, previous, &self.settings.security, fallback).await?;
+        let stream = dial(&self.address, last_addr, &self.settings.security, fallback).await?;
         let connection = Connection::open(
             stream,
             self.settings.response_bytes_max,

@@ -44,6 +44,23 @@ pub struct Caller {
     pub endpoints: Vec<(String, String, u16)>,
 }
 
+/// The part of a voter's response that this node uses.
+enum VoterReply {
+    /// The result for the metadata partition.
+    Partition(PartitionResponse),
+    /// The top-level error code of a response without such a result.
+    ErrorCodeOnly(i16),
+}
+
+impl VoterReply {
+    fn new(error_code: i16, partition: Option<PartitionResponse>) -> Self {
+        match partition {
+            Some(partition) => Self::Partition(partition),
+            None => Self::ErrorCodeOnly(error_code),
+        }
+    }
+}
+
 impl Peer {
     /// Sends a quorum request to this peer. An invalid response is treated like a lost one.
     ///
@@ -51,11 +68,11 @@ impl Peer {
     /// connection that seems to lead to the wrong node.
     pub async fn call_voter(&self, caller: &Caller, call: &Call, limit: Duration) -> Response {
         match self.send_to_voter(caller, call, limit).await {
-            Ok((_, Some(partition))) => {
+            Ok(VoterReply::Partition(partition)) => {
                 self.check_errors([partition.error]);
                 Response::Partition(partition)
             }
-            Ok((error_code, None)) => {
+            Ok(VoterReply::ErrorCodeOnly(error_code)) => {
                 self.check_errors([decode_error(error_code)]);
                 Response::Failed
             }
@@ -72,33 +89,49 @@ impl Peer {
         }
     }
 
-    /// Returns the top-level error code of the response, and the result for the metadata partition
-    /// if there is one.
+    /// Sends the Kafka request that corresponds to `call`.
     async fn send_to_voter(
         &self,
         caller: &Caller,
         call: &Call,
         limit: Duration,
-    ) -> Result<(i16, Option<PartitionResponse>), PeerError> {
+    ) -> Result<VoterReply, PeerError> {
         match &call.request {
-            Request::Vote { .. } => {
-                let response = self.call(&vote_request(caller, call), limit).await?;
-                Ok((response.error_code, vote_result(response)))
+            Request::Vote {
+                epoch,
+                last_epoch,
+                end_offset,
+                pre_vote,
+            } => {
+                let candidacy = vote::PartitionData::default()
+                    .with_replica_epoch(*epoch)
+                    .with_last_offset_epoch(*last_epoch)
+                    .with_last_offset(*end_offset)
+                    .with_pre_vote(*pre_vote);
+                let request = vote_request(caller, call, candidacy);
+                let response = self.call(&request, limit).await?;
+                Ok(VoterReply::new(response.error_code, vote_result(response)))
             }
             Request::BeginQuorumEpoch { epoch } => {
                 let request = begin_epoch_request(caller, call, *epoch);
                 let response = self.call(&request, limit).await?;
-                Ok((response.error_code, begin_epoch_result(response)))
+                Ok(VoterReply::new(
+                    response.error_code,
+                    begin_epoch_result(response),
+                ))
             }
             Request::EndQuorumEpoch { epoch, preferred } => {
                 let request = end_epoch_request(caller, *epoch, preferred);
                 let response = self.call(&request, limit).await?;
-                Ok((response.error_code, end_epoch_result(response)))
+                Ok(VoterReply::new(
+                    response.error_code,
+                    end_epoch_result(response),
+                ))
             }
             Request::UpdateRaftVoter { epoch, voter } => {
                 let request = update_voter_request(caller, *epoch, voter);
                 let response = self.call(&request, limit).await?;
-                Ok((response.error_code, Some(update_voter_result(response))))
+                Ok(VoterReply::Partition(update_voter_result(response)))
             }
 
             // These responses do not contain the leader, so `call_voter` returns `Response::Failed`
@@ -106,7 +139,7 @@ impl Peer {
             Request::AddRaftVoter { voter } => {
                 let request = add_voter_request(caller, voter, limit);
                 let response = self.call(&request, limit).await?;
-                Ok((response.error_code, None))
+                Ok(VoterReply::ErrorCodeOnly(response.error_code))
             }
             Request::RemoveRaftVoter { voter } => {
                 let request = RemoveRaftVoterRequest::default()
@@ -114,7 +147,7 @@ impl Peer {
                     .with_voter_id(voter.id)
                     .with_voter_directory_id(voter.directory_id);
                 let response = self.call(&request, limit).await?;
-                Ok((response.error_code, None))
+                Ok(VoterReply::ErrorCodeOnly(response.error_code))
             }
         }
     }
@@ -193,25 +226,12 @@ fn metadata_topic() -> TopicName {
     TopicName(StrBytes::from_static_str(METADATA_TOPIC))
 }
 
-/// Builds the request for a `call` that contains a `Request::Vote`.
-fn vote_request(caller: &Caller, call: &Call) -> VoteRequest {
-    let mut partition = vote::PartitionData::default()
+/// Builds a Vote request. `candidacy` contains the epoch and the log end of this node.
+fn vote_request(caller: &Caller, call: &Call, candidacy: vote::PartitionData) -> VoteRequest {
+    let partition = candidacy
         .with_replica_id(BrokerId(caller.key.id))
         .with_replica_directory_id(caller.key.directory_id)
         .with_voter_directory_id(call.to.directory_id);
-    if let Request::Vote {
-        epoch,
-        last_epoch,
-        end_offset,
-        pre_vote,
-    } = &call.request
-    {
-        partition = partition
-            .with_replica_epoch(*epoch)
-            .with_last_offset_epoch(*last_epoch)
-            .with_last_offset(*end_offset)
-            .with_pre_vote(*pre_vote);
-    }
 
     let topic = vote::TopicData::default()
         .with_topic_name(metadata_topic())

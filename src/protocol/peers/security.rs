@@ -97,9 +97,9 @@ struct Fallback {
 struct Opened {
     settings: Option<Arc<TlsClientSettings>>,
     /// Stamps of the key store and the trust store.
-    stores: [Stamp; 2],
+    store_stamps: [Stamp; 2],
     /// Stamp of the revocation lists.
-    lists: Stamp,
+    list_stamp: Stamp,
     identity: ClientIdentity,
 }
 
@@ -113,8 +113,8 @@ impl Stores {
         let settings = settings.map(Arc::new);
         let opened = Opened {
             settings: settings.clone(),
-            stores: settings.as_deref().map(store_stamps).unwrap_or_default(),
-            lists: settings.as_deref().and_then(list_stamp),
+            store_stamps: settings.as_deref().map(store_stamps).unwrap_or_default(),
+            list_stamp: settings.as_deref().and_then(list_stamp),
             identity: load_identity(settings.as_deref())?,
         };
 
@@ -156,15 +156,15 @@ impl Stores {
             return Ok(());
         };
 
-        let lists = list_stamp(&settings);
-        if lists == opened.lists {
+        let stamp = list_stamp(&settings);
+        if stamp == opened.list_stamp {
             return Ok(());
         }
 
         opened.identity = opened
             .identity
             .with_reloaded_lists(&settings, &read_bounded)?;
-        opened.lists = lists;
+        opened.list_stamp = stamp;
 
         // The previous configuration would accept a node that the new lists revoke.
         *self.fallback.lock() = None;
@@ -178,9 +178,9 @@ impl Stores {
             return Ok(());
         };
 
-        let stores = store_stamps(&settings);
+        let stamps = store_stamps(&settings);
         let has_same_settings = opened.settings.as_ref() == Some(&settings);
-        if has_same_settings && stores == opened.stores {
+        if has_same_settings && stamps == opened.store_stamps {
             return Ok(());
         }
 
@@ -188,27 +188,36 @@ impl Stores {
             .identity
             .with_reloaded_stores(&settings, &read_bounded)?;
 
-        let mut fallback = self.fallback.lock();
-        let has_unconfirmed_fallback = fallback
-            .as_ref()
-            .is_some_and(|fallback| fallback.confirmed.is_empty());
-        if !has_same_settings {
+        if has_same_settings {
+            self.keep_as_fallback(&opened.identity);
+        } else {
             // Only replaced files have a fallback. Changed settings take effect without one.
-            *fallback = None;
-        } else if !has_unconfirmed_fallback {
-            // An existing fallback stays until some node has accepted newer files. The key store
-            // and the trust store may be replaced one after the other, and the mix of old and new
-            // in between must not displace the pair that is known to work.
-            *fallback = Some(Fallback {
-                config: opened.identity.config(),
-                confirmed: Vec::new(),
-            });
+            *self.fallback.lock() = None;
         }
 
         opened.settings = Some(settings);
-        opened.stores = stores;
+        opened.store_stamps = stamps;
         opened.identity = identity;
         Ok(())
+    }
+
+    /// Makes `replaced` the fallback, unless no node has accepted it yet.
+    fn keep_as_fallback(&self, replaced: &ClientIdentity) {
+        let mut fallback = self.fallback.lock();
+
+        // An existing fallback stays until some node has accepted newer files. The key store and
+        // the trust store may be replaced one after the other, and the mix of old and new in
+        // between must not displace the pair that is known to work.
+        if let Some(existing) = &*fallback
+            && existing.confirmed.is_empty()
+        {
+            return;
+        }
+
+        *fallback = Some(Fallback {
+            config: replaced.config(),
+            confirmed: Vec::new(),
+        });
     }
 
     /// Returns the previous TLS configuration, for use if `node` rejects [`Self::current`].

@@ -7,7 +7,9 @@ use std::time::Duration;
 use kafka_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
-use kafka_protocol::messages::{AddPartitionsToTxnRequest, ProducerId, TopicName, TransactionalId};
+use kafka_protocol::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ProducerId, TopicName, TransactionalId,
+};
 use kafka_protocol::protocol::StrBytes;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_wire::WireError;
@@ -92,18 +94,7 @@ impl Peer {
         partitions: &[TopicPartition],
         limit: Duration,
     ) -> Result<Vec<ErrorCode>, PeerError> {
-        let topic = |(name, indexes): (String, Vec<i32>)| {
-            AddPartitionsToTxnTopic::default()
-                .with_name(TopicName(StrBytes::from_string(name)))
-                .with_partitions(indexes)
-        };
-        let transaction = AddPartitionsToTxnTransaction::default()
-            .with_transactional_id(TransactionalId(text(&open.transactional_id)))
-            .with_producer_id(ProducerId(open.producer_id))
-            .with_producer_epoch(open.producer_epoch)
-            .with_verify_only(!open.adds_partitions)
-            .with_topics(by_topic(partitions).into_iter().map(topic).collect());
-        let request = AddPartitionsToTxnRequest::default().with_transactions(vec![transaction]);
+        let request = add_partitions_request(open, partitions);
 
         let response = match self.call(&request, limit).await {
             // Verification (KIP-890) needs version 4, which coordinators before Apache Kafka 3.6
@@ -116,27 +107,55 @@ impl Peer {
             response => response?,
         };
 
-        let mut reported = PartitionCodes::new();
-        let transactions = &response.results_by_transaction;
-        for topic in transactions
-            .iter()
-            .flat_map(|transaction| &transaction.topic_results)
-        {
-            for partition in &topic.results_by_partition {
-                let key = (topic.name.to_string(), partition.partition_index);
-                reported.insert(key, decode_error(partition.partition_error_code));
-            }
-        }
-
-        // A partition that the response omits gets the top-level error, if there is one.
-        let missing_code = match decode_error(response.error_code) {
-            ErrorCode::None => ErrorCode::UnknownServerError,
-            code => code,
-        };
-        let codes = codes_in_order(partitions, &reported, missing_code);
+        let codes = add_partitions_codes(&response, partitions);
         self.check_errors(codes.iter().copied());
         Ok(codes)
     }
+}
+
+fn add_partitions_request(
+    open: &OpenTransaction,
+    partitions: &[TopicPartition],
+) -> AddPartitionsToTxnRequest {
+    let topics = by_topic(partitions).into_iter().map(|(name, indexes)| {
+        AddPartitionsToTxnTopic::default()
+            .with_name(TopicName(StrBytes::from_string(name)))
+            .with_partitions(indexes)
+    });
+    let transaction = AddPartitionsToTxnTransaction::default()
+        .with_transactional_id(TransactionalId(text(&open.transactional_id)))
+        .with_producer_id(ProducerId(open.producer_id))
+        .with_producer_epoch(open.producer_epoch)
+        .with_verify_only(!open.adds_partitions)
+        .with_topics(topics.collect());
+
+    AddPartitionsToTxnRequest::default().with_transactions(vec![transaction])
+}
+
+/// Returns the error codes of a response in the order of `partitions`.
+fn add_partitions_codes(
+    response: &AddPartitionsToTxnResponse,
+    partitions: &[TopicPartition],
+) -> Vec<ErrorCode> {
+    let topics = response
+        .results_by_transaction
+        .iter()
+        .flat_map(|transaction| &transaction.topic_results);
+
+    let mut reported = PartitionCodes::new();
+    for topic in topics {
+        for partition in &topic.results_by_partition {
+            let key = (topic.name.to_string(), partition.partition_index);
+            reported.insert(key, decode_error(partition.partition_error_code));
+        }
+    }
+
+    // A partition that the response omits gets the top-level error, if there is one.
+    let missing_code = match decode_error(response.error_code) {
+        ErrorCode::None => ErrorCode::UnknownServerError,
+        code => code,
+    };
+    codes_in_order(partitions, &reported, missing_code)
 }
 
 fn by_topic(partitions: &[TopicPartition]) -> BTreeMap<String, Vec<i32>> {

@@ -11,6 +11,7 @@
 //! 32 bits. The layouts are those of `zookeeper.jute`.
 
 use std::io;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, TryGetError};
@@ -110,6 +111,12 @@ pub enum CreateMode {
     Persistent = 0,
     /// The server deletes the znode when the session ends.
     Ephemeral = 1,
+}
+
+/// A response whose header has been read.
+struct Reply {
+    code: i32,
+    body: Bytes,
 }
 
 /// A session. It ends when it is idle for its timeout, and is unusable after an error.
@@ -213,9 +220,9 @@ impl ZooKeeper {
         // Only the result for the znode itself matters, because its parents may already exist.
         let full_path = format!("{}{path}", self.chroot);
         let requests = create_with_parents(&full_path, data, mode);
-        let (code, _) = self.pipeline_last(CREATE, requests).await?;
+        let reply = self.pipeline_last(CREATE, requests).await?;
 
-        match code {
+        match reply.code {
             // Another client may have created the znode in the meantime, with other data.
             OK | NODE_EXISTS => self.data_of(path).await,
             // NO_NODE means that a parent is still missing, so its creation has failed.
@@ -254,9 +261,9 @@ impl ZooKeeper {
             let requests = full_paths.iter().map(|path| read_request(path)).collect();
             let responses = self.pipeline(operation, requests).await?;
 
-            for ((code, mut body), path) in responses.into_iter().zip(full_paths) {
-                match code {
-                    OK => results.push(Some(decode(&mut body)?)),
+            for (mut reply, path) in responses.into_iter().zip(full_paths) {
+                match reply.code {
+                    OK => results.push(Some(decode(&mut reply.body)?)),
                     NO_NODE => results.push(None),
                     NO_AUTH => return Err(ZooKeeperError::Denied(path)),
                     code => return Err(ZooKeeperError::Code(code)),
@@ -268,30 +275,21 @@ impl ZooKeeper {
 
     /// Sends a request whose body is one string or buffer, and returns the body of the response.
     async fn call(&mut self, operation: i32, argument: &[u8]) -> Result<Bytes> {
-        let (code, body) = self.pipeline_last(operation, vec![sized(argument)]).await?;
-        match code {
-            OK => Ok(body),
+        let reply = self.pipeline_last(operation, vec![sized(argument)]).await?;
+        match reply.code {
+            OK => Ok(reply.body),
             code => Err(ZooKeeperError::Code(code)),
         }
     }
 
     /// Like [`Self::pipeline`], but returns only the last response.
-    async fn pipeline_last(
-        &mut self,
-        operation: i32,
-        bodies: Vec<Vec<u8>>,
-    ) -> Result<(i32, Bytes)> {
+    async fn pipeline_last(&mut self, operation: i32, bodies: Vec<Vec<u8>>) -> Result<Reply> {
         let mut responses = self.pipeline(operation, bodies).await?;
         responses.pop().ok_or(ZooKeeperError::Invalid)
     }
 
-    /// Sends one request per body without waiting in between. Returns the error code and the body
-    /// of each response.
-    async fn pipeline(
-        &mut self,
-        operation: i32,
-        bodies: Vec<Vec<u8>>,
-    ) -> Result<Vec<(i32, Bytes)>> {
+    /// Sends one request per body without waiting in between, and returns their responses.
+    async fn pipeline(&mut self, operation: i32, bodies: Vec<Vec<u8>>) -> Result<Vec<Reply>> {
         let first_id = self.next_id;
         let mut requests = Vec::new();
         for body in bodies {
@@ -310,20 +308,7 @@ impl ZooKeeper {
             writer.flush().await?;
             Ok(())
         };
-        let receive = async {
-            let mut responses = Vec::new();
-            for expected_id in first_id..self.next_id {
-                let mut frame = read_frame(&mut reader).await?;
-                let id = frame.try_get_i32()?;
-                let _zxid = frame.try_get_i64()?;
-                let code = frame.try_get_i32()?;
-                if id != expected_id {
-                    return Err(ZooKeeperError::Invalid);
-                }
-                responses.push((code, frame));
-            }
-            Ok(responses)
-        };
+        let receive = read_replies(&mut reader, first_id..self.next_id);
 
         let ((), responses) = tokio::try_join!(send, receive)?;
         Ok(responses)
@@ -425,6 +410,26 @@ fn read_sized(body: &mut Bytes) -> Result<Bytes> {
         return Err(ZooKeeperError::Invalid);
     }
     Ok(body.split_to(len))
+}
+
+/// Reads the responses to the requests with these ids, which must arrive in order.
+async fn read_replies(
+    stream: &mut (impl AsyncRead + Unpin),
+    ids: Range<i32>,
+) -> Result<Vec<Reply>> {
+    let mut replies = Vec::new();
+    for expected_id in ids {
+        let mut frame = read_frame(stream).await?;
+        let id = frame.try_get_i32()?;
+        let _zxid = frame.try_get_i64()?;
+        let code = frame.try_get_i32()?;
+        if id != expected_id {
+            return Err(ZooKeeperError::Invalid);
+        }
+
+        replies.push(Reply { code, body: frame });
+    }
+    Ok(replies)
 }
 
 /// Reads a frame without its length.

@@ -215,27 +215,29 @@ async fn finish(tls: &mut Tls, claim: &mut LoginClaim) -> Result<(), HandshakeEr
 /// Lets a rejected client read the alert. Closing a socket with unread data resets the connection
 /// and discards the alert; clients would then assume a network failure and retry forever.
 async fn close_after_alert(mut stream: TcpStream, error: HandshakeError) -> HandshakeError {
-    let discard_input = async {
-        stream.shutdown().await?;
-
-        let mut scratch = [0; 1024];
-        let mut discarded_bytes = 0;
-        while discarded_bytes < ALERT_DRAIN_BYTES_MAX {
-            stream.readable().await?;
-            match stream.try_read(&mut scratch) {
-                Ok(0) => break,
-                Ok(bytes) => discarded_bytes += bytes,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    };
-
     // Only a failure in rustls produces an alert. After any other error, there is nothing to read.
     if matches!(error, HandshakeError::Failed(_)) {
         // Ignore errors and timeouts: the connection is closed in any case.
-        let _ = timeout(ALERT_WAIT_MAX, discard_input).await;
+        let _ = timeout(ALERT_WAIT_MAX, shut_down_and_drain(&mut stream)).await;
     }
     error
+}
+
+/// Ends the output, and discards the input until the client closes the connection or has sent
+/// [`ALERT_DRAIN_BYTES_MAX`].
+async fn shut_down_and_drain(stream: &mut TcpStream) -> io::Result<()> {
+    stream.shutdown().await?;
+
+    let mut scratch = [0; 1024];
+    let mut discarded_bytes = 0;
+    while discarded_bytes < ALERT_DRAIN_BYTES_MAX {
+        stream.readable().await?;
+        match stream.try_read(&mut scratch) {
+            Ok(0) => break,
+            Ok(bytes) => discarded_bytes += bytes,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }

@@ -110,6 +110,21 @@ impl Tls {
         Ok(())
     }
 
+    /// Moves up to [`TURN_BYTES`] from `outbound` into the session, which encrypts them.
+    fn encrypt_turn(&mut self, outbound: &mut Outbound) -> io::Result<()> {
+        let mut remaining_bytes = TURN_BYTES;
+        while remaining_bytes > 0 {
+            let encrypt = |slices: &[io::IoSlice<'_>]| self.session.writer().write_vectored(slices);
+            let encrypted_bytes = outbound.write_to(remaining_bytes, &self.buffers, encrypt)?;
+            // Nothing is left, or the next file range is not in the page cache and needs `load`.
+            if encrypted_bytes == 0 {
+                break;
+            }
+            remaining_bytes = remaining_bytes.saturating_sub(encrypted_bytes);
+        }
+        Ok(())
+    }
+
     /// Moves the plaintext that the session holds to `buffer`.
     fn take_decrypted(&mut self, buffer: &mut BytesMut) -> io::Result<()> {
         let mut reader = self.session.reader();
@@ -149,15 +164,20 @@ impl Transport for Tls {
         let read = self.read_and_decrypt(&mut encrypted, buffer, bytes_max);
         self.buffers.recycle(encrypted);
 
-        match read? {
-            // The client has closed the TCP connection.
-            0 => Ok(0),
-            _ if buffer.len() > len_before => Ok(buffer.len() - len_before),
-            // A close_notify is the end of the stream too, once all plaintext has been returned.
-            _ if self.has_peer_closed => Ok(0),
-            // Only a part of a TLS record has arrived, or a record without application data.
-            _ => Err(io::ErrorKind::WouldBlock.into()),
+        let is_tcp_closed = read? == 0;
+        if is_tcp_closed {
+            return Ok(0);
         }
+
+        let plaintext_bytes = buffer.len() - len_before;
+        if plaintext_bytes == 0 && !self.has_peer_closed {
+            // Only a part of a TLS record has arrived, or a record without application data.
+            return Err(io::ErrorKind::WouldBlock.into());
+        }
+
+        // After a close_notify, this is 0 once all plaintext has been returned, which ends the
+        // stream.
+        Ok(plaintext_bytes)
     }
 
     fn write(&mut self, outbound: &mut Outbound) -> io::Result<usize> {
@@ -171,16 +191,7 @@ impl Transport for Tls {
             return Ok(written);
         }
 
-        let mut remaining_bytes = TURN_BYTES;
-        while remaining_bytes > 0 {
-            let encrypt = |slices: &[io::IoSlice<'_>]| self.session.writer().write_vectored(slices);
-            let encrypted_bytes = outbound.write_to(remaining_bytes, &self.buffers, encrypt)?;
-            // Nothing is left, or the next file range is not in the page cache and needs `load`.
-            if encrypted_bytes == 0 {
-                break;
-            }
-            remaining_bytes = remaining_bytes.saturating_sub(encrypted_bytes);
-        }
+        self.encrypt_turn(outbound)?;
 
         // The rest has to wait for a later turn, so it must not hold the buffers of Produce
         // requests.

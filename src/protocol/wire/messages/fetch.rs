@@ -9,7 +9,7 @@ use ottla_base::Uuid;
 use ottla_base::schema::SchemaError;
 
 use super::fields::Fields;
-use crate::{PartitionKey, RequestBody, WireError};
+use crate::{PartitionKey, RequestBody, TopicKey, WireError};
 
 // The first version with each field.
 const LOG_START_FROM: i16 = 5;
@@ -176,28 +176,46 @@ impl Fields<'_> {
         partitions.reserve(count);
 
         for _ in 0..count {
-            let topic = topic.clone();
-            let index = self.reader.i32()?;
-            // The zeros are placeholders for the fetch offset and the maximum size, which follow.
-            let mut partition = FetchPartition::new(PartitionKey { topic, index }, 0, 0);
-
-            if version >= LEADER_EPOCH_FROM {
-                partition.current_leader_epoch = self.reader.i32()?;
-            }
-            partition.fetch_offset = self.reader.i64()?;
-            if version >= FLEXIBLE_FROM {
-                partition.last_fetched_epoch = self.reader.i32()?;
-            }
-            if version >= LOG_START_FROM {
-                partition.log_start_offset = self.reader.i64()?;
-            }
-            partition.max_bytes = self.reader.i32()?;
-
-            self.partition_tags(version, &mut partition)?;
+            let partition = self.fetched_partition(version, topic.clone())?;
             partitions.push(partition);
         }
 
         self.skip_tags()
+    }
+
+    #[inline]
+    fn fetched_partition(
+        &mut self,
+        version: i16,
+        topic: TopicKey,
+    ) -> Result<FetchPartition, SchemaError> {
+        let index = self.reader.i32()?;
+        let current_leader_epoch = if version >= LEADER_EPOCH_FROM {
+            self.reader.i32()?
+        } else {
+            -1
+        };
+        let fetch_offset = self.reader.i64()?;
+        let last_fetched_epoch = if version >= FLEXIBLE_FROM {
+            self.reader.i32()?
+        } else {
+            -1
+        };
+        let log_start_offset = if version >= LOG_START_FROM {
+            self.reader.i64()?
+        } else {
+            -1
+        };
+        let max_bytes = self.reader.i32()?;
+
+        let mut partition = FetchPartition {
+            current_leader_epoch,
+            last_fetched_epoch,
+            log_start_offset,
+            ..FetchPartition::new(PartitionKey { topic, index }, fetch_offset, max_bytes)
+        };
+        self.partition_tags(version, &mut partition)?;
+        Ok(partition)
     }
 
     /// Reads a topic of `forgotten_topics_data`, and appends its partitions to `forgotten`.

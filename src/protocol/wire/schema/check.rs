@@ -178,10 +178,15 @@ impl<'a> Walk<'a> {
 
         match field.kind {
             Kind::Struct(fields) => {
-                if nullable && !self.presence()? {
-                    return Ok(());
+                let is_present = if nullable {
+                    self.read_presence()?
+                } else {
+                    true
+                };
+                if is_present {
+                    self.structure(fields)?;
                 }
-                self.structure(fields)
+                Ok(())
             }
             Kind::List(element) => {
                 let count = self.elements(nullable)?;
@@ -203,7 +208,7 @@ impl<'a> Walk<'a> {
         match kind {
             Kind::Fixed(len) => self.skip(len),
             Kind::Code => {
-                let code = i16::from_be_bytes(self.array()?);
+                let code = i16::from_be_bytes(self.take()?);
                 if let Some(errors) = &mut self.errors
                     && code != 0
                 {
@@ -211,12 +216,7 @@ impl<'a> Walk<'a> {
                 }
                 Ok(())
             }
-            Kind::Text if !self.flexible => {
-                let announced = i16::from_be_bytes(self.array()?);
-                let len = self.bounded(announced.into(), nullable)?;
-                self.skip(len)
-            }
-            Kind::Text => match self.count(nullable)? {
+            Kind::Text => match self.text_length(nullable)? {
                 len @ ..=TEXT_BYTES_MAX => self.skip(len),
                 len => Err(Problem::LongText(len)),
             },
@@ -240,22 +240,17 @@ impl<'a> Walk<'a> {
             let tag = self.uvarint()?;
             let announced = self.uvarint()?;
             let len = self.bounded(announced.into(), false)?;
-            let (content, after) = self.rest.split_at_checked(len).ok_or(Problem::Truncated)?;
 
-            // The value must fill the announced size exactly, so the walk sees only these bytes.
-            self.rest = content;
-            let declared = fields
+            let definition = fields
                 .iter()
                 .find(|field| field.tag == Some(tag) && field.is_in(self.version));
-            if let Some(field) = declared {
-                self.value(field)?;
-                if !self.rest.is_empty() {
-                    return Err(Problem::TagSize);
+            match definition {
+                Some(field) => self.tagged_value(field, len)?,
+                None => {
+                    self.skip(len)?;
+                    unknown_count += 1;
                 }
-            } else {
-                unknown_count += 1;
             }
-            self.rest = after;
         }
 
         if unknown_count > 0 {
@@ -264,10 +259,25 @@ impl<'a> Walk<'a> {
         Ok(())
     }
 
+    /// Reads the value of a tagged field, which must fill the next `len` bytes exactly.
+    fn tagged_value(&mut self, field: &Field, len: usize) -> Result<(), Problem> {
+        let (content, after) = self.rest.split_at_checked(len).ok_or(Problem::Truncated)?;
+
+        // The walk sees only these bytes, so the value cannot extend beyond them.
+        self.rest = content;
+        self.value(field)?;
+        if !self.rest.is_empty() {
+            return Err(Problem::TagSize);
+        }
+
+        self.rest = after;
+        Ok(())
+    }
+
     /// Reads the byte before a nullable structure, and returns whether the structure is present.
     /// Kafka writes 1 for a structure and -1 for null.
-    pub fn presence(&mut self) -> Result<bool, Problem> {
-        let marker = i8::from_be_bytes(self.array()?);
+    pub fn read_presence(&mut self) -> Result<bool, Problem> {
+        let marker = i8::from_be_bytes(self.take()?);
         Ok(marker >= 0)
     }
 
@@ -279,27 +289,41 @@ impl<'a> Walk<'a> {
         }
     }
 
+    /// Reads the length of a string, which has 16 bits in non-flexible versions. Null counts as
+    /// empty.
+    pub fn text_length(&mut self, nullable: bool) -> Result<usize, Problem> {
+        if self.flexible {
+            return self.count(nullable);
+        }
+
+        let announced = i16::from_be_bytes(self.take()?);
+        self.bounded(announced.into(), nullable)
+    }
+
     /// Reads the length of an array or byte field. Null counts as empty.
     pub fn count(&mut self, nullable: bool) -> Result<usize, Problem> {
         let announced = if self.flexible {
             // A compact length is stored plus 1, so null becomes -1 as in the other encoding.
             i64::from(self.uvarint()?) - 1
         } else {
-            i32::from_be_bytes(self.array()?).into()
+            i32::from_be_bytes(self.take()?).into()
         };
         self.bounded(announced, nullable)
     }
 
     /// Validates a length. An element takes at least one byte, so a length or count above the
     /// number of remaining bytes is invalid. -1 is null, which counts as empty where it is allowed.
-    pub fn bounded(&self, announced: i64, nullable: bool) -> Result<usize, Problem> {
+    fn bounded(&self, announced: i64, nullable: bool) -> Result<usize, Problem> {
+        if announced == -1 {
+            return if nullable { Ok(0) } else { Err(Problem::Null) };
+        }
+
+        let remaining = self.rest.len();
         match usize::try_from(announced) {
-            Ok(len) if len <= self.rest.len() => Ok(len),
-            _ if announced == -1 && nullable => Ok(0),
-            _ if announced == -1 => Err(Problem::Null),
+            Ok(len) if len <= remaining => Ok(len),
             _ => Err(Problem::OutOfBounds {
                 announced,
-                remaining: self.rest.len(),
+                remaining,
             }),
         }
     }
@@ -307,7 +331,7 @@ impl<'a> Walk<'a> {
     fn uvarint(&mut self) -> Result<u32, Problem> {
         let mut value = 0u32;
         for shift in [0, 7, 14, 21, 28] {
-            let [byte] = self.array()?;
+            let [byte] = self.take()?;
             // The fifth byte can contribute only the upper 4 of the 32 bits.
             if shift == 28 && byte > 0x0f {
                 return Err(Problem::OverlongVarint);
@@ -321,7 +345,8 @@ impl<'a> Walk<'a> {
         Ok(value)
     }
 
-    pub fn array<const N: usize>(&mut self) -> Result<[u8; N], Problem> {
+    /// Reads the next `N` bytes.
+    fn take<const N: usize>(&mut self) -> Result<[u8; N], Problem> {
         let (head, rest) = self.rest.split_first_chunk().ok_or(Problem::Truncated)?;
         self.rest = rest;
         Ok(*head)

@@ -85,7 +85,7 @@ struct Rows<'a, 'b, 'c> {
 
 impl<'a> Rows<'a, '_, '_> {
     /// Runs a step of the walk, and copies the bytes that it has read.
-    fn copied<T>(
+    fn read_and_copy<T>(
         &mut self,
         step: impl FnOnce(&mut Walk<'a>) -> Result<T, Problem>,
     ) -> Result<T, Problem> {
@@ -100,7 +100,7 @@ impl<'a> Rows<'a, '_, '_> {
     }
 
     /// Returns the length of the copy.
-    fn position(&self) -> usize {
+    fn copied_bytes(&self) -> usize {
         self.copy.as_ref().map_or(0, |copy| copy.len())
     }
 
@@ -117,7 +117,7 @@ impl<'a> Rows<'a, '_, '_> {
         }
 
         if self.walk.flexible {
-            self.copied(|walk| walk.tagged_fields(fields))?;
+            self.read_and_copy(|walk| walk.tagged_fields(fields))?;
         }
         Ok(is_kept)
     }
@@ -127,60 +127,59 @@ impl<'a> Rows<'a, '_, '_> {
         match kind {
             Kind::Fixed(len) => self.visit(name, len),
             Kind::Text => {
-                let len = self.text_length(nullable)?;
+                let len = self.read_and_copy(|walk| walk.text_length(nullable))?;
                 self.visit(name, len)
             }
             // Error codes, bytes and records are copied without being passed to the visitor.
             Kind::Code | Kind::Blob => {
-                self.copied(|walk| walk.scalar(kind, nullable))?;
+                self.read_and_copy(|walk| walk.scalar(kind, nullable))?;
                 Ok(true)
             }
             Kind::Struct(fields) => {
-                if nullable && !self.copied(Walk::presence)? {
-                    return Ok(true);
+                if nullable {
+                    let is_present = self.read_and_copy(Walk::read_presence)?;
+                    if !is_present {
+                        return Ok(true);
+                    }
                 }
                 self.structure(fields)
             }
-            Kind::Rows(fields) => self.array(name, Kind::Struct(fields), nullable),
-            Kind::List(element) => self.array(name, *element, nullable),
-        }
-    }
-
-    fn text_length(&mut self, nullable: bool) -> Result<usize, Problem> {
-        self.copied(|walk| {
-            if walk.flexible {
-                walk.count(nullable)
-            } else {
-                let announced = i16::from_be_bytes(walk.array()?);
-                walk.bounded(announced.into(), nullable)
+            // A rejected element is removed from its array. The structure around the array is kept.
+            Kind::Rows(fields) => {
+                self.filter_array(name, Kind::Struct(fields), nullable)?;
+                Ok(true)
             }
-        })
+            Kind::List(element) => {
+                self.filter_array(name, *element, nullable)?;
+                Ok(true)
+            }
+        }
     }
 
     /// Passes the next `len` bytes to the visitor, and returns its result.
     fn visit(&mut self, name: &'static str, len: usize) -> Result<bool, Problem> {
         let value = self.walk.rest.get(..len).ok_or(Problem::Truncated)?;
-        self.copied(|walk| walk.skip(len))?;
+        self.read_and_copy(|walk| walk.skip(len))?;
         Ok((self.keep)(name, value))
     }
 
-    /// Reads an array, and removes the rejected elements. The structure that contains the array is
-    /// kept.
-    fn array(
+    /// Reads an array, and removes the rejected elements from the copy.
+    fn filter_array(
         &mut self,
         name: &'static str,
         element: Kind,
         nullable: bool,
-    ) -> Result<bool, Problem> {
-        let count_start = self.position();
-        let count = self.copied(|walk| walk.count(nullable))?;
-        let count_end = self.position();
+    ) -> Result<(), Problem> {
+        let count_start = self.copied_bytes();
+        let count = self.read_and_copy(|walk| walk.count(nullable))?;
+        let count_end = self.copied_bytes();
 
         let mut kept_count = 0_u32;
         for _ in 0..count {
-            let element_start = self.position();
+            let element_start = self.copied_bytes();
             let is_element_nullable = false;
-            if self.value(name, element, is_element_nullable)? {
+            let is_kept = self.value(name, element, is_element_nullable)?;
+            if is_kept {
                 kept_count += 1;
             } else if let Some(copy) = &mut self.copy {
                 copy.truncate(element_start);
@@ -195,7 +194,7 @@ impl<'a> Rows<'a, '_, '_> {
             copy.splice(count_start..count_end, new_count);
         }
 
-        Ok(true)
+        Ok(())
     }
 }
 

@@ -193,21 +193,21 @@ impl Writer {
                 self.structure(fields);
             }
             kind if null => self.null(kind),
-            Kind::List(_) | Kind::Rows(_) => self.array(field.kind, nullable),
+            Kind::List(element) => self.array(*element, nullable),
+            Kind::Rows(fields) => self.array(Kind::Struct(fields), nullable),
             kind => self.scalar(kind, nullable),
         }
     }
 
-    fn array(&mut self, kind: Kind, nullable: bool) {
+    fn array(&mut self, element: Kind, nullable: bool) {
         let count = self.contents.elements(self.depth);
         self.length(count, self.count_form(), nullable);
 
         self.depth += 1;
         for _ in 0..count {
-            match kind {
-                Kind::Rows(fields) => self.structure(fields),
-                Kind::List(element) => self.scalar(*element, false),
-                _ => {}
+            match element {
+                Kind::Struct(fields) => self.structure(fields),
+                scalar => self.scalar(scalar, false),
             }
         }
         self.depth -= 1;
@@ -229,22 +229,17 @@ impl Writer {
         match kind {
             Kind::Fixed(len) => self.out.body.extend(std::iter::repeat_n(1, len)),
             Kind::Code => self.out.body.extend([0, 1]),
-            Kind::Text => {
-                let form = if self.flexible {
-                    Form::Uvarint
-                } else {
-                    Form::Int16
-                };
-                let text = self.contents.text();
-                self.length(text.len(), form, nullable);
-                self.out.body.extend_from_slice(text);
-            }
-            _ => {
-                let text = self.contents.text();
-                self.length(text.len(), self.count_form(), nullable);
-                self.out.body.extend_from_slice(text);
-            }
+            Kind::Text if !self.flexible => self.text(Form::Int16, nullable),
+            // Bytes, records, or a compact string.
+            _ => self.text(self.count_form(), nullable),
         }
+    }
+
+    /// Writes the sample text after its length.
+    fn text(&mut self, form: Form, nullable: bool) {
+        let text = self.contents.text();
+        self.length(text.len(), form, nullable);
+        self.out.body.extend_from_slice(text);
     }
 
     fn count_form(&self) -> Form {
