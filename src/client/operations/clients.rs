@@ -153,32 +153,15 @@ impl ClusterActivity {
     /// omits the applications that have neither writes nor reads.
     fn merge(reports: Vec<(i32, Report)>, is_for_topic: bool) -> Self {
         let mut merged = Self::default();
-        let mut applications: BTreeMap<_, Application> = BTreeMap::new();
-        let mut refusals: BTreeMap<_, BrokerRefusal> = BTreeMap::new();
+        let mut applications = Vec::new();
+        let mut refusals = Vec::new();
         let mut now_ms = 0;
 
         for (broker, report) in reports {
             now_ms = report.now_ms.max(now_ms);
 
-            for application in report.applications {
-                let key = (application.principal.clone(), application.client_id.clone());
-                if let Some(existing) = applications.get_mut(&key) {
-                    existing.merge(application);
-                } else {
-                    applications.insert(key, application);
-                }
-            }
-
-            for refusal in report.refusals {
-                let key = (refusal.client.clone(), refusal.cause.clone());
-                if let Some(existing) = refusals.get_mut(&key) {
-                    existing.add(broker, &refusal);
-                } else {
-                    let brokers = vec![broker];
-                    refusals.insert(key, BrokerRefusal { refusal, brokers });
-                }
-            }
-
+            applications.extend(report.applications);
+            refusals.extend(report.refusals.into_iter().map(|refusal| (broker, refusal)));
             merged.rebalances.extend(report.rebalances);
             merged.progress.extend(report.progress);
             for (group, records) in report.dead_letters {
@@ -199,12 +182,9 @@ impl ClusterActivity {
         merged
             .rebalances
             .sort_by_key(|rebalance| Reverse(rebalance.time_ms));
-        merged.refusals = refusals.into_values().collect();
-        merged
-            .refusals
-            .sort_by_key(|entry| Reverse(entry.refusal.last_ms));
+        merged.refusals = merge_refusals(refusals);
 
-        for application in applications.into_values() {
+        for application in merge_applications(applications) {
             if is_for_topic && application.writes.is_empty() && application.reads.is_empty() {
                 continue;
             }
@@ -253,6 +233,39 @@ impl ClusterActivity {
 
         Some(combined)
     }
+}
+
+/// Merges the applications with the same principal and client id, and orders them by these.
+fn merge_applications(applications: Vec<Application>) -> impl Iterator<Item = Application> {
+    let mut merged: BTreeMap<_, Application> = BTreeMap::new();
+    for application in applications {
+        let key = (application.principal.clone(), application.client_id.clone());
+        if let Some(existing) = merged.get_mut(&key) {
+            existing.merge(application);
+        } else {
+            merged.insert(key, application);
+        }
+    }
+    merged.into_values()
+}
+
+/// Merges the refusals with the same client and cause, each of which comes with its broker. The
+/// latest comes first.
+fn merge_refusals(refusals: Vec<(i32, Refusal)>) -> Vec<BrokerRefusal> {
+    let mut by_key: BTreeMap<_, BrokerRefusal> = BTreeMap::new();
+    for (broker, refusal) in refusals {
+        let key = (refusal.client.clone(), refusal.cause.clone());
+        if let Some(existing) = by_key.get_mut(&key) {
+            existing.add(broker, &refusal);
+        } else {
+            let brokers = vec![broker];
+            by_key.insert(key, BrokerRefusal { refusal, brokers });
+        }
+    }
+
+    let mut merged: Vec<BrokerRefusal> = by_key.into_values().collect();
+    merged.sort_by_key(|entry| Reverse(entry.refusal.last_ms));
+    merged
 }
 
 /// Returns the registered brokers that are fenced and have not been queried. `registered` has each

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_balancer::{Action, Balancer, Cause, Cluster, ConfigChange, Move, Reason, Round, Status};
+use ottla_balancer::{Action, Balancer, Broker, Cause, Cluster, Move, Reason, Round, Status};
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::{Client, ClientError, join};
 use ottla_config::balancer::{Directive, MoveDirective};
@@ -45,6 +45,17 @@ pub enum Role {
     Stop,
 }
 
+/// Whether rounds wait for the start of a move whose directive exists.
+#[derive(Clone, Copy)]
+enum MoveStart {
+    /// Another process may be about to start the move. The field is the time at which this driver
+    /// first saw the directive.
+    AwaitedSince(Instant),
+    /// This driver has written the directive, the move has started, or it is too late for its
+    /// start.
+    NotAwaited,
+}
+
 /// Runs the balancer. Its memory only improves the decisions: a new driver continues the work of
 /// the previous one.
 pub struct Driver {
@@ -57,10 +68,7 @@ pub struct Driver {
     start: Instant,
     /// Whether each broker was an Ottla broker when it last responded.
     is_ottla: BTreeMap<i32, bool>,
-    /// The time at which this driver first saw each directive of a move. `None` if no round has to
-    /// wait for the move: this driver has written the directive, the move has started, or it is too
-    /// late for its start.
-    move_directives: BTreeMap<MoveDirective, Option<Instant>>,
+    move_directives: BTreeMap<MoveDirective, MoveStart>,
     next_round: Instant,
     /// The obstacles of the previous step, which are not logged again.
     logged_obstacles: BTreeSet<(Cause, Reason)>,
@@ -128,7 +136,11 @@ impl Driver {
 
         if self.role == Role::Stop && observation.has_working_driver() {
             // The built-in driver removes the throttles, so this one only cancels.
-            round.actions.retain_mut(strip_cleanup);
+            round.actions = round
+                .actions
+                .into_iter()
+                .filter_map(without_cleanup)
+                .collect();
         }
         self.execute_round(&observation, &round).await?;
 
@@ -228,7 +240,9 @@ impl Driver {
         observation: &Observation,
         round: &Round,
     ) -> Result<(), ClientError> {
-        self.record_effects(&observation.cluster, &round.actions);
+        self.record_own_directives(&round.actions);
+        self.postpone_next_round(&observation.cluster, &round.actions);
+
         let rejected = match execute(observation, &round.actions).await {
             Ok(rejected) => rejected,
             Err(error) => {
@@ -284,13 +298,22 @@ impl Driver {
             };
 
             let first_seen = match previous.get(directive) {
-                Some(first_seen) => *first_seen,
-                None => Some(Instant::now()),
+                None => Instant::now(),
+                Some(MoveStart::AwaitedSince(time)) => *time,
+                Some(MoveStart::NotAwaited) => {
+                    self.move_directives
+                        .insert(directive.clone(), MoveStart::NotAwaited);
+                    continue;
+                }
             };
-            let pending_since = first_seen
-                .filter(|time| !has_started(directive) && time.elapsed() < START_WAIT_MAX);
-            self.move_directives
-                .insert(directive.clone(), pending_since);
+
+            let may_still_start = !has_started(directive) && first_seen.elapsed() < START_WAIT_MAX;
+            let start = if may_still_start {
+                MoveStart::AwaitedSince(first_seen)
+            } else {
+                MoveStart::NotAwaited
+            };
+            self.move_directives.insert(directive.clone(), start);
         }
     }
 
@@ -301,40 +324,35 @@ impl Driver {
     /// 2. This driver finds a directive without a reassignment, and deletes it as a leftover.
     /// 3. The other process starts the reassignment, which no driver then supervises or throttles.
     fn is_move_starting(&self) -> bool {
-        self.move_directives.values().any(Option::is_some)
+        self.move_directives
+            .values()
+            .any(|start| matches!(start, MoveStart::AwaitedSince(_)))
     }
 
-    /// Records the effects of actions before they are executed, because they may fail halfway.
-    fn record_effects(&mut self, cluster: &Cluster, actions: &[Action]) {
-        let is_java = |id: &i32| {
-            let broker = cluster.brokers.get(id);
-            broker.is_some_and(|broker| !broker.is_ottla && !broker.is_fenced)
-        };
-
+    /// Records the directives of moves that this driver changes, so that no round waits for them.
+    /// Call this before the actions are executed, because they may fail halfway.
+    fn record_own_directives(&mut self, actions: &[Action]) {
         for action in actions {
-            let affects_java = match action {
-                Action::AlterDefaults(changes) => {
-                    self.record_own_directives(changes);
-                    cluster.brokers.keys().any(is_java)
-                }
-                Action::AlterBroker(id, _) => is_java(id),
-                _ => false,
+            let Action::AlterDefaults(changes) = action else {
+                continue;
             };
-
-            // The pause only spares the logs of Apache Kafka's brokers, so it must not delay a
-            // stop.
-            if affects_java && self.role != Role::Stop {
-                self.next_round = Instant::now() + JAVA_CONFIG_INTERVAL;
+            for change in changes {
+                if let Some(Directive::Move(directive)) = Directive::parse(&change.name) {
+                    self.move_directives
+                        .insert(directive, MoveStart::NotAwaited);
+                }
             }
         }
     }
 
-    /// Records the directives of moves that this driver changes, so that no round waits for them.
-    fn record_own_directives(&mut self, changes: &[ConfigChange]) {
-        for change in changes {
-            if let Some(Directive::Move(directive)) = Directive::parse(&change.name) {
-                self.move_directives.insert(directive, None);
-            }
+    /// Postpones the next round if the actions change the configs of Apache Kafka's brokers. The
+    /// pause only spares their logs, so it does not delay a stop.
+    fn postpone_next_round(&mut self, cluster: &Cluster, actions: &[Action]) {
+        let affects_java = actions
+            .iter()
+            .any(|action| changes_java_configs(cluster, action));
+        if affects_java && self.role != Role::Stop {
+            self.next_round = Instant::now() + JAVA_CONFIG_INTERVAL;
         }
     }
 
@@ -351,20 +369,30 @@ impl Driver {
     }
 }
 
-/// Reduces an action to cancellations and the deletion of requests, and returns whether anything is
+/// Returns whether an action changes the configs of a running broker of Apache Kafka.
+fn changes_java_configs(cluster: &Cluster, action: &Action) -> bool {
+    let is_java = |broker: &Broker| !broker.is_ottla && !broker.is_fenced;
+    match action {
+        Action::AlterDefaults(_) => cluster.brokers.values().any(is_java),
+        Action::AlterBroker(id, _) => cluster.brokers.get(id).is_some_and(is_java),
+        _ => false,
+    }
+}
+
+/// Reduces an action to cancellations and the deletion of requests. Returns `None` if nothing is
 /// left.
 ///
 /// A working built-in driver removes the throttles and the directives of the moves itself. If this
 /// driver did so too, a concurrent round of the built-in one could list replicas as throttled again
 /// after their directive is deleted, and those entries would remain.
-fn strip_cleanup(action: &mut Action) -> bool {
+fn without_cleanup(action: Action) -> Option<Action> {
     match action {
-        Action::Reassign(_) | Action::MoveToDirs(_) => true,
-        Action::AlterDefaults(changes) => {
+        Action::Reassign(_) | Action::MoveToDirs(_) => Some(action),
+        Action::AlterDefaults(mut changes) => {
             changes.retain(|change| !is_about_move(change));
-            !changes.is_empty()
+            (!changes.is_empty()).then_some(Action::AlterDefaults(changes))
         }
-        _ => false,
+        _ => None,
     }
 }
 

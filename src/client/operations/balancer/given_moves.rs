@@ -111,7 +111,7 @@ fn actions(
         .directives
         .iter()
         .filter_map(|directive| match directive {
-            Directive::Move(directive) => Some((directive.partition, &directive.target)),
+            Directive::Move(directive) => Some((directive.partition, directive.target.as_slice())),
             _ => None,
         })
         .collect();
@@ -132,7 +132,7 @@ fn actions(
 }
 
 /// The partition and the target replicas of each move that already has a directive.
-type OwnedMoves<'a> = BTreeSet<(TopicIdPartition, &'a Vec<i32>)>;
+type OwnedMoves<'a> = BTreeSet<(TopicIdPartition, &'a [i32])>;
 
 /// The changes that start the moves, except for the rates.
 struct Changes {
@@ -164,10 +164,7 @@ impl Changes {
                 partition: partition.index,
             };
 
-            // There is nothing to do if the partition already has the target replicas, or if an
-            // earlier, interrupted command has started this same move with its directive.
-            let has_target = partition.target_replicas() == *target;
-            if has_target && (!partition.is_reassigning() || owned.contains(&(id, target))) {
+            if is_done_or_started(partition, id, target, owned) {
                 continue;
             }
             if partition.is_reassigning() {
@@ -244,6 +241,18 @@ impl Changes {
         actions.push(Action::Reassign(self.reassignments));
         actions
     }
+}
+
+/// Returns whether the partition already has the target replicas, or an earlier, interrupted
+/// command has started this same move with its directive.
+fn is_done_or_started(
+    partition: &Partition,
+    id: TopicIdPartition,
+    target: &[i32],
+    owned: &OwnedMoves<'_>,
+) -> bool {
+    partition.target_replicas() == target
+        && (!partition.is_reassigning() || owned.contains(&(id, target)))
 }
 
 /// Changes a partition as the controller does when a reassignment starts.

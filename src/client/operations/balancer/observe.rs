@@ -125,48 +125,18 @@ impl Observation {
         probes.read(&probe_client, offset, scope).await?;
 
         let time_ms = now_ms();
-        let defaults = match probe::dynamic_configs(&source, None).await {
-            Err(error) if error.is_denied() && scope == Scope::Permitted => BTreeMap::new(),
-            defaults => defaults?,
-        };
-        let with_fenced = true;
-        let nodes = source.describe_nodes(with_fenced).await?;
-        let mut topics = read_topics(&source, earlier_reassignments).await?;
-        add_configs(&source, &mut topics, scope).await?;
+        let mut cluster = read_cluster(
+            &source,
+            &probes,
+            earlier_reassignments,
+            enforcement,
+            scope,
+            time_ms,
+        )
+        .await?;
 
-        if scope == Scope::All {
-            // A topic with logs but without metadata may be hidden from the principal.
-            check_visible(&source, &probes.unknown_topics(&topics)).await?;
-            enforcement.verify(&source).await?;
-        }
-
-        let features = source.features(None).await?.finalized;
-        let settings = defaults
-            .iter()
-            .map(|(name, value)| (name.as_str(), value.as_str()));
-        let brokers = nodes
-            .iter()
-            .map(|(node, is_fenced)| (node.id, probes.broker(node, *is_fenced)));
-        let mut cluster = Cluster {
-            brokers: brokers.collect(),
-            topics,
-            directives: directives(&defaults, time_ms),
-            settings: BalancerSettings::from_configs(settings),
-            supports_cordon: features.get("metadata.version") >= Some(&CORDON_LEVEL),
-            defaults,
-        };
-
-        let mut unresponsive = BTreeMap::new();
-        let mut unidentified = BTreeSet::new();
-        for (node, _) in nodes.iter().filter(|(_, is_fenced)| !is_fenced) {
-            if let Some(error) = probes.unresponsive.remove(&node.id) {
-                unresponsive.insert(node.id, error);
-            }
-            if !probes.by_broker.contains_key(&node.id) {
-                unidentified.insert(node.id);
-            }
-        }
-
+        let unresponsive = probes.errors_of_unfenced(&cluster);
+        let unidentified = probes.unidentified(&cluster);
         let activity = probes.driver_activity();
         let remote_waits = probes.remote_waits(&cluster.topics);
         let cluster = spawn_blocking(move || {
@@ -272,6 +242,20 @@ impl Observation {
 }
 
 impl Probes {
+    /// Returns the error of each unfenced broker that has failed a request.
+    fn errors_of_unfenced(&self, cluster: &Cluster) -> BTreeMap<i32, String> {
+        unfenced_brokers(cluster)
+            .filter_map(|id| Some((id, self.unresponsive.get(&id)?.clone())))
+            .collect()
+    }
+
+    /// Returns the unfenced brokers that have not responded to the first request.
+    fn unidentified(&self, cluster: &Cluster) -> BTreeSet<i32> {
+        unfenced_brokers(cluster)
+            .filter(|id| !self.by_broker.contains_key(id))
+            .collect()
+    }
+
     /// Returns the state that the broker with the built-in driver reports.
     fn driver_activity(&self) -> Option<BalancerActivity> {
         self.by_broker
@@ -339,7 +323,7 @@ impl Probes {
     async fn read(
         &mut self,
         client: &Client,
-        offset: i64,
+        offset: Option<i64>,
         scope: Scope,
     ) -> Result<(), ClientError> {
         let with_configs = scope == Scope::All;
@@ -438,6 +422,56 @@ impl Probes {
             .and_then(|probe| probe.report.as_ref());
         report.is_some_and(|report| report.has_traffic)
     }
+}
+
+/// Reads the brokers, the topics and the balancer's configs from the source. The partitions do not
+/// have their logs and traffic yet.
+async fn read_cluster(
+    source: &Client,
+    probes: &Probes,
+    earlier_reassignments: Reassignments,
+    enforcement: Enforcement,
+    scope: Scope,
+    time_ms: i64,
+) -> Result<Cluster, ClientError> {
+    let defaults = match probe::dynamic_configs(source, None).await {
+        Err(error) if error.is_denied() && scope == Scope::Permitted => BTreeMap::new(),
+        defaults => defaults?,
+    };
+    let with_fenced = true;
+    let nodes = source.describe_nodes(with_fenced).await?;
+    let mut topics = read_topics(source, earlier_reassignments).await?;
+    add_configs(source, &mut topics, scope).await?;
+
+    if scope == Scope::All {
+        // A topic with logs but without metadata may be hidden from the principal.
+        check_visible(source, &probes.unknown_topics(&topics)).await?;
+        enforcement.verify(source).await?;
+    }
+
+    let features = source.features(None).await?.finalized;
+    let settings = defaults
+        .iter()
+        .map(|(name, value)| (name.as_str(), value.as_str()));
+    let brokers = nodes
+        .iter()
+        .map(|(node, is_fenced)| (node.id, probes.broker(node, *is_fenced)));
+    Ok(Cluster {
+        brokers: brokers.collect(),
+        topics,
+        directives: directives(&defaults, time_ms),
+        settings: BalancerSettings::from_configs(settings),
+        supports_cordon: features.get("metadata.version") >= Some(&CORDON_LEVEL),
+        defaults,
+    })
+}
+
+fn unfenced_brokers(cluster: &Cluster) -> impl Iterator<Item = i32> {
+    cluster
+        .brokers
+        .iter()
+        .filter(|(_, broker)| !broker.is_fenced)
+        .map(|(id, _)| *id)
 }
 
 /// Refreshes the cluster metadata. After a failure, continues to connect to the known brokers in

@@ -62,29 +62,29 @@ pub(super) fn keep_connecting(client: &Client, broker: i32) {
     tokio::spawn(async move { client.api_versions(Some(broker)).await.is_ok() });
 }
 
-/// Returns the offset of the last committed metadata record, or -1 if the cluster has no KRaft
-/// quorum. `wait_for_metadata` does not wait for -1, because no broker reports a lower epoch.
-pub(super) async fn committed_offset(client: &Client) -> Result<i64, ClientError> {
+/// Returns the offset of the last committed metadata record, or `None` if the cluster has no KRaft
+/// quorum.
+pub(super) async fn committed_offset(client: &Client) -> Result<Option<i64>, ClientError> {
     match client.describe_quorum().await {
         // A new leader has no high watermark until it has committed a record of its epoch.
         Ok(quorum) if quorum.high_watermark < 0 => Err(ClientError::NoController),
-        Ok(quorum) => Ok(quorum.high_watermark - 1),
-        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Ok(-1),
+        Ok(quorum) => Ok(Some(quorum.high_watermark - 1)),
+        Err(error) if error.code() == Some(ErrorCode::UnsupportedVersion) => Ok(None),
         Err(error) => Err(error),
     }
 }
 
 /// Waits until a broker has applied the metadata up to `offset`. Its finalized features epoch is
-/// the offset of its metadata.
+/// the offset of its metadata. Without an offset, any response suffices.
 pub(super) async fn wait_for_metadata(
     client: &Client,
     broker: i32,
-    offset: i64,
+    offset: Option<i64>,
 ) -> Result<(), ClientError> {
     let deadline = Instant::now() + RESPONSE_WAIT_MAX;
     loop {
         let versions = client.api_versions(Some(broker)).await?;
-        if versions.finalized_features_epoch >= offset {
+        if offset.is_none_or(|offset| versions.finalized_features_epoch >= offset) {
             return Ok(());
         }
 
@@ -114,6 +114,15 @@ fn own_values(entries: Vec<ConfigEntry>, broker: Option<i32>) -> BTreeMap<String
         .filter(|entry| broker.is_none() || entry.source == ConfigSource::Broker)
         .map(|entry| (entry.name, entry.value.unwrap_or_default()))
         .collect()
+}
+
+/// Returns the value of `log.dirs`, or else of `log.dir`. It is empty if neither is set.
+fn configured_dirs(entries: &[ConfigEntry]) -> String {
+    let value = |name: &str| {
+        let entry = entries.iter().find(|entry| entry.name == name)?;
+        entry.value.clone().filter(|value| !value.is_empty())
+    };
+    value("log.dirs").or(value("log.dir")).unwrap_or_default()
 }
 
 /// Returns the entry of `log.dirs` for a path that DescribeLogDirs has reported. The entry may be
@@ -155,7 +164,7 @@ impl Probe {
         &mut self,
         client: &Client,
         broker: i32,
-        offset: i64,
+        offset: Option<i64>,
         with_configs: bool,
     ) -> Result<(), ClientError> {
         wait_for_metadata(client, broker, offset).await?;
@@ -166,11 +175,7 @@ impl Probe {
         } else {
             Vec::new()
         };
-        let value = |name: &str| {
-            let entry = entries.iter().find(|entry| entry.name == name)?;
-            entry.value.clone().filter(|value| !value.is_empty())
-        };
-        self.configured_dirs = value("log.dirs").or(value("log.dir")).unwrap_or_default();
+        self.configured_dirs = configured_dirs(&entries);
         self.configs = Some(own_values(entries, Some(broker)));
 
         self.status = client.describe_repairs(broker).await?.unwrap_or_default();

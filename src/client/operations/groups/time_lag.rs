@@ -126,10 +126,10 @@ fn add_retention(partition: &mut PartitionView, configs: &Result<TopicConfigs, A
     if partition.has_lag()
         && let Some(age_ms) = partition.time_lag_ms
     {
-        match expiry(configs, &partition.topic, age_ms) {
-            Ok((expiry, has_size_limit)) => {
-                partition.expiry = Some(expiry);
-                partition.has_size_limit = has_size_limit;
+        match retention(configs, &partition.topic) {
+            Ok(retention) => {
+                partition.expiry = Some(retention.expiry(age_ms));
+                partition.has_size_limit = retention.has_size_limit;
             }
             Err(reason) => partition.expiry_error = Some(reason),
         }
@@ -311,14 +311,7 @@ async fn transaction_at(
 /// Sets `transactional_id` and `is_ongoing` of the open transactions, as far as the transaction
 /// coordinators report them.
 async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Instant) {
-    let mut transactions: Vec<(&TopicPartition, &mut OpenTransaction)> = Vec::new();
-    for (position, read) in reads {
-        if let Ok(unread) = read
-            && let Some(transaction) = &mut unread.open_transaction
-        {
-            transactions.push((&position.partition, transaction));
-        }
-    }
+    let transactions = open_transactions(reads);
 
     let filter = TransactionFilter {
         producer_ids: transactions
@@ -348,28 +341,42 @@ async fn add_transactional_ids(client: &Client, reads: &mut Reads, deadline: Ins
     }
 
     for (partition, transaction) in transactions {
-        let entry = listed
-            .iter()
-            .find(|entry| Some(entry.producer_id) == transaction.producer_id);
-        transaction.transactional_id = entry.map(|entry| entry.transactional_id.clone());
-        transaction.is_ongoing = match entry {
-            // The producer's current transaction may be a later one, without this partition.
-            Some(entry) => partitions_by_producer
-                .get(&entry.producer_id)
-                .map(|partitions| partitions.contains(partition)),
-            // No coordinator lists the producer.
-            None if transaction.producer_id.is_some() => Some(false),
-            // The leader has not reported the producer.
-            None => None,
+        // Without the producer, which the leader has not reported, the state stays unknown.
+        let Some(producer_id) = transaction.producer_id else {
+            continue;
         };
 
-        // The transaction may have ended between the requests.
-        if transaction.is_ongoing == Some(false)
-            && !is_still_open(client, partition, transaction.first_offset, deadline).await
+        let entry = listed.iter().find(|entry| entry.producer_id == producer_id);
+        transaction.transactional_id = entry.map(|entry| entry.transactional_id.clone());
+
+        let is_ongoing = match partitions_by_producer.get(&producer_id) {
+            // The producer's current transaction may be a later one, without this partition.
+            Some(partitions) => partitions.contains(partition),
+            // No coordinator lists the producer.
+            None if entry.is_none() => false,
+            // The transaction could not be described.
+            None => continue,
+        };
+
+        // A transaction that is not ongoing may merely have ended between the requests.
+        if is_ongoing || is_still_open(client, partition, transaction.first_offset, deadline).await
         {
-            transaction.is_ongoing = None;
+            transaction.is_ongoing = Some(is_ongoing);
         }
     }
+}
+
+/// Returns the open transactions that the reads have found, with their partitions.
+fn open_transactions(reads: &mut Reads) -> Vec<(&TopicPartition, &mut OpenTransaction)> {
+    let mut transactions = Vec::new();
+    for (position, read) in reads {
+        if let Ok(unread) = read
+            && let Some(transaction) = &mut unread.open_transaction
+        {
+            transactions.push((&position.partition, transaction));
+        }
+    }
+    transactions
 }
 
 /// Returns whether the leader confirms that a transaction is open at `first_offset`.
@@ -454,12 +461,26 @@ fn is_compacted(configs: &Result<TopicConfigs, ApiError>, topic: &str) -> bool {
     config_value(entries, "cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
-/// Returns the effect of `retention.ms`, and whether `retention.bytes` applies too.
-fn expiry(
-    configs: &Result<TopicConfigs, ApiError>,
-    topic: &str,
-    age_ms: i64,
-) -> Result<(Expiry, bool), String> {
+/// The limits by which a topic deletes its records.
+struct Retention {
+    /// `retention.ms`, if it applies.
+    time_limit_ms: Option<i64>,
+    /// Whether `retention.bytes` applies.
+    has_size_limit: bool,
+}
+
+impl Retention {
+    /// Returns when the time limit lets the broker delete a record of this age.
+    fn expiry(&self, age_ms: i64) -> Expiry {
+        match self.time_limit_ms {
+            Some(limit_ms) => Expiry::InMs((limit_ms - age_ms).max(0)),
+            None => Expiry::NoTimeLimit,
+        }
+    }
+}
+
+/// Returns the retention of a topic, or the reason why it is unknown.
+fn retention(configs: &Result<TopicConfigs, ApiError>, topic: &str) -> Result<Retention, String> {
     let configs = configs.as_ref().map_err(ToString::to_string)?;
     let entries = match configs.get(topic) {
         Some(Ok(entries)) => entries.as_slice(),
@@ -476,13 +497,10 @@ fn expiry(
     let retention_ms = number("retention.ms").ok_or(missing)?;
 
     let deletes = policy.contains("delete");
-    let has_size_limit = deletes && number("retention.bytes").is_some_and(|bytes| bytes >= 0);
-    let expiry = if deletes && retention_ms >= 0 {
-        Expiry::InMs((retention_ms - age_ms).max(0))
-    } else {
-        Expiry::NoTimeLimit
-    };
-    Ok((expiry, has_size_limit))
+    Ok(Retention {
+        time_limit_ms: (deletes && retention_ms >= 0).then_some(retention_ms),
+        has_size_limit: deletes && number("retention.bytes").is_some_and(|bytes| bytes >= 0),
+    })
 }
 
 #[cfg(test)]

@@ -522,23 +522,7 @@ impl<'a> Evidence<'a> {
             return None;
         }
 
-        let hanging_ms = HANGING_AGE_MIN.as_millis() as i64;
-        let is_hanging = match transaction.is_ongoing {
-            // A coordinator will end the transaction.
-            Some(true) => false,
-            // No coordinator lists the transaction, but that is no proof: coordinators list only
-            // the ids that the user may describe, and `waited_ms` can come from an old timestamp in
-            // a new record. The samples must therefore confirm the wait. A group without members
-            // has no samples. For such a group, it suffices that the user may read the brokers'
-            // observations.
-            Some(false) => {
-                let is_unsampled = self.group.members.is_empty() && self.facts.commits.is_some();
-                waited_ms > hanging_ms && (is_unsampled || stalled_ms > Some(CURRENT_MS))
-            }
-            // The state of the transaction is unknown, so the samples must show the whole wait.
-            None => stalled_ms > Some(hanging_ms),
-        };
-
+        let is_hanging = self.is_hanging(&transaction, waited_ms, stalled_ms);
         let topic = view.topic.clone();
         let partition = view.partition;
         if is_hanging {
@@ -553,6 +537,34 @@ impl<'a> Evidence<'a> {
                 partition,
                 transaction,
             })
+        }
+    }
+
+    /// Returns whether the group has waited too long at a transaction that no coordinator will end.
+    /// `stalled_ms` is the part of the wait that the samples confirm.
+    fn is_hanging(
+        &self,
+        transaction: &OpenTransaction,
+        waited_ms: i64,
+        stalled_ms: Option<i64>,
+    ) -> bool {
+        let hanging_ms = HANGING_AGE_MIN.as_millis() as i64;
+        let is_stalled_beyond = |limit_ms: i64| stalled_ms.is_some_and(|ms| ms > limit_ms);
+
+        match transaction.is_ongoing {
+            // A coordinator will end the transaction.
+            Some(true) => false,
+            // No coordinator lists the transaction, but that is no proof: coordinators list only
+            // the ids that the user may describe, and `waited_ms` can come from an old timestamp in
+            // a new record. The samples must therefore confirm the wait. A group without members
+            // has no samples. For such a group, it suffices that the user may read the brokers'
+            // observations.
+            Some(false) => {
+                let is_unsampled = self.group.members.is_empty() && self.facts.commits.is_some();
+                waited_ms > hanging_ms && (is_unsampled || is_stalled_beyond(CURRENT_MS))
+            }
+            // The state of the transaction is unknown, so the samples must show the whole wait.
+            None => is_stalled_beyond(hanging_ms),
         }
     }
 
@@ -588,8 +600,7 @@ impl<'a> Evidence<'a> {
     /// another partition.
     fn unexplained_stalls(&self) -> Vec<Stall<'a>> {
         let mut stalls = Vec::new();
-        // For each member, the largest lag of a partition in which it has recently advanced through
-        // old records.
+        // For each member, the largest lag of a partition in which it works through a backlog.
         let mut backlogs: HashMap<&Option<String>, i64> = HashMap::new();
 
         for &partition in &self.lagging {
@@ -599,14 +610,7 @@ impl<'a> Evidence<'a> {
                     partition,
                     duration_ms,
                 });
-                continue;
-            }
-
-            // The first unread record is much older than the stall, so the member has committed
-            // since the record was written. It is working through a backlog in this partition.
-            let has_old_records =
-                partition.time_lag_ms > Some(duration_ms.saturating_add(CURRENT_MS));
-            if has_old_records && !self.is_held(partition) {
+            } else if self.has_active_backlog(partition, duration_ms) {
                 let backlog = backlogs.entry(&partition.member).or_default();
                 *backlog = partition.lag.unwrap_or(0).max(*backlog);
             }
@@ -620,6 +624,16 @@ impl<'a> Evidence<'a> {
             None => true,
         });
         stalls
+    }
+
+    /// Returns whether a member is working through old records of a partition. If the first unread
+    /// record is much older than the stall, the member has committed since that record was written.
+    fn has_active_backlog(&self, partition: &PartitionView, stalled_ms: i64) -> bool {
+        let age_min_ms = stalled_ms.saturating_add(CURRENT_MS);
+        partition
+            .time_lag_ms
+            .is_some_and(|age_ms| age_ms > age_min_ms)
+            && !self.is_held(partition)
     }
 
     /// Returns [`Verdict::Reading`] if the lag only exists because the consumers commit rarely.

@@ -355,6 +355,39 @@ impl GroupView {
     }
 }
 
+/// The position of a group in one partition, as its coordinator reports it.
+#[derive(Default)]
+struct ReportedPosition<'a> {
+    /// The committed offset, or the start offset of a share group.
+    offset: Option<i64>,
+    /// Only the coordinator of a share group reports the lag itself.
+    share_lag: Option<i64>,
+    error: Option<&'a ApiError>,
+}
+
+impl<'a> ReportedPosition<'a> {
+    fn of(name: &TopicPartition, offsets: &'a GroupOffsets) -> Self {
+        match offsets {
+            GroupOffsets::Committed(offsets) => Self {
+                offset: offsets.get(name).map(|committed| committed.offset),
+                ..Self::default()
+            },
+            GroupOffsets::Share(offsets) => match offsets.get(name) {
+                Some(Ok(share)) => Self {
+                    offset: share.start,
+                    share_lag: share.lag,
+                    error: None,
+                },
+                Some(Err(error)) => Self {
+                    error: Some(error),
+                    ..Self::default()
+                },
+                None => Self::default(),
+            },
+        }
+    }
+}
+
 impl PartitionView {
     fn new(
         name: &TopicPartition,
@@ -362,29 +395,17 @@ impl PartitionView {
         ends: &Ends,
         member: Option<String>,
     ) -> Self {
-        let (offset, share_lag, offset_error) = match offsets {
-            GroupOffsets::Committed(offsets) => (
-                offsets.get(name).map(|committed| committed.offset),
-                None,
-                None,
-            ),
-            GroupOffsets::Share(offsets) => match offsets.get(name) {
-                Some(Ok(share)) => (share.start, share.lag, None),
-                Some(Err(error)) => (None, None, Some(error)),
-                None => (None, None, None),
-            },
-        };
+        let position = ReportedPosition::of(name, offsets);
+        let offset = position.offset;
 
         let log_end = ends.get(name);
-        let (end, end_error) = match log_end.map(|log_end| &log_end.offset) {
-            Some(Ok(end)) => (Some(*end), None),
-            Some(Err(error)) => (None, Some(error)),
-            None => (None, None),
-        };
+        let end_result = log_end.map(|log_end| &log_end.offset);
+        let end = end_result.and_then(|result| result.as_ref().ok()).copied();
+        let end_error = end_result.and_then(|result| result.as_ref().err());
 
         // Clients can commit offsets after the end.
-        let lag = share_lag.or_else(|| Some((end? - offset?).max(0)));
-        let lag_error = match (lag, offset_error.or(end_error)) {
+        let lag = position.share_lag.or_else(|| Some((end? - offset?).max(0)));
+        let lag_error = match (lag, position.error.or(end_error)) {
             (Some(_), _) => None,
             (None, Some(error)) => Some(error.to_string()),
             (None, None) => Some("no committed offset".to_owned()),

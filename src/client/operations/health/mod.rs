@@ -17,7 +17,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::{OptionFuture, join_all};
+use futures::future::join_all;
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::quorum::{Quorum, QuorumReplica};
 use ottla_client::repairs::Status;
@@ -243,61 +243,70 @@ impl State {
             }
         }
 
-        // Brokers forward this request to the active controller, and answer late or not at all if
-        // there is none.
-        let response = timeout(RESPONSE_TIMEOUT, client.describe_quorum()).await;
-        let has_no_controller = matches!(
-            response,
-            Err(_) | Ok(Err(ClientError::TimedOut { .. } | ClientError::NoController))
-        );
-        let is_quorum_denied = match &response {
-            Ok(Err(error)) => error.code() == Some(ErrorCode::ClusterAuthorizationFailed),
-            _ => false,
-        };
-        let quorum = response.ok().and_then(Result::ok);
-
-        // Brokers also forward ListPartitionReassignments, so skip it if there is no active
-        // controller.
-        let list_reassignments = if has_no_controller {
-            None
-        } else {
-            Some(timeout(RESPONSE_TIMEOUT, client.reassignments()))
-        };
-        let (unresponsive, silent_voters, reassignments, dirs, repair_statuses) = tokio::join!(
-            unresponsive_brokers(client, &brokers),
-            silent_voters(client, quorum.as_ref()),
-            OptionFuture::from(list_reassignments),
-            replica_states::read_log_dirs(client, &brokers),
-            repairs::read(client, &brokers),
-        );
-        let (repairs, without_repairs) = repair_statuses;
-        let reassignments = match reassignments {
-            Some(Ok(Ok(reassignments))) => reassignments,
-            _ => BTreeMap::new(),
-        };
-
-        let responsive_broker = brokers.iter().find(|id| !unresponsive.contains(id));
-        let unreachable_controllers = match responsive_broker {
-            Some(id) if has_no_controller => controller_addresses::unreachable(client, *id).await,
-            _ => Vec::new(),
-        };
-
         let mut state = Self {
-            repairs,
-            without_repairs,
             brokers,
             fenced,
-            has_no_controller,
-            unreachable_controllers,
-            is_quorum_denied,
-            quorum,
-            silent_voters,
-            unresponsive,
-            reassignments,
             ..Self::default()
         };
+        state.read_quorum(client).await;
+
+        let brokers = &state.brokers;
+        let (unresponsive, silent_voters, reassignments, dirs, repair_statuses) = tokio::join!(
+            unresponsive_brokers(client, brokers),
+            silent_voters(client, state.quorum.as_ref()),
+            state.read_reassignments(client),
+            replica_states::read_log_dirs(client, brokers),
+            repairs::read(client, brokers),
+        );
+        state.unresponsive = unresponsive;
+        state.silent_voters = silent_voters;
+        state.reassignments = reassignments;
+        (state.repairs, state.without_repairs) = repair_statuses;
         state.add_log_dirs(dirs);
+
+        if state.has_no_controller
+            && let Some(id) = state.responsive_broker()
+        {
+            state.unreachable_controllers = controller_addresses::unreachable(client, id).await;
+        }
         Ok(state)
+    }
+
+    /// Sets `quorum`, or records why it is unknown.
+    async fn read_quorum(&mut self, client: &Client) {
+        match timeout(RESPONSE_TIMEOUT, client.describe_quorum()).await {
+            Ok(Ok(quorum)) => self.quorum = Some(quorum),
+            // Brokers forward this request to the active controller, and answer late or not at all
+            // if there is none.
+            Err(_) => self.has_no_controller = true,
+            Ok(Err(error)) => {
+                self.has_no_controller = matches!(
+                    error,
+                    ClientError::TimedOut { .. } | ClientError::NoController
+                );
+                self.is_quorum_denied = error.code() == Some(ErrorCode::ClusterAuthorizationFailed);
+            }
+        }
+    }
+
+    /// Returns the reassignments in progress, or none if they cannot be listed.
+    async fn read_reassignments(&self, client: &Client) -> BTreeMap<TopicPartition, Reassignment> {
+        // Brokers also forward ListPartitionReassignments to the active controller.
+        if self.has_no_controller {
+            return BTreeMap::new();
+        }
+
+        match timeout(RESPONSE_TIMEOUT, client.reassignments()).await {
+            Ok(Ok(reassignments)) => reassignments,
+            _ => BTreeMap::new(),
+        }
+    }
+
+    fn responsive_broker(&self) -> Option<i32> {
+        self.brokers
+            .iter()
+            .copied()
+            .find(|id| !self.unresponsive.contains(id))
     }
 
     /// Returns whether the cluster has a broker or a controller with this id.
@@ -668,46 +677,57 @@ fn check_quorum(
         return;
     };
 
-    let lagging: BTreeSet<i32> = quorum
+    let (lagging, running): (Vec<&QuorumReplica>, Vec<&QuorumReplica>) = quorum
         .voters
         .iter()
-        .filter(|voter| state.silent_voters.contains(&voter.id) || is_lagging(voter, leader))
-        .map(|voter| voter.id)
-        .collect();
-    let is_running = |voter: &&QuorumReplica| !lagging.contains(&voter.id);
+        .partition(|voter| state.silent_voters.contains(&voter.id) || is_lagging(voter, leader));
 
-    for voter in quorum.voters.iter().filter(|voter| !is_running(voter)) {
-        let id = voter.id;
-        let message = if has_new_disk(quorum, voter) {
-            format!(
-                "Controller {id} has a new disk and cannot vote. See \"Replace a disk\" in \
-                 docs/operating/replace-disk.md."
-            )
-        } else {
-            format!(
-                "Controller {id} is down or lags behind the active controller {}.",
-                leader.id
-            )
-        };
-        problems.push(Problem::new(ProblemKind::Controller, Some(id), message));
+    for voter in lagging {
+        problems.push(voter_problem(quorum, voter, leader));
     }
 
-    // A voter in maintenance may stop at any time, so it does not count towards the majority.
-    let majority = quorum.voters.len() / 2 + 1;
-    let running = quorum.voters.iter().filter(is_running);
-    let staying = running
-        .clone()
-        .filter(|voter| !state.is_in_maintenance(voter.id));
-    for voter in running {
-        let remaining = staying.clone().filter(|other| other.id != voter.id).count();
-        if remaining < majority {
-            let reason = required.entry(voter.id).or_default();
-            if !reason.is_empty() {
-                reason.push_str("; ");
-            }
-            reason.push_str("the controllers would lose their majority");
+    for id in required_voters(quorum, state, &running) {
+        let reason = required.entry(id).or_default();
+        if !reason.is_empty() {
+            reason.push_str("; ");
         }
+        reason.push_str("the controllers would lose their majority");
     }
+}
+
+/// Describes a voter that does not keep up with the leader.
+fn voter_problem(quorum: &Quorum, voter: &QuorumReplica, leader: &QuorumReplica) -> Problem {
+    let id = voter.id;
+    let message = if has_new_disk(quorum, voter) {
+        format!(
+            "Controller {id} has a new disk and cannot vote. See \"Replace a disk\" in \
+             docs/operating/replace-disk.md."
+        )
+    } else {
+        format!(
+            "Controller {id} is down or lags behind the active controller {}.",
+            leader.id
+        )
+    };
+    Problem::new(ProblemKind::Controller, Some(id), message)
+}
+
+/// Returns the running voters without which the quorum would lose its majority.
+fn required_voters(quorum: &Quorum, state: &State, running: &[&QuorumReplica]) -> Vec<i32> {
+    let majority = quorum.voters.len() / 2 + 1;
+    // A voter in maintenance may stop at any time, so it does not count towards the majority.
+    let remaining_without = |id: i32| {
+        running
+            .iter()
+            .filter(|other| other.id != id && !state.is_in_maintenance(other.id))
+            .count()
+    };
+
+    running
+        .iter()
+        .map(|voter| voter.id)
+        .filter(|id| remaining_without(*id) < majority)
+        .collect()
 }
 
 /// Returns whether the voter has a new disk, with which it fetches as an observer under the same

@@ -8,9 +8,49 @@ use super::{Direction, Flow, Lineage, Node, NodeKind};
 
 /// Maximum number of nodes in a graph. Further neighbours are only counted.
 const NODES_MAX: usize = 100;
-/// The two sides of the topic, as the sign of their column numbers.
-const DOWNSTREAM: i32 = 1;
-const UPSTREAM: i32 = -1;
+
+/// A side of the topic in the graph.
+#[derive(Clone, Copy)]
+enum Side {
+    /// Towards the consumers of the topic.
+    Downstream,
+    /// Towards its sources.
+    Upstream,
+}
+
+impl Side {
+    /// Returns the column at this number of steps from the topic.
+    fn column(self, steps: i32) -> i32 {
+        match self {
+            Self::Downstream => steps,
+            Self::Upstream => -steps,
+        }
+    }
+
+    /// Returns whether a column is on this side. The column of the topic is on both.
+    fn contains(self, column: i32) -> bool {
+        match self {
+            Self::Downstream => column >= 0,
+            Self::Upstream => column <= 0,
+        }
+    }
+
+    /// Returns the edge between a node and its neighbour on this side.
+    fn edge(self, origin: usize, neighbour: usize, flow: Flow) -> Edge {
+        match self {
+            Self::Downstream => Edge {
+                from: origin,
+                to: neighbour,
+                flow,
+            },
+            Self::Upstream => Edge {
+                from: neighbour,
+                to: origin,
+                flow,
+            },
+        }
+    }
+}
 
 /// A graph in which each edge leads to the next column. A node can therefore appear on both sides
 /// of the topic.
@@ -54,54 +94,47 @@ impl Lineage {
         });
 
         for step in 0..i32::from(steps) {
-            for side in [DOWNSTREAM, UPSTREAM] {
-                self.add_column(&mut graph, side * step, side);
-            }
+            self.add_column(&mut graph, Side::Downstream, step);
+            self.add_column(&mut graph, Side::Upstream, step);
         }
 
         graph
     }
 
-    /// Adds the neighbours of the nodes in `column` to the next column on this side, which is
-    /// [`DOWNSTREAM`] or [`UPSTREAM`].
-    fn add_column(&self, graph: &mut Graph, column: i32, side: i32) {
-        let is_downstream = side == DOWNSTREAM;
+    /// Adds the next column on one side, with the neighbours of the nodes that are `steps` away
+    /// from the topic.
+    fn add_column(&self, graph: &mut Graph, side: Side, steps: i32) {
         // A node appears at most once on each side, which also ends cycles.
         let already_placed: BTreeSet<Node> = graph
             .nodes
             .iter()
-            .filter(|placed| placed.column * side >= 0)
+            .filter(|placed| side.contains(placed.column))
             .map(|placed| placed.node.clone())
             .collect();
 
-        let mut added = BTreeMap::new();
+        let mut added: BTreeMap<Node, usize> = BTreeMap::new();
         let mut omitted = BTreeSet::new();
         for origin in 0..graph.nodes.len() {
-            if graph.nodes[origin].column != column {
+            if graph.nodes[origin].column != side.column(steps) {
                 continue;
             }
 
-            for (node, flow) in self.neighbours(&graph.nodes[origin].node, is_downstream) {
+            for (node, flow) in self.neighbours(&graph.nodes[origin].node, side) {
                 if already_placed.contains(&node) {
                     continue;
                 }
-                if graph.nodes.len() >= NODES_MAX && !added.contains_key(&node) {
-                    omitted.insert(node);
-                    continue;
-                }
 
-                let index = *added.entry(node.clone()).or_insert_with(|| {
-                    let column = column + side;
+                if let Some(&index) = added.get(&node) {
+                    graph.edges.push(side.edge(origin, index, flow));
+                } else if graph.nodes.len() < NODES_MAX {
+                    let index = graph.nodes.len();
+                    let column = side.column(steps + 1);
+                    added.insert(node.clone(), index);
                     graph.nodes.push(PlacedNode { node, column });
-                    graph.nodes.len() - 1
-                });
-
-                let (from, to) = if is_downstream {
-                    (origin, index)
+                    graph.edges.push(side.edge(origin, index, flow));
                 } else {
-                    (index, origin)
-                };
-                graph.edges.push(Edge { from, to, flow });
+                    omitted.insert(node);
+                }
             }
         }
 
@@ -110,12 +143,14 @@ impl Lineage {
 
     /// Returns the nodes that are one step downstream or upstream of a node, with the flows between
     /// them.
-    fn neighbours(&self, node: &Node, is_downstream: bool) -> Vec<(Node, Flow)> {
+    fn neighbours(&self, node: &Node, side: Side) -> Vec<(Node, Flow)> {
         // Records move from a topic to its readers, and from a client to the topics that it writes.
         let is_topic = node.kind == NodeKind::Topic;
-        let direction = match (is_topic, is_downstream) {
-            (true, true) | (false, false) => Direction::Reads,
-            (true, false) | (false, true) => Direction::Writes,
+        let direction = match side {
+            Side::Downstream if is_topic => Direction::Reads,
+            Side::Downstream => Direction::Writes,
+            Side::Upstream if is_topic => Direction::Writes,
+            Side::Upstream => Direction::Reads,
         };
 
         if is_topic {

@@ -351,7 +351,7 @@ async fn return_leaders(
     let mut wait = waiting.start();
     let mut leader_return = LeaderReturn {
         broker: id,
-        expected_away: usize::MAX,
+        expected_away: None,
         refused: BTreeSet::new(),
     };
 
@@ -365,8 +365,8 @@ async fn return_leaders(
 struct LeaderReturn {
     broker: i32,
     /// Number of leaders that are still away at the next check, unless the controller returns some
-    /// itself.
-    expected_away: usize,
+    /// itself. `None` before the first check.
+    expected_away: Option<usize>,
     /// Partitions for which the controller has refused the election.
     refused: BTreeSet<TopicPartition>,
 }
@@ -387,10 +387,11 @@ impl LeaderReturn {
             return Ok(());
         }
 
-        // If fewer leaders are away than expected, the controller is returning them itself. The
-        // first check never elects, because `expected_away` starts at the maximum.
-        let is_stalled = away.len() >= self.expected_away;
-        self.expected_away = away.len();
+        // If fewer leaders are away than expected, the controller is returning them itself.
+        let is_stalled = self
+            .expected_away
+            .is_some_and(|expected| away.len() >= expected);
+        self.expected_away = Some(away.len());
         if is_stalled && let Some(batch) = away.chunks(RETURNED_MAX).next() {
             self.elect(client, batch).await?;
         }
@@ -409,17 +410,21 @@ impl LeaderReturn {
         let results = client
             .elect_leaders(Election::Preferred, Some(batch))
             .await?;
+
+        let mut settled = 0;
         for (name, result) in results {
             match result {
-                Ok(()) => {}
+                Ok(()) => settled += 1,
                 Err(error) if error.code == ErrorCode::PreferredLeaderNotAvailable => {
                     self.refused.insert(name);
+                    settled += 1;
                 }
                 // The leader is still away at the next check.
-                Err(_) => continue,
+                Err(_) => {}
             }
-            self.expected_away = self.expected_away.saturating_sub(1);
         }
+
+        self.expected_away = self.expected_away.map(|away| away.saturating_sub(settled));
         Ok(())
     }
 }

@@ -18,7 +18,7 @@ use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 use super::view::View;
-use super::{MaintenanceError, Waiting};
+use super::{MaintenanceError, Wait, Waiting};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -104,10 +104,10 @@ impl Watch {
         client: &Client,
         waiting: Waiting<'_>,
     ) -> Result<(), MaintenanceError> {
-        let id = self.id;
         let mut wait = waiting.start();
 
-        while !self.has_restarted(client).await {
+        while !self.poll_restart(client).await {
+            let id = self.id;
             let reason = match self.before {
                 Before::Down { .. } => format!("node {id} is not running yet"),
                 _ => format!("node {id} has not restarted yet"),
@@ -116,23 +116,21 @@ impl Watch {
                 .await?;
         }
 
-        let mut since_ms = None;
-        while self.is_voter && !has_caught_up(client, id, &mut since_ms).await {
-            let reason = format!("controller {id} has not caught up with the metadata log");
-            wait.pause(MaintenanceError::Pending(reason), POLL_INTERVAL)
-                .await?;
+        if self.is_voter {
+            wait_until_caught_up(client, self.id, &mut wait).await?;
         }
-
         Ok(())
     }
 
-    async fn has_restarted(&mut self, client: &Client) -> bool {
+    /// Checks the node once, and returns whether it has restarted. Records the signs of a stop for
+    /// the next call.
+    async fn poll_restart(&mut self, client: &Client) -> bool {
         let id = self.id;
         match &self.before {
             // For a dedicated controller, the caller's wait for it to catch up is the only check.
             Before::Down { is_broker: false } => true,
             Before::Down { is_broker: true } => own_incarnation(client, id).await.is_ok(),
-            Before::Broker(previous) => self.has_broker_restarted(client, *previous).await,
+            Before::Broker(previous) => self.poll_broker(client, *previous).await,
             Before::Controller(previous) => {
                 let current = reported_incarnation(client, id).await;
                 current.is_some_and(|current| current != *previous)
@@ -147,8 +145,8 @@ impl Watch {
         }
     }
 
-    /// Returns whether the broker responds with another incarnation id than `previous`.
-    async fn has_broker_restarted(&mut self, client: &Client, previous: Option<Uuid>) -> bool {
+    /// Requests the incarnation id of the broker, and returns whether it differs from `previous`.
+    async fn poll_broker(&mut self, client: &Client, previous: Option<Uuid>) -> bool {
         let id = self.id;
         match own_incarnation(client, id).await {
             Ok(current) => {
@@ -254,15 +252,27 @@ async fn has_left_quorum(client: &Client, id: i32, led_epoch: Option<i32>) -> bo
     }
 }
 
-/// Returns whether the voter has caught up after `since_ms`, which the first call sets to the
-/// leader's time. An earlier caught-up time could be that of the process before the restart.
-async fn has_caught_up(client: &Client, id: i32, since_ms: &mut Option<i64>) -> bool {
-    let Some(state) = voter_state(client, id).await else {
-        return false;
-    };
+/// Waits until the voter catches up later than the leader's time in the first response. An earlier
+/// caught-up time could be that of the process before the restart.
+async fn wait_until_caught_up(
+    client: &Client,
+    id: i32,
+    wait: &mut Wait<'_>,
+) -> Result<(), MaintenanceError> {
+    let mut first_response_ms = None;
 
-    let since_ms = *since_ms.get_or_insert(state.now_ms);
-    state.voter.last_caught_up_ms > Some(since_ms)
+    loop {
+        if let Some(state) = voter_state(client, id).await {
+            let since_ms = *first_response_ms.get_or_insert(state.now_ms);
+            if state.voter.last_caught_up_ms > Some(since_ms) {
+                return Ok(());
+            }
+        }
+
+        let reason = format!("controller {id} has not caught up with the metadata log");
+        wait.pause(MaintenanceError::Pending(reason), POLL_INTERVAL)
+            .await?;
+    }
 }
 
 #[cfg(test)]

@@ -122,10 +122,10 @@ impl Roll {
         waiting: Waiting<'_>,
     ) -> Result<Step, MaintenanceError> {
         let mut wait = waiting.start();
-        let mut is_group_refused = false;
+        let mut may_group = self.options.by_rack;
 
         loop {
-            match self.try_step(client, &mut is_group_refused).await {
+            match self.try_step(client, &mut may_group).await {
                 Ok(step) => return Ok(step),
                 Err(error) => wait.pause(error, CHECK_INTERVAL).await?,
             }
@@ -163,23 +163,40 @@ impl Roll {
         end(client, &self.locked).await
     }
 
-    /// Begins the maintenance of the next nodes if they can be stopped now. After a refusal by the
-    /// controller, `is_group_refused` limits further attempts to a single node.
+    /// Begins the maintenance of the next nodes if they can be stopped now. A refusal by the
+    /// controller clears `may_group`, which limits further attempts to a single node.
     async fn try_step(
         &mut self,
         client: &Client,
-        is_group_refused: &mut bool,
+        may_group: &mut bool,
     ) -> Result<Step, MaintenanceError> {
         let view = View::read(client).await?;
 
         // The active controller may have changed.
         sort(&mut self.pending, &view, self.options.by_rack);
-        let may_group = self.options.by_rack && !*is_group_refused;
-        let nodes = self.next_nodes(&view, may_group)?;
+        let nodes = self.next_nodes(&view, *may_group)?;
         let ids: Vec<i32> = nodes.iter().map(|node| node.id).collect();
 
         let watches = try_join_all(ids.iter().map(|id| Watch::start(client, &view, *id))).await?;
 
+        let result = self.lock_nodes(client, &view, &ids).await;
+        if matches!(result, Err(MaintenanceError::Pending(_))) {
+            // The check of this client has passed, but the controller also sees the topics that
+            // the user may not describe. It would refuse the same nodes again.
+            *may_group = false;
+        }
+        result?;
+
+        Ok(Step { nodes, watches })
+    }
+
+    /// Writes the directives of the nodes, and remembers the new ones for [`Self::abandon`].
+    async fn lock_nodes(
+        &mut self,
+        client: &Client,
+        view: &View,
+        ids: &[i32],
+    ) -> Result<(), MaintenanceError> {
         // Record the nodes before the request. If the controller accepts it but the response is
         // lost, `abandon` must still delete their directives.
         let count_before = self.locked.len();
@@ -187,19 +204,12 @@ impl Roll {
         let new_ids: Vec<i32> = ids.iter().copied().filter(is_new).collect();
         self.locked.extend(new_ids);
 
-        match lock(client, &ids, self.options.terms, &view.expiries_ms).await {
-            Ok(_) => Ok(Step { nodes, watches }),
-            Err(refusal @ MaintenanceError::Pending(_)) => {
-                // The controller has written no directive, so `abandon` has none to delete.
-                self.locked.truncate(count_before);
-                // The check of this client has passed, but the controller also sees the topics that
-                // the user may not describe. It would refuse the same nodes again, so the next
-                // attempt takes a single node.
-                *is_group_refused = true;
-                Err(refusal)
-            }
-            Err(error) => Err(error),
+        let result = lock(client, ids, self.options.terms, &view.expiries_ms).await;
+        if matches!(result, Err(MaintenanceError::Pending(_))) {
+            // The controller has written no directive, so `abandon` has none to delete.
+            self.locked.truncate(count_before);
         }
+        result.map(drop)
     }
 
     /// Returns the first pending node and, with `may_group`, the nodes of its rack that can be

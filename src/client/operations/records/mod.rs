@@ -74,32 +74,37 @@ impl RecordRange {
             None => (BTreeMap::new(), None),
         };
 
-        let is_reversed = match (from, until) {
-            (Bound::At(Position::Offset(start)), Some(Bound::At(Position::Offset(stop))))
-            | (Bound::At(Position::Time(start)), Some(Bound::At(Position::Time(stop)))) => {
-                start > stop
-            }
-            // With bounds of different kinds, the order can differ between partitions. Reject the
-            // range only if it is empty in all of them and reversed in at least one.
-            _ => {
-                let is_empty_everywhere = starts
-                    .values()
-                    .zip(stops.values())
-                    .all(|(start, stop)| start >= stop);
-                !stops.is_empty() && is_empty_everywhere && starts != stops
-            }
+        let range = Self {
+            starts,
+            stops,
+            deadline,
         };
-        if is_reversed {
+        if range.is_reversed(from, until) {
             return Err(OperationError::Invalid(
                 "the range of records starts after its end".to_owned(),
             ));
         }
+        Ok(range)
+    }
 
-        Ok(Self {
-            starts,
-            stops,
-            deadline,
-        })
+    /// Returns whether the range, which was resolved from these bounds, starts after its end.
+    fn is_reversed(&self, from: Bound, until: Option<Bound>) -> bool {
+        match (from, until) {
+            (Bound::At(Position::Offset(start)), Some(Bound::At(Position::Offset(stop))))
+            | (Bound::At(Position::Time(start)), Some(Bound::At(Position::Time(stop)))) => {
+                start > stop
+            }
+            // With bounds of different kinds, the order can differ between partitions. The range
+            // is reversed only if it is empty in all of them and reversed in at least one.
+            _ => {
+                let is_empty_everywhere = self
+                    .starts
+                    .values()
+                    .zip(self.stops.values())
+                    .all(|(start, stop)| start >= stop);
+                !self.stops.is_empty() && is_empty_everywhere && self.starts != self.stops
+            }
+        }
     }
 }
 
@@ -273,25 +278,34 @@ pub async fn offsets(
     bound: Bound,
     isolation: Isolation,
 ) -> Result<BTreeMap<TopicPartition, i64>, OperationError> {
-    let find = |position| find_position(client, partitions, position, isolation);
-    let (requested, is_from_end) = match bound {
-        Bound::At(Position::Offset(offset)) => (offset, false),
-        Bound::BeforeEnd(count) => (count, true),
-        Bound::At(position) => return Ok(find(position).await?),
-    };
+    match bound {
+        Bound::At(Position::Offset(offset)) => {
+            offsets_from_ends(client, partitions, isolation, move |end| offset.min(end)).await
+        }
+        Bound::BeforeEnd(count) => {
+            offsets_from_ends(client, partitions, isolation, move |end| {
+                end.saturating_sub(count)
+            })
+            .await
+        }
+        Bound::At(position) => Ok(find_position(client, partitions, position, isolation).await?),
+    }
+}
 
-    let start_offsets = find(Position::Earliest).await?;
-    let mut offsets = find(Position::Latest).await?;
+/// Derives an offset from the end offset of each partition, and raises it to the start offset if it
+/// is lower.
+async fn offsets_from_ends(
+    client: &Client,
+    partitions: &[TopicPartition],
+    isolation: Isolation,
+    from_end: impl Fn(i64) -> i64,
+) -> Result<BTreeMap<TopicPartition, i64>, OperationError> {
+    let start_offsets = find_position(client, partitions, Position::Earliest, isolation).await?;
+    let mut offsets = find_position(client, partitions, Position::Latest, isolation).await?;
 
     for (partition, offset) in &mut offsets {
         let start_offset = start_offsets.get(partition).copied().unwrap_or(0);
-        let end_offset = *offset;
-        let target = if is_from_end {
-            end_offset.saturating_sub(requested)
-        } else {
-            requested.min(end_offset)
-        };
-        *offset = target.max(start_offset);
+        *offset = from_end(*offset).max(start_offset);
     }
     Ok(offsets)
 }

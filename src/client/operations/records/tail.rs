@@ -305,38 +305,55 @@ impl Tail {
             partition.position = position;
             partition.is_in_flight = false;
 
-            let partition_result = match &mut result {
-                Ok(results) => results.remove(&index),
+            match &mut result {
+                Ok(results) => {
+                    if let Some(result) = results.remove(&index) {
+                        responses.extend(self.accept_partition(leader, index, result));
+                    }
+                }
                 Err(error) => {
                     let missing = Missing::failed(Some(leader), error);
                     self.status.missing.insert(index, missing);
-                    continue;
                 }
-            };
-            match (partition_result, position) {
-                (Some(Ok(fetched)), Position::Offset(fetch_offset)) => {
-                    partition.advance(fetch_offset, &fetched);
-                    self.status.missing.remove(&index);
-                    responses.push(PartitionData {
-                        index,
-                        fetch_offset,
-                        fetched,
-                    });
-                }
-                (Some(Err(error)), _) => {
-                    if error.code() == Some(ErrorCode::OffsetOutOfRange) {
-                        // Retention or a truncation has removed the position. A tail shows new
-                        // records, so it continues at the end.
-                        partition.position = Position::Latest;
-                    }
-                    let missing = Missing::failed(Some(leader), &error);
-                    self.status.missing.insert(index, missing);
-                }
-                // The response omits the partition, or its position is not resolved yet.
-                _ => {}
             }
         }
         responses
+    }
+
+    /// Applies the part of a Fetch response for one partition. Returns its data, unless it has an
+    /// error or its position is not resolved yet.
+    fn accept_partition(
+        &mut self,
+        leader: i32,
+        index: i32,
+        result: Result<FetchedBatches, ClientError>,
+    ) -> Option<PartitionData> {
+        let partition = self.partitions.get_mut(&index)?;
+
+        let fetched = match result {
+            Ok(fetched) => fetched,
+            Err(error) => {
+                if error.code() == Some(ErrorCode::OffsetOutOfRange) {
+                    // Retention or a truncation has removed the position. A tail shows new
+                    // records, so it continues at the end.
+                    partition.position = Position::Latest;
+                }
+                let missing = Missing::failed(Some(leader), &error);
+                self.status.missing.insert(index, missing);
+                return None;
+            }
+        };
+        let Position::Offset(fetch_offset) = partition.position else {
+            return None;
+        };
+
+        partition.advance(fetch_offset, &fetched);
+        self.status.missing.remove(&index);
+        Some(PartitionData {
+            index,
+            fetch_offset,
+            fetched,
+        })
     }
 
     /// Queues the matches among the fetched records, as far as the sampler and the size of the
@@ -373,7 +390,7 @@ impl Tail {
                 continue;
             }
 
-            if queued_bytes < QUEUED_BYTES_MAX && self.sampler.allows(Instant::now()) {
+            if queued_bytes < QUEUED_BYTES_MAX && self.sampler.try_acquire(Instant::now()) {
                 queued_bytes += found.memory_bytes();
                 let detached = found
                     .detached(&self.options.memory)
@@ -465,7 +482,7 @@ struct Sampler {
 
 impl Sampler {
     /// Takes the token for one record. Returns false if the bucket is empty.
-    fn allows(&mut self, now: Instant) -> bool {
+    fn try_acquire(&mut self, now: Instant) -> bool {
         const SECOND: Duration = Duration::from_secs(1);
 
         let full_at = self.full_at.max(now) + SECOND / RECORDS_PER_SECOND;
@@ -488,7 +505,7 @@ mod tests {
             let start = Instant::now();
             let mut sampler = Sampler { full_at: start };
             (0..count)
-                .filter(|i| sampler.allows(start + interval * *i))
+                .filter(|i| sampler.try_acquire(start + interval * *i))
                 .count()
         };
 

@@ -66,25 +66,25 @@ impl Batch {
         }
     }
 
-    /// Returns header fields that are equal in all copies of the batch. These are normally the end
-    /// offset, the checksum and the length. Compaction changes the last two, so a compacted topic
-    /// uses the producer id and the base sequence instead.
-    fn identity(&self, is_compacted: bool) -> [i64; 3] {
+    fn identity(&self, is_compacted: bool) -> Identity {
+        let end_offset = self.offsets.end;
         match self.header {
-            AnyBatch::Current(header) if is_compacted => [
-                self.offsets.end,
-                header.producer_id,
-                header.base_sequence.into(),
-            ],
-            AnyBatch::Current(header) => {
-                [self.offsets.end, header.crc.into(), header.length.into()]
-            }
-            // Compaction changes even the offsets of a compressed message set, so no field is
-            // stable. The constant makes all copies equal.
-            AnyBatch::Legacy(_) if is_compacted => [0; 3],
-            AnyBatch::Legacy(message) => {
-                [self.offsets.end, message.crc.into(), message.size.into()]
-            }
+            AnyBatch::Current(header) if is_compacted => Identity::Producer {
+                end_offset,
+                producer_id: header.producer_id,
+                base_sequence: header.base_sequence,
+            },
+            AnyBatch::Current(header) => Identity::Content {
+                end_offset,
+                crc: header.crc.into(),
+                length: header.length.into(),
+            },
+            AnyBatch::Legacy(_) if is_compacted => Identity::Unknown,
+            AnyBatch::Legacy(message) => Identity::Content {
+                end_offset,
+                crc: message.crc.into(),
+                length: message.size.into(),
+            },
         }
     }
 
@@ -108,8 +108,28 @@ impl Batch {
 /// The properties in which the copies of a batch must agree.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Version {
-    identity: [i64; 3],
+    identity: Identity,
     leader_epoch: i32,
+}
+
+/// Header fields that are equal in all copies of a batch.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Identity {
+    /// Without compaction, the copies have the same bytes.
+    Content {
+        end_offset: i64,
+        crc: i64,
+        length: i64,
+    },
+    /// Compaction changes the checksum and the length, but not the fields of the producer.
+    Producer {
+        end_offset: i64,
+        producer_id: i64,
+        base_sequence: i32,
+    },
+    /// Compaction changes even the offsets of a compressed message set, so no field is stable, and
+    /// all copies count as equal.
+    Unknown,
 }
 
 /// A record that some replicas lack. This is a fault unless a later record has the same key.

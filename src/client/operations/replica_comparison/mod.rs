@@ -254,20 +254,12 @@ impl<'a> Replica<'a> {
         let deadline = Instant::now() + self.client.settings().request_timeout;
         while self.needs_fetch() {
             match self.client.retry(|| self.fetch()).await {
-                Ok(fetched) => {
-                    self.start_offset = self.start_offset.max(fetched.start_offset);
-                    self.end_offset.get_or_insert(fetched.high_watermark);
-                    self.add_batches(fetched.batches);
-                    // The log start offset may have passed the batches during the request.
-                    self.next_offset = self.next_offset.max(fetched.start_offset);
-                }
-                Err(error) if error.code() == Some(ErrorCode::TopicAuthorizationFailed) => {
-                    return Err(error);
-                }
-                Err(error) if error.code() == Some(ErrorCode::CorruptMessage) => {
-                    self.failure = Some(Failure::Damaged);
-                }
-                Err(error) => self.failure = Some(Failure::Other(error.to_string())),
+                Ok(fetched) => self.accept(fetched),
+                Err(error) => match error.code() {
+                    Some(ErrorCode::TopicAuthorizationFailed) => return Err(error),
+                    Some(ErrorCode::CorruptMessage) => self.failure = Some(Failure::Damaged),
+                    _ => self.failure = Some(Failure::Other(error.to_string())),
+                },
             }
 
             if self.needs_fetch() {
@@ -280,37 +272,54 @@ impl<'a> Replica<'a> {
         Ok(())
     }
 
+    /// Advances the replica by the result of a fetch.
+    fn accept(&mut self, fetched: Fetched) {
+        self.start_offset = self.start_offset.max(fetched.start_offset);
+        self.end_offset.get_or_insert(fetched.high_watermark);
+        self.add_batches(fetched.batches);
+
+        // The log start offset may have passed the batches during the request.
+        self.next_offset = self.next_offset.max(fetched.start_offset);
+    }
+
     /// Fetches the next batches. Skips the records that are not on the disk.
     async fn fetch(&self) -> Result<Fetched, ClientError> {
-        let fetch = |offset| {
-            self.client.fetch_replica(
-                self.broker,
-                self.topic,
-                self.name.partition,
-                offset,
-                FETCH_BYTES,
-            )
+        let fetch_at = |offset| self.fetch_at(offset);
+        let log_start_offset = || {
+            self.client
+                .replica_offset(self.broker, self.name, OffsetSpec::Earliest)
         };
-        let list_offset = |spec| self.client.replica_offset(self.broker, self.name, spec);
 
-        let log_start_offset = || list_offset(OffsetSpec::Earliest);
-        let result = fetch_retained(self.next_offset, fetch, log_start_offset).await;
-        // `skipped_end` is the end of the offsets that are skipped as remote, or 0 if there are
-        // none.
-        let (response, skipped_end) = match result {
-            Ok(response) => (response, 0),
-            // The records are in remote storage, which all replicas share.
+        match fetch_retained(self.next_offset, fetch_at, log_start_offset).await {
             Err(error) if error.code() == Some(ErrorCode::ReplicaNotAvailable) => {
-                let local_start_offset = list_offset(OffsetSpec::EarliestLocal).await?;
-                let offset = local_start_offset.max(self.next_offset);
-                let response = fetch(offset).await?;
-                (response, offset)
+                self.fetch_first_local().await
             }
-            Err(error) => return Err(error),
-        };
+            result => result,
+        }
+    }
+
+    /// Skips the records in remote storage, which all replicas share, and fetches those after them.
+    async fn fetch_first_local(&self) -> Result<Fetched, ClientError> {
+        let local_start_offset = self
+            .client
+            .replica_offset(self.broker, self.name, OffsetSpec::EarliestLocal)
+            .await?;
+        let offset = local_start_offset.max(self.next_offset);
+
+        let mut fetched = self.fetch_at(offset).await?;
+        fetched.start_offset = fetched.start_offset.max(offset);
+        Ok(fetched)
+    }
+
+    async fn fetch_at(&self, offset: i64) -> Result<Fetched, ClientError> {
+        let index = self.name.partition;
+        let response = self
+            .client
+            .fetch_replica(self.broker, self.topic, index, offset, FETCH_BYTES)
+            .await?;
 
         Ok(Fetched {
-            start_offset: response.log_start_offset.max(skipped_end),
+            start_offset: response.log_start_offset,
             high_watermark: response.high_watermark,
             batches: response.batches,
         })

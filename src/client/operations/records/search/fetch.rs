@@ -29,6 +29,14 @@ struct PartitionRange {
     uncommitted_end: i64,
 }
 
+impl PartitionRange {
+    fn apply_to(&self, partition: &mut PartitionSearch) {
+        // The offsets of the cursor take precedence, so that all pages cover the same range.
+        partition.offsets.get_or_insert(self.offsets);
+        partition.ends_at_open_transaction = self.offsets.end < self.uncommitted_end;
+    }
+}
+
 type Ranges = BTreeMap<TopicPartition, PartitionRange>;
 
 /// Looks up the leaders, and the ranges that the cursor does not have.
@@ -36,23 +44,15 @@ pub(super) async fn open(
     client: &Client,
     request: &SearchRequest,
 ) -> Result<Vec<PartitionSearch>, OperationError> {
-    let mut topics = BTreeMap::new();
-    for name in topic_names(&request.partitions) {
-        topics.insert(name, find_topic(client, name).await?);
-    }
+    let mut partitions = find_leaders(client, request).await?;
 
-    let mut partitions = Vec::new();
     let mut by_leader: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-    for name in &request.partitions {
-        let no_partition = || OperationError::Invalid(format!("there is no partition {name}"));
-        let topic = topics.get(&*name.topic).ok_or_else(no_partition)?;
-        let metadata = topic.partition(name.partition).ok_or_else(no_partition)?;
-
-        let partition =
-            PartitionSearch::new(name.clone(), topic.id, metadata.leader, request.order);
-        partitions.push(partition);
-        if let Some(leader) = metadata.leader {
-            by_leader.entry(leader).or_default().push(name.clone());
+    for partition in &partitions {
+        if let Some(leader) = partition.leader {
+            by_leader
+                .entry(leader)
+                .or_default()
+                .push(partition.name.clone());
         }
     }
 
@@ -79,10 +79,7 @@ pub(super) async fn open(
         {
             Some(Ok(ranges)) => {
                 if let Some(range) = ranges.get(&partition.name) {
-                    // The offsets of the cursor take precedence, so that all pages cover the same
-                    // range.
-                    partition.offsets.get_or_insert(range.offsets);
-                    partition.ends_at_open_transaction = range.offsets.end < range.uncommitted_end;
+                    range.apply_to(partition);
                 }
             }
             Some(Err(OperationError::Client(error))) => {
@@ -93,6 +90,30 @@ pub(super) async fn open(
         }
     }
 
+    Ok(partitions)
+}
+
+/// Returns the requested partitions with their leaders, but without their ranges. Fails if a topic
+/// or partition does not exist.
+async fn find_leaders(
+    client: &Client,
+    request: &SearchRequest,
+) -> Result<Vec<PartitionSearch>, OperationError> {
+    let mut topics = BTreeMap::new();
+    for name in topic_names(&request.partitions) {
+        topics.insert(name, find_topic(client, name).await?);
+    }
+
+    let mut partitions = Vec::new();
+    for name in &request.partitions {
+        let no_partition = || OperationError::Invalid(format!("there is no partition {name}"));
+        let topic = topics.get(&*name.topic).ok_or_else(no_partition)?;
+        let metadata = topic.partition(name.partition).ok_or_else(no_partition)?;
+
+        let partition =
+            PartitionSearch::new(name.clone(), topic.id, metadata.leader, request.order);
+        partitions.push(partition);
+    }
     Ok(partitions)
 }
 
@@ -159,7 +180,11 @@ impl Fetcher<'_> {
                 Err(error) => error,
             };
 
-            if error.code() == Some(ErrorCode::OffsetOutOfRange) && self.skip_deleted().await {
+            if error.code() == Some(ErrorCode::OffsetOutOfRange)
+                && let Some(log_start_offset) = self.log_start_offset().await
+                && log_start_offset > offset
+            {
+                self.partition.skip_deleted(log_start_offset);
                 return Ok(None);
             }
 
@@ -178,9 +203,8 @@ impl Fetcher<'_> {
         }
     }
 
-    /// Looks up the log start offset, and removes the offsets before it from the range. Returns
-    /// whether the fetch offset was among them.
-    async fn skip_deleted(&mut self) -> bool {
+    /// Looks up the log start offset. Returns `None` if the lookup fails.
+    async fn log_start_offset(&self) -> Option<i64> {
         let name = &self.partition.name;
         let lookup = offsets(
             self.client,
@@ -188,12 +212,8 @@ impl Fetcher<'_> {
             Bound::At(Position::Earliest),
             Isolation::ReadUncommitted,
         );
-        let starts = self.options.in_time(lookup).await.unwrap_or_default();
-
-        match starts.get(name) {
-            Some(&log_start_offset) => self.partition.skip_deleted(log_start_offset),
-            None => false,
-        }
+        let starts = self.options.in_time(lookup).await.ok()?;
+        starts.get(name).copied()
     }
 
     /// Looks up the current leader. Fails if the topic was deleted, even if it has been created

@@ -50,8 +50,8 @@ pub(super) struct PartitionSearch {
     /// Number of offsets in the next window, if the newest records come first.
     span: i64,
 
-    /// Undecodable records in previous windows.
-    undecodable: u64,
+    /// Number of undecodable records in previous windows.
+    earlier_undecodable: u64,
     batch_error: Option<String>,
 }
 
@@ -90,6 +90,26 @@ impl Window {
         let growth = (target_bytes as f64 / window_bytes as f64).min(SPAN_GROWTH_MAX);
         let span = (self.offsets.end - self.offsets.start) as f64 * growth;
         (span as i64).max(1)
+    }
+
+    /// Adds the size of a response. Batches past the window must not count for the next span.
+    fn count_fetched_bytes(&mut self, fetched: &FetchedBatches) {
+        for batch in &fetched.batches {
+            if batch.header.last_offset() < self.offsets.end {
+                self.fetched_bytes += batch.header.size_bytes();
+            }
+        }
+    }
+
+    /// Sets the frontier to the timestamp at the end of the window where the search continues.
+    /// `timestamps` are those of the first and the last record of a response.
+    fn update_frontier(&mut self, order: Order, timestamps: Option<(i64, i64)>) {
+        self.frontier = match order {
+            // That end is the first record of the window's first response, unless `add_match` has
+            // dropped matches and set the frontier itself.
+            Order::NewestFirst => self.frontier.or(timestamps.map(|(first, _)| first)),
+            Order::OldestFirst => timestamps.map(|(_, last)| last),
+        };
     }
 
     /// Records undecodable offsets. Fails if the memory limit is reached.
@@ -161,7 +181,7 @@ impl PartitionSearch {
             window: None,
             frontier: None,
             span: SPAN_INITIAL,
-            undecodable: 0,
+            earlier_undecodable: 0,
             batch_error: None,
         }
     }
@@ -249,7 +269,7 @@ impl PartitionSearch {
         if let Some(head) = self.head() {
             self.frontier = Some(head.consumed.record.timestamp);
         }
-        self.undecodable = self.undecodable();
+        self.earlier_undecodable = self.count_undecodable();
         self.window = None;
     }
 
@@ -260,13 +280,8 @@ impl PartitionSearch {
         }
     }
 
-    /// Removes the offsets before the log start offset from the range. Returns false if the next
-    /// fetch is unaffected.
-    pub fn skip_deleted(&mut self, log_start_offset: i64) -> bool {
-        if log_start_offset <= self.fetch_offset() {
-            return false;
-        }
-
+    /// Removes the offsets before the log start offset from the range.
+    pub fn skip_deleted(&mut self, log_start_offset: i64) {
         self.discard_window();
         if let Some(offsets) = &mut self.offsets {
             // The range only shrinks, and is empty if all of it was deleted. The position stays
@@ -274,7 +289,6 @@ impl PartitionSearch {
             offsets.start = log_start_offset.clamp(offsets.start, offsets.end);
             offsets.position = offsets.position.max(offsets.start);
         }
-        true
     }
 
     /// Returns the offset of the next fetch, which continues the window or starts a new one.
@@ -329,13 +343,7 @@ impl PartitionSearch {
             .window
             .take()
             .unwrap_or_else(|| self.new_window(&fetched));
-
-        // The response can extend past the window. Those batches must not count for the next span.
-        for batch in &fetched.batches {
-            if batch.header.last_offset() < window.offsets.end {
-                window.fetched_bytes += batch.header.size_bytes();
-            }
-        }
+        window.count_fetched_bytes(&fetched);
 
         let unread = window.fetch_offset..window.offsets.end;
         let mut scan = Scan::new(self.name.clone(), unread, options, fetched.batches);
@@ -378,15 +386,7 @@ impl PartitionSearch {
             }
         }
 
-        // The frontier is the timestamp at the end of the window where the search continues. If the
-        // newest records come first, that is the first record of the window's first response,
-        // unless `add_match` has dropped matches and set the frontier itself.
-        let first_timestamp = scan.timestamps.map(|(first, _)| first);
-        let last_timestamp = scan.timestamps.map(|(_, last)| last);
-        window.frontier = match self.order {
-            Order::NewestFirst => window.frontier.or(first_timestamp),
-            Order::OldestFirst => last_timestamp,
-        };
+        window.update_frontier(self.order, scan.timestamps);
         window.fetch_offset = fetched.next_offset;
         if window.is_read() {
             self.span = window.next_span(window_bytes);
@@ -399,9 +399,9 @@ impl PartitionSearch {
 
     /// Counts the undecodable records that the position has passed, so that no record counts on two
     /// pages.
-    fn undecodable(&self) -> u64 {
+    fn count_undecodable(&self) -> u64 {
         let (Some(window), Some(offsets)) = (&self.window, self.offsets) else {
-            return self.undecodable;
+            return self.earlier_undecodable;
         };
 
         let passed = match self.order {
@@ -409,7 +409,7 @@ impl PartitionSearch {
             Order::OldestFirst => window.offsets.start..offsets.position,
         };
 
-        let mut count = self.undecodable;
+        let mut count = self.earlier_undecodable;
         for run in &window.undecodable {
             let start = run.start.max(passed.start);
             let end = run.end.min(passed.end);
@@ -431,7 +431,7 @@ impl PartitionSearch {
             offsets: self.offsets,
             ends_at_open_transaction: self.ends_at_open_transaction,
             searched,
-            undecodable: self.undecodable(),
+            undecodable: self.count_undecodable(),
             batch_error: self.batch_error.clone(),
             missing: self.missing.clone(),
         }
