@@ -155,14 +155,7 @@ async fn watch_descriptors(replicas: &ReplicaManager) {
     loop {
         sleep(WRITE_CHECK_INTERVAL).await;
 
-        let dirs = replicas.log_dirs().clone();
-        let close_and_check = move || {
-            dirs.close_idle_files();
-            has_spare_descriptors()
-        };
-        // A check whose task has panicked or was cancelled proves no shortage, so it counts as
-        // passed.
-        if has_spare_descriptors() || spawn_blocking(close_and_check).await.unwrap_or(true) {
+        if ensure_spare_descriptors(replicas).await {
             failed_checks = 0;
             continue;
         }
@@ -179,17 +172,33 @@ async fn watch_descriptors(replicas: &ReplicaManager) {
     }
 }
 
+/// Closes idle files if the process has no spare file descriptors. Returns whether it has some
+/// afterwards.
+async fn ensure_spare_descriptors(replicas: &ReplicaManager) -> bool {
+    if has_spare_descriptors() {
+        return true;
+    }
+
+    let dirs = replicas.log_dirs().clone();
+    let recheck = spawn_blocking(move || {
+        dirs.close_idle_files();
+        has_spare_descriptors()
+    });
+    // A check whose task has panicked or was cancelled proves no shortage, so it counts as passed.
+    recheck.await.unwrap_or(true)
+}
+
 /// Retries until the controller has accepted the assignment, or the error is permanent.
 async fn retry_until_accepted<F: Future<Output = Result<(), ErrorCode>>>(
     mut send: impl FnMut() -> F,
 ) {
-    while let Err(error) = send().await {
-        if error == ErrorCode::UnsupportedVersion {
+    loop {
+        match send().await {
+            Ok(()) => return,
             // The metadata version of the cluster does not support directory assignments yet.
-            return;
+            Err(ErrorCode::UnsupportedVersion) => return,
+            Err(error) => warn!(error = error.name(), "AssignReplicasToDirs request failed"),
         }
-
-        warn!(error = error.name(), "AssignReplicasToDirs request failed");
         sleep(RETRY_BACKOFF).await;
     }
 }

@@ -194,27 +194,28 @@ impl BrokerRole {
     /// There is no time limit, as by default in Apache Kafka. While no controller responds, clients
     /// should use other brokers.
     pub async fn unfenced(&self, controller: &ControllerLink) -> Result<(), BrokerError> {
-        let membership = self.membership;
-        let mut published = controller.published();
-
-        let mut is_unfenced = pin!(async {
-            tokio::select! {
-                // An error means that the metadata log is closed.
-                unfenced = published.wait_for(|image| membership.is_unfenced_in(image)) => {
-                    unfenced.is_ok()
-                }
-                () = controller.stopped() => false,
-                () = self.failed() => false,
-                () = ottla_tasks::failed() => false,
-            }
-        });
-
+        let mut waiting = pin!(self.wait_until_unfenced(controller));
         loop {
-            match timeout(UNFENCED_REPORT_INTERVAL, &mut is_unfenced).await {
-                Ok(true) => return Ok(()),
-                Ok(false) => return Err(BrokerError::NotUnfenced),
+            match timeout(UNFENCED_REPORT_INTERVAL, &mut waiting).await {
+                Ok(result) => return result,
                 Err(_) => info!("clients are refused until the controller unfences this broker"),
             }
+        }
+    }
+
+    /// Like [`Self::unfenced`], without the periodic log message. Fails if the node stops first.
+    async fn wait_until_unfenced(&self, controller: &ControllerLink) -> Result<(), BrokerError> {
+        let membership = self.membership;
+        let mut images = controller.published();
+
+        tokio::select! {
+            waited = images.wait_for(|image| membership.is_unfenced_in(image)) => match waited {
+                Ok(_image) => Ok(()),
+                Err(_log_closed) => Err(BrokerError::NotUnfenced),
+            },
+            () = controller.stopped() => Err(BrokerError::NotUnfenced),
+            () = self.failed() => Err(BrokerError::NotUnfenced),
+            () = ottla_tasks::failed() => Err(BrokerError::NotUnfenced),
         }
     }
 

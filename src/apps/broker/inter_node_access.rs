@@ -32,36 +32,27 @@ pub(super) fn check(
 ) {
     add_certificate_warnings(config, tls, preflight);
 
-    let image = stored.map(|stored| &stored.image);
-    let stored_voters = image.map_or(0, |image| image.voters.len());
-    let has_other_voters =
-        stored_voters > 1 || config.voters.len() > 1 || config.bootstrap_controllers.len() > 1;
-    // Other voters may be brokers too, and a broker-only node is never the whole cluster.
-    let has_other_brokers = has_other_voters
-        || !config.is_controller
-        || image.is_some_and(ottla_metadata::Image::has_several_brokers);
-
-    // The checks of ACLs and SCRAM passwords need the metadata of the cluster. A newly formatted
-    // node has only its bootstrap records. On an initial voter, these become the metadata of the
-    // cluster. On any other node they say nothing about the cluster, so they are not used.
-    let is_voter = config.is_controller && (stored_voters > 0 || !config.voters.is_empty());
-    let stored = stored.filter(|stored| is_voter || !stored.is_new);
-
     // The outgoing connections that this node needs, each with the key that sets its SASL
     // mechanism.
+    let topology = Topology::of(config, stored);
     let mut links = Vec::new();
-    if !config.is_controller || has_other_voters {
+    if topology.connects_to_controllers {
         links.push((
             config.controller_link(),
             keys::SASL_MECHANISM_CONTROLLER_PROTOCOL,
         ));
     }
-    if config.is_broker && has_other_brokers {
+    if topology.connects_to_brokers {
         links.push((
             config.broker_link(),
             keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL,
         ));
     }
+
+    // The checks of ACLs and SCRAM passwords need the metadata of the cluster. A newly formatted
+    // node has only its bootstrap records. On an initial voter, these become the metadata of the
+    // cluster. On any other node they say nothing about the cluster, so they are not used.
+    let stored = stored.filter(|stored| topology.is_voter || !stored.is_new);
 
     for (link, mechanism_key) in links {
         match link {
@@ -81,6 +72,32 @@ pub(super) fn check(
                 let cause = mechanism.map_or(ProblemCause::Other, login_cause);
                 preflight.problems.push(problem(config, error, cause));
             }
+        }
+    }
+}
+
+/// The place of this node in its cluster, as far as its settings and its disk show it.
+struct Topology {
+    is_voter: bool,
+    connects_to_controllers: bool,
+    connects_to_brokers: bool,
+}
+
+impl Topology {
+    fn of(config: &BrokerConfig, stored: Option<&StoredMetadata>) -> Self {
+        let stored_voters = stored.map_or(0, |stored| stored.image.voters.len());
+        let has_other_voters =
+            stored_voters > 1 || config.voters.len() > 1 || config.bootstrap_controllers.len() > 1;
+        let has_other_controllers = !config.is_controller || has_other_voters;
+
+        // Other controllers may be brokers too.
+        let may_have_other_brokers = has_other_controllers
+            || stored.is_some_and(|stored| stored.image.has_several_brokers());
+
+        Self {
+            is_voter: config.is_controller && (stored_voters > 0 || !config.voters.is_empty()),
+            connects_to_controllers: has_other_controllers,
+            connects_to_brokers: config.is_broker && may_have_other_brokers,
         }
     }
 }

@@ -143,20 +143,7 @@ pub(super) fn open(
         open_observer(config, dirs, metadata_dir, controllers, clock)?
     };
 
-    // Dynamic TLS and SASL settings may be in records that this node does not yet know to be
-    // committed, and it may need them to reach the quorum. `stored_image` includes these records,
-    // but replays the log after the snapshot. That delays the start, so a node without security
-    // skips it.
-    let is_secured =
-        |listener: &Listener| listener.protocol.has_tls() || listener.protocol.has_sasl();
-    let needs_tls = matches!(controllers, Ok(settings) if settings.security.has_tls());
-    let mut newest = match &source {
-        Source::Voter(voter, _) if config.listeners.all.iter().any(is_secured) => {
-            voter.stored_image()
-        }
-        Source::Observer(observer) if needs_tls => observer.stored_image(),
-        _ => source.image(),
-    };
+    let mut newest = newest_local_image(&source, config, controllers);
 
     // The observer needs the dynamic key stores to connect, so apply them before it catches up.
     let controller_tls = DynamicTls::to_controllers(config, controllers);
@@ -174,6 +161,28 @@ pub(super) fn open(
         controller_tls,
         broker_endpoints: endpoints.broker,
     })
+}
+
+/// Returns the metadata from which this node takes its dynamic TLS and SASL settings.
+///
+/// They may be in records that this node does not yet know to be committed, and it may need them to
+/// reach the quorum. `stored_image` includes these records, but replays the log after the snapshot.
+/// That delays the start, so a node without security skips it.
+fn newest_local_image(
+    source: &Source,
+    config: &BrokerConfig,
+    controllers: &PeerSettingsResult,
+) -> Arc<Image> {
+    let is_secured =
+        |listener: &Listener| listener.protocol.has_tls() || listener.protocol.has_sasl();
+    let has_secured_listener = config.listeners.all.iter().any(is_secured);
+    let connects_with_tls = matches!(controllers, Ok(settings) if settings.security.has_tls());
+
+    match source {
+        Source::Voter(voter, _) if has_secured_listener => voter.stored_image(),
+        Source::Observer(observer) if connects_with_tls => observer.stored_image(),
+        _ => source.image(),
+    }
 }
 
 fn socket_timeout(config: &BrokerConfig) -> Duration {

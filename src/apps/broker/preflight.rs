@@ -146,7 +146,8 @@ impl Preflight {
             let config = config.clone();
             move || {
                 let mut preflight = Self::default();
-                let stored = preflight.check_disk(&config);
+                let checked = preflight.check_disk(&config);
+                let stored = preflight.record_refusal(checked).flatten();
                 (preflight, stored)
             }
         });
@@ -178,7 +179,7 @@ impl Preflight {
     /// `ottla zookeeper import`. Its directories are not checked.
     pub async fn run_for_import(config: &Arc<BrokerConfig>, image: Image) -> Self {
         let mut preflight = Self::default();
-        preflight.ok_or_refuse(to_controllers(config));
+        preflight.record_refusal(to_controllers(config));
 
         let stored = StoredMetadata {
             image,
@@ -209,7 +210,7 @@ impl Preflight {
 
         let clock: Arc<dyn Clock> = Arc::new(SystemClock);
         let opened = open_listener_security(config, image, &clock).await;
-        if let Some((security, _)) = self.ok_or_refuse(opened) {
+        if let Some((security, _)) = self.record_refusal(opened) {
             inter_node_access::check(config, stored.as_ref(), &security.tls, &mut self);
         }
 
@@ -218,7 +219,7 @@ impl Preflight {
 
     /// Checks that objects can be written, read and deleted, if tiered storage is enabled.
     async fn check_remote_storage(&mut self, config: &Arc<BrokerConfig>, image: &Image) {
-        self.ok_or_refuse(check_metadata_topic(config, image));
+        self.record_refusal(check_metadata_topic(config, image));
 
         // The access check would fail without the root directory, which only a broker creates. So
         // warn instead. Invalid settings are reported below, when the store is opened.
@@ -240,9 +241,11 @@ impl Preflight {
         let config = config.clone();
         let opened = spawn_blocking(move || Ok(RemoteStore::open_for_tool(&config)?)).await;
         let opened = opened.map_err(BrokerError::from).flatten();
-        let Some(Some(store)) = self.ok_or_refuse(opened) else {
-            // The store could not be opened, or tiered storage is disabled.
-            return;
+        let store = match opened {
+            Ok(Some(store)) => store,
+            // Tiered storage is disabled.
+            Ok(None) => return,
+            Err(refusal) => return self.refusals.push(refusal),
         };
 
         match store.check_access().await {
@@ -257,42 +260,47 @@ impl Preflight {
         }
     }
 
-    /// Checks the directories and the metadata log. Returns the metadata on disk, if the node is
-    /// formatted and it can be read. Blocks.
-    fn check_disk(&mut self, config: &Arc<BrokerConfig>) -> Option<StoredMetadata> {
-        let controllers = self.ok_or_refuse(to_controllers(config));
+    /// Checks the directories and the metadata log. Returns the metadata on disk, or `None` if the
+    /// node is not formatted or has lost records. Blocks.
+    ///
+    /// Returns a refusal as the error if the remaining checks cannot run after it, and records all
+    /// others.
+    fn check_disk(
+        &mut self,
+        config: &Arc<BrokerConfig>,
+    ) -> Result<Option<StoredMetadata>, BrokerError> {
+        let controllers = self.record_refusal(to_controllers(config));
 
         for error in meta_copy::data_dir_errors(config) {
             self.problems
                 .push(PreflightProblem::other(error.to_string()));
         }
-        let dirs = self.ok_or_refuse(check_directories(config))?;
-        let Some(meta) = self.ok_or_refuse(MetaProperties::read(&config.metadata_log_dir))? else {
+        let dirs = check_directories(config)?;
+        let Some(meta) = MetaProperties::read(&config.metadata_log_dir)? else {
             // The node is not formatted.
-            return None;
+            return Ok(None);
         };
 
         // There is a plan only if the metadata log is damaged. If the repair loses records, the
         // node must fetch them from the quorum leader, and the metadata on disk is too incomplete
         // to check.
-        let repair = self.ok_or_refuse(RepairPlan::make(config).map_err(OpenError::from))?;
-        if let Some(plan) = repair {
-            self.ok_or_refuse(plan.check(config).map_err(OpenError::from))?;
+        if let Some(plan) = RepairPlan::make(config).map_err(OpenError::from)? {
+            plan.check(config).map_err(OpenError::from)?;
             if let Some(path) = plan.lost_records() {
                 self.warn_about_damage(path);
-                return None;
+                return Ok(None);
             }
         }
-        let stored = self.ok_or_refuse(StoredMetadata::read(config).map_err(OpenError::from))?;
+        let stored = StoredMetadata::read(config).map_err(OpenError::from)?;
         let image = &stored.image;
 
         if config.is_controller
             && let Some(controllers) = controllers
         {
-            self.ok_or_refuse(image.check_for_controller().map_err(OpenError::from));
+            self.record_refusal(image.check_for_controller().map_err(OpenError::from));
             // No sockets are bound in a dry run, so the endpoints have the configured ports.
             let endpoints = endpoints::registered(config, &[]).controller;
-            self.ok_or_refuse(check_stored_voters(
+            self.record_refusal(check_stored_voters(
                 config,
                 meta.directory_id,
                 image,
@@ -304,7 +312,7 @@ impl Preflight {
             self.check_partitions(config, image, &dirs);
         }
 
-        Some(stored)
+        Ok(Some(stored))
     }
 
     /// Checks the partitions of a broker against the metadata on disk. Blocks.
@@ -317,7 +325,7 @@ impl Preflight {
             // check has only the image, which contains no deletions.
             let has_deleted_any = |_: &BTreeSet<_>| false;
             let checked = dir_identity::check_known_to_cluster(config, image, has_deleted_any);
-            self.ok_or_refuse(checked);
+            self.record_refusal(checked);
         }
 
         let config = effective(&EffectiveConfig::of_file(config.clone()), image);
@@ -327,7 +335,7 @@ impl Preflight {
         let checked = startup::with_load_options(&config, image, now_ms, |options| {
             dirs.check_partitions(options)
         });
-        self.ok_or_refuse(checked);
+        self.record_refusal(checked);
     }
 
     fn warn_about_damage(&mut self, damaged: &Path) {
@@ -338,9 +346,8 @@ impl Preflight {
         ));
     }
 
-    /// Returns the value of a check that has passed. Adds the error of a failed one to the
-    /// refusals.
-    fn ok_or_refuse<T>(&mut self, result: Result<T, impl Into<BrokerError>>) -> Option<T> {
+    /// Adds the error of a failed check to the refusals. Returns the value of one that has passed.
+    fn record_refusal<T>(&mut self, result: Result<T, impl Into<BrokerError>>) -> Option<T> {
         match result {
             Ok(value) => Some(value),
             Err(error) => {

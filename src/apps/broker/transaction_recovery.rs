@@ -85,8 +85,11 @@ pub(super) async fn run(node: &Arc<Node>) {
 
     let recovered = transactional_producers(node).await;
     let reconciled = async {
-        while reconcile(node, &recovered).await.is_err() {
-            sleep(RETRY_INTERVAL).await;
+        loop {
+            match reconcile(node, &recovered).await {
+                Ok(()) => return,
+                Err(_) => sleep(RETRY_INTERVAL).await,
+            }
         }
     };
     if timeout(WAIT_MAX, reconciled).await.is_ok() {
@@ -204,32 +207,21 @@ async fn abort_hanging_transactions(
 
     // Search again, because a coordinator may have written markers since the first search.
     let mut open = transactional_producers(node).await;
-    // The start offset is -1 if the producer has no open transaction in the partition.
     open.retain(|(partition, producer)| {
-        producer.current_txn_start_offset >= 0 && was_recovered(partition, producer)
+        has_open_transaction(producer) && was_recovered(partition, producer)
     });
 
-    let mut result = Ok(());
+    let mut must_check_again = false;
     for (partition, producer) in open {
         let txn = transactions.get(&producer.producer_id);
-        let coordinator_state = match txn {
-            Some(txn) if includes(txn, &partition) => Some(txn.state),
-            _ => None,
-        };
+        match CoordinatorView::of(txn, &partition) {
+            CoordinatorView::Open => {}
 
-        match coordinator_state {
-            // The partition and the coordinator agree that the transaction is open.
-            Some("Ongoing") => {}
+            // The markers may belong to an earlier transaction of this producer. The partition then
+            // rejects its marker and the transaction stays open.
+            CoordinatorView::Completing => must_check_again = true,
 
-            // The coordinator is writing markers, but they may belong to an earlier transaction of
-            // this producer. The partition then rejects its marker and the transaction stays open,
-            // so the caller must check again.
-            Some("PrepareCommit" | "PrepareAbort") => {
-                result = Err(ErrorCode::ConcurrentTransactions)
-            }
-
-            // The transaction hangs: the coordinator will write no marker for it.
-            _ => {
+            CoordinatorView::NotOpen => {
                 // Without the fencing, the producer could commit the rest of its transaction
                 // without these records. If the coordinator does not know the producer in this
                 // epoch, it already rejects such a commit.
@@ -243,7 +235,41 @@ async fn abort_hanging_transactions(
         }
     }
 
-    result
+    if must_check_again {
+        return Err(ErrorCode::ConcurrentTransactions);
+    }
+    Ok(())
+}
+
+/// The state of a producer's transaction in one partition, according to its coordinator.
+#[derive(PartialEq, Eq)]
+enum CoordinatorView {
+    Open,
+    /// The coordinator is writing the commit or abort markers.
+    Completing,
+    /// The coordinator will write no marker to the partition.
+    NotOpen,
+}
+
+impl CoordinatorView {
+    /// `txn` is `None` if no coordinator knows the producer.
+    fn of(txn: Option<&Description>, partition: &TopicPartition) -> Self {
+        let Some(txn) = txn.filter(|txn| includes(txn, partition)) else {
+            return Self::NotOpen;
+        };
+
+        match txn.state {
+            "Ongoing" => Self::Open,
+            "PrepareCommit" | "PrepareAbort" => Self::Completing,
+            _ => Self::NotOpen,
+        }
+    }
+}
+
+/// Returns whether the producer has an open transaction in the partition. Without one, the start
+/// offset is -1.
+fn has_open_transaction(producer: &ProducerSummary) -> bool {
+    producer.current_txn_start_offset >= 0
 }
 
 /// Returns whether the partition has an abort marker for a transaction that the coordinator still
@@ -254,9 +280,9 @@ async fn is_aborted_by_recovery(
     partition: &TopicPartition,
     producer: &ProducerSummary,
 ) -> bool {
-    // A start offset of -1 means that no transaction of the producer is open in the partition.
-    let ends_with_marker = producer.current_txn_start_offset < 0;
-    if txn.state != "Ongoing" || !includes(txn, partition) || !ends_with_marker {
+    let is_open_for_coordinator =
+        CoordinatorView::of(Some(txn), partition) == CoordinatorView::Open;
+    if !is_open_for_coordinator || has_open_transaction(producer) {
         return false;
     }
 

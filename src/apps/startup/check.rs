@@ -216,13 +216,7 @@ impl Findings {
                 self.note("the log directories are not formatted; the first start formats them")
             }
             Ok(None) if preflight.refusals.is_empty() => {
-                for directory in &directories {
-                    // Skip a directory with a damaged `meta.properties`. The preflight reports it,
-                    // with the command that repairs it.
-                    if meta_copy::check(config, directory).is_ok() {
-                        self.add_directory(directory);
-                    }
-                }
+                self.add_intact_directories(config, &directories)
             }
             // The node is formatted but would refuse to start. `add_preflight` reports the reasons,
             // and an "ok" line for its directories would contradict them.
@@ -236,20 +230,35 @@ impl Findings {
 
         // A running node holds the lock of its directories. Its ports must then accept connections;
         // otherwise they must be free.
-        if let Some(process) = directories
+        let running_process = directories
             .iter()
-            .find_map(|directory| lock_holder(directory))
-        {
+            .find_map(|directory| lock_holder(directory));
+        if let Some(process) = running_process {
             self.good(format!("the node is running: {process}"));
             for listener in &config.listeners.all {
                 self.add_listener(listener);
             }
         } else {
             self.good("the node is not running");
-            match runtime.block_on(Listening::bind(config)) {
-                Ok(_) => self.good("the ports of all listeners are free"),
-                Err(error) => self.problem(explain(error).to_string()),
+            self.add_free_ports(config, runtime);
+        }
+    }
+
+    /// Reports each directory, unless its `meta.properties` is damaged. The preflight reports
+    /// those, with the command that repairs them.
+    fn add_intact_directories(&mut self, config: &BrokerConfig, directories: &[PathBuf]) {
+        for directory in directories {
+            if meta_copy::check(config, directory).is_ok() {
+                self.add_directory(directory);
             }
+        }
+    }
+
+    /// Checks that the ports of a stopped node can be bound.
+    fn add_free_ports(&mut self, config: &Arc<BrokerConfig>, runtime: &Runtime) {
+        match runtime.block_on(Listening::bind(config)) {
+            Ok(_) => self.good("the ports of all listeners are free"),
+            Err(error) => self.problem(explain(error).to_string()),
         }
     }
 

@@ -51,17 +51,16 @@ where
     ) -> fmt::Result {
         // DEBUG and TRACE lines are never suppressed.
         let is_detail = *event.metadata().level() > Level::INFO;
-        let held_back = if is_detail || event.metadata().target() == AUTHORIZER {
-            Some(0)
-        } else {
-            self.recent.lock().admit(event_hash(event), Instant::now())
-        };
+        if is_detail || event.metadata().target() == AUTHORIZER {
+            return self.format.format_event(context, writer, event);
+        }
 
-        match held_back {
+        let verdict = self.recent.lock().record(event_hash(event), Instant::now());
+        match verdict {
             // Nothing is written for a suppressed line, not even a line break.
-            None => Ok(()),
-            Some(0) => self.format.format_event(context, writer, event),
-            Some(count) => {
+            Verdict::Suppress => Ok(()),
+            Verdict::Write => self.format.format_event(context, writer, event),
+            Verdict::WriteWithCount(count) => {
                 let mut line = String::new();
                 self.format
                     .format_event(context, Writer::new(&mut line), event)?;
@@ -80,6 +79,15 @@ fn with_count(line: &str, count: u32) -> String {
     } else {
         format!("{line} held_back={count}")
     }
+}
+
+/// What to do with one occurrence of a line.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Write,
+    /// Write it with the number of equal lines that were suppressed in the previous window.
+    WriteWithCount(u32),
+    Suppress,
 }
 
 #[derive(Default)]
@@ -106,22 +114,28 @@ impl Window {
 }
 
 impl RecentLines {
-    /// Returns `None` if the line must be suppressed, otherwise the number of equal lines
-    /// suppressed since the last written one.
-    fn admit(&mut self, hash: u64, now: Instant) -> Option<u32> {
+    /// Counts an occurrence of the line with this hash, and decides whether it is written.
+    fn record(&mut self, hash: u64, now: Instant) -> Verdict {
         let Some(window) = self.windows.get_mut(&hash) else {
             self.track(hash, now);
-            return Some(0);
+            return Verdict::Write;
         };
 
         if window.is_over(now) {
-            let held_back = window.lines.saturating_sub(EQUAL_LINES_MAX);
+            let suppressed = window.lines.saturating_sub(EQUAL_LINES_MAX);
             *window = Window::new(now);
-            return Some(held_back);
+            return match suppressed {
+                0 => Verdict::Write,
+                count => Verdict::WriteWithCount(count),
+            };
         }
 
         window.lines = window.lines.saturating_add(1);
-        (window.lines <= EQUAL_LINES_MAX).then_some(0)
+        if window.lines <= EQUAL_LINES_MAX {
+            Verdict::Write
+        } else {
+            Verdict::Suppress
+        }
     }
 
     /// Starts the window of a new line, unless too many lines have a current window.
@@ -219,13 +233,16 @@ mod tests {
         let started = Instant::now();
 
         let written = (0..100)
-            .filter(|_| recent.admit(1, started).is_some())
+            .filter(|_| recent.record(1, started) != Verdict::Suppress)
             .count();
         assert_eq!(written, 3);
 
-        assert_eq!(recent.admit(2, started), Some(0));
-        assert_eq!(recent.admit(1, started + WINDOW), Some(97));
-        assert_eq!(recent.admit(1, started + WINDOW), Some(0));
+        assert_eq!(recent.record(2, started), Verdict::Write);
+        assert_eq!(
+            recent.record(1, started + WINDOW),
+            Verdict::WriteWithCount(97)
+        );
+        assert_eq!(recent.record(1, started + WINDOW), Verdict::Write);
 
         assert_eq!(
             with_count("WARN it fails", 97),
@@ -239,10 +256,10 @@ mod tests {
         let mut recent = RecentLines::default();
         let started = Instant::now();
 
-        let many = (0..10_000).all(|text| recent.admit(text, started) == Some(0));
+        let many = (0..10_000).all(|text| recent.record(text, started) == Verdict::Write);
         assert!(many && recent.windows.len() == REMEMBERED_MAX);
 
-        recent.admit(20_000, started + WINDOW);
+        recent.record(20_000, started + WINDOW);
         assert_eq!(recent.windows.len(), 1, "those of before are forgotten");
     }
 }

@@ -11,19 +11,19 @@
 
 use std::io::{Write as _, stdout};
 use std::path::{Path, PathBuf};
-use std::pin::pin;
+use std::pin::Pin;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, anyhow, bail};
 use ottla_broker::{Broker, Environment, Listening, NodeState, NodeStatus, open_probes};
 use ottla_config::{Address, BrokerConfig, Settings as _, StartError, keys};
 use ottla_offline::system_error::explain;
 use ottla_offline::{config, full_disk};
 use ottla_tasks::spawn_blocking;
 use tokio::signal::unix::{Signal, SignalKind, signal};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Sleep, sleep, timeout};
 use tracing::{error, info, warn};
 
 use super::banner::Banner;
@@ -32,6 +32,15 @@ use super::container::claim::Claim;
 use super::directories::{ConfigSource, prepare_directories};
 use super::logging::{self, LogFormat};
 use super::{kubernetes, open_file_limit, systemd, with_console};
+
+/// Signals within this interval count as one. A signal can arrive twice if it is sent to the
+/// process and to its process group, or if a wrapper process forwards it from the terminal.
+const DUPLICATE_SIGNAL_INTERVAL: Duration = Duration::from_secs(1);
+
+const BANNER_WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Exit code that shells report for a process terminated by SIGTERM.
+const EXIT_STOPPED_AT_ONCE: i32 = 143;
 
 #[derive(clap::Args, Default)]
 pub struct Serve {
@@ -54,8 +63,8 @@ pub struct Serve {
     /// Read the configuration from environment variables such as KAFKA_LOG_RETENTION_HOURS and
     /// CLUSTER_ID, like the container images of Apache Kafka. This is the default if
     /// OTTLA_CONTAINER=true and no file is given.
-    #[arg(long, conflicts_with_all = ["properties", "config"])]
-    container: bool,
+    #[arg(id = "container", long = "container", conflicts_with_all = ["properties", "config"])]
+    reads_variables: bool,
     /// Format of the log lines on standard error.
     #[arg(long, value_enum, default_value_t)]
     log_format: LogFormat,
@@ -74,7 +83,7 @@ impl Serve {
     /// not run in container mode.
     pub fn container(&self) -> Container {
         match self.file() {
-            None if self.container || Container::is_image() => self.container_of_process(),
+            None if self.reads_variables || Container::is_image() => self.translate_variables(),
             // A start script in the image may pass the file of a broker that expects ZooKeeper. It
             // is translated only without overrides, because one of them could name a different
             // ZooKeeper.
@@ -85,7 +94,8 @@ impl Serve {
         }
     }
 
-    fn container_of_process(&self) -> Container {
+    /// Translates the environment variables of this process to settings.
+    fn translate_variables(&self) -> Container {
         let mut container = Container::of_process();
 
         // As in Bitnami's image, a controller without quorum settings starts a new quorum by
@@ -125,23 +135,29 @@ impl Serve {
             return ConfigSource::Variables(container);
         }
 
-        // A file without `process.roles`, `log.dirs` and `log.dir` does not describe a cluster.
-        // The node then uses its default directory and cluster id.
-        let names_directories = ["process.roles", "log.dirs", "log.dir"]
+        // Settings without any of these keys describe no cluster. The node then uses its default
+        // directory and cluster id.
+        let has_roles_or_log_dirs = ["process.roles", "log.dirs", "log.dir"]
             .iter()
             .any(|key| config.is_set(key));
 
-        match self.file() {
-            Some(file) if names_directories => ConfigSource::File(file),
-            // Command-line overrides can also set these keys, so check that the container has
-            // settings of its own.
-            None if names_directories && container.is_configured() => {
-                ConfigSource::Variables(container)
-            }
-            // Even with the default directory, variables can specify the cluster id, topics or
-            // SCRAM users.
-            None if container.describes_cluster() => ConfigSource::Variables(container),
-            _ => ConfigSource::Nothing,
+        if let Some(file) = self.file() {
+            return if has_roles_or_log_dirs {
+                ConfigSource::File(file)
+            } else {
+                ConfigSource::Nothing
+            };
+        }
+
+        // Command-line overrides can also set these keys, so the container must have settings of
+        // its own.
+        let container_defines_node = has_roles_or_log_dirs && container.is_configured();
+        // Even with the default directory, variables can specify the cluster id, topics or SCRAM
+        // users.
+        if container_defines_node || container.describes_cluster() {
+            ConfigSource::Variables(container)
+        } else {
+            ConfigSource::Nothing
         }
     }
 }
@@ -165,20 +181,24 @@ pub(super) fn run_with(log_format: LogFormat, start: impl FnOnce() -> Result<()>
 
     let exit_code = match start() {
         Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            match log_format {
-                LogFormat::Text => logging::print_line(&why.to_string()),
-                // In JSON format, the error is a log line as well, so programs that parse the log
-                // can read it.
-                LogFormat::Json => error!("{why}"),
-            }
-            kubernetes::write_termination_message(&why.to_string());
+        Err(error) => {
+            report_fatal_error(&error.to_string(), log_format);
             ExitCode::FAILURE
         }
     };
 
     logging::flush();
     exit_code
+}
+
+fn report_fatal_error(message: &str, log_format: LogFormat) {
+    match log_format {
+        LogFormat::Text => logging::print_line(message),
+        // In JSON format, the error is a log line as well, so programs that parse the log can read
+        // it.
+        LogFormat::Json => error!("{message}"),
+    }
+    kubernetes::write_termination_message(message);
 }
 
 /// Runs a node until it stops. `agent` is the address at which the Kubernetes operator Strimzi
@@ -197,12 +217,53 @@ pub(super) fn run_node(
 
     let runtime =
         ottla_broker::threads().map_err(|error| anyhow!("failed to start threads: {error}"))?;
-    let ended = runtime.block_on(serve(Arc::new(config), source, agent));
+    let result = runtime.block_on(run_phases(Arc::new(config), source, agent));
 
     // The runtime is not dropped, because threads may still use it after an interrupted startup. It
     // ends with the process.
     std::mem::forget(runtime);
-    ended
+    result
+}
+
+/// Runs the three phases of a node: it opens its logs, joins the cluster, and serves clients. A
+/// stop signal can end each of them.
+async fn run_phases(
+    config: Arc<BrokerConfig>,
+    source: ConfigSource<'_>,
+    agent: Option<Address>,
+) -> Result<()> {
+    let mut signals = SignalListener::register()
+        .map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
+    let probes = open_probes(&config, agent).await?;
+    systemd::notify(systemd::STARTING);
+    let mut deadline = StartupDeadline::start(&config);
+
+    let (broker, mut claim) = tokio::select! {
+        opened = open(config.clone(), source, probes.status.clone()) => opened?,
+        error = deadline.expired() => return Err(error),
+        signal = signals.next() => abandon_startup(signal),
+    };
+    let broker = join_cluster(broker, &config, deadline, &mut signals).await?;
+
+    if let Some(container) = source.container() {
+        broker.create_missing_topics(&container.topics).await;
+    }
+    print_banner(&config, &broker).await;
+    systemd::notify(systemd::READY);
+
+    let cause = serve_until_shutdown(&broker, &mut claim, &probes.status, &mut signals).await;
+
+    probes.status.set(NodeState::ShuttingDown);
+    close(broker, &mut signals).await;
+    claim.release().await;
+
+    match cause {
+        ShutdownCause::Signal => Ok(()),
+        ShutdownCause::Failure => bail!(
+            "the node stopped after a fatal error; see the log{}",
+            full_disks(&config)
+        ),
+    }
 }
 
 /// Opens the node up to the point where it can register. Also returns its claim of ZooKeeper, which
@@ -235,81 +296,74 @@ async fn open(
     Ok((broker, claim))
 }
 
-/// Runs the three phases of a node: it opens its logs, joins the cluster, and serves clients. A
-/// stop signal can end each of them.
-async fn serve(
-    config: Arc<BrokerConfig>,
-    source: ConfigSource<'_>,
-    agent: Option<Address>,
-) -> Result<()> {
-    let mut stop = StopSignals::listen()
-        .map_err(|error| anyhow!("failed to register signal handlers: {error}"))?;
-    let probes = open_probes(&config, agent).await?;
-    systemd::notify(systemd::STARTING);
+/// Ends the process while the node is still opening its logs. It exits without dropping the
+/// runtime, because threads that wait for other nodes would panic.
+fn abandon_startup(signal: StopSignal) -> ! {
+    let name = signal.name();
+    logging::print_line(&format!("received {name} before the node was ready"));
+    exit_at_once()
+}
 
-    let limit_ms = config.get(keys::SERVER_MAX_STARTUP_TIME_MS).unsigned_abs();
-    let mut startup_limit = pin!(sleep(Duration::from_millis(limit_ms)));
-    let too_slow =
-        || anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)");
-
-    let (mut broker, mut claim) = tokio::select! {
-        () = &mut startup_limit => return Err(too_slow()),
-        opened = open(config.clone(), source, probes.status.clone()) => opened?,
-        name = stop.next() => {
-            // Exit without dropping the runtime, because threads that wait for other nodes would
-            // panic.
-            logging::print_line(&format!("received {name} before the node was ready"));
+/// Registers the node and opens its client ports. The logs are already open, so after an error or a
+/// stop signal this closes the node cleanly. A signal then ends the process.
+async fn join_cluster(
+    mut broker: Broker,
+    config: &BrokerConfig,
+    mut deadline: StartupDeadline,
+    signals: &mut SignalListener,
+) -> Result<Broker> {
+    let joined = tokio::select! {
+        joined = broker.serve_clients() => joined.map_err(explain),
+        error = deadline.expired() => Err(error),
+        signal = signals.next() => {
+            log_shutdown(signal);
+            close(broker, signals).await;
             exit_at_once();
         }
     };
 
-    // The logs are open from here on, so a signal must trigger a clean shutdown that closes them.
-    let ready = tokio::select! {
-        ready = broker.serve_clients() => ready.map_err(explain),
-        () = startup_limit => Err(too_slow()),
-        name = stop.next() => {
-            info!(signal = name, "shutting down; a further SIGINT stops immediately");
-            close(broker, &mut stop).await;
-            exit_at_once();
-        }
-    };
-
-    if let Err(why) = ready {
-        close(broker, &mut stop).await;
-        bail!("{why}{}", full_disks(&config));
+    if let Err(error) = joined {
+        close(broker, signals).await;
+        bail!("{error}{}", full_disks(config));
     }
+    Ok(broker)
+}
 
-    if let Some(container) = source.container() {
-        broker.create_missing_topics(&container.topics).await;
-    }
-    print_banner(&config, &broker).await;
-    systemd::notify(systemd::READY);
+/// Why a node that serves clients shuts down.
+enum ShutdownCause {
+    Signal,
+    /// The node has failed, or has lost its claim of ZooKeeper.
+    Failure,
+}
 
-    let failed = tokio::select! {
-        name = stop.next() => {
-            info!(signal = name, "shutting down; a further SIGINT stops immediately");
-            false
+/// Waits until the node must shut down, and logs why.
+async fn serve_until_shutdown(
+    broker: &Broker,
+    claim: &mut Claim,
+    status: &NodeStatus,
+    signals: &mut SignalListener,
+) -> ShutdownCause {
+    tokio::select! {
+        signal = signals.next() => {
+            log_shutdown(signal);
+            ShutdownCause::Signal
         }
         why = claim.lost() => {
             error!("{why}");
-            true
+            ShutdownCause::Failure
         }
-        () = run_until_failure(&broker, &probes.status) => {
+        () = report_readiness_until_failure(broker, status) => {
             error!("fatal error; shutting down");
-            true
+            ShutdownCause::Failure
         }
-    };
+    }
+}
 
-    probes.status.set(NodeState::ShuttingDown);
-    close(broker, &mut stop).await;
-    claim.release().await;
-
-    ensure!(
-        !failed,
-        "the node stopped after a fatal error; see the log{}",
-        full_disks(&config)
+fn log_shutdown(signal: StopSignal) {
+    info!(
+        signal = signal.name(),
+        "shutting down; a further SIGINT stops immediately"
     );
-    Ok(())
 }
 
 async fn print_banner(config: &BrokerConfig, broker: &Broker) {
@@ -325,15 +379,18 @@ async fn print_banner(config: &BrokerConfig, broker: &Broker) {
 
     // Avoid `println!`, which panics if standard output is a file on a full disk or a closed pipe.
     // A pipe can also be full.
-    let printed = spawn_blocking(move || writeln!(stdout(), "{text}"));
-    // The results are those of the timeout, the task and the write. Only a failed write is logged.
-    if let Ok(Ok(Err(error))) = timeout(BANNER_WAIT_MAX, printed).await {
+    let print_task = spawn_blocking(move || writeln!(stdout(), "{text}"));
+    let Ok(Ok(write_result)) = timeout(BANNER_WAIT_MAX, print_task).await else {
+        // The output is blocked, or the task has panicked. The node does not need the banner.
+        return;
+    };
+    if let Err(error) = write_result {
         warn!(%error, "failed to print the addresses of the node");
     }
 }
 
 /// Keeps the readiness probe up to date, and resolves when the node has failed.
-async fn run_until_failure(broker: &Broker, status: &NodeStatus) {
+async fn report_readiness_until_failure(broker: &Broker, status: &NodeStatus) {
     tokio::select! {
         () = broker.failed() => {}
         // The report ends when the node is ready. After that, only a failure is left to wait for.
@@ -342,12 +399,12 @@ async fn run_until_failure(broker: &Broker, status: &NodeStatus) {
 }
 
 /// Closes the node cleanly. A further SIGINT ends the process immediately.
-async fn close(broker: Broker, stop: &mut StopSignals) {
+async fn close(broker: Broker, signals: &mut SignalListener) {
     systemd::notify(systemd::STOPPING);
-    let first_signal = Instant::now();
+    let shutdown_start = Instant::now();
     tokio::select! {
         () = broker.close() => info!("stopped"),
-        () = stop.interrupted(first_signal) => {
+        () = signals.further_interrupt(shutdown_start) => {
             error!("stopped immediately; logs will be recovered at the next start");
             exit_at_once();
         }
@@ -364,17 +421,49 @@ fn full_disks(config: &BrokerConfig) -> String {
     full_disk::report(&config::directories(config))
 }
 
-/// Signals within this interval count as one. A signal can arrive twice if it is sent to the
-/// process and to its process group, or if a wrapper process forwards it from the terminal.
-const SAME_SIGNAL: Duration = Duration::from_secs(1);
+/// The limit `server.max.startup.time.ms`, which covers opening the logs and joining the cluster
+/// together.
+struct StartupDeadline {
+    limit_ms: u64,
+    timer: Pin<Box<Sleep>>,
+}
 
-const BANNER_WAIT_MAX: Duration = Duration::from_secs(1);
+impl StartupDeadline {
+    fn start(config: &BrokerConfig) -> Self {
+        let limit_ms = config.get(keys::SERVER_MAX_STARTUP_TIME_MS).unsigned_abs();
+        let timer = Box::pin(sleep(Duration::from_millis(limit_ms)));
+        Self { limit_ms, timer }
+    }
 
-/// Exit code that shells report for a process terminated by SIGTERM.
-const EXIT_STOPPED_AT_ONCE: i32 = 143;
+    /// Waits for the deadline, and returns the error with which the start fails.
+    async fn expired(&mut self) -> anyhow::Error {
+        self.timer.as_mut().await;
+
+        let limit_ms = self.limit_ms;
+        anyhow!("the node was not ready within {limit_ms} ms (server.max.startup.time.ms)")
+    }
+}
+
+/// A signal that stops the node.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum StopSignal {
+    Terminate,
+    Interrupt,
+    Hangup,
+}
+
+impl StopSignal {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Terminate => "SIGTERM",
+            Self::Interrupt => "SIGINT",
+            Self::Hangup => "SIGHUP",
+        }
+    }
+}
 
 /// Streams of the signals that Apache Kafka's JVM handles.
-struct StopSignals {
+struct SignalListener {
     terminate: Signal,
     interrupt: Signal,
     /// `None` if the process was started with `nohup`.
@@ -384,8 +473,8 @@ struct StopSignals {
     quit: Signal,
 }
 
-impl StopSignals {
-    fn listen() -> std::io::Result<Self> {
+impl SignalListener {
+    fn register() -> std::io::Result<Self> {
         let ignores_hangup = ottla_base::platform::ignores_hangup();
 
         let terminate = signal(SignalKind::terminate())?;
@@ -405,25 +494,31 @@ impl StopSignals {
         })
     }
 
-    /// Waits for a SIGINT that is not a duplicate of the first signal.
-    async fn interrupted(&mut self, first: Instant) {
+    /// Waits for a SIGINT that is not a duplicate of the signal that started the shutdown.
+    async fn further_interrupt(&mut self, shutdown_start: Instant) {
         loop {
-            let name = self.next().await;
-            if name == "SIGINT" && first.elapsed() >= SAME_SIGNAL {
+            let signal = self.next().await;
+            let is_duplicate = shutdown_start.elapsed() < DUPLICATE_SIGNAL_INTERVAL;
+            if signal == StopSignal::Interrupt && !is_duplicate {
                 return;
             }
         }
     }
 
-    /// Waits for the next signal that stops the node, and returns its name.
-    async fn next(&mut self) -> &'static str {
+    /// Waits for the next signal that stops the node.
+    async fn next(&mut self) -> StopSignal {
         loop {
             tokio::select! {
-                _ = self.terminate.recv() => return "SIGTERM",
-                _ = self.interrupt.recv() => return "SIGINT",
-                Some(()) = async { self.hangup.as_mut()?.recv().await } => return "SIGHUP",
+                _ = self.terminate.recv() => return StopSignal::Terminate,
+                _ = self.interrupt.recv() => return StopSignal::Interrupt,
+                Some(()) = recv_if_handled(&mut self.hangup) => return StopSignal::Hangup,
                 _ = self.quit.recv() => info!("ignored SIGQUIT: Ottla has no thread dump"),
             }
         }
     }
+}
+
+/// Waits for a signal. Returns `None` at once if the process does not handle it.
+async fn recv_if_handled(stream: &mut Option<Signal>) -> Option<()> {
+    stream.as_mut()?.recv().await
 }

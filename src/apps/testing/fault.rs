@@ -131,13 +131,14 @@ impl Faults {
         self.0.lock().clear();
     }
 
-    /// Returns the action of the oldest fault that matches a request. Decrements the fault's
-    /// remaining count if `counts` returns true.
-    pub fn take(
+    /// Returns the action of the oldest fault that matches a request. If `uses_up` returns true for
+    /// that action, the request counts towards the fault's limit, and the last one removes the
+    /// fault.
+    pub fn trigger(
         &self,
         broker_id: i32,
         api: &str,
-        counts: impl FnOnce(Action) -> bool,
+        uses_up: impl FnOnce(Action) -> bool,
     ) -> Option<Action> {
         let mut faults = self.0.lock();
 
@@ -146,11 +147,12 @@ impl Faults {
         let index = faults.iter().position(matches)?;
         let action = faults[index].action;
 
-        if counts(action) {
-            match &mut faults[index].remaining {
-                Some(1) => drop(faults.remove(index)),
-                Some(remaining) => *remaining -= 1,
-                None => {}
+        if uses_up(action)
+            && let Some(remaining) = &mut faults[index].remaining
+        {
+            *remaining -= 1;
+            if *remaining == 0 {
+                drop(faults.remove(index));
             }
         }
 

@@ -61,11 +61,11 @@ impl FaultyService {
 
         // An incremental Fetch does not use up an error, because the client receives the error only
         // in the full fetch that follows.
-        let counts = |action| match action {
+        let uses_up = |action| match action {
             Action::Error(_) => !error_response::is_incremental_fetch(&header, &body),
             _ => true,
         };
-        let action = self.faults.take(self.broker_id, row.name, counts)?;
+        let action = self.faults.trigger(self.broker_id, row.name, uses_up)?;
 
         let response = match action {
             Action::DropRequest => {

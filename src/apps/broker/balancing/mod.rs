@@ -26,7 +26,7 @@ use ottla_config::{Address, SettingError};
 use ottla_metadata::Image;
 use ottla_peers::PeerSettings;
 use ottla_peers::brokers::Connector;
-use tokio::sync::watch;
+use tokio::sync::watch::{self, error::RecvError};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::{info, warn};
 
@@ -53,11 +53,8 @@ pub async fn run(node: Arc<Node>, peers: Result<PeerSettings, SettingError>) {
     let node_id = node.config.node_id;
 
     loop {
-        let is_closed = images
-            .wait_for(|image| is_needed(image, node_id))
-            .await
-            .is_err();
-        if is_closed {
+        let waited = wait_until(&mut images, |image| is_needed(image, node_id)).await;
+        if waited.is_err() {
             return;
         }
 
@@ -66,7 +63,7 @@ pub async fn run(node: Arc<Node>, peers: Result<PeerSettings, SettingError>) {
             peers: &peers,
             client: None,
             driver: None,
-            is_ottla: BTreeMap::new(),
+            runs_ottla: BTreeMap::new(),
             last_error: None,
         };
 
@@ -100,6 +97,29 @@ fn lower_brokers(image: &Image, node_id: i32) -> BTreeSet<Registration> {
         .collect()
 }
 
+/// Waits for an image that meets the condition. Fails if the metadata log is closed.
+async fn wait_until(
+    images: &mut watch::Receiver<Arc<Image>>,
+    condition: impl FnMut(&Arc<Image>) -> bool,
+) -> Result<(), RecvError> {
+    images.wait_for(condition).await?;
+    Ok(())
+}
+
+/// Waits until `deadline`, or until the metadata no longer matches `triggers`. Fails if the
+/// metadata log is closed.
+async fn wait_for_trigger(
+    images: &mut watch::Receiver<Arc<Image>>,
+    triggers: &Triggers,
+    deadline: Instant,
+) -> Result<(), RecvError> {
+    let changed = wait_until(images, |image| Triggers::of(image) != *triggers);
+    match timeout_at(deadline, changed).await {
+        Ok(result) => result,
+        Err(_elapsed) => Ok(()),
+    }
+}
+
 /// The state of the task while there is work.
 struct Task<'a> {
     node: &'a Node,
@@ -109,7 +129,7 @@ struct Task<'a> {
     /// `None` while another broker is the driver.
     driver: Option<Driver>,
     /// Caches for each broker with a lower id whether it runs Ottla.
-    is_ottla: BTreeMap<Registration, bool>,
+    runs_ottla: BTreeMap<Registration, bool>,
     /// The error of the previous round, so that a repeated error is logged only once.
     last_error: Option<String>,
 }
@@ -123,10 +143,7 @@ struct Failure {
 impl Task<'_> {
     /// Returns when no work is left or this broker is not active. Fails if the metadata log is
     /// closed.
-    async fn run(
-        &mut self,
-        images: &mut watch::Receiver<Arc<Image>>,
-    ) -> Result<(), watch::error::RecvError> {
+    async fn run(&mut self, images: &mut watch::Receiver<Arc<Image>>) -> Result<(), RecvError> {
         let node_id = self.node.config.node_id;
 
         loop {
@@ -142,50 +159,47 @@ impl Task<'_> {
             // Abandon the round if this broker is no longer active, or if the brokers with lower
             // ids change. A newly unfenced one may become the driver and start a round of its own.
             // A newly fenced one may never answer the request that `step` is waiting for.
-            let is_election_outdated = |image: &Arc<Image>| {
+            let election_outdated = wait_until(images, |image| {
                 image.active_broker(node_id).is_none() || lower_brokers(image, node_id) != lower
-            };
-            let outdated = images
-                .wait_for(is_election_outdated)
-                .map(|image| image.map(drop));
+            });
             let result = tokio::select! {
                 result = self.step(&image, &lower) => result,
-                result = outdated => {
-                    result?;
+                waited = election_outdated => {
+                    waited?;
                     continue;
                 }
             };
 
-            let is_urgent = self.publish(result);
-
-            // Pause for as long as the round took, so that the slow rounds of a large cluster take
-            // at most half of the time, within the limits of the interval. A step before the
-            // driver's own `next_round` would only observe the cluster, so wait for that time too.
-            let mut earliest = start + (start.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX);
-            if let Some(driver) = &self.driver {
-                earliest = earliest.max(driver.next_round());
+            let has_urgent_work = leaves_urgent_work(&result);
+            match result {
+                Ok(progress) => self.publish_progress(progress.as_ref()),
+                Err(failure) => self.publish_failure(failure),
             }
 
-            // Without urgent work, the next round waits for a relevant change, or for the maximum
-            // interval.
-            if !is_urgent {
-                let changed = images
-                    .wait_for(|image| Triggers::of(image) != triggers)
-                    .map(|image| image.map(drop));
-                if let Ok(result) = timeout_at(start + INTERVAL_MAX, changed).await {
-                    result?;
-                }
+            let earliest = self.earliest_next_round(start);
+            if !has_urgent_work {
+                wait_for_trigger(images, &triggers, start + INTERVAL_MAX).await?;
             }
 
             // Even urgent work waits until `earliest`. If no work is left, the next iteration
             // returns.
-            let is_done = images
-                .wait_for(|image| !is_needed(image, node_id))
-                .map(drop);
             tokio::select! {
                 () = sleep_until(earliest) => {}
-                () = is_done => {}
+                _ = wait_until(images, |image| !is_needed(image, node_id)) => {}
             }
+        }
+    }
+
+    /// Returns the earliest time for the round after the one that began at `start`.
+    fn earliest_next_round(&self, start: Instant) -> Instant {
+        // Pause for as long as the round took, so that the slow rounds of a large cluster take at
+        // most half of the time, within the limits of the interval.
+        let after_pause = start + (start.elapsed() * 2).clamp(INTERVAL_MIN, INTERVAL_MAX);
+
+        match &self.driver {
+            // A step before the driver's own `next_round` would only observe the cluster.
+            Some(driver) => after_pause.max(driver.next_round()),
+            None => after_pause,
         }
     }
 
@@ -195,59 +209,55 @@ impl Task<'_> {
         image: &Image,
         lower: &BTreeSet<Registration>,
     ) -> Result<Option<Progress>, Failure> {
-        let client = self.client(image).await?;
+        let client = self.ensure_connected(image).await?;
 
-        self.is_ottla.retain(|broker, _| lower.contains(broker));
-        for broker in lower {
-            if self.is_ottla(&client, *broker).await? {
-                self.driver = None;
-                return Ok(None);
-            }
+        let other_driver = self.find_ottla_broker(&client, lower).await?;
+        if other_driver.is_some() {
+            self.driver = None;
+            return Ok(None);
         }
 
-        let driver = self.driver.get_or_insert_with(|| {
+        if self.driver.is_none() {
             info!("balancer runs on this broker");
-            let state = BalancerState::default();
-            self.node.activity.set_balancer(Some(state));
-            Driver::new(Role::Broker(self.node.config.node_id))
-        });
+            self.node
+                .activity
+                .set_balancer(Some(BalancerState::default()));
+        }
+        let node_id = self.node.config.node_id;
+        let driver = self
+            .driver
+            .get_or_insert_with(|| Driver::new(Role::Broker(node_id)));
 
         let progress = driver.step(&client).await?;
         Ok(Some(progress))
     }
 
-    /// Returns whether a broker runs Ottla. It requests an activity report, the broker's statistics
-    /// for Ottla's tools, which is an API that Apache Kafka does not have.
-    async fn is_ottla(
+    /// Returns the first of `brokers` that runs Ottla. Probes those that are not in the cache yet,
+    /// and removes all other brokers from it.
+    async fn find_ottla_broker(
         &mut self,
         client: &Client,
-        broker: Registration,
-    ) -> Result<bool, ClientError> {
-        if let Some(is_ottla) = self.is_ottla.get(&broker) {
-            return Ok(*is_ottla);
+        brokers: &BTreeSet<Registration>,
+    ) -> Result<Option<Registration>, ClientError> {
+        self.runs_ottla.retain(|broker, _| brokers.contains(broker));
+
+        for &broker in brokers {
+            let cached = self.runs_ottla.get(&broker).copied();
+            let runs_ottla = match cached {
+                Some(runs_ottla) => runs_ottla,
+                None => probe_for_ottla(client, broker.broker_id).await?,
+            };
+            self.runs_ottla.insert(broker, runs_ottla);
+
+            if runs_ottla {
+                return Ok(Some(broker));
+            }
         }
-
-        // The client may still have a connection to the previous process of this broker, with the
-        // API versions of that process. It would judge by these versions, without sending the
-        // activity request. This request fails on such a stale connection.
-        client.api_versions(Some(broker.broker_id)).await?;
-
-        let report = client
-            .activity(broker.broker_id, &Query::default(), REQUEST_TIMEOUT)
-            .await;
-        let is_ottla = match report {
-            // A broker that responds with an error code, such as a denial, knows the request.
-            Err(ClientError::Api(_)) => true,
-            // `None` means that the broker does not support the request.
-            report => report?.is_some(),
-        };
-
-        self.is_ottla.insert(broker, is_ottla);
-        Ok(is_ottla)
+        Ok(None)
     }
 
     /// Returns the client, and connects it to the inter-broker listener of this node if necessary.
-    async fn client(&mut self, image: &Image) -> Result<Arc<Client>, Failure> {
+    async fn ensure_connected(&mut self, image: &Image) -> Result<Arc<Client>, Failure> {
         if let Some(client) = &self.client {
             return Ok(client.clone());
         }
@@ -294,33 +304,57 @@ impl Task<'_> {
         Ok(client)
     }
 
-    /// Stores the result of a step for the commands and the metrics. Returns whether the next step
-    /// should follow soon.
-    fn publish(&mut self, result: Result<Option<Progress>, Failure>) -> bool {
-        let previous_error = self.last_error.take();
+    /// Stores the progress of a step for the commands and the metrics. It is `None` if another
+    /// broker is the driver.
+    fn publish_progress(&mut self, progress: Option<&Progress>) {
+        self.last_error = None;
+        self.node
+            .activity
+            .set_balancer(progress.map(balancer_state));
+    }
 
-        match result {
-            Ok(progress) => {
-                let state = progress.as_ref().map(balancer_state);
-                self.node.activity.set_balancer(state);
-                // `None` means that another broker is the driver. A step is unsettled if it has
-                // executed actions or postponed its round. It is not driving if it was only allowed
-                // to observe. In both cases, work may be left.
-                progress.is_some_and(|progress| !progress.is_settled || !progress.is_driving)
-            }
-            Err(failure) => {
-                if previous_error.as_ref() != Some(&failure.message) {
-                    warn!(error = failure.message, "round of the balancer failed");
-                }
-
-                let mut state = self.node.activity.balancer().unwrap_or_default();
-                state.activity.error = Some(failure.message.clone());
-                self.node.activity.set_balancer(Some(state));
-                self.last_error = Some(failure.message);
-
-                failure.is_temporary
-            }
+    /// Adds the error of a step to the state that the commands and the metrics show.
+    fn publish_failure(&mut self, failure: Failure) {
+        if self.last_error.as_ref() != Some(&failure.message) {
+            warn!(error = failure.message, "round of the balancer failed");
         }
+
+        let mut state = self.node.activity.balancer().unwrap_or_default();
+        state.activity.error = Some(failure.message.clone());
+        self.node.activity.set_balancer(Some(state));
+        self.last_error = Some(failure.message);
+    }
+}
+
+/// Returns whether the next step should follow soon after one with this result.
+fn leaves_urgent_work(result: &Result<Option<Progress>, Failure>) -> bool {
+    match result {
+        // A step is unsettled if it has executed actions or postponed its round. It is not driving
+        // if it was only allowed to observe. In both cases, work may be left.
+        Ok(Some(progress)) => !progress.is_settled || !progress.is_driving,
+        // Another broker is the driver.
+        Ok(None) => false,
+        Err(failure) => failure.is_temporary,
+    }
+}
+
+/// Asks a broker whether it runs Ottla. It requests an activity report, the broker's statistics for
+/// Ottla's tools, which is an API that Apache Kafka does not have.
+async fn probe_for_ottla(client: &Client, broker_id: i32) -> Result<bool, ClientError> {
+    // The client may still have a connection to the previous process of this broker, with the API
+    // versions of that process. It would judge by these versions, without sending the activity
+    // request. This request fails on such a stale connection.
+    client.api_versions(Some(broker_id)).await?;
+
+    let response = client
+        .activity(broker_id, &Query::default(), REQUEST_TIMEOUT)
+        .await;
+    match response {
+        // `None` means that the broker does not support the request.
+        Ok(report) => Ok(report.is_some()),
+        // A broker that responds with an error code, such as a denial, knows the request.
+        Err(ClientError::Api(_)) => Ok(true),
+        Err(error) => Err(error),
     }
 }
 

@@ -124,13 +124,9 @@ impl Triggers {
             .collect();
 
         let mut throttles = Vec::new();
-        let mut watch = |resource: ConfigResource, keys: &[&str]| {
-            for key in keys {
-                throttles.push(image.configs.value(&resource, key).map(str::to_owned));
-            }
-        };
         for id in image.brokers.keys() {
-            watch(ConfigResource::broker(*id), &BROKER_KEYS);
+            let resource = ConfigResource::broker(*id);
+            throttles.extend(BROKER_KEYS.map(|key| config_value(image, &resource, key)));
         }
 
         let mut moving = Vec::new();
@@ -141,9 +137,10 @@ impl Triggers {
             };
             moving.extend(topic.partitions.get(&moved.partition).cloned());
 
-            // The directives are sorted by topic, so this watches each topic once.
+            // The directives are sorted by topic, so this adds each topic once.
             if previous_topic_id != Some(topic.id) {
-                watch(ConfigResource::topic(&*topic.name), &TOPIC_KEYS);
+                let resource = ConfigResource::topic(&*topic.name);
+                throttles.extend(TOPIC_KEYS.map(|key| config_value(image, &resource, key)));
                 previous_topic_id = Some(topic.id);
             }
         }
@@ -155,6 +152,10 @@ impl Triggers {
             throttles,
         }
     }
+}
+
+fn config_value(image: &Image, resource: &ConfigResource, key: &str) -> Option<String> {
+    image.configs.value(resource, key).map(str::to_owned)
 }
 
 /// Returns the partition that a config moves to other brokers or to another log directory.

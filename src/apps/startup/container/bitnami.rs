@@ -215,51 +215,21 @@ impl Variables {
 
     /// Adds the login modules of a SASL listener, and the SCRAM credentials of its users.
     fn add_logins(&self, container: &mut Container, listener: &str) -> Result<()> {
-        let is_named_in =
-            |key| split(container.get(key)).any(|name| name.eq_ignore_ascii_case(listener));
-        let is_controller = is_named_in("controller.listener.names");
-        // Without `inter.broker.listener.name`, that listener is named after its protocol.
-        let is_inter_broker = is_named_in("inter.broker.listener.name")
-            || is_named_in("security.inter.broker.protocol");
+        let accounts = self.accounts(container, listener)?;
 
-        // The nodes log in to each other as this user.
-        let node_user = if is_controller {
-            self.user("CONTROLLER", "controller_user")
-        } else if is_inter_broker {
-            self.user("INTER_BROKER", "user")
-        } else {
-            None
-        };
-
-        // Clients must not be able to log in to a controller.
-        let mut users = if is_controller {
-            BTreeMap::new()
-        } else {
-            self.clients()?
-        };
-        users.extend(node_user);
-
-        // The most specific setting applies: that of the listener, the mechanism with which nodes
-        // log in to a controller, the broker-wide list, and finally the default.
         let mechanisms_key = format!("listener.name.{listener}.{MECHANISMS}");
-        let controller_mechanism = if is_controller {
-            container.get("sasl.mechanism.controller.protocol")
-        } else {
-            None
-        };
         let mechanisms = container
             .get(&mechanisms_key)
-            .or(controller_mechanism)
-            .or(container.get(MECHANISMS))
-            .unwrap_or(DEFAULT_MECHANISMS)
+            .unwrap_or_else(|| inherited_mechanisms(container, listener))
             .to_owned();
         container.set_default(&mechanisms_key, &mechanisms);
 
         for mechanism in split(Some(&mechanisms)) {
             let jaas_key = jaas_key(listener, mechanism);
             let module = if mechanism == "PLAIN" {
-                let has_users =
-                    !users.is_empty() || self.has_jaas_file || container.get(&jaas_key).is_some();
+                let has_users = !accounts.users.is_empty()
+                    || self.has_jaas_file
+                    || container.get(&jaas_key).is_some();
                 ensure!(
                     has_users,
                     "listener {} has no users. Set KAFKA_CLIENT_USERS and KAFKA_CLIENT_PASSWORDS, \
@@ -267,22 +237,20 @@ impl Variables {
                      KAFKA_CONTROLLER_PASSWORD",
                     listener.to_uppercase()
                 );
-                login_module("plain.PlainLoginModule", node_user, &users)
+                login_module(
+                    "plain.PlainLoginModule",
+                    accounts.node_user,
+                    &accounts.users,
+                )
             } else if mechanism.starts_with("SCRAM") {
-                // The credential below separates its fields by commas, so a comma would cut the
-                // password short.
-                ensure!(
-                    node_user.is_none_or(|(_, password)| !password.contains(',')),
-                    "with SCRAM, KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD must \
-                     not contain a comma"
-                );
-                for (name, password) in &users {
-                    let credential = format!("{mechanism}=[name={name},password={password}]");
-                    container.format.add_scram.push(credential);
-                }
-
+                let credentials = accounts.scram_credentials(mechanism)?;
+                container.format.add_scram.extend(credentials);
                 // SCRAM users are stored in the metadata, so the login module lists none.
-                login_module("scram.ScramLoginModule", node_user, &BTreeMap::new())
+                login_module(
+                    "scram.ScramLoginModule",
+                    accounts.node_user,
+                    &BTreeMap::new(),
+                )
             } else {
                 // The variables hold only passwords, which other mechanisms do not use.
                 continue;
@@ -294,6 +262,29 @@ impl Variables {
         }
 
         Ok(())
+    }
+
+    /// Returns the users that the variables define for a listener.
+    fn accounts(&self, container: &Container, listener: &str) -> Result<Accounts<'_>> {
+        // Clients must not be able to log in to a controller.
+        if is_named_in(container, "controller.listener.names", listener) {
+            let node_user = self.user("CONTROLLER", "controller_user");
+            let users = node_user.into_iter().collect();
+            return Ok(Accounts { node_user, users });
+        }
+
+        // Without `inter.broker.listener.name`, that listener is named after its protocol.
+        let is_inter_broker = is_named_in(container, "inter.broker.listener.name", listener)
+            || is_named_in(container, "security.inter.broker.protocol", listener);
+        let node_user = if is_inter_broker {
+            self.user("INTER_BROKER", "user")
+        } else {
+            None
+        };
+
+        let mut users = self.clients()?;
+        users.extend(node_user);
+        Ok(Accounts { node_user, users })
     }
 
     /// Returns the user in `KAFKA_<role>_USER` and `KAFKA_<role>_PASSWORD`, if the password is set.
@@ -315,6 +306,50 @@ impl Variables {
 
         Ok(names.into_iter().zip(passwords).collect())
     }
+}
+
+/// The users of one SASL listener.
+struct Accounts<'a> {
+    /// The nodes log in to each other as this user.
+    node_user: Option<User<'a>>,
+    /// The passwords of all users by name, including `node_user`.
+    users: BTreeMap<&'a str, &'a str>,
+}
+
+impl Accounts<'_> {
+    /// Returns the argument of `--add-scram` for each user.
+    fn scram_credentials(&self, mechanism: &str) -> Result<Vec<String>> {
+        // A credential separates its fields by commas, so a comma would cut the password short.
+        ensure!(
+            self.node_user
+                .is_none_or(|(_, password)| !password.contains(',')),
+            "with SCRAM, KAFKA_INTER_BROKER_PASSWORD and KAFKA_CONTROLLER_PASSWORD must not \
+             contain a comma"
+        );
+
+        let credentials = self
+            .users
+            .iter()
+            .map(|(name, password)| format!("{mechanism}=[name={name},password={password}]"));
+        Ok(credentials.collect())
+    }
+}
+
+/// Returns the SASL mechanisms of a listener without a setting of its own. The most specific value
+/// applies: the mechanism with which nodes log in to a controller, the broker-wide list, and
+/// finally the default.
+fn inherited_mechanisms<'a>(container: &'a Container, listener: &str) -> &'a str {
+    if is_named_in(container, "controller.listener.names", listener)
+        && let Some(mechanism) = container.get("sasl.mechanism.controller.protocol")
+    {
+        return mechanism;
+    }
+    container.get(MECHANISMS).unwrap_or(DEFAULT_MECHANISMS)
+}
+
+/// Returns whether the list in the setting `key` contains the name of the listener.
+fn is_named_in(container: &Container, key: &str, listener: &str) -> bool {
+    split(container.get(key)).any(|name| name.eq_ignore_ascii_case(listener))
 }
 
 /// Returns whether the settings of a node without static voters refer to other controllers.

@@ -77,6 +77,24 @@ struct Renewal {
     ended: oneshot::Receiver<()>,
 }
 
+impl Renewal {
+    /// Starts the thread. The future of the login is not `Send`, so it cannot be a task.
+    fn spawn(client: ClaimClient) -> Result<Self> {
+        let (conflict_sender, conflict) = oneshot::channel();
+        let (ended_sender, ended) = oneshot::channel();
+        let runtime = Handle::current();
+
+        thread::Builder::new()
+            .name("zookeeper-claim".to_owned())
+            .spawn(move || {
+                runtime.block_on(client.renew(conflict_sender));
+                drop(ended_sender);
+            })?;
+
+        Ok(Self { conflict, ended })
+    }
+}
+
 impl Claim {
     /// Waits for ZooKeeper. Fails unless this node is its only broker.
     pub async fn acquire(zookeeper: &ClientConfig, config: &BrokerConfig) -> Result<Self> {
@@ -110,19 +128,9 @@ impl Claim {
              refuse further brokers"
         );
 
-        let (conflict_sender, conflict) = oneshot::channel();
-        let (ended_sender, ended) = oneshot::channel();
-        let runtime = Handle::current();
-        // The future of the login is not `Send`, so it cannot be a task.
-        thread::Builder::new()
-            .name("zookeeper-claim".to_owned())
-            .spawn(move || {
-                runtime.block_on(client.renew(conflict_sender));
-                drop(ended_sender);
-            })?;
-
+        let renewal = Renewal::spawn(client)?;
         Ok(Self {
-            renewal: Some(Renewal { conflict, ended }),
+            renewal: Some(renewal),
         })
     }
 
@@ -295,23 +303,16 @@ impl ClaimClient {
 
         loop {
             match self.check().await {
-                // Another process has the ephemeral znode. It may be a killed predecessor of this
-                // one, whose znode remains until its session expires. That takes at most one and a
-                // half session timeouts, because ZooKeeper rounds up. If the znode outlasts three
-                // timeouts, its process is alive.
-                Ok(Some(Conflict::Running)) => {
-                    let session_timeout = match &self.session {
-                        Some(session) => session.session_timeout,
-                        None => SESSION_TIMEOUT,
-                    };
-                    let expiry = *expiry.get_or_insert_with(|| {
+                // The other process may be a killed predecessor of this one, whose ephemeral znode
+                // remains until its session expires.
+                Ok(Some(Conflict::Running)) => match expiry {
+                    None => {
                         info!("waiting for the ZooKeeper session of another process to expire");
-                        Instant::now() + 3 * session_timeout
-                    });
-                    if Instant::now() > expiry {
-                        return Ok(Some(Conflict::Running));
+                        expiry = Some(Instant::now() + self.session_expiry_max());
                     }
-                }
+                    Some(expiry) if Instant::now() > expiry => return Ok(Some(Conflict::Running)),
+                    Some(_) => {}
+                },
 
                 Ok(conflict) => return Ok(conflict),
                 Err(error) if start.elapsed() > CONNECT_WAIT_MAX => {
@@ -329,11 +330,26 @@ impl ClaimClient {
         }
     }
 
+    /// Returns the time after which the ephemeral znode of a killed process is certainly gone.
+    /// ZooKeeper rounds up, and so needs at most one and a half session timeouts. This allows twice
+    /// that.
+    fn session_expiry_max(&self) -> Duration {
+        let session_timeout = match &self.session {
+            Some(session) => session.session_timeout,
+            None => SESSION_TIMEOUT,
+        };
+        3 * session_timeout
+    }
+
     /// Repeats the check until there is a conflict, or the receiver is dropped. The node continues
     /// while ZooKeeper is unavailable.
     async fn renew(mut self, mut sender: oneshot::Sender<Conflict>) {
-        // The timeout is the pause between two checks. The loop ends when `closed` resolves first.
-        while timeout(CHECK_INTERVAL, sender.closed()).await.is_err() {
+        loop {
+            let is_released = timeout(CHECK_INTERVAL, sender.closed()).await.is_ok();
+            if is_released {
+                break;
+            }
+
             if let Ok(Some(conflict)) = self.check().await {
                 let _ = sender.send(conflict);
                 return;

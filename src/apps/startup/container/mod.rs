@@ -254,22 +254,17 @@ impl Container {
         }
 
         let lines = variables.remove(PROPERTIES).unwrap_or_default();
-        for line in lines.lines().filter(|line| !line.trim().is_empty()) {
-            let (key, value) = ottla_offline::config::parse_override(line).context(PROPERTIES)?;
-            self.set(&key, &value, PROPERTIES);
-        }
+        self.add_properties(&lines)?;
 
         let bitnami = bitnami::Variables::take(&mut variables)?;
         for (name, value) in variables {
             self.add_variable(name, value);
         }
 
-        // If several variables set one key, the last one in the list applies. `false` sorts first,
-        // so the order is `KAFKA_CFG_*`, then `KAFKA_*` as in all other images, and then
-        // `OTTLA_PROPERTIES`, which holds the `config` of the Helm chart.
+        // If several variables set one key, the last one in the list applies.
         self.settings
             .variables
-            .sort_by_key(|(name, ..)| (name == PROPERTIES, !name.starts_with(BITNAMI_PREFIX)));
+            .sort_by_key(|(name, ..)| Precedence::of(name));
 
         // Only KRaft has `process.roles`, so a container without it may be configured for
         // ZooKeeper.
@@ -278,6 +273,15 @@ impl Container {
         }
         if let Some(bitnami) = bitnami {
             bitnami.translate(self)?;
+        }
+        Ok(())
+    }
+
+    /// Adds the settings in the value of [`PROPERTIES`].
+    fn add_properties(&mut self, lines: &str) -> Result<()> {
+        for line in lines.lines().filter(|line| !line.trim().is_empty()) {
+            let (key, value) = ottla_offline::config::parse_override(line).context(PROPERTIES)?;
+            self.set(&key, &value, PROPERTIES);
         }
         Ok(())
     }
@@ -355,6 +359,29 @@ impl Container {
             if key.ends_with(".replication.factor") || key.ends_with(".min.isr") {
                 self.set_default(key, value);
             }
+        }
+    }
+}
+
+/// The kinds of variables that can set the same key, from the lowest precedence to the highest.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum Precedence {
+    /// `KAFKA_CFG_*`.
+    Bitnami,
+    /// `KAFKA_*`, as in all other images.
+    Kafka,
+    /// `OTTLA_PROPERTIES`, which holds the `config` of the Helm chart.
+    Properties,
+}
+
+impl Precedence {
+    fn of(variable: &str) -> Self {
+        if variable == PROPERTIES {
+            Self::Properties
+        } else if variable.starts_with(BITNAMI_PREFIX) {
+            Self::Bitnami
+        } else {
+            Self::Kafka
         }
     }
 }

@@ -70,30 +70,18 @@ fn add_controller(container: &mut Container) {
     const NAME: &str = "LOCAL_CONTROLLER";
     const PROTOCOL_MAP: &str = "listener.security.protocol.map";
 
-    // The variables of both keys are removed. An id of -1 asks Apache Kafka to generate one.
-    let broker_id = container.take("broker.id");
-    let node_id = container.take("node.id");
-    let id = match broker_id.or(node_id) {
-        Some(id) if id != "-1" => id,
-        _ => GENERATED_ID.to_string(),
-    };
-    // The entry in the file cannot be removed, so override it to agree with `node.id`.
-    if container.file_values.contains_key("broker.id") {
-        container.set("broker.id", &id, "KAFKA_BROKER_ID");
-    }
-    container.set("node.id", &id, "KAFKA_BROKER_ID");
+    let id = replace_broker_id(container);
 
     // Append the controller listener to both lists. Port 0 lets the system choose a free port.
     let default_listeners =
         listeners_for_advertised(container).unwrap_or("PLAINTEXT://:9092".to_owned());
-    let list = |key, default| container.get(key).unwrap_or(default).trim_end_matches(',');
-    let listeners = format!(
-        "{},{NAME}://localhost:0",
-        list("listeners", default_listeners.as_str())
+    let listeners = append_to_list(
+        container.get("listeners").unwrap_or(&default_listeners),
+        &format!("{NAME}://localhost:0"),
     );
-    let protocols = format!(
-        "{},{NAME}:PLAINTEXT",
-        list(PROTOCOL_MAP, DEFAULT_PROTOCOL_MAP)
+    let protocols = append_to_list(
+        container.get(PROTOCOL_MAP).unwrap_or(DEFAULT_PROTOCOL_MAP),
+        &format!("{NAME}:PLAINTEXT"),
     );
 
     container.set("listeners", &listeners, ORIGIN);
@@ -102,6 +90,28 @@ fn add_controller(container: &mut Container) {
     container.set("controller.listener.names", NAME, ORIGIN);
     let voters = format!("{id}@localhost:0");
     container.set("controller.quorum.voters", &voters, ORIGIN);
+}
+
+/// Replaces the variables of `broker.id` and `node.id` by one `node.id`, and returns it.
+fn replace_broker_id(container: &mut Container) -> String {
+    let broker_id = container.take("broker.id");
+    let node_id = container.take("node.id");
+    let id = match broker_id.or(node_id) {
+        // An id of -1 asks Apache Kafka to generate one.
+        Some(id) if id != "-1" => id,
+        _ => GENERATED_ID.to_string(),
+    };
+
+    // The entry in the file cannot be removed, so override it to agree with `node.id`.
+    if container.file_values.contains_key("broker.id") {
+        container.set("broker.id", &id, "KAFKA_BROKER_ID");
+    }
+    container.set("node.id", &id, "KAFKA_BROKER_ID");
+    id
+}
+
+fn append_to_list(list: &str, item: &str) -> String {
+    format!("{},{item}", list.trim_end_matches(','))
 }
 
 /// Derives the default of `listeners` from `KAFKA_ADVERTISED_LISTENERS`, as Confluent's image does:

@@ -58,7 +58,7 @@ impl<'a> ConfigSource<'a> {
 /// Returns the cluster id with which startup formats the log directories; `None` if they are
 /// already formatted. Writes nothing.
 ///
-/// Formatting requires that `cluster_id_if_may_format` succeeds, and that all directories are empty
+/// Formatting requires that `check_may_format` succeeds, and that all directories are empty
 /// or have only the files of an interrupted format (decision 1). If the node has no configuration,
 /// the directories may contain other files, but no logs.
 pub(super) fn plan_format(
@@ -106,7 +106,7 @@ fn plan_for_formatted_node(
     }
 
     // Complete an interrupted format, if this node is allowed to format itself.
-    if cluster_id_if_may_format(config, source).is_ok()
+    if check_may_format(config, source).is_ok()
         && let Some(cluster_id) = interrupted_format(config, formatted)
     {
         return Ok(Some(cluster_id));
@@ -127,15 +127,21 @@ fn plan_for_new_node(
     source: ConfigSource<'_>,
     directories: &[PathBuf],
 ) -> Result<String> {
-    let cluster_id = match cluster_id_if_may_format(config, source)? {
-        Some(id) => id.to_owned(),
-        None => uuid_to_string(ottla_base::ids::random_id()),
-    };
+    check_may_format(config, source)?;
 
-    if !are_new(directories, source.is_configured()) {
+    let is_unused: fn(&Path) -> bool = if source.is_configured() {
+        has_only_format_files
+    } else {
+        |dir| !has_logs(dir)
+    };
+    if !are_new(directories, is_unused) {
         return Err(not_empty(directories, source));
     }
-    Ok(cluster_id)
+
+    match configured_cluster_id(source) {
+        Some(id) => Ok(id.to_owned()),
+        None => Ok(uuid_to_string(ottla_base::ids::random_id())),
+    }
 }
 
 fn is_formatted(dir: &Path) -> bool {
@@ -168,8 +174,7 @@ fn interrupted_format(config: &BrokerConfig, formatted: &Path) -> Option<String>
     // The disk of the metadata log may also just be unmounted. A broker that has run has left files
     // in its data directories, which tells the two cases apart. A dedicated controller may never
     // write to them, so its unused directories prove nothing.
-    let must_be_empty = true;
-    if !config.is_broker || !are_new(&config::directories(config), must_be_empty) {
+    if !config.is_broker || !are_new(&config::directories(config), has_only_format_files) {
         return None;
     }
 
@@ -233,7 +238,7 @@ fn not_a_directory(config: &BrokerConfig, path: &Path) -> SettingError {
 /// Fails if a formatted directory has a different cluster id than the one that the container's
 /// environment specifies.
 fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
-    let Some(expected) = cluster_id(source) else {
+    let Some(expected) = configured_cluster_id(source) else {
         return Ok(());
     };
     let Ok(Some(meta)) = MetaProperties::read(formatted) else {
@@ -251,14 +256,11 @@ fn check_cluster_id(formatted: &Path, source: ConfigSource<'_>) -> Result<()> {
 }
 
 /// Fails if the node must not format its directories itself, because it may belong to an existing
-/// cluster. Otherwise returns the configured cluster id, or `None` if the caller must generate one.
+/// cluster.
 ///
 /// Quorum settings that list only this node do not prove that it is the only node: other brokers
 /// and controllers may have joined later.
-fn cluster_id_if_may_format<'a>(
-    config: &BrokerConfig,
-    source: ConfigSource<'a>,
-) -> Result<Option<&'a str>> {
+fn check_may_format(config: &BrokerConfig, source: ConfigSource<'_>) -> Result<()> {
     // A controller without quorum settings that listens only on loopback addresses is a cluster of
     // its own.
     let has_quorum_settings =
@@ -268,37 +270,37 @@ fn cluster_id_if_may_format<'a>(
         .controller()
         .all(|listener| is_loopback(&listener.host));
     if config.is_controller && !has_quorum_settings && is_local {
-        return Ok(cluster_id(source));
+        return Ok(());
     }
 
-    let what_to_do = match source {
-        // The settings do not say whether this controller starts a quorum or joins one.
-        ConfigSource::Variables(container)
-            if config.is_controller
-                && config.voters.is_empty()
-                && !container.format.has_quorum_option() =>
-        {
-            QUORUM_ADVICE.to_owned()
-        }
-
-        // The images of Apache Kafka, Confluent and Bitnami format a container automatically, and
-        // Compose files rely on that. All nodes need the same cluster id, so only a sole voter may
-        // generate it.
-        ConfigSource::Variables(container) => {
-            let is_only_voter =
-                config.is_controller && (config.voters.len() == 1 || container.format.standalone);
-            if is_only_voter || container.cluster_id.is_some() {
-                return Ok(cluster_id(source));
-            }
-            "Set the variable CLUSTER_ID, the same on each node".to_owned()
-        }
-
-        ConfigSource::Nothing | ConfigSource::File(_) => format_advice(config, source),
+    let Some(container) = source.container() else {
+        return Err(may_belong_to_cluster(&format_advice(config, source)));
     };
 
-    bail!(
+    // The images of Apache Kafka, Confluent and Bitnami format a container automatically, and
+    // Compose files rely on that. But the settings must say whether a controller starts a quorum or
+    // joins one.
+    if config.is_controller && config.voters.is_empty() && !container.format.has_quorum_option() {
+        return Err(may_belong_to_cluster(QUORUM_ADVICE));
+    }
+
+    // All nodes need the same cluster id, so only a sole voter may generate it.
+    let is_only_voter =
+        config.is_controller && (config.voters.len() == 1 || container.format.standalone);
+    if !is_only_voter && container.cluster_id.is_none() {
+        return Err(may_belong_to_cluster(
+            "Set the variable CLUSTER_ID, the same on each node",
+        ));
+    }
+
+    Ok(())
+}
+
+/// Returns the error for a new node that must not format itself.
+fn may_belong_to_cluster(advice: &str) -> anyhow::Error {
+    anyhow!(
         "No `meta.properties` found in the log dirs, and this node may belong to an existing \
-         cluster: is a disk not mounted? {what_to_do}"
+         cluster: is a disk not mounted? {advice}"
     )
 }
 
@@ -325,25 +327,22 @@ fn is_loopback(host: &str) -> bool {
 }
 
 /// Returns the cluster id that the variables of the container specify.
-fn cluster_id(source: ConfigSource<'_>) -> Option<&str> {
+fn configured_cluster_id(source: ConfigSource<'_>) -> Option<&str> {
     source.container()?.cluster_id.as_deref()
 }
 
-/// Returns whether the directories have never been used by a node. Unless `must_be_empty` is set,
-/// they may contain other files than logs.
-fn are_new(directories: &[PathBuf], must_be_empty: bool) -> bool {
+/// Returns whether the directories have never been used by a node. `is_unused` judges one of them
+/// by its contents.
+fn are_new(directories: &[PathBuf], is_unused: fn(&Path) -> bool) -> bool {
     // With several directories, an unreadable one may be a failed disk that holds data. With a
     // single one, formatting reports the error.
     let are_readable = directories.len() == 1 || directories.iter().all(|dir| can_be_used(dir));
-    let is_new = |dir: &PathBuf| {
-        if must_be_empty {
-            is_empty_except(dir, is_from_formatting)
-        } else {
-            !has_logs(dir)
-        }
-    };
+    are_readable && directories.iter().all(|dir| is_unused(dir))
+}
 
-    are_readable && directories.iter().all(is_new)
+/// Like [`is_empty`], but also allows the files that an interrupted format leaves behind.
+fn has_only_format_files(dir: &Path) -> bool {
+    is_empty_except(dir, is_from_formatting)
 }
 
 /// Returns whether a subdirectory contains a log segment.
