@@ -279,18 +279,7 @@ impl History {
     /// Returns a series up to the latest interval. It starts later than its range if the node has
     /// not run that long.
     pub fn series(&self, name: &SeriesName, range: Range) -> Series {
-        let entries = self.subjects.get(&name.metric.subject());
-        let entry = entries.and_then(|entries| match &name.subject {
-            Some(subject) => entries.named.get(subject),
-            None => Some(&entries.unnamed),
-        });
-        let points = entry
-            .and_then(|entry| entry.series.get(&name.metric))
-            .map(|ranges| &ranges[range as usize]);
-        let unknown_until_ms = match entry {
-            Some(entry) => entry.unknown_until_ms,
-            None => entries.and_then(|entries| entries.overflowed_ms),
-        };
+        let (points, unknown_until_ms) = self.stored_points(name, range);
 
         let step_ms = range.step_ms();
         let last_step = self.latest_ms / step_ms;
@@ -315,6 +304,27 @@ impl History {
             values: (first_step..=last_step).map(value_at).collect(),
         }
     }
+
+    /// Returns the stored values of a series, and the time up to which its samples may have been
+    /// dropped.
+    fn stored_points(&self, name: &SeriesName, range: Range) -> (Option<&Points>, Option<i64>) {
+        let Some(entries) = self.subjects.get(&name.metric.subject()) else {
+            return (None, None);
+        };
+        let entry = match &name.subject {
+            Some(subject) => entries.named.get(subject),
+            None => Some(&entries.unnamed),
+        };
+        let Some(entry) = entry else {
+            return (None, entries.overflowed_ms);
+        };
+
+        let points = entry
+            .series
+            .get(&name.metric)
+            .map(|ranges| &ranges[range as usize]);
+        (points, entry.unknown_until_ms)
+    }
 }
 
 impl Entries {
@@ -338,7 +348,11 @@ impl Entries {
 
             // Either way, a subject overflows: the removed one, or that of this sample.
             if self.named.len() >= entries_max && may_replace {
-                may_replace = self.remove_lightest(sample.weight / REPLACEMENT_FACTOR, time_ms);
+                if let Some(lightest) = self.replaceable_by(sample.weight, time_ms) {
+                    self.named.remove(&lightest);
+                } else {
+                    may_replace = false;
+                }
                 self.overflowed_ms = Some(time_ms);
             }
 
@@ -360,23 +374,16 @@ impl Entries {
         self.unnamed.record(sample, time_ms);
     }
 
-    /// Removes the entry with the lowest weight if that is below `weight_max`. Returns whether it
-    /// did.
-    fn remove_lightest(&mut self, weight_max: f64, time_ms: i64) -> bool {
-        let lightest = self
+    /// Returns the name of the lightest entry, if a subject of this weight is busy enough to
+    /// replace it.
+    fn replaceable_by(&self, weight: f64, time_ms: i64) -> Option<String> {
+        let (lowest_weight, name) = self
             .named
             .iter()
             .map(|(name, entry)| (entry.weight_at(time_ms), name))
-            .min_by(|(a, _), (b, _)| a.total_cmp(b));
+            .min_by(|(a, _), (b, _)| a.total_cmp(b))?;
 
-        match lightest {
-            Some((weight, name)) if weight < weight_max => {
-                let name = name.clone();
-                self.named.remove(&name);
-                true
-            }
-            _ => false,
-        }
+        (lowest_weight < weight / REPLACEMENT_FACTOR).then(|| name.clone())
     }
 }
 

@@ -33,15 +33,17 @@ impl Rebalances {
         }
         shorten(&mut rebalance.reason);
 
-        // The count includes the new rebalance.
-        let mut group_count = 1;
-        self.latest_first.retain(|older| {
-            if older.group != rebalance.group {
-                return true;
-            }
-            group_count += 1;
-            group_count <= GROUP_REBALANCES_MAX
-        });
+        // If the group has reached its limit, its oldest rebalance makes room for the new one.
+        let displaced = self
+            .latest_first
+            .iter()
+            .enumerate()
+            .filter(|(_, older)| older.group == rebalance.group)
+            .map(|(index, _)| index)
+            .nth(GROUP_REBALANCES_MAX - 1);
+        if let Some(index) = displaced {
+            self.latest_first.remove(index);
+        }
 
         self.latest_first.truncate(REBALANCES_MAX - 1);
         self.latest_first.push_front(rebalance);

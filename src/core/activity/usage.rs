@@ -59,14 +59,19 @@ impl UsageTable {
 
     /// Removes the client ids that were unused for a day, and the principals that have none left.
     pub fn expire(&mut self, now_ms: i64) {
-        self.client_ids = 0;
-        self.principals.retain(|_, usage| {
-            usage
+        for principal in self.principals.values_mut() {
+            principal
                 .by_client_id
                 .retain(|_, usage| now_ms - usage.last_seen_ms < DAY_MS);
-            self.client_ids += usage.by_client_id.len();
-            !usage.by_client_id.is_empty()
-        });
+        }
+        self.principals
+            .retain(|_, principal| !principal.by_client_id.is_empty());
+
+        self.client_ids = self
+            .principals
+            .values()
+            .map(|principal| principal.by_client_id.len())
+            .sum();
     }
 }
 

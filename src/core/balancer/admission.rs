@@ -39,6 +39,14 @@ enum Role {
     NewCoordinator,
 }
 
+/// The slots of the running moves and of those that have been admitted so far.
+#[derive(Default)]
+struct Occupancy {
+    all: Slots,
+    /// Repairs compete only with each other, because other moves may be numerous and slow.
+    repairs: Slots,
+}
+
 /// The slots that a set of moves occupies.
 #[derive(Default)]
 struct Slots {
@@ -62,16 +70,13 @@ pub(crate) fn admit(
     history: &History,
 ) -> Vec<PlannedMove> {
     let model = &planner.model;
-    let mut slots = Slots::default();
-    // Repairs compete only with each other, because other moves may be numerous and slow.
-    let mut repair_slots = Slots::default();
-
+    let mut occupancy = Occupancy::default();
     for part in running.owned_parts(model) {
-        let roles = running_roles(part);
-        slots.take(&roles, part.size_bytes);
-        if likely_cause(model, part) == Cause::Repair {
-            repair_slots.take(&roles, part.size_bytes);
-        }
+        occupancy.take(
+            likely_cause(model, part),
+            &running_roles(part),
+            part.size_bytes,
+        );
     }
 
     // Copies change leaders too, so elections come last. `Cause` is ordered from the most urgent to
@@ -83,9 +88,7 @@ pub(crate) fn admit(
 
     let mut started = Vec::new();
     for (index, change) in moves {
-        let is_repair = change.cause == Cause::Repair;
-        let is_reserved = is_repair && repair_slots.move_count < RESERVED_REPAIRS;
-        let is_full = slots.move_count >= MOVES_MAX && !is_reserved;
+        let is_full = occupancy.is_full(change.cause);
         let waits_for_copies = change.cause == Cause::Leaders && is_copying;
         // The moves are sorted by priority, so the same condition would stop all later ones.
         if is_full || waits_for_copies {
@@ -102,15 +105,13 @@ pub(crate) fn admit(
         // These two waits end by themselves, so they are not reported. The cleanup deletes the
         // record of the partition's previous move; only then is the observation certain to show its
         // outcome.
-        let competing = if is_repair { &repair_slots } else { &slots };
-        if ownership.awaits_cleanup(part) || !competing.has_room(&roles, part.size_bytes) {
+        if ownership.awaits_cleanup(part)
+            || !occupancy.has_room(change.cause, &roles, part.size_bytes)
+        {
             continue;
         }
 
-        slots.take(&roles, part.size_bytes);
-        if is_repair {
-            repair_slots.take(&roles, part.size_bytes);
-        }
+        occupancy.take(change.cause, &roles, part.size_bytes);
         started.push((*index, change.clone()));
     }
 
@@ -184,6 +185,30 @@ fn copy_roles(part: &Part<'_>, destinations: impl Iterator<Item = i32>) -> Vec<(
         roles.push((destination, Role::Destination));
     }
     roles
+}
+
+impl Occupancy {
+    /// Returns whether the limit for the whole cluster admits no further move with this cause.
+    fn is_full(&self, cause: Cause) -> bool {
+        let is_reserved = cause == Cause::Repair && self.repairs.move_count < RESERVED_REPAIRS;
+        self.all.move_count >= MOVES_MAX && !is_reserved
+    }
+
+    /// Returns whether the moves with which a move competes leave it a slot on each of its brokers.
+    fn has_room(&self, cause: Cause, roles: &[(i32, Role)], size_bytes: u64) -> bool {
+        let competing = match cause {
+            Cause::Repair => &self.repairs,
+            _ => &self.all,
+        };
+        competing.has_room(roles, size_bytes)
+    }
+
+    fn take(&mut self, cause: Cause, roles: &[(i32, Role)], size_bytes: u64) {
+        self.all.take(roles, size_bytes);
+        if cause == Cause::Repair {
+            self.repairs.take(roles, size_bytes);
+        }
+    }
 }
 
 impl Slots {

@@ -103,10 +103,11 @@ impl Triggers {
     pub fn add_urgent_work(&mut self, planner: &mut Planner<'_>, scope: &mut Scope) {
         let auto = &planner.model.cluster.settings.auto;
         if auto.contains(&Automation::DeadBrokers) {
-            scope.lost = self.lost_brokers(planner);
+            scope.lost = self.select_lost_brokers(planner);
         }
         if auto.contains(&Automation::Disks) {
-            scope.shedding = self.full_dirs(&planner.model);
+            self.update_shedding(&planner.model);
+            scope.shedding = self.shedding_dirs(&planner.model);
         }
     }
 
@@ -184,7 +185,7 @@ impl Triggers {
 
     /// Returns the brokers whose offline replicas are replaced now, and reports why those of other
     /// brokers are not.
-    fn lost_brokers(&self, planner: &mut Planner<'_>) -> BTreeSet<i32> {
+    fn select_lost_brokers(&self, planner: &mut Planner<'_>) -> BTreeSet<i32> {
         let model = &planner.model;
         let obstacles = &mut planner.obstacles;
 
@@ -234,43 +235,59 @@ impl Triggers {
         lost
     }
 
-    /// Returns the directories that are above the limit or whose growth would fill them, and those
-    /// that are still shedding.
-    fn full_dirs(&mut self, model: &Model<'_>) -> Vec<SheddingDir> {
+    /// Starts the shedding of the directories that are above the limit or whose growth would fill
+    /// them, and ends that of idle ones.
+    fn update_shedding(&mut self, model: &Model<'_>) {
         let limits = DiskLimits::of(model.cluster);
         let now_ms = self.now_ms;
         self.shedding
             .retain(|_, shedding| now_ms < shedding.active_ms + SHEDDING_IDLE_MS);
 
-        let mut full = Vec::new();
-        for (node_index, node) in model.nodes.iter().enumerate() {
+        for node in &model.nodes {
             for (dir_index, dir) in node.dirs.iter().enumerate() {
                 let key = (node.id, node.path(dir_index).to_owned());
-                if dir.is_filling_up(limits.shed_from) {
-                    self.shedding.entry(key.clone()).or_insert(Shedding {
+                if let Some(shedding) = self.shedding.get_mut(&key) {
+                    if dir.outgoing_bytes > 0 {
+                        shedding.active_ms = now_ms;
+                    }
+                } else if dir.is_filling_up(limits.shed_from) {
+                    let shedding = Shedding {
                         other_bytes: dir.used_bytes.saturating_sub(dir.log_bytes),
                         active_ms: now_ms,
+                    };
+                    self.shedding.insert(key, shedding);
+                }
+            }
+        }
+    }
+
+    /// Returns the directories of the model that are shedding replicas.
+    fn shedding_dirs(&self, model: &Model<'_>) -> Vec<SheddingDir> {
+        let mut dirs = Vec::new();
+
+        for ((id, path), shedding) in &self.shedding {
+            let Some(node_index) = model.index_of(*id) else {
+                continue;
+            };
+            let node = &model.nodes[node_index];
+
+            for (dir_index, dir) in node.dirs.iter().enumerate() {
+                if node.path(dir_index) == path.as_str() {
+                    // The sum omits removed logs whose files still exist. The measured value is the
+                    // lower one if other files have been deleted since shedding began.
+                    dirs.push(SheddingDir {
+                        node: node_index,
+                        dir: dir_index,
+                        used_bytes: dir.used_bytes.min(shedding.other_bytes + dir.log_bytes),
                     });
                 }
-
-                let Some(shedding) = self.shedding.get_mut(&key) else {
-                    continue;
-                };
-                if dir.outgoing_bytes > 0 {
-                    shedding.active_ms = now_ms;
-                }
-
-                // The sum omits removed logs whose files still exist. The measured value is the
-                // lower one if other files have been deleted since shedding began.
-                full.push(SheddingDir {
-                    node: node_index,
-                    dir: dir_index,
-                    used_bytes: dir.used_bytes.min(shedding.other_bytes + dir.log_bytes),
-                });
             }
         }
 
-        full
+        // The planner handles the directories of a broker in the order of the model, not of their
+        // paths.
+        dirs.sort_by_key(|shedding| (shedding.node, shedding.dir));
+        dirs
     }
 }
 

@@ -81,12 +81,13 @@ impl History {
         self.observe_requests(model);
 
         // A request copies each partition at most once, even if it takes longer than the cooldown.
-        // Without an open request, `u64::MAX` makes the second condition false, so only the
-        // cooldown applies.
         let cooldown_ms = model.cluster.settings.cooldown_ms;
-        let requested_ms = self.requested_ms.unwrap_or(u64::MAX);
-        self.copied_ms
-            .retain(|_, at_ms| now_ms < *at_ms + cooldown_ms || *at_ms >= requested_ms);
+        let requested_ms = self.requested_ms;
+        self.copied_ms.retain(|_, at_ms| {
+            let is_cooling_down = now_ms < *at_ms + cooldown_ms;
+            let is_from_open_request = requested_ms.is_some_and(|since_ms| *at_ms >= since_ms);
+            is_cooling_down || is_from_open_request
+        });
     }
 
     /// Removes the attempts that have had an effect, and records their partitions as moved.

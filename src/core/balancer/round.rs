@@ -23,8 +23,9 @@ use crate::growth::Growth;
 use crate::history::History;
 use crate::ownership::Ownership;
 use crate::planner::model::Model;
-use crate::planner::{PlannedMove, Planner, Scope, obstacles};
-use crate::running::{Cancellations, Running};
+use crate::planner::obstacles::{self, Obstacle};
+use crate::planner::{PlannedMove, Planner, Scope};
+use crate::running::{Cancel, Cancellations, Running};
 use crate::throttles::{self, Rates};
 use crate::{
     Action, BrokerState, Cause, Cluster, ConfigChange, DirChange, Move, Plan, Reason, Reassignment,
@@ -95,8 +96,7 @@ pub fn cancel_moves_off(cluster: &Cluster, brokers: &[i32]) -> Action {
             .any(|replica| replica.is_removing && brokers.contains(&replica.broker))
     });
 
-    let cancels_all = true;
-    let cancellations = running.cancel(&mut planner, &ownership, &Triggers::default(), cancels_all);
+    let cancellations = running.cancel(&mut planner, &ownership, &Triggers::default(), Cancel::All);
     Action::Reassign(cancellations.reassignments)
 }
 
@@ -136,37 +136,22 @@ impl Balancer {
         self.history.observe(&planner.model, has_request, now_ms);
 
         let running = Running::of(&planner.model, &ownership);
-        let is_stopping = mode == Mode::Stop;
-        let cancellations = running.cancel(&mut planner, &ownership, &self.triggers, is_stopping);
-        let mut decisions = Decisions {
-            cancellations,
-            ..Decisions::default()
+        let (moves, decisions) = match mode {
+            Mode::Drive | Mode::Watch => self.decide(&mut planner, &ownership, &running),
+            Mode::Stop => (
+                Vec::new(),
+                self.decide_to_stop(&mut planner, &ownership, &running),
+            ),
         };
 
-        let mut moves = Vec::new();
-        if is_stopping {
-            decisions.finished_requests = all_requests(cluster);
-        } else {
-            (moves, decisions.new_requests) = self.plan_round(&mut planner, &ownership, &running);
-            if cluster.directives.contains(&Directive::Paused) {
-                report_pause(&mut planner, &moves);
-            } else {
-                decisions.started =
-                    admit(&mut planner, &moves, &running, &ownership, &self.history);
-            }
-
-            let is_quiet = moves.is_empty() && running.owned.is_empty();
-            decisions.finished_requests = finished_requests(&planner, is_quiet);
+        if mode == Mode::Drive {
+            self.record_attempts(&planner.model, &decisions.started, now_ms);
         }
-
-        let mut started = Vec::new();
-        for (index, change) in &decisions.started {
-            if mode == Mode::Drive {
-                let part = &planner.model.parts[*index];
-                self.history.record(part, change.cause, now_ms);
-            }
-            started.push(change.clone());
-        }
+        let started = decisions
+            .started
+            .iter()
+            .map(|(_, change)| change.clone())
+            .collect();
 
         let rates = Rates::of(&planner.model, &running, &ownership, &decisions.started);
         rates.report_starved(&mut planner, &running);
@@ -191,6 +176,61 @@ impl Balancer {
         }
     }
 
+    /// Returns all moves that are due, and the decisions of a regular round, which starts some of
+    /// them.
+    fn decide(
+        &mut self,
+        planner: &mut Planner<'_>,
+        ownership: &Ownership<'_>,
+        running: &Running,
+    ) -> (Vec<PlannedMove>, Decisions) {
+        let cancellations = running.cancel(planner, ownership, &self.triggers, Cancel::Failed);
+        let (moves, new_requests) = self.plan_round(planner, ownership, running);
+
+        let is_paused = planner
+            .model
+            .cluster
+            .directives
+            .contains(&Directive::Paused);
+        let started = if is_paused {
+            report_pause(planner, &moves);
+            Vec::new()
+        } else {
+            admit(planner, &moves, running, ownership, &self.history)
+        };
+
+        let is_quiet = moves.is_empty() && running.owned.is_empty();
+        let decisions = Decisions {
+            cancellations,
+            started,
+            new_requests,
+            finished_requests: finished_requests(planner, is_quiet),
+        };
+        (moves, decisions)
+    }
+
+    /// Returns the decisions that cancel the balancer's moves and delete all requests.
+    fn decide_to_stop(
+        &self,
+        planner: &mut Planner<'_>,
+        ownership: &Ownership<'_>,
+        running: &Running,
+    ) -> Decisions {
+        let cancellations = running.cancel(planner, ownership, &self.triggers, Cancel::All);
+        Decisions {
+            cancellations,
+            finished_requests: all_requests(planner.model.cluster),
+            ..Decisions::default()
+        }
+    }
+
+    fn record_attempts(&mut self, model: &Model<'_>, started: &[PlannedMove], now_ms: u64) {
+        for (index, change) in started {
+            self.history
+                .record(&model.parts[*index], change.cause, now_ms);
+        }
+    }
+
     fn planner<'a>(&self, cluster: &'a Cluster, ownership: &'a Ownership<'a>) -> Planner<'a> {
         let model = Model::new(cluster, |partition| self.growth.traffic(partition));
         Planner::new(model, ownership)
@@ -208,13 +248,8 @@ impl Balancer {
         let has_request = scope.has_optional_work();
         report_maintenance_of_drained(planner);
 
-        let mut reason_to_wait = self.triggers.reason_to_wait(&planner.model);
-        if reason_to_wait.is_none() && running.has_foreign_reassignments {
-            reason_to_wait = Some(obstacles::foreign_move());
-        }
-
         let mut new_requests = Vec::new();
-        if let Some(obstacle) = reason_to_wait {
+        if let Some(obstacle) = self.reason_to_wait(&planner.model, running) {
             // Only the optional work waits. The planner always includes drains and replication
             // factors.
             scope = Scope::default();
@@ -223,12 +258,7 @@ impl Balancer {
             }
         } else {
             new_requests = self.triggers.requests(&planner.model);
-            for request in &new_requests {
-                scope.add(cluster, request);
-            }
-            scope.repairs_racks |= cluster.settings.auto.contains(&Automation::Racks);
-            scope.copied = self.history.copied();
-            scope.reordered = self.history.reordered();
+            self.add_automatic_work(cluster, &new_requests, &mut scope);
         }
         self.triggers.add_urgent_work(planner, &mut scope);
 
@@ -254,6 +284,26 @@ impl Balancer {
         }
 
         (moves, new_requests)
+    }
+
+    /// Returns why the optional work has to wait, or `None` if it can proceed.
+    fn reason_to_wait(&self, model: &Model<'_>, running: &Running) -> Option<Obstacle> {
+        match self.triggers.reason_to_wait(model) {
+            None if running.has_foreign_reassignments => Some(obstacles::foreign_move()),
+            reason => reason,
+        }
+    }
+
+    /// Adds the optional work of the automation to the scope, and excludes the partitions that have
+    /// moved recently.
+    fn add_automatic_work(&self, cluster: &Cluster, new_requests: &[Directive], scope: &mut Scope) {
+        for request in new_requests {
+            scope.add(cluster, request);
+        }
+        scope.repairs_racks |= cluster.settings.auto.contains(&Automation::Racks);
+
+        scope.copied = self.history.copied();
+        scope.reordered = self.history.reordered();
     }
 
     /// Returns whether only the cooldown keeps the open request from moving more partitions.
@@ -317,17 +367,7 @@ fn actions(
     actions.extend(start_actions);
     actions.extend(others.iter().map(alter_rates));
 
-    // A drained broker is unregistered once it has stopped. The round does not delete its `drain`
-    // directive, because the broker may have restarted since the observation. Ottla's controller
-    // deletes the directive when it unregisters the broker.
-    for id in stopped_drained_brokers(model) {
-        let drain = Directive::Drain(id).to_string();
-        let is_withdrawn = decisions.finished_requests.contains(&drain);
-        let is_in_maintenance = cluster.directives.contains(&Directive::Maintenance(id));
-        if !is_withdrawn && !is_in_maintenance {
-            actions.push(Action::Unregister(id));
-        }
-    }
+    actions.extend(unregistrations(model, &decisions.finished_requests));
 
     for (id, broker) in &cluster.brokers {
         let changes = cordons::changes(cluster, *id, broker, planner.uncordoned.contains(id));
@@ -335,6 +375,25 @@ fn actions(
     }
 
     actions.retain(|action| !action.is_empty());
+    actions
+}
+
+/// Returns the actions that unregister the drained brokers that have stopped.
+///
+/// The round does not delete their `drain` directives, because a broker may have restarted since
+/// the observation. Ottla's controller deletes the directive when it unregisters the broker.
+fn unregistrations(model: &Model<'_>, finished_requests: &[String]) -> Vec<Action> {
+    let directives = &model.cluster.directives;
+    let mut actions = Vec::new();
+
+    for id in stopped_drained_brokers(model) {
+        let is_withdrawn = finished_requests.contains(&Directive::Drain(id).to_string());
+        let is_in_maintenance = directives.contains(&Directive::Maintenance(id));
+        if !is_withdrawn && !is_in_maintenance {
+            actions.push(Action::Unregister(id));
+        }
+    }
+
     actions
 }
 

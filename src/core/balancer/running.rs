@@ -26,6 +26,14 @@ pub(crate) struct Running {
     pub moves: Vec<RunningMove>,
 }
 
+/// Selects which of the balancer's moves are cancelled.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Cancel {
+    All,
+    /// Only the moves that cannot complete, for example because the destination is full.
+    Failed,
+}
+
 /// The changes that cancel running moves.
 #[derive(Default)]
 pub(crate) struct Cancellations {
@@ -68,20 +76,19 @@ impl Running {
         self.owned.iter().map(|index| &model.parts[*index])
     }
 
-    /// Cancels all of the balancer's moves, or those whose destination has failed. Reports those
-    /// that are stuck.
+    /// Returns the changes that cancel the selected moves, and reports the moves that are stuck.
     pub fn cancel(
         &self,
         planner: &mut Planner<'_>,
         ownership: &Ownership<'_>,
         triggers: &Triggers,
-        cancels_all: bool,
+        selection: Cancel,
     ) -> Cancellations {
         let model = &planner.model;
         let mut cancellations = Cancellations::default();
 
         for part in self.owned_parts(model) {
-            for change in dir_cancellations(model, ownership, part, cancels_all) {
+            for change in dir_cancellations(model, ownership, part, selection) {
                 // A move is cancelled by naming the current directory, which must not be cordoned.
                 planner.uncordoned.insert(change.broker);
                 cancellations.dir_moves.push(change);
@@ -90,7 +97,7 @@ impl Running {
             if !ownership.owns_reassignment(part) {
                 continue;
             }
-            match review_reassignment(model, triggers, part, cancels_all) {
+            match review_reassignment(model, triggers, part, selection) {
                 Verdict::Continue => {}
                 Verdict::Cancel => cancellations.reassignments.push(Reassignment {
                     partition: part.name(),
@@ -122,7 +129,7 @@ fn review_reassignment(
     model: &Model<'_>,
     triggers: &Triggers,
     part: &Part<'_>,
-    cancels_all: bool,
+    selection: Cancel,
 ) -> Verdict {
     // Nothing is copied without a leader, so the reassignment waits, even if it should be
     // cancelled.
@@ -133,7 +140,8 @@ fn review_reassignment(
     let has_failed_destination = part
         .adding()
         .any(|replica| has_failed(model, triggers, replica));
-    let should_cancel = cancels_all || is_stuck_shrinking(part) || has_failed_destination;
+    let should_cancel =
+        selection == Cancel::All || is_stuck_shrinking(part) || has_failed_destination;
     if !should_cancel {
         let Some(offline) = part.adding().find(|replica| replica.is_offline) else {
             return Verdict::Continue;
@@ -171,7 +179,7 @@ fn dir_cancellations(
     model: &Model<'_>,
     ownership: &Ownership<'_>,
     part: &Part<'_>,
-    cancels_all: bool,
+    selection: Cancel,
 ) -> Vec<DirChange> {
     let mut changes = Vec::new();
 
@@ -181,7 +189,7 @@ fn dir_cancellations(
             continue;
         }
 
-        let must_cancel = cancels_all || is_full(model, broker, replica.future_log);
+        let must_cancel = selection == Cancel::All || is_full(model, broker, replica.future_log);
         if must_cancel
             && let Some(log) = replica.log
             && let Some(node) = model.node(broker)
@@ -248,21 +256,22 @@ pub(crate) fn likely_cause(model: &Model<'_>, part: &Part<'_>) -> Cause {
 /// Returns the progress of a move. Each new replica and each future log is one copy of the whole
 /// partition.
 fn describe(part: &Part<'_>, is_own: bool) -> RunningMove {
+    let new_logs = part
+        .adding()
+        .map(|replica| replica.log.map_or(0, |log| log.size_bytes));
+    let future_logs = part
+        .current
+        .replicas
+        .iter()
+        .filter_map(|replica| replica.future_log)
+        .map(|log| log.size_bytes);
+
     let mut total_bytes = 0;
     let mut copied_bytes = 0;
-    let mut add_copy = |size_bytes: u64| {
+    for size_bytes in new_logs.chain(future_logs) {
         total_bytes += part.size_bytes;
         // The size of the partition ignores future logs, so such a copy may be larger than it.
         copied_bytes += size_bytes.min(part.size_bytes);
-    };
-
-    for replica in &part.current.replicas {
-        if replica.is_adding {
-            add_copy(replica.log.map_or(0, |log| log.size_bytes));
-        }
-        if let Some(log) = replica.future_log {
-            add_copy(log.size_bytes);
-        }
     }
 
     RunningMove {

@@ -326,20 +326,22 @@ impl Rates {
         for replica in part.originals() {
             let is_leader = part.current.leader == Some(replica.broker);
             let sent = if is_leader { produced * followers } else { 0 };
-            *self
-                .written
-                .entry((replica.broker, LEADER_RATE))
-                .or_default() += sent;
+            self.add_need(replica.broker, LEADER_RATE, sent);
         }
 
         for broker in added {
-            *self.written.entry((broker, FOLLOWER_RATE)).or_default() += produced;
+            self.add_need(broker, FOLLOWER_RATE, produced);
         }
     }
 
     /// Adds the rate for a move between the log directories of `broker`.
     fn add_dir_move(&mut self, part: &Part<'_>, broker: i32) {
-        *self.written.entry((broker, DIR_RATE)).or_default() += part.traffic.produced_bytes_per_s;
+        self.add_need(broker, DIR_RATE, part.traffic.produced_bytes_per_s);
+    }
+
+    /// Records that a move needs a rate, and adds the writes that count towards it.
+    fn add_need(&mut self, broker: i32, key: &'static str, written_bytes_per_s: u64) {
+        *self.written.entry((broker, key)).or_default() += written_bytes_per_s;
     }
 
     /// Makes room in the needed rates for the replicas that other tools have listed as throttled.
@@ -397,16 +399,7 @@ impl Rates {
             let current = owned_rate(configs, key);
             let wanted = self.wanted_rate(cluster, broker, key, current);
 
-            // The name of a directive includes the value of its rate, so a directive for any other
-            // value than the wanted one is obsolete.
-            for directive in configs.keys().filter_map(|name| Directive::parse(name)) {
-                if let Directive::OwnsRate(name, rate) = &directive
-                    && name == key
-                    && Some(*rate) != wanted
-                {
-                    changes.push(ConfigChange::delete(directive));
-                }
-            }
+            changes.extend(obsolete_directives(configs, key, wanted).map(ConfigChange::delete));
 
             if wanted == current {
                 continue;
@@ -447,17 +440,11 @@ impl Rates {
             return if keeps_unused { current } else { None };
         };
 
-        // A rate is the speed of the copies (`ceiling`) plus the writes. The writes fluctuate, so a
-        // new rate allows for 25 % more. The current rate stays while it allows for one to two
-        // times the writes, give or take a tenth of the ceiling.
-        let ceiling = ceiling_bytes_per_s(cluster);
-        let rate_for = |written: u64| ceiling.saturating_add(written).min(RATE_MAX);
-        let lowest = rate_for(written.saturating_sub(ceiling / 10));
-        let highest = rate_for(2 * written + ceiling / 10);
-        match current {
-            Some(rate) if (lowest..=highest).contains(&rate) => Some(rate),
-            _ => Some(rate_for(written + written / 4)),
-        }
+        Some(rate_for_writes(
+            ceiling_bytes_per_s(cluster),
+            written,
+            current,
+        ))
     }
 
     /// Reports the moves that cannot catch up, because an operator's rate is below the writes.
@@ -492,6 +479,38 @@ impl Rates {
         );
         Some((Reason::WriteRate, message))
     }
+}
+
+/// Returns a rate that covers the speed of the copies (`ceiling`) and the writes, all in bytes per
+/// second.
+///
+/// The writes fluctuate, so a new rate allows for 25 % more. The `current` rate stays while it
+/// allows for one to two times the writes, give or take a tenth of the ceiling.
+fn rate_for_writes(ceiling: u64, written: u64, current: Option<u64>) -> u64 {
+    let with_copies = |written: u64| ceiling.saturating_add(written).min(RATE_MAX);
+    let lowest = with_copies(written.saturating_sub(ceiling / 10));
+    let highest = with_copies(2 * written + ceiling / 10);
+
+    match current {
+        Some(rate) if (lowest..=highest).contains(&rate) => rate,
+        _ => with_copies(written + written / 4),
+    }
+}
+
+/// Returns the directives that record another value than `wanted` for the rate `key`. The value is
+/// part of a directive's name, so a new value does not overwrite them.
+fn obsolete_directives(
+    configs: &BTreeMap<String, String>,
+    key: &str,
+    wanted: Option<u64>,
+) -> impl Iterator<Item = Directive> {
+    configs
+        .keys()
+        .filter_map(|name| Directive::parse(name))
+        .filter(move |directive| match directive {
+            Directive::OwnsRate(name, rate) => name == key && Some(*rate) != wanted,
+            _ => false,
+        })
 }
 
 /// Returns the dynamic configs of a broker, or `None` if it is not registered or has not responded.

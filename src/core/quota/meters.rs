@@ -20,15 +20,15 @@ const SWEEP_INTERVAL_MS: i64 = 1000;
 #[derive(Debug)]
 pub struct Meters<M> {
     by_hash: HashMap<u64, M>,
-    /// Time of the last search for idle meters; `i64::MIN` makes the first one due at once.
-    swept_ms: i64,
+    /// Time of the last search for idle meters; `None` before the first.
+    swept_ms: Option<i64>,
 }
 
 impl<M> Default for Meters<M> {
     fn default() -> Self {
         Self {
             by_hash: HashMap::new(),
-            swept_ms: i64::MIN,
+            swept_ms: None,
         }
     }
 }
@@ -57,14 +57,20 @@ impl<M: Meter> Meters<M> {
 
     /// Removes the idle meters, at most once in [`SWEEP_INTERVAL_MS`].
     fn sweep(&mut self, windows: Windows, now_ms: i64) {
-        let is_due = now_ms.saturating_sub(self.swept_ms) >= SWEEP_INTERVAL_MS;
-        let was_clock_set_back = now_ms < self.swept_ms;
-
-        if is_due || was_clock_set_back {
+        if self.is_sweep_due(now_ms) {
             self.by_hash
                 .retain(|_, meter| !meter.is_idle(windows, now_ms));
-            self.swept_ms = now_ms;
+            self.swept_ms = Some(now_ms);
         }
+    }
+
+    fn is_sweep_due(&self, now_ms: i64) -> bool {
+        let Some(swept_ms) = self.swept_ms else {
+            return true;
+        };
+
+        let was_clock_set_back = now_ms < swept_ms;
+        was_clock_set_back || now_ms.saturating_sub(swept_ms) >= SWEEP_INTERVAL_MS
     }
 }
 

@@ -194,9 +194,13 @@ impl Table {
             for mut topic_counts in topics {
                 let mut topic = topic_counts.topic.take();
                 let needs_row = topic.is_some() && !rows.contains_key(&topic);
-                if needs_row && !self.row_counts.try_add(&principal) {
-                    topic = None;
-                    self.overflowed_ms = Some(now_ms);
+                if needs_row {
+                    if self.row_counts.has_room(&principal) {
+                        self.row_counts.add(&principal, 1);
+                    } else {
+                        topic = None;
+                        self.overflowed_ms = Some(now_ms);
+                    }
                 }
 
                 let topic_row = rows.entry(topic).or_insert_with(|| TopicRow::new(now_ms));
@@ -210,13 +214,18 @@ impl Table {
             .is_some_and(|time_ms| now_ms - time_ms < DAY_MS)
     }
 
-    /// Returns the key of the row for a connection. If there is no such row yet, the caller must
-    /// insert it.
+    /// Returns the key of the row for a connection. If there is no such row yet, it reserves room
+    /// for the row, and the caller must insert it.
     fn admit(&mut self, connection: &Connection) -> Key {
         let [exact, other_ids, other_principals] = keys(connection);
-        if self.rows.contains_key(&exact) || self.row_counts.try_add(&exact.principal) {
+        if self.rows.contains_key(&exact) {
             return exact;
         }
+        if self.row_counts.has_room(&exact.principal) {
+            self.row_counts.add(&exact.principal, 1);
+            return exact;
+        }
+
         if self.rows.contains_key(&other_ids) {
             return other_ids;
         }
@@ -292,14 +301,10 @@ fn keys(connection: &Connection) -> [Key; 3] {
 }
 
 impl RowCounts {
-    /// Counts a new row if the limits allow it.
-    fn try_add(&mut self, principal: &Option<String>) -> bool {
+    /// Returns whether the limits allow another row for a principal.
+    fn has_room(&self, principal: &Option<String>) -> bool {
         let principal_rows = self.by_principal.get(principal).copied().unwrap_or(0);
-        let fits = self.all < ROWS_MAX && principal_rows < PRINCIPAL_ROWS_MAX;
-        if fits {
-            self.add(principal, 1);
-        }
-        fits
+        self.all < ROWS_MAX && principal_rows < PRINCIPAL_ROWS_MAX
     }
 
     fn add(&mut self, principal: &Option<String>, rows: usize) {
@@ -450,18 +455,20 @@ impl TopicRow {
     /// Counts a failure as a retry or as an error. A failure that clients retry becomes an error
     /// once the retries have kept failing for a minute.
     fn add_error(&mut self, error: &'static str, count: u64, now_ms: i64) {
-        let mut is_retry = RETRIED.contains(&error);
+        let is_retriable = RETRIED.contains(&error);
 
         // A recent success in this topic normally shows that the retries work. That is not true for
         // `REJECTED_WRITES`: one partition may reject every write while the others succeed.
         let may_persist =
             REJECTED_WRITES.contains(&error) || now_ms - self.succeeded_ms > RETRY_GAP_MAX_MS;
-        if is_retry && may_persist {
+        let failing_ms = if is_retriable && may_persist {
             let failing_since_ms = self.extend_failing_period(now_ms);
-            is_retry = now_ms - failing_since_ms < MINUTE_MS;
-        }
+            now_ms - failing_since_ms
+        } else {
+            0
+        };
 
-        if is_retry {
+        if is_retriable && failing_ms < MINUTE_MS {
             *self.retries.entry(error).or_default() += count;
         } else {
             *self.counts.errors.entry(error).or_default() += count;

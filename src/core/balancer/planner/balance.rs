@@ -99,10 +99,27 @@ struct Excess {
     primary: f64,
 }
 
+/// The kind of transfers that a search makes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TransferKind {
+    /// Moves a replica to another node.
+    Copy,
+    /// Makes another replica the preferred leader.
+    Election,
+}
+
+/// How far a search has balanced one node.
+struct Progress {
+    /// The result of [`Planner::distance`].
+    distance: f64,
+    /// The node needs transfers while its distance is above this. It is the edge of the band until
+    /// the node has been outside it, and [`AIM`] from then on.
+    target: f64,
+}
+
 /// The state of one search, either for replicas or for leaders.
 struct Search {
-    /// [`REPLICA_GOALS`] or [`LEADER_GOALS`]. The first goal of each is its *primary* goal.
-    goals: Range<usize>,
+    kind: TransferKind,
     /// For each node, the partitions with a replica on it that may be transferred.
     candidates: Vec<Vec<usize>>,
     /// For each node, whether it may receive a transfer.
@@ -131,12 +148,12 @@ impl Planner<'_> {
             return;
         }
 
-        self.search(REPLICA_GOALS, scope);
+        self.search(TransferKind::Copy, scope);
     }
 
     /// Plans the elections that even out the client traffic and the numbers of leaders.
     pub(super) fn balance_leaders(&mut self, scope: &Scope) {
-        self.search(LEADER_GOALS, scope);
+        self.search(TransferKind::Election, scope);
 
         // The search counts each partition towards its preferred leader. Where another replica
         // leads, an election has to make that assumption true.
@@ -246,57 +263,56 @@ impl Planner<'_> {
     }
 
     /// Makes transfers until each node is balanced, or no transfer improves it.
-    fn search(&mut self, goals: Range<usize>, scope: &Scope) {
-        let node_count = self.model.nodes.len();
-        let mut distances: Vec<f64> = (0..node_count)
-            .map(|node| self.distance(node, &goals))
+    fn search(&mut self, kind: TransferKind, scope: &Scope) {
+        let goals = kind.goals();
+        let mut progress: Vec<Progress> = (0..self.model.nodes.len())
+            .map(|node| Progress::new(self.distance(node, &goals)))
             .collect();
-        if !distances.iter().any(|distance| *distance > 1.0) {
+        if !progress.iter().any(Progress::is_outside_band) {
             return;
         }
 
-        // A node needs transfers while its distance is above its target. Once a node has been
-        // outside its band, its target is `AIM` instead of the edge of the band.
-        let mut targets: Vec<f64> = distances
-            .iter()
-            .map(|distance| if *distance > 1.0 { AIM } else { 1.0 })
-            .collect();
         self.count_topic_replicas();
-        let mut search = self.prepare(goals, scope);
+        let mut search = self.prepare(kind, scope);
 
-        // A pass ends when each node has reached its target or is stuck, which means that no
-        // transfer was found for it. Later transfers between other nodes may open up a transfer for
-        // a stuck node, so the passes repeat until one changes nothing.
-        let mut has_changed = true;
-        while has_changed {
-            has_changed = false;
-            let mut is_stuck = vec![false; node_count];
-
-            while let Some(node) = furthest_node(&distances, &targets, &is_stuck) {
-                let Some(transfer) = self.next_transfer(&mut search, node) else {
-                    is_stuck[node] = true;
-                    continue;
-                };
-                self.apply(&mut search, transfer);
-                has_changed = true;
-
-                for changed in [transfer.from, transfer.to] {
-                    distances[changed] = self.distance(changed, &search.goals);
-                    if distances[changed] > 1.0 {
-                        targets[changed] = AIM;
-                    }
-                }
+        // Later transfers between other nodes may open up a transfer for a stuck node, so the
+        // passes repeat until one changes nothing.
+        loop {
+            let transfer_count = self.run_pass(&mut search, &mut progress);
+            if transfer_count == 0 {
+                break;
             }
         }
     }
 
+    /// Makes transfers until each node has reached its target or is *stuck*, which means that no
+    /// transfer was found for it. Returns the number of transfers.
+    fn run_pass(&mut self, search: &mut Search, progress: &mut [Progress]) -> usize {
+        let goals = search.kind.goals();
+        let mut is_stuck = vec![false; progress.len()];
+        let mut transfer_count = 0;
+
+        while let Some(node) = furthest_node(progress, &is_stuck) {
+            let Some(transfer) = self.next_transfer(search, node) else {
+                is_stuck[node] = true;
+                continue;
+            };
+
+            self.apply(search, transfer);
+            transfer_count += 1;
+            for changed in [transfer.from, transfer.to] {
+                progress[changed].update(self.distance(changed, &goals));
+            }
+        }
+
+        transfer_count
+    }
+
     /// Collects the partitions that a search may transfer, and the nodes that may receive them.
-    fn prepare(&self, goals: Range<usize>, scope: &Scope) -> Search {
-        let is_copy = goals == REPLICA_GOALS;
-        let (pinned, destinations) = if is_copy {
-            (&scope.copied, &scope.replica_destinations)
-        } else {
-            (&scope.reordered, &scope.leader_destinations)
+    fn prepare(&self, kind: TransferKind, scope: &Scope) -> Search {
+        let (pinned, destinations) = match kind {
+            TransferKind::Copy => (&scope.copied, &scope.replica_destinations),
+            TransferKind::Election => (&scope.reordered, &scope.leader_destinations),
         };
 
         let mut candidates = vec![Vec::new(); self.model.nodes.len()];
@@ -314,17 +330,16 @@ impl Planner<'_> {
         let mut is_destination = Vec::new();
         let mut size_max = Vec::new();
         for (index, node) in self.model.nodes.iter().enumerate() {
-            let can_receive = if is_copy {
-                node.is_active()
-            } else {
-                node.takes_leaders()
+            let can_receive = match kind {
+                TransferKind::Copy => node.is_active(),
+                TransferKind::Election => node.takes_leaders(),
             };
             is_destination.push(can_receive && destinations.contains(&node.id));
             size_max.push(self.size_max(index));
         }
 
         Search {
-            goals,
+            kind,
             candidates,
             is_destination,
             size_max,
@@ -391,7 +406,7 @@ impl Planner<'_> {
     /// of a sample.
     fn next_transfer(&self, search: &mut Search, node: usize) -> Option<Transfer> {
         if let Some(transfer) = self.best_transfer(search, node, RANDOM_PICK)
-            && self.keeps_proportions(transfer, &search.goals)
+            && self.keeps_proportions(transfer, &search.kind.goals())
         {
             return Some(transfer);
         }
@@ -421,11 +436,11 @@ impl Planner<'_> {
     /// Samples transfers from or to a node, and returns the improvement that relieves the most
     /// pressure.
     fn best_transfer(&self, search: &mut Search, node: usize, effort: Effort) -> Option<Transfer> {
-        let transfers = if search.goals == REPLICA_GOALS {
-            self.sample_copies(search, node, effort)
-        } else {
+        let goals = search.kind.goals();
+        let transfers = match search.kind {
+            TransferKind::Copy => self.sample_copies(search, node, effort),
             // The number is doubled because one sample serves both directions, unlike for copies.
-            self.sample_elections(search, node, 2 * effort.samples)
+            TransferKind::Election => self.sample_elections(search, node, 2 * effort.samples),
         };
 
         let mut best = None;
@@ -436,12 +451,12 @@ impl Planner<'_> {
             // transfer: the source without half of the partition, and the destination with that
             // half.
             let Transfer { part, from, to } = transfer;
-            let source = self.pressure(part, from, search.goals.clone(), -0.5);
-            let destination = self.pressure(part, to, search.goals.clone(), 0.5);
+            let source = self.pressure(part, from, goals.clone(), -0.5);
+            let destination = self.pressure(part, to, goals.clone(), 0.5);
             let score = source - destination;
 
             if score > best_score
-                && self.is_improvement(transfer, node, &search.goals)
+                && self.is_improvement(transfer, node, &goals)
                 && self.is_possible(search, transfer)
             {
                 best = Some(transfer);
@@ -454,7 +469,7 @@ impl Planner<'_> {
 
     /// Returns whether the destination can take a transfer. An election needs no space.
     fn is_possible(&self, search: &Search, transfer: Transfer) -> bool {
-        if search.goals == LEADER_GOALS {
+        if search.kind == TransferKind::Election {
             return true;
         }
 
@@ -642,7 +657,7 @@ impl Planner<'_> {
             }
         }
 
-        if search.goals == LEADER_GOALS {
+        if search.kind == TransferKind::Election {
             self.commit(part, Cause::Leaders, replicas, &[]);
             return;
         }
@@ -661,10 +676,42 @@ impl Planner<'_> {
 
 /// Returns the node with the largest distance, among those that are above their target and not
 /// stuck. The slices are indexed by node.
-fn furthest_node(distances: &[f64], targets: &[f64], is_stuck: &[bool]) -> Option<usize> {
-    (0..distances.len())
-        .filter(|node| distances[*node] > targets[*node] && !is_stuck[*node])
-        .max_by(|a, b| distances[*a].total_cmp(&distances[*b]))
+fn furthest_node(progress: &[Progress], is_stuck: &[bool]) -> Option<usize> {
+    (0..progress.len())
+        .filter(|node| progress[*node].needs_transfers() && !is_stuck[*node])
+        .max_by(|a, b| progress[*a].distance.total_cmp(&progress[*b].distance))
+}
+
+impl TransferKind {
+    /// Returns the goals that these transfers even out. The first is the primary goal.
+    fn goals(self) -> Range<usize> {
+        match self {
+            Self::Copy => REPLICA_GOALS,
+            Self::Election => LEADER_GOALS,
+        }
+    }
+}
+
+impl Progress {
+    fn new(distance: f64) -> Self {
+        let target = if distance > 1.0 { AIM } else { 1.0 };
+        Self { distance, target }
+    }
+
+    fn update(&mut self, distance: f64) {
+        self.distance = distance;
+        if self.is_outside_band() {
+            self.target = AIM;
+        }
+    }
+
+    fn is_outside_band(&self) -> bool {
+        self.distance > 1.0
+    }
+
+    fn needs_transfers(&self) -> bool {
+        self.distance > self.target
+    }
 }
 
 impl Side {

@@ -10,7 +10,10 @@
 //! `Scope` is the work to plan. A *draft* holds the new replicas of a partition until `finish` has
 //! checked and committed them.
 
+use std::cell::OnceCell;
+
 use super::model::Dir;
+use super::replacement::Urgency;
 use super::{Destination, Planner, Scope, SheddingDir, obstacles};
 use crate::Cause;
 
@@ -24,7 +27,8 @@ struct PartLog {
     size_bytes: u64,
 }
 
-/// The logs that are not empty, by node and directory. [`Planner::logs_of`] fills it on first use.
+/// The logs that are not empty, by node and directory. Most rounds do not need it, so it is built
+/// on first use.
 type LogIndex = Vec<Vec<Vec<PartLog>>>;
 
 /// The fullest and the emptiest directory of a node.
@@ -43,10 +47,11 @@ impl Planner<'_> {
             self.model.nodes[shedding.node].dirs[shedding.dir].is_shedding = true;
         }
 
-        let mut index = LogIndex::new();
+        let index = OnceCell::new();
         for shedding in &scope.shedding {
             self.count_topic_replicas();
-            let logs = self.logs_of(&mut index, shedding.node)[shedding.dir].clone();
+            let index = index.get_or_init(|| self.index_logs());
+            let logs = index[shedding.node][shedding.dir].clone();
             self.shed_logs(shedding, logs);
 
             // Missing `shed_to` is harmless. The operator has to act only if the directory stays
@@ -74,8 +79,13 @@ impl Planner<'_> {
 
         let mut remaining = Vec::new();
         for log in logs {
-            let is_too_large = log.size_bytes > self.excess_bytes(shedding, percent);
-            if is_too_large || !self.try_shed(log.part, shedding.node) {
+            if log.size_bytes > self.excess_bytes(shedding, percent) {
+                remaining.push(log);
+                continue;
+            }
+
+            let has_moved = self.try_shed(log.part, shedding.node);
+            if !has_moved {
                 remaining.push(log);
             }
         }
@@ -110,7 +120,7 @@ impl Planner<'_> {
         }
 
         let mut draft = self.draft(part);
-        if self.relocate(&mut draft, node, self.limits.moves).is_err() {
+        if self.relocate(&mut draft, node, Urgency::Normal).is_err() {
             return false;
         }
 
@@ -133,7 +143,7 @@ impl Planner<'_> {
     /// Moves replicas from the fullest to the emptiest directory of each broker, until both are
     /// within the tolerance.
     pub(super) fn balance_dirs(&mut self, scope: &Scope) {
-        let mut index = LogIndex::new();
+        let index = OnceCell::new();
 
         for node in 0..self.model.nodes.len() {
             let broker = &self.model.nodes[node];
@@ -143,16 +153,9 @@ impl Planner<'_> {
             }
 
             while let Some(uneven) = self.uneven_dirs(node) {
-                let logs = &self.logs_of(&mut index, node)[uneven.fullest];
-                let destination = &self.model.nodes[node].dirs[uneven.emptiest];
-                // The largest log that does not overshoot reduces the difference the most with one
-                // move.
-                let largest = logs
-                    .iter()
-                    .filter(|log| log.size_bytes <= uneven.surplus_bytes)
-                    .filter(|log| self.can_change_dir(scope, log.part, destination))
-                    .max_by_key(|log| log.size_bytes);
-                let Some(log) = largest else {
+                let index = index.get_or_init(|| self.index_logs());
+                let logs = &index[node][uneven.fullest];
+                let Some(log) = self.log_to_even_out(scope, node, &uneven, logs) else {
                     break;
                 };
 
@@ -164,6 +167,23 @@ impl Planner<'_> {
                 self.commit(log.part, Cause::Load, replicas, &[copy]);
             }
         }
+    }
+
+    /// Returns the one of `logs` whose move reduces the difference between two directories the
+    /// most: the largest that does not overshoot.
+    fn log_to_even_out(
+        &self,
+        scope: &Scope,
+        node: usize,
+        uneven: &UnevenDirs,
+        logs: &[PartLog],
+    ) -> Option<PartLog> {
+        let destination = &self.model.nodes[node].dirs[uneven.emptiest];
+        logs.iter()
+            .filter(|log| log.size_bytes <= uneven.surplus_bytes)
+            .filter(|log| self.can_change_dir(scope, log.part, destination))
+            .max_by_key(|log| log.size_bytes)
+            .copied()
     }
 
     /// Returns whether a partition may move to `destination` to even out the directories.
@@ -208,15 +228,6 @@ impl Planner<'_> {
             emptiest,
             surplus_bytes: surplus_bytes as u64,
         })
-    }
-
-    /// Returns the logs that are not empty in each directory of a node. The first call fills
-    /// `index` for all nodes.
-    fn logs_of<'i>(&self, index: &'i mut LogIndex, node: usize) -> &'i [Vec<PartLog>] {
-        if index.is_empty() {
-            *index = self.index_logs();
-        }
-        &index[node]
     }
 
     fn index_logs(&self) -> LogIndex {

@@ -208,15 +208,16 @@ impl<'a> Model<'a> {
         let part = &self.parts[part];
         let vector = part.vector();
 
-        let mut has_leader = false;
-        for node in &part.replicas {
-            let node = &mut self.nodes[*node];
-            let is_leader = !has_leader && !node.is_fenced();
-            has_leader |= is_leader;
+        let leader = part
+            .replicas
+            .iter()
+            .position(|node| !self.nodes[*node].is_fenced());
 
+        for (position, node) in part.replicas.iter().enumerate() {
+            let is_leader = leader == Some(position);
             let goals = if is_leader { ALL_GOALS } else { REPLICA_GOALS };
             for goal in goals {
-                node.load[goal] += sign * vector[goal];
+                self.nodes[*node].load[goal] += sign * vector[goal];
             }
         }
     }

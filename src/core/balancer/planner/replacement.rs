@@ -41,6 +41,26 @@ struct Task {
     factor: usize,
 }
 
+/// How urgently a partition needs a new replica.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Urgency {
+    Normal,
+    /// The partition lacks a replica until the copy is complete. The copy may therefore fill its
+    /// destination further, or go to a broker whose free space is unknown.
+    Repair,
+}
+
+/// The conditions for the destination of a new replica.
+struct Requirements<'a> {
+    /// The replicas that stay.
+    others: &'a [usize],
+    /// At most this many of `others` may be in the rack of the destination.
+    in_rack_max: usize,
+    /// The log directory must remain less full than this.
+    percent: u64,
+    needs_known_space: bool,
+}
+
 /// Rank of a node as the destination of a new replica. The fields are compared in order, and the
 /// lowest rank wins.
 #[derive(Clone, Copy, PartialEq, PartialOrd)]
@@ -193,19 +213,19 @@ impl Planner<'_> {
     fn plan_task(&mut self, task: &Task) -> Result<(), Obstacle> {
         self.check_movable(task.part)?;
 
-        let mut problems = Vec::new();
-        let draft = self.draft_task(task, &mut problems);
-        let finished = self.finish(draft, task.cause);
+        let (draft, first_obstacle) = self.draft_task(task);
+        let outcome = self.finish(draft, task.cause);
 
-        match problems.into_iter().next() {
-            Some(first) => Err(first),
-            None => finished,
+        match first_obstacle {
+            Some(obstacle) => Err(obstacle),
+            None => outcome,
         }
     }
 
-    /// Drafts as much of a task as possible, and adds the obstacles of the rest to `problems`.
-    fn draft_task(&self, task: &Task, problems: &mut Vec<Obstacle>) -> Draft {
+    /// Drafts as much of a task as possible. Also returns the first obstacle to the rest.
+    fn draft_task(&self, task: &Task) -> (Draft, Option<Obstacle>) {
         let part = &self.model.parts[task.part];
+        let mut first_obstacle = None;
         let mut draft = self.draft(task.part);
 
         let min_isr = part.topic.min_isr;
@@ -216,7 +236,7 @@ impl Planner<'_> {
                  factor {}. Lower it first.",
                 part.topic.name, task.factor
             );
-            problems.push((Reason::MinIsr, message));
+            first_obstacle = Some((Reason::MinIsr, message));
             draft.replicas.len()
         } else {
             task.factor
@@ -230,25 +250,23 @@ impl Planner<'_> {
 
         for &node in &task.leaving {
             let replica = part.replica(self.model.nodes[node].id);
-            // A repair may fill its destination further, because the partition lacks a replica
-            // until then.
-            let percent = match replica {
-                Some(replica) if replica.is_offline => self.limits.repairs,
-                _ => self.limits.moves,
+            let urgency = match replica {
+                Some(replica) if replica.is_offline => Urgency::Repair,
+                _ => Urgency::Normal,
             };
-            if let Err(problem) = self.relocate(&mut draft, node, percent) {
-                problems.push(problem);
+            if let Err(obstacle) = self.relocate(&mut draft, node, urgency) {
+                first_obstacle.get_or_insert(obstacle);
             }
         }
 
         while draft.replicas.len() < factor {
-            if let Err(problem) = self.grow(&mut draft, factor) {
-                problems.push(problem);
+            if let Err(obstacle) = self.grow(&mut draft, factor) {
+                first_obstacle.get_or_insert(obstacle);
                 break;
             }
         }
 
-        draft
+        (draft, first_obstacle)
     }
 
     /// Moves replicas out of racks that have at least two more of a partition than another rack.
@@ -271,11 +289,7 @@ impl Planner<'_> {
 
             self.count_topic_replicas();
             let mut draft = self.draft(part);
-            let reason_to_stop = loop {
-                if let Err(reason) = self.spread_further(&mut draft) {
-                    break reason;
-                }
-            };
+            let reason_to_stop = self.spread(&mut draft);
             if matches!(reason_to_stop, Reason::NoSpace | Reason::ReplicaLimit) {
                 without_space += 1;
             }
@@ -303,16 +317,25 @@ impl Planner<'_> {
         most >= 2 && nodes.iter().any(|node| in_rack(node) + 2 <= most)
     }
 
+    /// Spreads the replicas of a draft over the racks as far as possible. Returns why no further
+    /// replica can move.
+    fn spread(&self, draft: &mut Draft) -> Reason {
+        loop {
+            if let Err(reason) = self.spread_one_replica(draft) {
+                return reason;
+            }
+        }
+    }
+
     /// Replaces one replica of the most crowded rack by one in a rack with at least two replicas
     /// fewer.
-    fn spread_further(&self, draft: &mut Draft) -> Result<(), Reason> {
+    fn spread_one_replica(&self, draft: &mut Draft) -> Result<(), Reason> {
         let position = self.most_dispensable(draft, &[]);
         let source = draft.replicas[position];
         let in_source_rack = self.model.in_rack_of(source, &draft.replicas);
         let in_rack_max = in_source_rack.checked_sub(2).ok_or(Reason::Racks)?;
 
-        let destination =
-            self.destination(draft, &draft.replicas, in_rack_max, self.limits.moves)?;
+        let destination = self.destination(draft, &draft.replicas, in_rack_max, Urgency::Normal)?;
         draft.replace(position, destination);
         Ok(())
     }
@@ -341,12 +364,11 @@ impl Planner<'_> {
     }
 
     /// Moves the replica of a node to another of its log directories, or else to another broker.
-    /// The new directory must stay below `percent`.
     pub(super) fn relocate(
         &self,
         draft: &mut Draft,
         node: usize,
-        percent: u64,
+        urgency: Urgency,
     ) -> Result<(), Obstacle> {
         // A lower replication factor may have removed the replica already.
         let Some(position) = draft.replicas.iter().position(|listed| *listed == node) else {
@@ -354,6 +376,7 @@ impl Planner<'_> {
         };
         let part = &self.model.parts[draft.part];
         let source = &self.model.nodes[node];
+        let percent = self.percent_max(urgency);
 
         if source.is_active()
             && let Some(log) = part.log(source.id)
@@ -379,7 +402,7 @@ impl Planner<'_> {
         };
 
         let destination = self
-            .destination(draft, &others, in_rack_max, percent)
+            .destination(draft, &others, in_rack_max, urgency)
             .map_err(|reason| self.explain_failed_relocation(reason, draft, source, percent))?;
         draft.replace(position, destination);
         Ok(())
@@ -433,11 +456,10 @@ impl Planner<'_> {
             .min()
             .unwrap_or(0);
 
-        let percent = self.limits.moves;
         let destination = self
-            .destination(draft, &draft.replicas, fewest_in_rack, percent)
+            .destination(draft, &draft.replicas, fewest_in_rack, Urgency::Normal)
             .map_err(|reason| match reason {
-                Reason::NoSpace => obstacles::no_space(percent),
+                Reason::NoSpace => obstacles::no_space(self.percent_max(Urgency::Normal)),
                 Reason::ReplicaLimit => obstacles::replica_limit(),
                 Reason::Waiting => obstacles::absent_destination(),
                 _ => too_few_brokers(&self.model, factor),
@@ -448,10 +470,18 @@ impl Planner<'_> {
         Ok(())
     }
 
+    /// Returns the usage that a log directory must stay below when it receives a copy.
+    fn percent_max(&self, urgency: Urgency) -> u64 {
+        match urgency {
+            Urgency::Normal => self.limits.moves,
+            Urgency::Repair => self.limits.repairs,
+        }
+    }
+
     /// Returns the best node and log directory for a new replica.
     ///
     /// `others` are the replicas that stay. At most `in_rack_max` of them may be in the rack of the
-    /// chosen node, and the chosen directory must remain less than `percent` full.
+    /// chosen node.
     ///
     /// If no node qualifies, the nodes may have failed for different reasons. The error is the last
     /// of these in the order of [`Reason`]. It is therefore [`Reason::Waiting`] if waiting for any
@@ -461,15 +491,20 @@ impl Planner<'_> {
         draft: &Draft,
         others: &[usize],
         in_rack_max: usize,
-        percent: u64,
+        urgency: Urgency,
     ) -> Result<Destination, Reason> {
         let part = &self.model.parts[draft.part];
 
         // Only a repair accepts a broker whose free space is unknown, unless no broker reports its
-        // space. A repair is recognized by its higher limit.
-        let is_repair = percent >= self.limits.repairs;
+        // space.
         let needs_known_space =
-            !is_repair && self.model.nodes.iter().any(|node| !node.dirs.is_empty());
+            urgency == Urgency::Normal && self.model.nodes.iter().any(|node| !node.dirs.is_empty());
+        let requirements = Requirements {
+            others,
+            in_rack_max,
+            percent: self.percent_max(urgency),
+            needs_known_space,
+        };
 
         let mut reason = Reason::TooFewBrokers;
         let mut best = None;
@@ -480,38 +515,55 @@ impl Planner<'_> {
                 continue;
             }
 
-            let replicas_in_rack = self.model.in_rack_of(index, others);
-            let has_unknown_space = node.dirs.is_empty();
-            let dir = node.dir_with_room(part.space_bytes(), percent, None);
-            let obstacle = if replicas_in_rack > in_rack_max {
-                Some(Reason::Racks)
-            } else if node.spare_replicas == 0 {
-                Some(Reason::ReplicaLimit)
-            } else if node.is_absent() || (has_unknown_space && needs_known_space) {
-                Some(Reason::Waiting)
-            } else if dir.is_none() && !has_unknown_space {
-                Some(Reason::NoSpace)
-            } else {
-                None
-            };
-            if let Some(obstacle) = obstacle {
-                reason = reason.max(obstacle);
-                continue;
-            }
-
-            let rank = DestinationRank {
-                replicas_in_rack,
-                has_unknown_space,
-                // 0.5 evaluates the node halfway through the move, with half of the partition's
-                // load added.
-                pressure: self.pressure(draft.part, index, REPLICA_GOALS, 0.5),
-            };
-            if best.is_none_or(|(best_rank, _)| rank < best_rank) {
-                best = Some((rank, Destination { node: index, dir }));
+            match self.rank_destination(draft.part, index, &requirements) {
+                Ok((rank, destination)) => {
+                    if best.is_none_or(|(best_rank, _)| rank < best_rank) {
+                        best = Some((rank, destination));
+                    }
+                }
+                Err(rejection) => reason = reason.max(rejection),
             }
         }
 
         best.map(|(_, destination)| destination).ok_or(reason)
+    }
+
+    /// Returns the rank of a node and the place for a new replica on it, or why it cannot take the
+    /// replica.
+    fn rank_destination(
+        &self,
+        part: usize,
+        index: usize,
+        requirements: &Requirements<'_>,
+    ) -> Result<(DestinationRank, Destination), Reason> {
+        let node = &self.model.nodes[index];
+        let replicas_in_rack = self.model.in_rack_of(index, requirements.others);
+        let has_unknown_space = node.dirs.is_empty();
+
+        if replicas_in_rack > requirements.in_rack_max {
+            return Err(Reason::Racks);
+        }
+        if node.spare_replicas == 0 {
+            return Err(Reason::ReplicaLimit);
+        }
+        if node.is_absent() || (has_unknown_space && requirements.needs_known_space) {
+            return Err(Reason::Waiting);
+        }
+
+        let space_bytes = self.model.parts[part].space_bytes();
+        let dir = node.dir_with_room(space_bytes, requirements.percent, None);
+        if dir.is_none() && !has_unknown_space {
+            return Err(Reason::NoSpace);
+        }
+
+        let rank = DestinationRank {
+            replicas_in_rack,
+            has_unknown_space,
+            // 0.5 evaluates the node halfway through the move, with half of the partition's load
+            // added.
+            pressure: self.pressure(part, index, REPLICA_GOALS, 0.5),
+        };
+        Ok((rank, Destination { node: index, dir }))
     }
 
     /// Returns the position of the replica whose removal does the least harm. Among equal replicas,

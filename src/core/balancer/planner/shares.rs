@@ -75,19 +75,8 @@ impl Shares {
                 .sum();
             unit[goal] = unit[goal].max(tolerance * total / active_count as f64);
 
-            let mut claims = Vec::new();
-            for nodes in &racks {
-                let weight = nodes.iter().map(weight_of).sum();
-                claims.push(bounds.claim(goal, weight, nodes.len()));
-            }
-            let rack_shares = distribute(total, &claims);
-
-            for (rack, claim) in claims.iter().enumerate() {
-                if claim.weight > 0.0 {
-                    for node in &racks[rack] {
-                        by_node[*node][goal] = rack_shares[rack] * weight_of(node) / claim.weight;
-                    }
-                }
+            for (node, share) in node_shares(goal, total, &racks, &bounds, weight_of) {
+                by_node[node][goal] = share;
             }
         }
 
@@ -171,6 +160,33 @@ impl RackBounds {
             most,
         }
     }
+}
+
+/// Divides the `total` load of a goal among the racks, and then among the nodes of each rack.
+/// Returns the nodes with their shares, except for those of racks without any weight.
+fn node_shares(
+    goal: usize,
+    total: f64,
+    racks: &[Vec<usize>],
+    bounds: &RackBounds,
+    weight_of: impl Fn(&usize) -> f64,
+) -> Vec<(usize, f64)> {
+    let mut claims = Vec::new();
+    for nodes in racks {
+        let weight = nodes.iter().map(&weight_of).sum();
+        claims.push(bounds.claim(goal, weight, nodes.len()));
+    }
+    let rack_shares = distribute(total, &claims);
+
+    let mut shares = Vec::new();
+    for (rack, claim) in claims.iter().enumerate() {
+        if claim.weight > 0.0 {
+            for node in &racks[rack] {
+                shares.push((*node, rack_shares[rack] * weight_of(node) / claim.weight));
+            }
+        }
+    }
+    shares
 }
 
 /// Returns the active nodes of each rack that has any.

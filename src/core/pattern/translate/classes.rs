@@ -52,6 +52,17 @@ const JAVA_METHODS: &[(&str, &str)] = &[
     ("javaUpperCase", r"\p{Uppercase}"),
 ];
 
+/// A piece of a class in brackets.
+enum ClassToken {
+    /// The start of a nested class: `[` or `[^`.
+    Open(&'static str),
+    Close,
+    /// `&&`
+    Intersection,
+    /// The translation of a character, a range or a predefined class.
+    Element(String),
+}
+
 impl Translator<'_> {
     /// Translates a character. With the flag `i`, a letter becomes the class of its cases.
     pub(super) fn literal(&self, c: char) -> String {
@@ -90,36 +101,43 @@ impl Translator<'_> {
         let mut is_empty = true;
 
         while depth > 0 {
-            let next = self.next_significant().ok_or(OPEN_CLASS)?;
-            let was_empty = is_empty;
-            is_empty = false;
+            let token = self.class_token(is_empty)?;
+            is_empty = matches!(token, ClassToken::Open(_) | ClassToken::Intersection);
 
-            match next {
-                '[' if self.is_java => {
-                    out.push_str(self.open_class());
+            match token {
+                ClassToken::Open(start) => {
+                    out.push_str(start);
                     depth += 1;
-                    is_empty = true;
                 }
-                // A `]` in the first position is a literal.
-                ']' if !was_empty => {
+                ClassToken::Close => {
                     out.push(']');
                     depth -= 1;
                 }
-                '&' if self.is_java && self.eat("&") => {
-                    if was_empty || self.rest.starts_with([']', '&']) {
-                        return Err(Unsupported("&& without two operands".to_owned()));
-                    }
-                    out.push_str("&&");
-                    is_empty = true;
-                }
-                '[' if self.is_at_re2_posix_class() => {
-                    out.push_str(&self.re2_posix_class()?);
-                }
-                first => out.push_str(&self.class_element(first)?),
+                ClassToken::Intersection => out.push_str("&&"),
+                ClassToken::Element(content) => out.push_str(&content),
             }
         }
 
         Ok(out)
+    }
+
+    /// Consumes the next token of a class. `is_first` is true at the start of a class and after
+    /// `&&`.
+    fn class_token(&mut self, is_first: bool) -> Result<ClassToken, PatternError> {
+        match self.next_significant().ok_or(OPEN_CLASS)? {
+            '[' if self.is_java => Ok(ClassToken::Open(self.open_class())),
+            '[' if self.is_at_re2_posix_class() => self.re2_posix_class().map(ClassToken::Element),
+            // A `]` in the first position is a literal.
+            ']' if !is_first => Ok(ClassToken::Close),
+            '&' if self.is_java && self.rest.starts_with('&') => {
+                self.next();
+                if is_first || self.rest.starts_with([']', '&']) {
+                    return Err(Unsupported("&& without two operands".to_owned()));
+                }
+                Ok(ClassToken::Intersection)
+            }
+            first => self.class_element(first).map(ClassToken::Element),
+        }
     }
 
     /// Consumes the `^` of a negated class, and returns the start of the translated class.

@@ -81,6 +81,16 @@ enum Previous {
     Quantifier,
 }
 
+/// The construct that an opening parenthesis starts.
+enum Opening<'a> {
+    /// A capturing group, with its name if it has one.
+    Capture(Option<&'a str>),
+    /// Any other group, with the text that follows the parenthesis in the translation.
+    NonCapturing(&'static str),
+    /// Flags such as `(?i)`, which open no group. They apply until the enclosing group ends.
+    Flags,
+}
+
 /// Parser that writes the translation while it reads the expression.
 struct Translator<'a> {
     /// The part of the expression that has not been read yet.
@@ -302,33 +312,43 @@ impl<'a> Translator<'a> {
     fn open_group(&mut self) -> Result<(), PatternError> {
         let outer_flags = self.flags;
 
-        let look_around_or_atomic = ["?=", "?!", "?<=", "?<!", "?>"];
-        if let Some(kind) = look_around_or_atomic
-            .into_iter()
-            .find(|kind| self.eat(kind))
-        {
-            if !self.is_java {
-                return Err(BAD_GROUP);
+        match self.parse_opening()? {
+            Opening::Capture(name) => {
+                self.group_names.push(name.map(str::to_owned));
+                self.out.push('(');
             }
-            self.out.extend(["(", kind]);
-        } else if self.eat("?<") || (!self.is_java && self.eat("?P<")) {
-            let name = self.new_group_name()?;
-            self.group_names.push(Some(name.to_owned()));
-            self.out.push('(');
-        } else if self.eat("?") {
-            // `(?i)` opens no group. Its flags apply until the enclosing group ends.
-            let terminator = self.set_flags()?;
-            if terminator == ')' {
-                return Ok(());
-            }
-            self.out.push_str("(?:");
-        } else {
-            self.group_names.push(None);
-            self.out.push('(');
+            Opening::NonCapturing(prefix) => self.out.extend(["(", prefix]),
+            Opening::Flags => return Ok(()),
         }
 
         self.outer_flags.push(outer_flags);
         Ok(())
+    }
+
+    /// Consumes the text that determines the meaning of a `(`, and applies any flags in it.
+    fn parse_opening(&mut self) -> Result<Opening<'a>, PatternError> {
+        // Only Java has look-around and atomic groups.
+        for prefix in ["?=", "?!", "?<=", "?<!", "?>"] {
+            if self.eat(prefix) {
+                if !self.is_java {
+                    return Err(BAD_GROUP);
+                }
+                return Ok(Opening::NonCapturing(prefix));
+            }
+        }
+
+        if self.eat("?<") || (!self.is_java && self.eat("?P<")) {
+            let name = self.new_group_name()?;
+            return Ok(Opening::Capture(Some(name)));
+        }
+        if !self.eat("?") {
+            return Ok(Opening::Capture(None));
+        }
+
+        match self.set_flags()? {
+            ')' => Ok(Opening::Flags),
+            _ => Ok(Opening::NonCapturing("?:")),
+        }
     }
 
     /// Parses the `name>` of a named group.
