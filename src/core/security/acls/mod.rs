@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use ottla_config::AuthorizerSettings;
 
-use patterns::{Entry, Patterns, Rule};
+use patterns::{Entry, Hosts, Patterns, Rule};
 
 /// Name of the only resource of type [`Resource::Cluster`].
 pub const CLUSTER: &str = "kafka-cluster";
@@ -139,7 +139,7 @@ impl<'a> Acl<'a> {
     /// because its resource type is unknown or its host matches no client.
     fn to_entry(self) -> Option<Entry<'a>> {
         let resource = Resource::from_code(self.resource_type)?;
-        let host = patterns::parse_host(self.host)?;
+        let hosts = Hosts::parse(self.host)?;
 
         let (allows, denies) = match self.permission_type {
             PERMISSION_ALLOW => (allowed(self.operation), 0),
@@ -147,7 +147,7 @@ impl<'a> Acl<'a> {
         };
         let rule = Rule {
             is_prefix: self.pattern_type == PATTERN_PREFIXED,
-            host,
+            hosts,
             allows,
             denies,
         };
@@ -203,21 +203,9 @@ pub struct Acls {
 
 impl Acls {
     pub fn new(settings: Arc<AuthorizerSettings>, acls: &[Acl<'_>]) -> Self {
+        let mut by_principal = index_by_principal(acls.iter());
+        let wildcard = by_principal.remove(WILDCARD_PRINCIPAL).unwrap_or_default();
         let all_patterns = settings.allows_without_acls.then(|| all_patterns(acls));
-
-        let mut entries: HashMap<&str, Vec<Entry<'_>>> = HashMap::new();
-        for acl in acls {
-            if let Some(entry) = acl.to_entry() {
-                entries.entry(acl.principal).or_default().push(entry);
-            }
-        }
-
-        let wildcard_entries = entries.remove(WILDCARD_PRINCIPAL).unwrap_or_default();
-        let wildcard = Arc::new(Patterns::new(wildcard_entries));
-        let by_principal = entries
-            .into_iter()
-            .map(|(principal, entries)| (principal.into(), Arc::new(Patterns::new(entries))))
-            .collect();
 
         Self {
             settings,
@@ -232,35 +220,28 @@ impl Acls {
     ///
     /// The patterns of the other principals are shared with this index instead of being rebuilt.
     pub fn with_changed(&self, acls: &[Acl<'_>], principals: &HashSet<&str>) -> Self {
-        // First index the changed ACLs alone. The temporary settings keep `new` from building
-        // `all_patterns`, which would lack the other principals. It is built from all ACLs below.
-        let settings = AuthorizerSettings {
-            allows_without_acls: false,
-            ..AuthorizerSettings::default()
+        let changed_acls = acls.iter().filter(|acl| principals.contains(acl.principal));
+        let mut by_principal = index_by_principal(changed_acls);
+        let wildcard = if principals.contains(WILDCARD_PRINCIPAL) {
+            by_principal.remove(WILDCARD_PRINCIPAL).unwrap_or_default()
+        } else {
+            self.wildcard.clone()
         };
-        let changed_acls: Vec<Acl<'_>> = acls
-            .iter()
-            .filter(|acl| principals.contains(acl.principal))
-            .copied()
-            .collect();
-        let mut index = Self::new(Arc::new(settings), &changed_acls);
 
-        // Then add the unchanged principals.
         for (principal, patterns) in &self.by_principal {
             if !principals.contains(&**principal) {
-                index
-                    .by_principal
-                    .insert(principal.clone(), patterns.clone());
+                by_principal.insert(principal.clone(), patterns.clone());
             }
-        }
-        if !principals.contains(WILDCARD_PRINCIPAL) {
-            index.wildcard = self.wildcard.clone();
         }
 
         Self {
             settings: self.settings.clone(),
-            all_patterns: self.all_patterns.is_some().then(|| all_patterns(acls)),
-            ..index
+            wildcard,
+            by_principal,
+            all_patterns: self
+                .settings
+                .allows_without_acls
+                .then(|| all_patterns(acls)),
         }
     }
 
@@ -371,6 +352,23 @@ impl Acls {
             .chain([&self.wildcard])
             .map(|patterns| &**patterns)
     }
+}
+
+/// Indexes the ACLs of each principal, including `User:*`.
+fn index_by_principal<'a>(
+    acls: impl Iterator<Item = &'a Acl<'a>>,
+) -> HashMap<Arc<str>, Arc<Patterns>> {
+    let mut entries: HashMap<&str, Vec<Entry<'_>>> = HashMap::new();
+    for acl in acls {
+        if let Some(entry) = acl.to_entry() {
+            entries.entry(acl.principal).or_default().push(entry);
+        }
+    }
+
+    entries
+        .into_iter()
+        .map(|(principal, entries)| (principal.into(), Arc::new(Patterns::new(entries))))
+        .collect()
 }
 
 /// Indexes the patterns of all ACLs, whatever their principals, hosts and operations are.

@@ -34,8 +34,7 @@ const ANY_HOST: &str = "*";
 pub(super) struct Rule {
     /// True for a prefix pattern, false for a literal one.
     pub is_prefix: bool,
-    /// `None` for all hosts.
-    pub host: Option<AddressRange>,
+    pub hosts: Hosts,
     pub allows: Operations,
     pub denies: Operations,
 }
@@ -45,15 +44,18 @@ impl Rule {
     pub fn without_operations(is_prefix: bool) -> Self {
         Self {
             is_prefix,
-            host: None,
+            hosts: Hosts::All,
             allows: 0,
             denies: 0,
         }
     }
 
-    /// Returns whether the host of the rule matches the address of the client.
+    /// Returns whether the hosts of the rule include the address of the client.
     pub fn applies_to(&self, client: Client<'_>) -> bool {
-        self.host.is_none_or(|host| host.contains(client.host))
+        match self.hosts {
+            Hosts::All => true,
+            Hosts::Range(range) => range.contains(client.host),
+        }
     }
 
     pub fn allows_any(&self, operations: Operations) -> bool {
@@ -65,26 +67,32 @@ impl Rule {
     }
 }
 
-/// Parses the host of an ACL. Returns `Some(None)` for all hosts, and `None` if the host matches no
-/// client.
-///
-/// Kafka compares a single address as text with the address of the client as Java prints it. Any
-/// other spelling of the same address therefore matches no client.
-pub(super) fn parse_host(text: &str) -> Option<Option<AddressRange>> {
-    if text == ANY_HOST {
-        return Some(None);
-    }
+/// The client addresses to which an ACL applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Hosts {
+    All,
+    Range(AddressRange),
+}
 
-    if text.contains('/') {
-        let range = text.parse().ok()?;
-        return Some(Some(range));
-    }
+impl Hosts {
+    /// Parses the host of an ACL. Returns `None` if it matches no client.
+    ///
+    /// Kafka compares a single address as text with the address of the client as Java prints it.
+    /// Any other spelling of the same address therefore matches no client.
+    pub fn parse(text: &str) -> Option<Self> {
+        if text == ANY_HOST {
+            return Some(Self::All);
+        }
+        if text.contains('/') {
+            return text.parse().ok().map(Self::Range);
+        }
 
-    let address: IpAddr = text.parse().ok()?;
-    if java_text(address) != text {
-        return None;
+        let address: IpAddr = text.parse().ok()?;
+        if java_text(address) != text {
+            return None;
+        }
+        Some(Self::Range(AddressRange::single(address)))
     }
-    Some(Some(AddressRange::single(address)))
 }
 
 /// One ACL, as input for [`Patterns::new`].
@@ -112,6 +120,10 @@ impl Pattern {
         (self.resource, &self.name)
     }
 
+    fn has_prefix_rules(&self) -> bool {
+        self.rules.iter().any(|rule| rule.is_prefix)
+    }
+
     fn is_prefix_of(&self, resource: Resource, name: &str) -> bool {
         self.resource == resource && name.starts_with(&*self.name)
     }
@@ -125,46 +137,41 @@ impl Patterns {
                 entry.resource,
                 entry.name,
                 entry.rule.is_prefix,
-                entry.rule.host,
+                entry.rule.hosts,
             )
         });
 
-        let mut patterns: Vec<Pattern> = Vec::new();
-        // Stack of the candidates for the next parent, as indexes into `patterns`: the prefix
-        // patterns that match the previous name, with the longest on top.
-        let mut prefixes: Vec<u32> = Vec::new();
-
+        let mut patterns = Self::default();
         for same_name in entries.chunk_by(|a, b| a.resource == b.resource && a.name == b.name) {
             let Some(&Entry { resource, name, .. }) = same_name.first() else {
                 continue;
             };
 
-            // The names are sorted, so a prefix that does not match this name matches no later one.
-            while let Some(&index) = prefixes.last() {
-                match patterns.get(index as usize) {
-                    Some(prefix) if prefix.is_prefix_of(resource, name) => break,
-                    _ => prefixes.pop(),
-                };
-            }
-            let parent = prefixes.last().copied();
-
-            let rules = merged(same_name.iter().map(|entry| entry.rule));
-            if rules.iter().any(|rule| rule.is_prefix)
-                && let Ok(index) = u32::try_from(patterns.len())
-            {
-                prefixes.push(index);
-            }
-
-            patterns.push(Pattern {
+            let pattern = Pattern {
                 resource,
                 name: name.into(),
-                parent,
-                rules,
-            });
+                parent: patterns.parent_of_next(resource, name),
+                rules: merged(same_name.iter().map(|entry| entry.rule)),
+            };
+            patterns.0.push(pattern);
         }
 
-        patterns.shrink_to_fit();
-        Self(patterns)
+        patterns.0.shrink_to_fit();
+        patterns
+    }
+
+    /// Returns the index of the parent for a name that sorts after all patterns so far.
+    ///
+    /// As in a lookup, only the last pattern and its parents can be prefixes of the name.
+    fn parent_of_next(&self, resource: Resource, name: &str) -> Option<u32> {
+        let mut index = u32::try_from(self.0.len().checked_sub(1)?).ok()?;
+        loop {
+            let pattern = self.0.get(index as usize)?;
+            if pattern.is_prefix_of(resource, name) && pattern.has_prefix_rules() {
+                return Some(index);
+            }
+            index = pattern.parent?;
+        }
     }
 
     /// Returns the rules that match a resource name: those for this literal name, for `*`, and for
@@ -221,7 +228,7 @@ fn merged(rules: impl Iterator<Item = Rule>) -> Box<[Rule]> {
     let mut merged: Vec<Rule> = Vec::new();
     for rule in rules {
         match merged.last_mut() {
-            Some(last) if last.is_prefix == rule.is_prefix && last.host == rule.host => {
+            Some(last) if last.is_prefix == rule.is_prefix && last.hosts == rule.hosts => {
                 last.allows |= rule.allows;
                 last.denies |= rule.denies;
             }

@@ -104,25 +104,20 @@ impl Login {
 
         // Only the key distribution center shares the key of this service, so a ticket that can be
         // decrypted is genuine.
-        let service = principal(&ticket.service, &ticket.realm)?;
-        let plaintext = decrypt_ticket(&ticket.enc_part, keytab, service)?;
+        let service = decode_principal(&ticket.service, &ticket.realm)?;
+        let ticket_plaintext = decrypt_ticket(&ticket.enc_part, keytab, service)?;
         let Application(ticket_part) =
-            TaggedEncTicketPart::from_der(&plaintext).map_err(malformed("the ticket"))?;
-        let client = principal(&ticket_part.client, &ticket_part.realm)?;
-        let session_key = key(&ticket_part.key, "the ticket's session")?;
+            TaggedEncTicketPart::from_der(&ticket_plaintext).map_err(malformed("the ticket"))?;
+        let client = decode_principal(&ticket_part.client, &ticket_part.realm)?;
+        let session_key = decode_key(&ticket_part.key, "the ticket's session")?;
 
         // An eavesdropper can copy the ticket, but needs the session key to create an
         // authenticator.
         let ciphertext = request.authenticator.message;
-        let Some(plaintext) = session_key.decrypt(KEY_USAGE_AUTHENTICATOR, ciphertext.as_bytes())
-        else {
-            return Err(AcceptError::Owner(client));
-        };
-        let Application(authenticator) =
-            TaggedAuthenticator::from_der(&plaintext).map_err(malformed("the authenticator"))?;
-        if principal(&authenticator.client, &authenticator.realm)? != client {
-            return Err(AcceptError::Owner(client));
-        }
+        let plaintext = session_key
+            .decrypt(KEY_USAGE_AUTHENTICATOR, ciphertext.as_bytes())
+            .ok_or_else(|| AcceptError::Owner(client.clone()))?;
+        let authenticator = decode_authenticator(&plaintext, &client)?;
 
         let client_time_ms =
             unix_ms(&authenticator.time) + i64::from(authenticator.microseconds / 1000);
@@ -135,7 +130,7 @@ impl Login {
         check_ciphers(keytab, ticket, &ticket_part, &authenticator)?;
 
         let subkey = match &authenticator.subkey {
-            Some(subkey) => Some(key(subkey, "the session")?),
+            Some(subkey) => Some(decode_key(subkey, "the session")?),
             None => None,
         };
         let requires_reply = requires_reply(authenticator.checksum.as_ref())?;
@@ -235,6 +230,20 @@ fn decrypt_ticket(
     })
 }
 
+/// Decodes an authenticator, which must name the same client as the ticket.
+fn decode_authenticator<'a>(
+    plaintext: &'a [u8],
+    client: &Principal,
+) -> Result<Authenticator<'a>, AcceptError> {
+    let Application(authenticator) =
+        TaggedAuthenticator::from_der(plaintext).map_err(malformed("the authenticator"))?;
+
+    if decode_principal(&authenticator.client, &authenticator.realm)? != *client {
+        return Err(AcceptError::Owner(client.clone()));
+    }
+    Ok(authenticator)
+}
+
 /// Checks the clock of the client and the validity period of the ticket, both with a tolerance of
 /// `skew_ms`.
 fn check_times(
@@ -299,7 +308,7 @@ fn requires_reply(checksum: Option<&Typed<'_>>) -> Result<bool, AcceptError> {
 }
 
 /// Converts a name and a realm, which must be valid UTF-8.
-fn principal(name: &PrincipalName<'_>, realm: &Text<'_>) -> Result<Principal, AcceptError> {
+fn decode_principal(name: &PrincipalName<'_>, realm: &Text<'_>) -> Result<Principal, AcceptError> {
     let decode = |text: &Text<'_>| match str::from_utf8(text.0) {
         Ok(text) => Ok(text.to_owned()),
         Err(_) => Err(AcceptError::Message("a name that is no text")),
@@ -312,7 +321,7 @@ fn principal(name: &PrincipalName<'_>, realm: &Text<'_>) -> Result<Principal, Ac
 }
 
 /// Converts a key of a message. `what` describes it in the error.
-fn key(typed: &Typed<'_>, what: &'static str) -> Result<Key, AcceptError> {
+fn decode_key(typed: &Typed<'_>, what: &'static str) -> Result<Key, AcceptError> {
     let cipher = Cipher::from_number(typed.kind).ok_or_else(|| AcceptError::Cipher {
         what,
         cipher: cipher::name(typed.kind),

@@ -84,39 +84,23 @@ impl Rules {
             return Err(AcceptError::NoName(principal.clone()));
         }
 
-        match self.first_match(principal) {
-            Ok(Some((name, case))) if is_simple(&name) => Ok(Case::convert(case, name)),
-            Ok(_) => Err(AcceptError::NoName(principal.clone())),
-            Err(error) => Err(AcceptError::RuleAborted(principal.clone(), error)),
-        }
-    }
-
-    /// Returns the result of the first rule that applies, and the case to convert it to.
-    ///
-    /// A match is aborted if it needs too much backtracking. That ends the search, because a later
-    /// rule could map the principal to another user, with other permissions.
-    fn first_match(
-        &self,
-        principal: &Principal,
-    ) -> Result<Option<(String, Option<Case>)>, MatchError> {
         for rule in &self.rules {
-            match rule {
-                Rule::Default => {
-                    if principal.realm == self.default_realm
-                        && let Some(first) = principal.parts.first()
-                    {
-                        return Ok(Some((first.clone(), None)));
-                    }
-                }
-                Rule::Mapping(mapping) => {
-                    if let Some(name) = mapping.apply(principal)? {
-                        return Ok(Some((name, mapping.case)));
-                    }
-                }
+            // A match is aborted if it needs too much backtracking. That ends the search, because a
+            // later rule could map the principal to another user, with other permissions.
+            let mapped = rule
+                .apply(principal, &self.default_realm)
+                .map_err(|error| AcceptError::RuleAborted(principal.clone(), error))?;
+            let Some(name) = mapped else {
+                continue;
+            };
+
+            if !is_simple(&name) {
+                return Err(AcceptError::NoName(principal.clone()));
             }
+            return Ok(Case::convert(rule.case(), name));
         }
 
-        Ok(None)
+        Err(AcceptError::NoName(principal.clone()))
     }
 }
 
@@ -133,6 +117,28 @@ impl Rule {
 
         let mapping = Mapping::parse(text).map_err(|problem| problem.in_rule(text))?;
         Ok(Self::Mapping(Box::new(mapping)))
+    }
+
+    /// Returns the name before its case is converted, or `None` if the rule does not apply.
+    fn apply(
+        &self,
+        principal: &Principal,
+        default_realm: &str,
+    ) -> Result<Option<String>, MatchError> {
+        match self {
+            Self::Default if principal.realm == default_realm => {
+                Ok(principal.parts.first().cloned())
+            }
+            Self::Default => Ok(None),
+            Self::Mapping(mapping) => mapping.apply(principal),
+        }
+    }
+
+    fn case(&self) -> Option<Case> {
+        match self {
+            Self::Default => None,
+            Self::Mapping(mapping) => mapping.case,
+        }
     }
 }
 

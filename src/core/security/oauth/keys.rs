@@ -31,8 +31,8 @@ pub struct KeySetError(serde_json::Error);
 pub(super) struct WantedKey<'a> {
     pub algorithm: &'a str,
     pub id: Option<&'a str>,
-    /// SHA-1 and SHA-256 of the certificate of the key.
-    pub thumbprints: [Option<&'a str>; 2],
+    pub sha1_thumbprint: Option<&'a str>,
+    pub sha256_thumbprint: Option<&'a str>,
 }
 
 /// A public key, with the fields by which a token header selects it.
@@ -40,8 +40,8 @@ pub(super) struct WantedKey<'a> {
 struct Key {
     id: Option<String>,
     algorithm: Option<String>,
-    /// In the order of [`WantedKey::thumbprints`].
-    thumbprints: [Option<String>; 2],
+    sha1_thumbprint: Option<String>,
+    sha256_thumbprint: Option<String>,
     material: Material,
 }
 
@@ -212,13 +212,14 @@ impl Key {
         // A thumbprint that the provider omits is computed from the certificate.
         let certificate = jwk.certificate();
         let thumbprint = |hash| Some(BASE64.encode(digest(hash, certificate.as_ref()?)));
-        let sha1 = jwk.x5t.or_else(|| thumbprint(&SHA1_FOR_LEGACY_USE_ONLY));
-        let sha256 = jwk.x5t_s256.or_else(|| thumbprint(&SHA256));
+        let sha1_thumbprint = jwk.x5t.or_else(|| thumbprint(&SHA1_FOR_LEGACY_USE_ONLY));
+        let sha256_thumbprint = jwk.x5t_s256.or_else(|| thumbprint(&SHA256));
 
         Some(Self {
             id: jwk.kid,
             algorithm: jwk.alg,
-            thumbprints: [sha1, sha256],
+            sha1_thumbprint,
+            sha256_thumbprint,
             material,
         })
     }
@@ -228,15 +229,11 @@ impl Key {
     /// If the header has a key id, the key must have the same id. A thumbprint is compared only if
     /// both the header and the key have it.
     fn is_named_by(&self, wanted: &WantedKey<'_>) -> bool {
-        for (of_key, of_token) in self.thumbprints.iter().zip(wanted.thumbprints) {
-            if let (Some(of_key), Some(of_token)) = (of_key, of_token)
-                && of_key != of_token
-            {
-                return false;
-            }
-        }
+        let has_id = wanted.id.is_none() || self.id.as_deref() == wanted.id;
 
-        wanted.id.is_none() || self.id.as_deref() == wanted.id
+        has_id
+            && !thumbprints_differ(self.sha1_thumbprint.as_deref(), wanted.sha1_thumbprint)
+            && !thumbprints_differ(self.sha256_thumbprint.as_deref(), wanted.sha256_thumbprint)
     }
 
     fn allows_algorithm(&self, algorithm: &str) -> bool {
@@ -271,6 +268,13 @@ impl Key {
             _ => return false,
         };
         verified.is_ok()
+    }
+}
+
+fn thumbprints_differ(of_key: Option<&str>, of_token: Option<&str>) -> bool {
+    match (of_key, of_token) {
+        (Some(of_key), Some(of_token)) => of_key != of_token,
+        _ => false,
     }
 }
 

@@ -35,7 +35,8 @@ pub fn check(
     }
 
     let wanted = WantedKey {
-        thumbprints: [header.text("x5t")?, header.text("x5t#S256")?],
+        sha1_thumbprint: header.text("x5t")?,
+        sha256_thumbprint: header.text("x5t#S256")?,
         ..wanted_key(&header)?
     };
     let claims = verified_claims(token, keys, &wanted)?;
@@ -74,7 +75,8 @@ pub(super) fn wanted_key(header: &Claims) -> Result<WantedKey<'_>, BearerError> 
             .text("alg")?
             .ok_or(BearerError::Malformed("no algorithm"))?,
         id: header.text("kid")?,
-        thumbprints: [None; 2],
+        sha1_thumbprint: None,
+        sha256_thumbprint: None,
     })
 }
 

@@ -131,29 +131,31 @@ pub fn object_identifier(content: &[u8]) -> Result<String, InvalidDer> {
         return Err(InvalidDer);
     }
 
-    let mut text = String::new();
-    let mut arc = 0_u128;
-    for byte in content {
-        // Arcs have at most 128 bits, those of UUIDs. Longer ones must not wrap around to a known
-        // identifier.
-        arc = arc.saturating_mul(1 << 7) | u128::from(byte & !ARC_CONTINUES);
-        if byte & ARC_CONTINUES != 0 {
-            continue;
-        }
+    let mut arcs = content
+        .split_inclusive(|byte| byte & ARC_CONTINUES == 0)
+        .map(decode_arc);
 
+    // The first two arcs are one number: 40 times the first, which is at most 2, plus the second.
+    let combined = arcs.next().ok_or(InvalidDer)?;
+    let first = (combined / 40).min(2);
+    let second = combined - first * 40;
+
+    let mut text = format!("{first}.{second}");
+    for arc in arcs {
         // Writing to a String cannot fail.
-        let _ = if text.is_empty() {
-            // The first two arcs are one number: 40 times the first, which is at most 2, plus the
-            // second.
-            let first = (arc / 40).min(2);
-            write!(text, "{first}.{}", arc - first * 40)
-        } else {
-            write!(text, ".{arc}")
-        };
-        arc = 0;
+        let _ = write!(text, ".{arc}");
     }
-
     Ok(text)
+}
+
+/// Decodes one arc. Arcs have at most 128 bits, those of UUIDs. Longer ones saturate, so that they
+/// cannot wrap around to a known identifier.
+fn decode_arc(bytes: &[u8]) -> u128 {
+    let mut arc = 0_u128;
+    for byte in bytes {
+        arc = arc.saturating_mul(1 << 7) | u128::from(byte & !ARC_CONTINUES);
+    }
+    arc
 }
 
 #[cfg(test)]

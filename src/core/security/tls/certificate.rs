@@ -263,18 +263,21 @@ pub(super) fn seconds_since_1970(time: Element<'_>) -> Option<i64> {
         _ => "",
     };
 
-    // Bring the digits into the form YYYYMMDDhhmmss. The appended zeros become the seconds of a
-    // time that has none, and are otherwise never read.
-    let digits = format!("{century}{digits}00");
-    let two_digits = |start| digits.get(start..start + 2)?.parse::<u8>().ok();
-
-    // `DateTime` cannot represent years before 1970.
-    let year = digits.get(..4)?.parse::<u16>().ok()?.max(1970);
-    let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(two_digits);
-    let local_time = DateTime::new(year, month?, day?, hour?, minute?, second?).ok()?;
-
+    let local_time = parse_date_time(&format!("{century}{digits}"))?;
     let local_s = i64::try_from(local_time.unix_duration().as_secs()).ok()?;
     Some(local_s - utc_offset_s(zone)?)
+}
+
+/// Parses digits of the form `YYYYMMDDhhmmss`, or the same without the seconds.
+fn parse_date_time(digits: &str) -> Option<DateTime> {
+    // The appended zeros become the seconds of a time that has none, and are otherwise never read.
+    let padded = format!("{digits}00");
+    let two_digits = |start: usize| padded.get(start..start + 2)?.parse::<u8>().ok();
+
+    // `DateTime` cannot represent years before 1970.
+    let year = padded.get(..4)?.parse::<u16>().ok()?.max(1970);
+    let [month, day, hour, minute, second] = [4, 6, 8, 10, 12].map(two_digits);
+    DateTime::new(year, month?, day?, hour?, minute?, second?).ok()
 }
 
 /// Converts the end of a time: `Z`, which may follow a fraction of a second, or hours and minutes
@@ -455,14 +458,15 @@ fn escaped(text: &str) -> String {
     const SPECIAL: &str = ",=+<>#;\"\\";
 
     let is_space = |c: char| matches!(c, ' ' | '\r');
-    let trimmed_start = text.len() - text.trim_start_matches(is_space).len();
-    let trimmed = trimmed_start..trimmed_start + text.trim_matches(is_space).len();
+    let leading_spaces_end = text.len() - text.trim_start_matches(is_space).len();
+    let trailing_spaces_start = text.trim_end_matches(is_space).len();
 
     let mut escaped = String::with_capacity(text.len());
     for (index, c) in text.char_indices() {
+        let is_outer_space = index < leading_spaces_end || index >= trailing_spaces_start;
         if c == '\0' {
             escaped.push_str("\\00");
-        } else if SPECIAL.contains(c) || !trimmed.contains(&index) {
+        } else if SPECIAL.contains(c) || is_outer_space {
             escaped.extend(['\\', c]);
         } else {
             escaped.push(c);

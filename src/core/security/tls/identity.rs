@@ -128,22 +128,9 @@ impl Identity {
             .filter_map(|(alias, der)| Some((alias.to_owned(), Certificate::read(der)?)))
             .collect();
 
-        // A listener that requests no certificates still uses its trust store to check the
-        // certificates of other brokers.
+        let trust = load_listener_trust(settings, lists, read)?;
         let requests_certificates = settings.client_auth != ClientAuth::None;
-        let trust = if requests_certificates || settings.truststore.is_some() {
-            let needs_certificate = settings.client_auth == ClientAuth::Required;
-            let trust = load_trust(settings.truststore.as_ref(), read, needs_certificate)?;
-            Some(Arc::new(trust.with_revocation(lists)))
-        } else {
-            None
-        };
-
-        let client_trust = if requests_certificates {
-            trust.clone()
-        } else {
-            None
-        };
+        let client_trust = client_trust(trust.as_ref(), requests_certificates);
         let server = server_config(settings, client_trust, keys.clone())?;
 
         Ok(Self {
@@ -172,12 +159,7 @@ impl Identity {
             .trust
             .as_ref()
             .map(|trust| Arc::new(trust.copy_with_revocation(lists)));
-
-        let client_trust = if self.requests_certificates {
-            trust.clone()
-        } else {
-            None
-        };
+        let client_trust = client_trust(trust.as_ref(), self.requests_certificates);
         let server = server_config(settings, client_trust, self.keys.clone())?;
 
         Ok(Self {
@@ -350,6 +332,32 @@ impl Identity {
 
         Ok(())
     }
+}
+
+/// Returns the verifier for client certificates, or `None` if the listener requests none.
+fn client_trust(trust: Option<&Arc<Trust>>, requests_certificates: bool) -> Option<Arc<Trust>> {
+    if requests_certificates {
+        trust.cloned()
+    } else {
+        None
+    }
+}
+
+/// Reads the certificates that a listener trusts, or returns `None` if it needs none.
+fn load_listener_trust(
+    settings: &TlsSettings,
+    lists: Option<Arc<RevocationLists>>,
+    read: ReadFile<'_>,
+) -> Result<Option<Arc<Trust>>, SettingError> {
+    // A listener that requests no certificates still uses its trust store to check the certificates
+    // of other brokers.
+    if settings.client_auth == ClientAuth::None && settings.truststore.is_none() {
+        return Ok(None);
+    }
+
+    let needs_certificate = settings.client_auth == ClientAuth::Required;
+    let trust = load_trust(settings.truststore.as_ref(), read, needs_certificate)?;
+    Ok(Some(Arc::new(trust.with_revocation(lists))))
 }
 
 /// Builds the configuration for rustls. With `client_trust`, the server requests client

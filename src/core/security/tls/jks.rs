@@ -9,11 +9,11 @@
 //! SHA-1 of the password, "Mighty Aphrodite" and everything before
 //! ```
 
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::CertificateDer;
 use sha1::{Digest, Sha1};
 
 use super::asn1::fields;
-use super::store::{KeyAccess, KeyEntry, Store, StoreError};
+use super::store::{JavaEntries, JavaKeyEntry, KeyAccess, StoreError};
 
 const MAGIC: [u8; 4] = [0xfe, 0xed, 0xfe, 0xed];
 const DIGEST_BYTES: usize = 20;
@@ -28,22 +28,13 @@ pub fn is_jks(bytes: &[u8]) -> bool {
 
 /// Reads a store. As in Java, certificates can be read without a password, but the integrity of the
 /// store is then not verified.
-pub fn read(
+pub(super) fn read(
     bytes: &[u8],
     password: Option<&str>,
     key_password: Option<&str>,
     access: KeyAccess,
-) -> Result<Store, StoreError> {
-    let (content, digest) = bytes
-        .split_last_chunk::<DIGEST_BYTES>()
-        .ok_or(StoreError::Damaged)?;
-    if let Some(password) = password
-        && sha1(&[&utf16(password), b"Mighty Aphrodite", content]) != *digest
-    {
-        return Err(StoreError::Password);
-    }
-
-    let mut reader = Reader(content);
+) -> Result<JavaEntries, StoreError> {
+    let mut reader = Reader(verified_content(bytes, password)?);
     reader.take(MAGIC.len())?;
     let version = reader.number()?;
     if !matches!(version, 1 | 2) {
@@ -53,7 +44,7 @@ pub fn read(
 
     // A key without a password of its own is encrypted with that of the store.
     let key_password = key_password.or(password);
-    let mut store = Store::default();
+    let mut entries = JavaEntries::default();
     for _ in 0..entry_count {
         let tag = reader.number()?;
         let alias = reader.text()?;
@@ -64,25 +55,43 @@ pub fn read(
                 let encrypted_key = reader.bytes()?;
                 let chain = reader.chain(version)?;
 
-                let key = match (access, key_password) {
-                    // The caller only needs the certificates of the entry, so the key stays empty.
-                    (KeyAccess::CertificatesOnly, _) => Vec::new(),
-                    (KeyAccess::Decrypt, Some(password)) => decrypt_key(encrypted_key, password)?,
+                let pkcs8 = match (access, key_password) {
+                    (KeyAccess::CertificatesOnly, _) => None,
+                    (KeyAccess::Decrypt, Some(password)) => {
+                        Some(decrypt_key(encrypted_key, password)?)
+                    }
                     // Without any password, the entry is skipped.
                     (KeyAccess::Decrypt, None) => continue,
                 };
-                let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key));
-                store.keys.push(KeyEntry { alias, key, chain });
+                entries.keys.push(JavaKeyEntry {
+                    alias,
+                    pkcs8,
+                    chain,
+                });
             }
             CERTIFICATE_ENTRY => {
                 let certificate = reader.certificate(version)?;
-                store.trusted.push((alias, certificate));
+                entries.trusted.push((alias, certificate));
             }
             _ => return Err(StoreError::Damaged),
         }
     }
 
-    Ok(store)
+    Ok(entries)
+}
+
+/// Returns the store without its final digest, which is verified if there is a password.
+fn verified_content<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<&'a [u8], StoreError> {
+    let (content, digest) = bytes
+        .split_last_chunk::<DIGEST_BYTES>()
+        .ok_or(StoreError::Damaged)?;
+
+    if let Some(password) = password
+        && sha1(&[&utf16(password), b"Mighty Aphrodite", content]) != *digest
+    {
+        return Err(StoreError::Password);
+    }
+    Ok(content)
 }
 
 /// Decrypts the key in an `EncryptedPrivateKeyInfo`: salt, encrypted key, digest of the key.

@@ -14,7 +14,7 @@
 //! ```
 
 use hmac::{KeyInit, Mac, SimpleHmac};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::CertificateDer;
 use sha1::Sha1;
 use sha1::digest::Digest;
 use sha1::digest::block_api::BlockSizeUser;
@@ -23,7 +23,7 @@ use sha2::{Sha224, Sha256, Sha384, Sha512, Sha512_224, Sha512_256};
 use super::asn1::{Element, elements, fields, object_identifier};
 use super::certificate::{EncodedCertificate, distinguished_name, text};
 use super::encryption::{Password, Purpose, decrypt, decrypt_key, derive_key, iterations};
-use super::store::{KeyAccess, KeyEntry, Store, StoreError};
+use super::store::{JavaEntries, JavaKeyEntry, KeyAccess, StoreError};
 
 // Types of safes.
 const DATA: &str = "1.2.840.113549.1.7.1";
@@ -49,12 +49,12 @@ const SHA512_224: &str = "2.16.840.1.101.3.4.2.5";
 const SHA512_256: &str = "2.16.840.1.101.3.4.2.6";
 
 /// Reads a store. Without a password, encrypted entries are skipped, as in Java.
-pub fn read(
+pub(super) fn read(
     bytes: &[u8],
     password: Option<&str>,
     key_password: Option<&str>,
     access: KeyAccess,
-) -> Result<Store, StoreError> {
+) -> Result<JavaEntries, StoreError> {
     let key_password = key_password.or(password);
     let first_attempt = read_safes(
         bytes,
@@ -66,10 +66,8 @@ pub fn read(
     match first_attempt {
         // The certificates are usually in an encrypted safe, which was skipped. An empty store
         // would hide that the password is the problem.
-        Ok(store) if password.is_none() && store.certificates().next().is_none() => {
-            Err(StoreError::MissingPassword)
-        }
-        Ok(store) => Ok(store),
+        Ok(entries) if password.is_none() && entries.is_empty() => Err(StoreError::MissingPassword),
+        Ok(entries) => Ok(entries),
 
         // An empty password has two encodings, so try the other one. If that fails too, the error
         // of the first attempt is reported.
@@ -85,7 +83,7 @@ fn read_with_openssl_empty_password(
     bytes: &[u8],
     key_password: Option<&str>,
     access: KeyAccess,
-) -> Result<Store, StoreError> {
+) -> Result<JavaEntries, StoreError> {
     let key_password = match key_password {
         None | Some("") => Password::missing(),
         Some(text) => Password::new(text),
@@ -96,8 +94,7 @@ fn read_with_openssl_empty_password(
 /// The entries of all safes, before keys and certificates are matched.
 #[derive(Default)]
 struct Safes {
-    /// Private keys in PKCS #8.
-    keys: Vec<(Attributes, Vec<u8>)>,
+    keys: Vec<Key>,
     certificates: Vec<Certificate>,
 }
 
@@ -107,6 +104,12 @@ struct Attributes {
     alias: Option<String>,
     key_id: Option<Vec<u8>>,
     is_trusted: bool,
+}
+
+struct Key {
+    attributes: Attributes,
+    /// `None` if the key was not decrypted, because only its certificates are needed.
+    pkcs8: Option<Vec<u8>>,
 }
 
 struct Certificate {
@@ -122,7 +125,7 @@ fn read_safes(
     password: Option<Password<'_>>,
     key_password: Option<Password<'_>>,
     access: KeyAccess,
-) -> Result<Store, StoreError> {
+) -> Result<JavaEntries, StoreError> {
     let [pfx] = fields(bytes)?;
     let [_version, info] = fields(pfx.content)?;
     let [_type, tagged] = fields(info.content)?;
@@ -148,7 +151,7 @@ fn read_safes(
         }
     }
 
-    Ok(safes.into_store())
+    Ok(safes.into_entries())
 }
 
 /// Returns the encoded entries of a safe, or `None` if they are encrypted and there is no password.
@@ -190,17 +193,18 @@ impl Safes {
         };
 
         match object_identifier(kind.content)?.as_str() {
-            KEY => self.keys.push((attributes, value.encoded.to_vec())),
-            // An empty key stands in for the real one, so that `into_store` keeps the certificates
-            // of the entry.
-            ENCRYPTED_KEY if access == KeyAccess::CertificatesOnly => {
-                self.keys.push((attributes, Vec::new()))
+            KEY => {
+                let pkcs8 = Some(value.encoded.to_vec());
+                self.keys.push(Key { attributes, pkcs8 });
             }
             ENCRYPTED_KEY => {
-                if let Some(password) = key_password {
-                    let key = decrypt_key(value, password)?;
-                    self.keys.push((attributes, key));
-                }
+                let pkcs8 = match (access, key_password) {
+                    (KeyAccess::CertificatesOnly, _) => None,
+                    (KeyAccess::Decrypt, Some(password)) => Some(decrypt_key(value, password)?),
+                    // Without any password, the entry is skipped.
+                    (KeyAccess::Decrypt, None) => return Ok(()),
+                };
+                self.keys.push(Key { attributes, pkcs8 });
             }
             CERTIFICATE => {
                 let certificate = Certificate::read(value, attributes)?;
@@ -214,21 +218,21 @@ impl Safes {
 
     /// Keys without a certificate and certificates that are neither trusted nor in the chain of a
     /// key are ignored.
-    fn into_store(self) -> Store {
-        let mut store = Store::default();
+    fn into_entries(self) -> JavaEntries {
+        let mut entries = JavaEntries::default();
 
         let is_only_key = self.keys.len() == 1;
-        for (attributes, key) in self.keys {
+        for Key { attributes, pkcs8 } in self.keys {
             let Some(certificate) =
                 certificate_of_key(&attributes, is_only_key, &self.certificates)
             else {
                 continue;
             };
-            store.keys.push(KeyEntry {
+            entries.keys.push(JavaKeyEntry {
                 alias: attributes
                     .alias
                     .unwrap_or_else(|| certificate.subject.clone()),
-                key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key)),
+                pkcs8,
                 chain: chain(certificate, &self.certificates),
             });
         }
@@ -236,13 +240,13 @@ impl Safes {
         for certificate in self.certificates {
             if certificate.attributes.is_trusted {
                 let alias = certificate.attributes.alias.unwrap_or(certificate.subject);
-                store.trusted.push((alias, certificate.der));
+                entries.trusted.push((alias, certificate.der));
             }
         }
 
-        store.keys.sort_by(|a, b| a.alias.cmp(&b.alias));
-        store.trusted.sort_by(|(a, _), (b, _)| a.cmp(b));
-        store
+        entries.keys.sort_by(|a, b| a.alias.cmp(&b.alias));
+        entries.trusted.sort_by(|(a, _), (b, _)| a.cmp(b));
+        entries
     }
 }
 

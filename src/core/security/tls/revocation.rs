@@ -162,10 +162,6 @@ impl RevocationLists {
         algorithms: &[Algorithm],
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
-        let is_of_issuer = |list: &&List| {
-            list.issuer == certificate.issuer() && list.is_signed_by(issuer_key, algorithms)
-        };
-
         let copy = certificate.der();
         let original = normalize::original(&copy).map_err(|_| webpki::Error::BadDer)?;
 
@@ -173,7 +169,15 @@ impl RevocationLists {
         // revokes the certificate. To accept the certificate, a list must also cover it and be
         // current.
         let mut latest_next_update = None;
-        for list in self.0.iter().filter(is_of_issuer) {
+        for list in &self.0 {
+            if list.issuer != certificate.issuer() {
+                continue;
+            }
+            let is_genuine = list.verify_signer(issuer_key, algorithms);
+            if !is_genuine {
+                continue;
+            }
+
             if list.entries.find_serial(certificate.serial())?.is_some() {
                 return Err(webpki::Error::CertRevoked);
             }
@@ -251,13 +255,22 @@ impl List {
         ))
     }
 
-    /// Returns whether this key has signed the list. `key` consists of an algorithm and a bit
-    /// string.
-    fn is_signed_by(&self, key: &[u8], algorithms: &[Algorithm]) -> bool {
+    /// Returns whether `key` has signed the list, and remembers it as the signer if so.
+    fn verify_signer(&self, key: &[u8], algorithms: &[Algorithm]) -> bool {
         if let Some(signer) = self.signer.get() {
             return signer == key;
         }
 
+        let is_signed = self.is_signed_by(key, algorithms);
+        if is_signed {
+            self.signer.get_or_init(|| key.to_vec());
+        }
+        is_signed
+    }
+
+    /// Returns whether the signature is that of `key`, which consists of an algorithm and a bit
+    /// string.
+    fn is_signed_by(&self, key: &[u8], algorithms: &[Algorithm]) -> bool {
         let Ok([key_algorithm, key_bits]) = fields(key) else {
             return false;
         };
@@ -268,16 +281,12 @@ impl List {
         // `Algorithm` expects a complete signed object in place of the signature, and ignores the
         // message (see `normalize`). A list has the same outer structure as a certificate, so it
         // can be passed like one.
-        let is_signed = algorithms.iter().any(|algorithm| {
+        algorithms.iter().any(|algorithm| {
             *algorithm.public_key_alg_id() == *key_algorithm.content
                 && algorithm
                     .verify_signature(public_key, &[], &self.der)
                     .is_ok()
-        });
-        if is_signed {
-            self.signer.get_or_init(|| key.to_vec());
-        }
-        is_signed
+        })
     }
 }
 

@@ -47,8 +47,46 @@ pub struct KeyEntry {
 pub enum KeyAccess {
     #[default]
     Decrypt,
-    /// Key entries have their certificates and an empty key.
+    /// Encrypted keys stay unread, and their entries have only certificates.
     CertificatesOnly,
+}
+
+/// The entries of a JKS or PKCS12 file.
+#[derive(Default)]
+pub(super) struct JavaEntries {
+    pub keys: Vec<JavaKeyEntry>,
+    /// Trusted certificates with their aliases.
+    pub trusted: Vec<(String, CertificateDer<'static>)>,
+}
+
+/// A [`KeyEntry`] whose key may not have been decrypted.
+pub(super) struct JavaKeyEntry {
+    pub alias: String,
+    /// The key in PKCS #8. `None` for an encrypted key with [`KeyAccess::CertificatesOnly`].
+    pub pkcs8: Option<Vec<u8>>,
+    pub chain: Vec<CertificateDer<'static>>,
+}
+
+impl JavaEntries {
+    pub fn is_empty(&self) -> bool {
+        self.keys.is_empty() && self.trusted.is_empty()
+    }
+}
+
+impl JavaKeyEntry {
+    fn into_key_entry(self) -> Option<KeyEntry> {
+        Some(KeyEntry {
+            alias: self.alias,
+            key: PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(self.pkcs8?)),
+            chain: self.chain,
+        })
+    }
+
+    /// Returns the alias and the certificate of the key, without its issuers.
+    fn into_certificate(self) -> Option<(String, CertificateDer<'static>)> {
+        let certificate = self.chain.into_iter().next()?;
+        Some((self.alias, certificate))
+    }
 }
 
 /// Entries by alias.
@@ -70,16 +108,27 @@ impl Store {
         password: Option<&str>,
         key_password: Option<&str>,
     ) -> Result<Self, StoreError> {
-        Self::read_java(bytes, password, key_password, KeyAccess::Decrypt)
+        let entries = Self::read_java(bytes, password, key_password, KeyAccess::Decrypt)?;
+        let keys = entries
+            .keys
+            .into_iter()
+            .filter_map(JavaKeyEntry::into_key_entry);
+
+        Ok(Self {
+            keys: keys.collect(),
+            trusted: entries.trusted,
+        })
     }
 
     /// Reads JKS or PKCS12 as a trust store. As in Java, the certificates of keys are trusted too.
     /// The keys are not decrypted, because they can have another password.
     pub fn trusted_from_java(bytes: &[u8], password: Option<&str>) -> Result<Self, StoreError> {
-        let store = Self::read_java(bytes, password, None, KeyAccess::CertificatesOnly)?;
-        let trusted = store
-            .certificates()
-            .map(|(alias, certificate)| (alias.to_owned(), certificate.clone()));
+        let entries = Self::read_java(bytes, password, None, KeyAccess::CertificatesOnly)?;
+        let trusted = entries
+            .keys
+            .into_iter()
+            .filter_map(JavaKeyEntry::into_certificate)
+            .chain(entries.trusted);
 
         Ok(Self {
             keys: Vec::new(),
@@ -92,7 +141,7 @@ impl Store {
         password: Option<&str>,
         key_password: Option<&str>,
         access: KeyAccess,
-    ) -> Result<Self, StoreError> {
+    ) -> Result<JavaEntries, StoreError> {
         if jks::is_jks(bytes) {
             jks::read(bytes, password, key_password, access)
         } else {

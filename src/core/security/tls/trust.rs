@@ -16,6 +16,7 @@
 
 use std::sync::Arc;
 
+use ottla_config::tls::TlsVersion;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
@@ -246,33 +247,40 @@ impl Trust {
             .map(|algorithm| algorithm as &dyn SignatureVerificationAlgorithm)
             .collect();
 
-        // rustls has this function only for server certificates. It works for clients too:
-        // `profile` has checked the extended key usage and left it out of the copies.
-        let parsed = ParsedCertificate::try_from(&copy)?;
-        match verify_server_cert_signed_by_trust_anchor(
-            &parsed,
-            &self.roots,
-            &intermediates,
-            now,
-            &algorithms,
-        ) {
-            Ok(()) => {}
-            Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                return Err(self.explain_unknown_issuer(
-                    end_entity,
-                    others,
-                    &unusable_intermediates,
-                ));
-            }
-            Err(error) => return Err(error),
+        if let Err(error) = self.check_path(&copy, &intermediates, &algorithms, now) {
+            return Err(match error {
+                Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
+                    self.explain_unknown_issuer(end_entity, others, &unusable_intermediates)
+                }
+                other => other,
+            });
         }
 
-        match revocation {
-            Some(lists) => self
-                .check_revocation(lists, &copy, &intermediates, &algorithms, now)
-                .map_err(revocation_error),
-            None => Ok(()),
+        if let Some(lists) = revocation {
+            self.check_revocation(lists, &copy, &intermediates, &algorithms, now)
+                .map_err(revocation_error)?;
         }
+        Ok(())
+    }
+
+    /// Checks that there is a path from the copy of a certificate to a trusted one.
+    fn check_path(
+        &self,
+        copy: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        algorithms: &[&dyn SignatureVerificationAlgorithm],
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        // rustls has this function only for server certificates. It works for clients too:
+        // `profile` has checked the extended key usage and left it out of the copies.
+        let parsed = ParsedCertificate::try_from(copy)?;
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            &self.roots,
+            intermediates,
+            now,
+            algorithms,
+        )
     }
 
     /// Checks that the lists accept a path from the copy of a certificate to a trusted one.
@@ -287,7 +295,7 @@ impl Trust {
         algorithms: &[&dyn SignatureVerificationAlgorithm],
         now: UnixTime,
     ) -> Result<(), webpki::Error> {
-        let check_path = |path: &VerifiedPath<'_>| lists.check(path, &self.path_algorithms, now);
+        let check_lists = |path: &VerifiedPath<'_>| lists.check(path, &self.path_algorithms, now);
 
         // The copies have no extended key usage, so `client_auth` accepts server certificates too.
         let end_entity = EndEntityCert::try_from(copy)?;
@@ -298,7 +306,7 @@ impl Trust {
             now,
             KeyUsage::client_auth(),
             None,
-            Some(&check_path),
+            Some(&check_lists),
         )?;
         Ok(())
     }
@@ -328,7 +336,7 @@ impl Trust {
     /// Verifies the signature with which a peer proves that it has the key of its certificate.
     fn verify_handshake(
         &self,
-        is_tls13: bool,
+        version: TlsVersion,
         message: &[u8],
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
@@ -337,29 +345,33 @@ impl Trust {
         if let Some(key) = profile::rsa_key(&certificate)
             && legacy_rsa::is_short(key)
         {
-            return verify_handshake_with_short_key(is_tls13, message, key, signed);
+            return verify_handshake_with_short_key(version, message, key, signed);
         }
 
         // rustls reads only the public key, but parses the whole certificate with webpki.
         let copy = normalize::copy(&certificate, &[], &[]).map_err(bad_encoding)?;
-        if is_tls13 {
-            verify_tls13_signature(message, &copy, signed, &self.handshake_algorithms)
-        } else {
-            verify_tls12_signature(message, &copy, signed, &self.handshake_algorithms)
+        let algorithms = &self.handshake_algorithms;
+        match version {
+            TlsVersion::Tls12 => verify_tls12_signature(message, &copy, signed, algorithms),
+            TlsVersion::Tls13 => verify_tls13_signature(message, &copy, signed, algorithms),
         }
     }
 }
 
 /// Verifies the signature of a handshake with an RSA key that is too short for ring.
 fn verify_handshake_with_short_key(
-    is_tls13: bool,
+    version: TlsVersion,
     message: &[u8],
     key: &[u8],
     signed: &DigitallySignedStruct,
 ) -> Result<HandshakeSignatureValid, Error> {
     let scheme = signed.scheme;
-    let is_allowed =
-        RSA_PSS_SCHEMES.contains(&scheme) || (!is_tls13 && RSA_PKCS1_SCHEMES.contains(&scheme));
+    let is_allowed = match version {
+        TlsVersion::Tls12 => {
+            RSA_PSS_SCHEMES.contains(&scheme) || RSA_PKCS1_SCHEMES.contains(&scheme)
+        }
+        TlsVersion::Tls13 => RSA_PSS_SCHEMES.contains(&scheme),
+    };
 
     if is_allowed && legacy_rsa::is_valid(scheme, key, message, signed.signature()) {
         Ok(HandshakeSignatureValid::assertion())
@@ -490,8 +502,7 @@ impl ClientCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let is_tls13 = false;
-        self.verify_handshake(is_tls13, message, certificate, signature)
+        self.verify_handshake(TlsVersion::Tls12, message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -500,8 +511,7 @@ impl ClientCertVerifier for Trust {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        let is_tls13 = true;
-        self.verify_handshake(is_tls13, message, certificate, signature)
+        self.verify_handshake(TlsVersion::Tls13, message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

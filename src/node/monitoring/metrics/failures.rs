@@ -82,34 +82,47 @@ fn quotas(page: &mut Page<'_>, node: &Node) {
     let exempt_time = node.quotas.exempt_time(node.clock.now_ms());
     page.one(&EXEMPT_REQUEST_TIME, exempt_time);
 
-    for (measured, rate, throttle_time) in [
-        (
-            Measured::ProducedBytes,
-            &PRODUCE_QUOTA_RATE,
-            &PRODUCE_QUOTA_THROTTLE,
-        ),
-        (
-            Measured::FetchedBytes,
-            &FETCH_QUOTA_RATE,
-            &FETCH_QUOTA_THROTTLE,
-        ),
-        (
-            Measured::RequestTime,
-            &REQUEST_QUOTA_RATE,
-            &REQUEST_QUOTA_THROTTLE,
-        ),
-    ] {
-        let entities = node.quotas.usage(measured, node.clock.now_ms());
+    quota_usage(
+        page,
+        node,
+        Measured::ProducedBytes,
+        &PRODUCE_QUOTA_RATE,
+        &PRODUCE_QUOTA_THROTTLE,
+    );
+    quota_usage(
+        page,
+        node,
+        Measured::FetchedBytes,
+        &FETCH_QUOTA_RATE,
+        &FETCH_QUOTA_THROTTLE,
+    );
+    quota_usage(
+        page,
+        node,
+        Measured::RequestTime,
+        &REQUEST_QUOTA_RATE,
+        &REQUEST_QUOTA_THROTTLE,
+    );
+}
 
-        let mut samples = page.family(rate);
-        for ((user, client_id), usage) in &entities {
-            samples.with(&[user, client_id], usage.per_second);
-        }
+/// Writes the rate and the throttle time of the clients that have one kind of quota.
+fn quota_usage(
+    page: &mut Page<'_>,
+    node: &Node,
+    measured: Measured,
+    rate: &'static Family,
+    throttle_time: &'static Family,
+) {
+    let entities = node.quotas.usage(measured, node.clock.now_ms());
 
-        let mut samples = page.family(throttle_time);
-        for ((user, client_id), usage) in &entities {
-            samples.with(&[user, client_id], usage.throttle_ms);
-        }
+    let mut samples = page.family(rate);
+    for ((user, client_id), usage) in &entities {
+        samples.with(&[user, client_id], usage.per_second);
+    }
+
+    let mut samples = page.family(throttle_time);
+    for ((user, client_id), usage) in &entities {
+        samples.with(&[user, client_id], usage.throttle_ms);
     }
 }
 
@@ -126,7 +139,9 @@ fn certificates(page: &mut Page<'_>, node: &Node) {
         // labels.
         let mut earliest: BTreeMap<&str, i64> = BTreeMap::new();
         for (_, certificate) in identity.certificates() {
-            let ends_s = earliest.entry(&certificate.subject).or_insert(i64::MAX);
+            let ends_s = earliest
+                .entry(&certificate.subject)
+                .or_insert(certificate.ends_s);
             *ends_s = certificate.ends_s.min(*ends_s);
         }
 

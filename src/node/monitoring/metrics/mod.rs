@@ -134,7 +134,7 @@ impl Scraper {
 
         let mut state = self.state.lock();
         let State { rule_sets, rates } = &mut *state;
-        let exporter = match rule_sets.get(&node.config, options.names) {
+        let exporter = match rule_sets.load(&node.config, options.names) {
             Ok(exporter) => exporter,
             Err(error) => {
                 log_invalid_rules(&error);
@@ -173,7 +173,7 @@ impl Scraper {
     /// Loads the rules before the first scrape, so that an error is logged at startup. Blocks.
     fn load_rules(&self) {
         let mut state = self.state.lock();
-        if let Err(error) = state.rule_sets.get(&self.sources.node.config, None) {
+        if let Err(error) = state.rule_sets.load(&self.sources.node.config, None) {
             log_invalid_rules(&error);
         }
     }

@@ -62,7 +62,15 @@ struct Metric {
     /// Samples that are known to be unique, already in the text format.
     lines: String,
     /// Samples from the rules of a file, which may have equal labels.
-    samples: Vec<(Arc<Series>, f64)>,
+    file_samples: Vec<(Arc<Series>, f64)>,
+}
+
+/// One sample for a [`Metric`].
+enum Sample<'a> {
+    /// No other sample has these labels. They are two formatted lists, as for `write_sample`.
+    Unique { labels: [&'a str; 2], value: f64 },
+    /// The result of a rule of an operator's file.
+    FromFile { series: Arc<Series>, value: f64 },
 }
 
 /// Writes the samples of one family.
@@ -135,37 +143,40 @@ impl<'a> Page<'a> {
         samples.attributes(&[], [(samples.attribute, Value::Text(value))]);
     }
 
-    /// Passes the metric with this name to `add_sample`. The metric is created if it is new.
-    fn add(
-        &mut self,
-        name: &str,
-        metric_type: Type,
-        help: &'static str,
-        add_sample: impl FnOnce(&mut Metric),
-    ) {
+    /// Adds a sample with this name to its metric. The metric is created if it is new.
+    fn add(&mut self, name: &str, metric_type: Type, help: &'static str, sample: Sample<'_>) {
         // `NAME_count` and `NAME_sum` belong to the summary `NAME`, and have no `# TYPE` line of
         // their own.
-        let name = match (metric_type, name.rsplit_once('_')) {
+        let metric_name = match (metric_type, name.rsplit_once('_')) {
             (Type::Summary, Some((stem, "count" | "sum"))) if !self.has_rule_file() => stem,
             _ => name,
         };
 
         // The name is only copied for the first sample.
-        let metric = match self.metrics.get_mut(name) {
+        let metric = match self.metrics.get_mut(metric_name) {
             Some(metric) => metric,
-            None => self.metrics.entry(name.to_owned()).or_insert(Metric {
-                metric_type,
-                help,
-                lines: String::new(),
-                samples: Vec::new(),
-            }),
+            None => self
+                .metrics
+                .entry(metric_name.to_owned())
+                .or_insert(Metric {
+                    metric_type,
+                    help,
+                    lines: String::new(),
+                    file_samples: Vec::new(),
+                }),
         };
 
         // Rules can give one name several types.
         if metric.metric_type != metric_type {
             metric.metric_type = Type::Untyped;
         }
-        add_sample(metric);
+
+        match sample {
+            Sample::Unique { labels, value } => {
+                write_sample(&mut metric.lines, name, labels, value)
+            }
+            Sample::FromFile { series, value } => metric.file_samples.push((series, value)),
+        }
     }
 
     /// Ends the scrape, and returns the metrics that the allowlist permits in the text format.
@@ -203,30 +214,42 @@ impl Metric {
             self.help, self.lines
         );
 
-        let mut unwritten_labels: HashSet<_> = self
-            .samples
+        match dialect {
+            Dialect::BuiltIn => {}
+            // Version 0 adds `_total` only in the declaration.
+            Dialect::Version0 => self.write_distinct_file_samples(text, name),
+            Dialect::Version1 => self.write_all_file_samples(text, declared),
+        }
+    }
+
+    /// Appends the first sample of each set of labels, as version 0 of the exporter does.
+    fn write_distinct_file_samples(&self, text: &mut String, name: &str) {
+        let mut written_labels = HashSet::with_capacity(self.file_samples.len());
+        for (series, value) in &self.file_samples {
+            let is_first = written_labels.insert(&series.labels);
+            if is_first {
+                write_sample(text, name, ["", &series.labels], *value);
+            }
+        }
+    }
+
+    /// Appends all samples, as version 1 of the exporter does. If any two have equal labels, each
+    /// sample gets a further label with its MBean.
+    fn write_all_file_samples(&self, text: &mut String, name: &str) {
+        let distinct_labels: HashSet<_> = self
+            .file_samples
             .iter()
             .map(|(series, _)| &series.labels)
             .collect();
+        let has_duplicates = distinct_labels.len() < self.file_samples.len();
 
-        if dialect == Dialect::Version1 {
-            // Version 1 writes all samples. If any two have equal labels, each sample of the metric
-            // gets a further label with its MBean.
-            let has_duplicates = unwritten_labels.len() < self.samples.len();
-            for (series, value) in &self.samples {
-                let source_label = has_duplicates.then_some(("_objectname", &*series.source));
-                let source_label = format_labels(source_label);
-                write_sample(text, declared, [&source_label, &series.labels], *value);
-            }
-        } else {
-            // Version 0 writes one sample for each set of labels. It adds `_total` only in the
-            // declaration, so the samples have `name` instead of `declared`.
-            for (series, value) in &self.samples {
-                let is_first = unwritten_labels.remove(&series.labels);
-                if is_first {
-                    write_sample(text, name, ["", &series.labels], *value);
-                }
-            }
+        for (series, value) in &self.file_samples {
+            let source_label = if has_duplicates {
+                format_labels([("_objectname", &*series.source)])
+            } else {
+                String::new()
+            };
+            write_sample(text, name, [&source_label, &series.labels], *value);
         }
     }
 }
@@ -332,9 +355,11 @@ impl Samples<'_, '_> {
             Type::Gauge
         };
         let labels = self.format(labels);
-        self.page.add(name, metric_type, help, |metric| {
-            write_sample(&mut metric.lines, name, [&labels, ""], value)
-        });
+        let sample = Sample::Unique {
+            labels: [&labels, ""],
+            value,
+        };
+        self.page.add(name, metric_type, help, sample);
     }
 
     fn numbers<'v>(
@@ -386,11 +411,12 @@ impl Samples<'_, '_> {
             if let Some(Some(series)) = self.built_in_series.get(index)
                 && let Some(value) = series.value(value)
             {
-                let write = |metric: &mut Metric| {
-                    let all_labels = [&*labels, &*series.labels];
-                    write_sample(&mut metric.lines, &series.name, all_labels, value);
+                let sample = Sample::Unique {
+                    labels: [&labels, &series.labels],
+                    value,
                 };
-                self.page.add(&series.name, series.metric_type, help, write);
+                self.page
+                    .add(&series.name, series.metric_type, help, sample);
             }
         }
     }
@@ -420,8 +446,12 @@ impl Samples<'_, '_> {
             if let Some(series) = self.page.exporter.series(&object, name, value)
                 && let Some(value) = series.value(value)
             {
-                let push = |metric: &mut Metric| metric.samples.push((series.clone(), value));
-                self.page.add(&series.name, series.metric_type, help, push);
+                let sample = Sample::FromFile {
+                    series: series.clone(),
+                    value,
+                };
+                self.page
+                    .add(&series.name, series.metric_type, help, sample);
             }
         }
     }

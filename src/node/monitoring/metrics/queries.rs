@@ -79,10 +79,13 @@ const OTHER_TOKENS: &str = concat!(
 /// The label that holds the name of a metric.
 const NAME_LABEL: &str = "__name__";
 
+/// The labels of one series, by their name.
+type Labels = BTreeMap<String, String>;
+
 /// All series that a cluster with one configuration can serve.
 pub struct Catalog {
     /// Labels of the series, by their name. `*` stands for any text.
-    series: BTreeMap<String, Vec<BTreeMap<String, String>>>,
+    series: BTreeMap<String, Vec<Labels>>,
     /// Matches one token of a query. Only selectors have captures.
     token: Regex,
     /// Matches one label matcher, and captures its label, operator and quoted value.
@@ -116,11 +119,54 @@ struct Matcher<'a> {
     value: &'a str,
 }
 
+/// The reason why no series matches a selector.
+enum Mismatch<'a> {
+    UnknownName,
+    /// The first matcher after which no series remains.
+    Matcher(Matcher<'a>),
+}
+
 /// A PromQL expression in a file.
 struct Query {
-    /// The kind and the name of its alert, recording rule or panel.
-    title: String,
+    origin: Origin,
     expression: String,
+}
+
+/// The part of a file that contains a query, with its name.
+#[derive(Clone)]
+enum Origin {
+    Unnamed,
+    Alert(String),
+    RecordingRule(String),
+    Panel(String),
+    Variable,
+}
+
+impl Origin {
+    /// Returns `None` unless the value is an alert, a recording rule or a panel.
+    fn of(value: &Value) -> Option<Self> {
+        let text = |key: &str| value.get(key).and_then(Value::as_str).map(str::to_owned);
+
+        if let Some(name) = text("alert") {
+            Some(Self::Alert(name))
+        } else if let Some(name) = text("record") {
+            Some(Self::RecordingRule(name))
+        } else {
+            text("title").map(Self::Panel)
+        }
+    }
+
+    /// Returns one line that identifies the origin in a report.
+    fn title(&self) -> String {
+        let title = match self {
+            Self::Unnamed => String::new(),
+            Self::Alert(name) => format!("alert {name}"),
+            Self::RecordingRule(name) => format!("record {name}"),
+            Self::Panel(name) => format!("panel {name}"),
+            Self::Variable => "variable of the dashboard".to_owned(),
+        };
+        title.replace('\n', " ")
+    }
 }
 
 impl Catalog {
@@ -171,48 +217,56 @@ impl Catalog {
 
     pub(super) fn check(&self, text: &str) -> Result<QueryReport> {
         let mut queries = Vec::new();
-        find_queries(&parse(text)?, "", &mut queries)?;
+        find_queries(&parse(text)?, &Origin::Unnamed, &mut queries)?;
         ensure!(!queries.is_empty(), "the file has no queries (`expr`)");
 
-        // A metric that a recording rule of the same file defines does not come from a node.
-        let is_recorded = |name: &str| {
-            queries
-                .iter()
-                .any(|query| query.title.strip_prefix("record ") == Some(name))
-        };
-
+        let recorded_metrics = recorded_metrics(&queries);
         let mut report = QueryReport::default();
         for query in &queries {
-            let mut is_checked = false;
-            let mut missing = BTreeSet::new();
-            for selector in self.selectors(&query.expression) {
-                let name = selector.name;
-                if is_recorded(name) {
-                    continue;
-                }
+            // A metric that a recording rule of the same file defines does not come from a node.
+            let mut selectors = self.selectors(&query.expression);
+            selectors.retain(|selector| !recorded_metrics.contains(selector.name));
 
+            self.add_to_report(&mut report, &query.origin, &selectors);
+        }
+        Ok(report)
+    }
+
+    /// Looks up the selectors of one query, and adds the findings to the report.
+    fn add_to_report(&self, report: &mut QueryReport, origin: &Origin, selectors: &[Selector<'_>]) {
+        let mut uses_node_metrics = false;
+        let mut without_series = BTreeSet::new();
+
+        for selector in selectors {
+            let name = selector.name;
+            match self.mismatch(selector) {
                 // An unknown metric is only a finding if its name shows that it should come from a
                 // Kafka node.
-                let unmatched = self.unmatched_part(&selector);
-                let is_unknown_name = unmatched.as_deref() == Some(name);
-                if is_unknown_name && !is_node_metric(name) {
+                Some(Mismatch::UnknownName) if !is_node_metric(name) => {
                     report.other_metrics.insert(name.to_owned());
-                } else {
-                    is_checked = true;
-                    missing.extend(unmatched);
+                    continue;
                 }
+                Some(Mismatch::UnknownName) => {
+                    without_series.insert(name.to_owned());
+                }
+                Some(Mismatch::Matcher(Matcher {
+                    label,
+                    operator,
+                    value,
+                })) => {
+                    without_series.insert(format!("{name}{{{label}{operator}\"{value}\"}}"));
+                }
+                None => {}
             }
-
-            if is_checked {
-                report.checked += 1;
-            }
-            if !missing.is_empty() {
-                let title = query.title.replace('\n', " ");
-                report.without_data.push((title, missing));
-            }
+            uses_node_metrics = true;
         }
 
-        Ok(report)
+        if uses_node_metrics {
+            report.checked += 1;
+        }
+        if !without_series.is_empty() {
+            report.without_data.push((origin.title(), without_series));
+        }
     }
 
     fn selectors<'a>(&self, text: &'a str) -> Vec<Selector<'a>> {
@@ -249,35 +303,36 @@ impl Catalog {
         matchers
     }
 
-    /// Returns the part of a selector that no series matches, or `None` if the selector can have
-    /// data.
-    ///
-    /// The part is the bare name if the metric is unknown. Otherwise it is the name with the first
-    /// matcher after which no series remains.
-    fn unmatched_part(&self, selector: &Selector<'_>) -> Option<String> {
-        let name = selector.name;
+    /// Returns the labels of each series that has the name of the selector.
+    fn series_named_by(&self, selector: &Selector<'_>) -> Vec<&Labels> {
         let is_pattern = selector
             .matchers
             .iter()
             .any(|matcher| matcher.label == NAME_LABEL && matcher.operator == "=~");
-        let matches_name = value_filter(if is_pattern { "=~" } else { "=" }, name);
+        let operator = if is_pattern { "=~" } else { "=" };
+        let matches_name = value_filter(operator, selector.name);
 
-        let mut series: Vec<_> = self
-            .series
+        self.series
             .iter()
-            .filter(|(series_name, _)| matches_name(series_name))
+            .filter(|(name, _)| matches_name(name))
             .flat_map(|(_, series)| series)
-            .collect();
+            .collect()
+    }
+
+    /// Returns why no series matches the selector, or `None` if it can have data.
+    fn mismatch<'a>(&self, selector: &Selector<'a>) -> Option<Mismatch<'a>> {
+        let mut series = self.series_named_by(selector);
         if series.is_empty() {
-            return Some(name.to_owned());
+            return Some(Mismatch::UnknownName);
         }
 
-        for &Matcher {
-            label,
-            operator,
-            value,
-        } in &selector.matchers
-        {
+        for &matcher in &selector.matchers {
+            let Matcher {
+                label,
+                operator,
+                value,
+            } = matcher;
+
             // Skip the matchers that cannot be judged here: Prometheus may add the label, or the
             // value is only known when the query runs.
             let is_node_label = NODE_LABELS.contains(&label)
@@ -293,12 +348,23 @@ impl Catalog {
             // does not count responses without an error, so that series never exists.
             let selects_successes = label == "error" && value == "NONE";
             if series.is_empty() || selects_successes {
-                return Some(format!("{name}{{{label}{operator}\"{value}\"}}"));
+                return Some(Mismatch::Matcher(matcher));
             }
         }
 
         None
     }
+}
+
+/// Returns the names of the metrics that the recording rules among these queries define.
+fn recorded_metrics(queries: &[Query]) -> BTreeSet<&str> {
+    queries
+        .iter()
+        .filter_map(|query| match &query.origin {
+            Origin::RecordingRule(name) => Some(name.as_str()),
+            _ => None,
+        })
+        .collect()
 }
 
 /// Returns the name of a selector that starts with its braces: `{__name__="name"}` or `{"name"}`.
@@ -358,20 +424,19 @@ fn parse(text: &str) -> Result<Value> {
     Ok(Value::Array(documents))
 }
 
-/// Collects the queries in a value. `title` is that of the enclosing alert, recording rule or
-/// panel.
-fn find_queries(value: &Value, title: &str, queries: &mut Vec<Query>) -> Result<()> {
+/// Collects the queries in a value. `enclosing` is their origin, unless the value has its own.
+fn find_queries(value: &Value, enclosing: &Origin, queries: &mut Vec<Query>) -> Result<()> {
     for element in value.as_array().into_iter().flatten() {
-        find_queries(element, title, queries)?;
+        find_queries(element, enclosing, queries)?;
     }
 
-    let own_title = title_of(value);
-    let title = own_title.as_deref().unwrap_or(title);
+    let own_origin = Origin::of(value);
+    let origin = own_origin.as_ref().unwrap_or(enclosing);
     for (key, field) in value.as_object().into_iter().flatten() {
         // A key can be a path with dots, of which only the last part counts.
         match (key.rsplit('.').next(), field.as_str()) {
             (Some("expr"), Some(expression)) => queries.push(Query {
-                title: title.to_owned(),
+                origin: origin.clone(),
                 expression: expression.to_owned(),
             }),
 
@@ -379,7 +444,7 @@ fn find_queries(value: &Value, title: &str, queries: &mut Vec<Query>) -> Result<
             (Some("query"), Some(definition)) => {
                 if let Some(expression) = variable_expression(definition) {
                     queries.push(Query {
-                        title: "variable of the dashboard".to_owned(),
+                        origin: Origin::Variable,
                         expression: expression.to_owned(),
                     });
                 }
@@ -388,24 +453,14 @@ fn find_queries(value: &Value, title: &str, queries: &mut Vec<Query>) -> Result<
             // A ConfigMap contains files as strings.
             (_, Some(file)) if file.contains("expr:") || file.contains("\"expr\"") => {
                 let contents = parse(file).map_err(|error| anyhow!("{key}: {error}"))?;
-                find_queries(&contents, title, queries)?;
+                find_queries(&contents, origin, queries)?;
             }
 
-            _ => find_queries(field, title, queries)?,
+            _ => find_queries(field, origin, queries)?,
         }
     }
 
     Ok(())
-}
-
-/// Returns the kind and the name of an object that is an alert, a recording rule or a panel.
-fn title_of(value: &Value) -> Option<String> {
-    for (key, kind) in [("alert", "alert"), ("record", "record"), ("title", "panel")] {
-        if let Some(name) = value.get(key).and_then(Value::as_str) {
-            return Some(format!("{kind} {name}"));
-        }
-    }
-    None
 }
 
 /// Returns the PromQL in the definition of a Grafana variable, which is

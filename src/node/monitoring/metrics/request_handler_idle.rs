@@ -60,31 +60,41 @@ impl Idle {
         Self { runtime, readings }
     }
 
+    /// Takes a new reading, and writes both metrics.
     pub(super) fn write(&self, page: &mut Page<'_>) {
         let mut readings = self.readings.lock();
-        let now = Instant::now();
-        let busy = busy_time(&self.runtime);
+        readings.record(Instant::now(), busy_time(&self.runtime));
 
+        page.one(&NETWORK_IDLE, readings.recent_idle_share());
+        page.one(&HANDLER_IDLE, readings.idle.as_nanos());
+    }
+}
+
+impl Readings {
+    /// Adds the idle time since the latest reading, and starts a new window if one is due.
+    fn record(&mut self, now: Instant, busy: Duration) {
         // Tokio publishes busy time in batches, so an interval can show more busy time than has
         // elapsed. It then adds no idle time.
-        let elapsed = now - readings.at;
-        let newly_busy = busy.saturating_sub(readings.busy);
-        readings.idle += elapsed.saturating_sub(newly_busy);
-        readings.at = now;
-        readings.busy = busy;
+        let elapsed = now - self.at;
+        let newly_busy = busy.saturating_sub(self.busy);
+        self.idle += elapsed.saturating_sub(newly_busy);
+        self.at = now;
+        self.busy = busy;
 
-        if now - readings.current_window.at >= WINDOW {
-            readings.previous_window = readings.current_window;
-            readings.current_window = WindowStart {
+        if now - self.current_window.at >= WINDOW {
+            self.previous_window = self.current_window;
+            self.current_window = WindowStart {
                 at: now,
-                idle: readings.idle,
+                idle: self.idle,
             };
         }
+    }
 
-        let start = readings.previous_window;
-        let recent_idle = readings.idle.saturating_sub(start.idle);
-        page.one(&NETWORK_IDLE, recent_idle.div_duration_f64(now - start.at));
-        page.one(&HANDLER_IDLE, readings.idle.as_nanos());
+    /// Returns the idle share from the start of the previous window to the latest reading.
+    fn recent_idle_share(&self) -> f64 {
+        let start = self.previous_window;
+        let recent_idle = self.idle.saturating_sub(start.idle);
+        recent_idle.div_duration_f64(self.at - start.at)
     }
 }
 

@@ -26,25 +26,21 @@ struct Configured {
 }
 
 impl RuleSets {
-    /// Returns the built-in rules of `names`, or else the configured ones. Blocks on disk I/O.
+    /// Loads the built-in rules of `names`, or else the configured ones, unless they are loaded and
+    /// up to date. Blocks on disk I/O.
     ///
     /// Until the configured file has been loaded once, requests for built-in rules fail too. The
     /// file may be refused because it demands authentication, which is not supported. Serving the
     /// metrics under other names would then expose them without the protection that the operator
     /// expects.
-    pub fn get(&mut self, config: &BrokerConfig, names: Option<Names>) -> Result<&mut Exporter> {
-        // `None` if no file is configured or it cannot be read. The contents are remembered even if
-        // they are invalid, so that each version of the file is parsed and reported only once.
-        let contents = std::fs::read(config.get(keys::OTTLA_METRICS_EXPORTER_FILE)).ok();
-        let exporter = match self.configured.take() {
-            None => Exporter::configured(config)?,
-            Some(previous) if previous.contents == contents => previous.exporter,
-            Some(previous) => Exporter::configured(config).unwrap_or_else(|error| {
-                tracing::warn!(%error, "keeping the previous rules for metrics");
-                previous.exporter
-            }),
+    pub fn load(&mut self, config: &BrokerConfig, names: Option<Names>) -> Result<&mut Exporter> {
+        let configured = match &mut self.configured {
+            Some(configured) => {
+                configured.reload_if_changed(config);
+                configured
+            }
+            unloaded @ None => unloaded.insert(Configured::load(config)?),
         };
-        let configured = self.configured.insert(Configured { exporter, contents });
 
         let Some(names) = names else {
             return Ok(&mut configured.exporter);
@@ -55,4 +51,32 @@ impl RuleSets {
         };
         Ok(built_in)
     }
+}
+
+impl Configured {
+    fn load(config: &BrokerConfig) -> Result<Self> {
+        let contents = read_rule_file(config);
+        let exporter = Exporter::configured(config)?;
+        Ok(Self { exporter, contents })
+    }
+
+    fn reload_if_changed(&mut self, config: &BrokerConfig) {
+        let contents = read_rule_file(config);
+        if contents == self.contents {
+            return;
+        }
+
+        match Exporter::configured(config) {
+            Ok(exporter) => self.exporter = exporter,
+            Err(error) => tracing::warn!(%error, "keeping the previous rules for metrics"),
+        }
+        // The contents are remembered even if they are invalid, so that each version of the file is
+        // parsed and reported only once.
+        self.contents = contents;
+    }
+}
+
+/// Returns `None` if no file is configured or it cannot be read.
+fn read_rule_file(config: &BrokerConfig) -> Option<Vec<u8>> {
+    std::fs::read(config.get(keys::OTTLA_METRICS_EXPORTER_FILE)).ok()
 }

@@ -106,20 +106,27 @@ fn broker(page: &mut Page<'_>, node: &Node) {
     );
 
     let group_loads = node.groups.load_times(LOAD_WINDOW);
+    page.one(&GROUP_LOAD_AVG, average_ms(&group_loads));
+    page.one(&GROUP_LOAD_MAX, max_ms(&group_loads));
+
     let transaction_loads = node.transactions.load_times(LOAD_WINDOW);
-    for (average, max, times) in [
-        (&GROUP_LOAD_AVG, &GROUP_LOAD_MAX, group_loads),
-        (
-            &TRANSACTION_LOAD_AVG,
-            &TRANSACTION_LOAD_MAX,
-            transaction_loads,
-        ),
-    ] {
-        // Both values are NaN if no partition was loaded in the window.
-        let times_ms = || times.iter().map(|time| time.as_secs_f64() * 1000.0);
-        page.one(average, times_ms().sum::<f64>() / times.len() as f64);
-        page.one(max, times_ms().fold(f64::NAN, f64::max));
-    }
+    page.one(&TRANSACTION_LOAD_AVG, average_ms(&transaction_loads));
+    page.one(&TRANSACTION_LOAD_MAX, max_ms(&transaction_loads));
+}
+
+/// Returns NaN if there are no times.
+fn average_ms(times: &[Duration]) -> f64 {
+    let sum_ms: f64 = times.iter().map(milliseconds).sum();
+    sum_ms / times.len() as f64
+}
+
+/// Returns NaN if there are no times.
+fn max_ms(times: &[Duration]) -> f64 {
+    times.iter().max().map_or(f64::NAN, milliseconds)
+}
+
+fn milliseconds(time: &Duration) -> f64 {
+    time.as_secs_f64() * 1000.0
 }
 
 /// Writes the progress in the metadata log.

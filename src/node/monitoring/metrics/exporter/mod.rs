@@ -156,7 +156,8 @@ impl Exporter {
             })
     }
 
-    /// Returns the series of an attribute, or `None` if it is not exported.
+    /// Returns the series of an attribute, or `None` if it is not exported. Caches the result,
+    /// which stays until a scrape no longer uses it.
     pub fn series(
         &mut self,
         object: &ObjectName<'_>,
@@ -212,9 +213,11 @@ impl Exporter {
 
     /// Removes the results that the ending scrape has not used, such as those of deleted topics.
     pub fn evict_unused(&mut self) {
-        // `take` also clears the flag of each remaining result for the next scrape.
-        self.cache
-            .retain(|_, cached| std::mem::take(&mut cached.is_used));
+        self.cache.retain(|_, cached| {
+            let was_used = cached.is_used;
+            cached.is_used = false;
+            was_used
+        });
     }
 }
 
@@ -229,13 +232,14 @@ impl Attribute<'_> {
             &[]
         };
 
-        let preceding_rules = rules
+        let first_match = rules
             .iter()
-            .take_while(|rule| rule.reads_value || !self.matches(rule))
-            .count();
-        let series = rules
-            .get(preceding_rules)
-            .and_then(|rule| self.apply(rule, config, dialect));
+            .enumerate()
+            .find(|(_, rule)| !rule.reads_value && self.matches(rule));
+        let (preceding_rules, series) = match first_match {
+            Some((index, rule)) => (index, self.apply(rule, config, dialect)),
+            None => (rules.len(), None),
+        };
 
         Cached {
             series,
@@ -301,11 +305,7 @@ impl Attribute<'_> {
         // Version 1 of the exporter has no summaries, and removes suffixes such as `_total`. The
         // type must be inferred from that suffix before it is removed.
         if dialect == Dialect::Version1 {
-            if config.infer_counter_type_from_name && name.ends_with("_total") {
-                metric_type = Type::Counter;
-            } else if metric_type == Type::Summary {
-                metric_type = Type::Untyped;
-            }
+            metric_type = version_1_type(metric_type, &name, config);
             strip_reserved_suffixes(&mut name);
         }
         if name.is_empty() {
@@ -366,6 +366,17 @@ fn canonical_labels(mut labels: Labels, config: &Config) -> String {
             .iter()
             .map(|(name, value)| (name.as_str(), value.as_str())),
     )
+}
+
+/// Returns the type that version 1 of the exporter gives to a series of a rule with `rule_type`.
+fn version_1_type(rule_type: Type, name: &str, config: &Config) -> Type {
+    if config.infer_counter_type_from_name && name.ends_with("_total") {
+        Type::Counter
+    } else if rule_type == Type::Summary {
+        Type::Untyped
+    } else {
+        rule_type
+    }
 }
 
 /// Removes the suffixes that have a meaning in Prometheus' formats, as version 1 of the exporter
