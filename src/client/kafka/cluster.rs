@@ -231,19 +231,29 @@ impl Client {
     ) -> Result<T, ClientError> {
         let mut retries = Retries::new(limit);
         loop {
-            let error = match attempt().await {
+            match attempt().await {
                 Ok(value) => return Ok(value),
-                Err(error) => error,
-            };
-
-            let has_controller_moved = error.code() == Some(ErrorCode::NotController);
-            retries.wait(error).await?;
-            if has_controller_moved {
-                // If the refresh fails, the next attempt goes to the old controller and leads back
-                // here.
-                let _ = self.refresh().await;
+                Err(error) => self.prepare_retry(&mut retries, error).await?,
             }
         }
+    }
+
+    /// Waits for the backoff after a failed attempt, and looks up the controller if it has moved.
+    /// Fails if the operation cannot be retried.
+    pub(crate) async fn prepare_retry(
+        &self,
+        retries: &mut Retries,
+        error: ClientError,
+    ) -> Result<(), ClientError> {
+        let has_controller_moved = error.code() == Some(ErrorCode::NotController);
+        retries.wait(error).await?;
+
+        if has_controller_moved {
+            // If the refresh fails, the next attempt goes to the old controller and leads back
+            // here.
+            let _ = self.refresh().await;
+        }
+        Ok(())
     }
 
     /// Returns the connections to all bootstrap servers and known nodes. The node that answered
@@ -389,7 +399,11 @@ impl Client {
         // A Metadata request, which the broker answers itself, distinguishes the two cases.
         let is_forwarded = self.settings.endpoints == Endpoints::Brokers;
         let is_timeout = matches!(error, PeerError::TimedOut { .. });
-        let is_broker_running = is_forwarded && is_timeout && self.is_running(id).await;
+        let is_broker_running = if is_forwarded && is_timeout {
+            self.probe(id).await.is_ok()
+        } else {
+            false
+        };
 
         let _ = self.refresh().await;
 
@@ -400,11 +414,11 @@ impl Client {
         }
     }
 
-    /// Returns whether the broker answers a Metadata request within [`PROBE_TIMEOUT`].
-    async fn is_running(&self, broker: i32) -> bool {
+    /// Sends a Metadata request to a broker, which must answer it within [`PROBE_TIMEOUT`].
+    async fn probe(&self, broker: i32) -> Result<(), ClientError> {
         self.broker_within(broker, &no_topics(), PROBE_TIMEOUT)
-            .await
-            .is_ok()
+            .await?;
+        Ok(())
     }
 
     /// Returns the id of the broker that coordinates a group or a transactional id.

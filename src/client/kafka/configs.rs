@@ -141,6 +141,18 @@ impl ConfigResource {
         }
     }
 
+    /// Returns the node that must receive a change of the resource, or `None` if there is no
+    /// particular one.
+    fn node_to_alter(&self, endpoints: Endpoints) -> Option<i32> {
+        match endpoints {
+            Endpoints::Brokers => self.broker(),
+            // No other node can change the loggers of a node.
+            Endpoints::Controllers if self.kind == ResourceKind::BrokerLogger => self.broker(),
+            // All other changes go to the active controller.
+            Endpoints::Controllers => None,
+        }
+    }
+
     /// Replaces the generic INVALID_REQUEST error of a broker that does not support this resource
     /// type by an error that names the required Kafka release.
     fn explain(&self, error: ApiError) -> ApiError {
@@ -284,19 +296,12 @@ impl Client {
             request.resources.push(altered);
         }
 
-        // Through brokers, a change of one broker's configs or loggers goes to that broker. Through
-        // controllers, only a logger change goes to the named node, because no other node can apply
-        // it; all other changes go to the active controller. The first resource decides, because a
-        // request for a particular node has no other resource.
-        let is_connected_to_brokers = self.settings().endpoints == Endpoints::Brokers;
-        let broker = match resources.first() {
-            Some((resource, _))
-                if resource.kind == ResourceKind::BrokerLogger || is_connected_to_brokers =>
-            {
-                resource.broker()
-            }
-            _ => None,
-        };
+        // The first resource decides, because a request for a particular node has no other
+        // resource.
+        let endpoints = self.settings().endpoints;
+        let broker = resources
+            .first()
+            .and_then(|(resource, _)| resource.node_to_alter(endpoints));
         let response = self.retry(|| self.broker_or_any(broker, &request)).await?;
 
         let results = response.responses.into_iter().map(|result| {

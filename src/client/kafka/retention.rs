@@ -34,22 +34,20 @@ pub fn describe_loss(
         .iter()
         .find(|(retention_key, _)| *retention_key == name)?;
 
-    let new = match (value, config) {
-        (Some(value), _) => value.to_owned(),
-        // The resource does not set the config, so a reset changes nothing.
-        (None, Some(config)) if config.source != own_source => return None,
-        // The value of the next level applies, or Kafka's default if the synonyms list no other
-        // level.
-        (None, Some(config)) if own_source != ConfigSource::BrokerDefault => {
-            inherited(config, own_source).unwrap_or_else(|| (*default).to_owned())
-        }
-        // The next value is unknown in two cases: there is no current entry, or a cluster-wide
-        // default is reset, whose synonyms do not include the configuration files of the brokers.
-        (None, _) => {
-            return Some(format!(
-                "resetting {key} can delete records, because the value that then applies is unknown"
-            ));
-        }
+    // If the resource does not set the config, a reset changes nothing.
+    let is_inherited = config.is_some_and(|config| config.source != own_source);
+    if value.is_none() && is_inherited {
+        return None;
+    }
+
+    let new = match value {
+        Some(value) => Some(value.to_owned()),
+        None => value_after_reset(config, own_source, default),
+    };
+    let Some(new) = new else {
+        return Some(format!(
+            "resetting {key} can delete records, because the value that then applies is unknown"
+        ));
     };
 
     let old = config
@@ -65,6 +63,22 @@ pub fn describe_loss(
         format!(" from {old}")
     };
     Some(format!("changing {key}{from} to {new} can delete records"))
+}
+
+/// Returns the value of the next level, or Kafka's `default` if the synonyms list no other level.
+/// Returns `None` if that value is unknown.
+fn value_after_reset(
+    config: Option<&ConfigEntry>,
+    own_source: ConfigSource,
+    default: &str,
+) -> Option<String> {
+    // The synonyms of a cluster-wide default do not include the configuration files of the brokers.
+    if own_source == ConfigSource::BrokerDefault {
+        return None;
+    }
+
+    let next_level = inherited(config?, own_source);
+    Some(next_level.unwrap_or_else(|| default.to_owned()))
 }
 
 /// Compares two values of a config in [`RETENTION`]. `old` is empty if it is unknown.

@@ -343,18 +343,7 @@ impl Client {
         broker: Option<i32>,
         min_age: Duration,
     ) -> Result<Vec<OpenTransaction>, ClientError> {
-        let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
-        for topic in topics {
-            for (name, partition) in topic.named_partitions() {
-                let replica = match broker {
-                    Some(broker) => partition.replicas.contains(&broker).then_some(broker),
-                    None => partition.leader,
-                };
-                if let Some(id) = replica {
-                    by_broker.entry(id).or_default().push(name);
-                }
-            }
-        }
+        let by_broker = partitions_to_search(topics, broker);
 
         let mut open = Vec::new();
         for (id, partitions) in &by_broker {
@@ -376,6 +365,25 @@ impl Client {
         }
         Ok(open)
     }
+}
+
+/// Groups the partitions by the broker to search: `broker` for those with a replica on it, or each
+/// leader if `broker` is `None`.
+fn partitions_to_search(
+    topics: &[Topic],
+    broker: Option<i32>,
+) -> BTreeMap<i32, Vec<TopicPartition>> {
+    let mut by_broker: BTreeMap<i32, Vec<TopicPartition>> = BTreeMap::new();
+    for (name, partition) in topics.iter().flat_map(Topic::named_partitions) {
+        let replica = match broker {
+            Some(broker) => partition.replicas.contains(&broker).then_some(broker),
+            None => partition.leader,
+        };
+        if let Some(id) = replica {
+            by_broker.entry(id).or_default().push(name);
+        }
+    }
+    by_broker
 }
 
 /// Returns whether the producer has an open transaction in the partition.

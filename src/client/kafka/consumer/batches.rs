@@ -18,7 +18,7 @@ use serde::Serialize;
 use tokio::time::sleep;
 
 use super::ConsumerSettings;
-use super::fetch::{Fetch, TransactionFilter, complete_batch};
+use super::fetch::{BatchKind, Fetch, TransactionTracker, complete_batch};
 use crate::{Client, ClientError, Isolation, check};
 
 /// Outcome of the transaction that a batch belongs to, at the time of the fetch.
@@ -65,6 +65,27 @@ pub struct FetchedBatches {
     pub last_stable_offset: i64,
 }
 
+/// Transaction markers of a response, by producer id and offset.
+type Markers = BTreeMap<(i64, i64), EndTxn>;
+
+/// Adds a control batch to `markers` if it ends a transaction.
+fn record_marker(
+    markers: &mut Markers,
+    header: &AnyBatch,
+    bytes: &Bytes,
+) -> Result<(), BatchError> {
+    if let AnyBatch::Current(control) = header
+        && let Some((end, _)) = end_txn_of(control, bytes)?
+    {
+        markers.insert((control.producer_id, control.base_offset), end);
+    }
+    Ok(())
+}
+
+fn is_transactional(header: &AnyBatch) -> bool {
+    matches!(header, AnyBatch::Current(batch) if batch.is_transactional())
+}
+
 impl FetchedBatches {
     /// Splits the response for the fetch offset `offset` into batches, and determines their
     /// outcomes.
@@ -76,33 +97,28 @@ impl FetchedBatches {
             last_stable_offset: data.last_stable_offset,
         };
 
-        let mut filter = TransactionFilter::new(data.aborted_transactions.unwrap_or_default());
-        let mut markers = BTreeMap::new();
+        let mut transactions =
+            TransactionTracker::new(data.aborted_transactions.unwrap_or_default());
+        let mut markers = Markers::new();
         let mut rest = data.records.unwrap_or_default();
         while let Some(header) = complete_batch(&rest)? {
             let bytes = rest.split_to(header.size_bytes());
             fetched.next_offset = fetched.next_offset.max(header.next_offset());
 
-            // The filter must see the control batches too, because they end the aborted
-            // transactions.
-            let is_allowed = filter.allows(&header, &bytes)?;
-            if let AnyBatch::Current(control) = &header
-                && control.is_control()
-            {
-                if let Some((end, _)) = end_txn_of(control, &bytes)? {
-                    markers.insert((control.producer_id, control.base_offset), end);
+            let kind = transactions.advance(&header, &bytes)?;
+            let transaction = match kind {
+                BatchKind::Control => {
+                    record_marker(&mut markers, &header, &bytes)?;
+                    continue;
                 }
-                continue;
-            }
-
-            // With `read_committed`, every transaction in the response has ended, so a batch that
-            // is not aborted is committed. For `read_uncommitted`, the outcome is corrected below.
-            let transaction = match &header {
-                _ if !is_allowed => Some(TransactionOutcome::Aborted),
-                AnyBatch::Current(batch) if batch.is_transactional() => {
+                BatchKind::Aborted => Some(TransactionOutcome::Aborted),
+                // With `read_committed`, every transaction in the response has ended, so a batch
+                // that is not aborted is committed. For `read_uncommitted`, the outcome is
+                // corrected below.
+                BatchKind::Visible if is_transactional(&header) => {
                     Some(TransactionOutcome::Committed)
                 }
-                _ => None,
+                BatchKind::Visible => None,
             };
             fetched.batches.push(FetchedBatch {
                 header,
@@ -118,8 +134,8 @@ impl FetchedBatches {
     }
 
     /// Sets the outcomes for `read_uncommitted`, whose responses do not list the aborted
-    /// transactions. The keys of `markers` are the producer id and the offset.
-    fn read_outcomes_from(&mut self, markers: &BTreeMap<(i64, i64), EndTxn>) {
+    /// transactions.
+    fn read_outcomes_from(&mut self, markers: &Markers) {
         let is_at_end = self.next_offset >= self.high_watermark;
         let last_stable_offset = self.last_stable_offset;
         let outcome = |batch: &BatchHeader| {

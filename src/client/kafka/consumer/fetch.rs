@@ -2,7 +2,7 @@
 //!
 //! `Fetch` builds and sends a request. `FetchedRecords` iterates over the records of one partition
 //! in the response. It *opens* one batch at a time, that is, verifies its checksum and starts to
-//! decode it. `TransactionFilter` selects the batches that a consumer must not see.
+//! decode it. `TransactionTracker` recognizes the batches that a consumer must not see.
 
 use std::collections::{HashSet, VecDeque};
 use std::time::Duration;
@@ -17,7 +17,7 @@ use ottla_storage::batch::control::{EndTxn, end_txn_of};
 use ottla_storage::batch::{AnyBatch, BatchError, Record, Records, records_shared};
 use ottla_wire::{PeerRequest, WireError};
 
-use super::ConsumerSettings;
+use super::{ConsumedRecord, ConsumerSettings};
 use crate::groups::NO_LEADER_EPOCH;
 use crate::{ClientError, Isolation, OffsetAndEpoch, text};
 
@@ -118,13 +118,13 @@ pub(super) struct FetchedRecords {
     pub position: i64,
     /// Leader epoch of the last batch that was opened or skipped, or -1.
     leader_epoch: i32,
-    /// Records from this offset on are not returned. `i64::MAX` if there is no limit.
-    stop: i64,
+    /// Records from this offset on are not returned.
+    stop: Option<i64>,
 
     /// Batches that have not been opened yet.
-    batches: Bytes,
-    batch: Option<OpenBatch>,
-    filter: TransactionFilter,
+    unopened: Bytes,
+    open: Option<OpenBatch>,
+    transactions: TransactionTracker,
 }
 
 /// The batch whose records are being read.
@@ -153,10 +153,10 @@ impl FetchedRecords {
             partition,
             position,
             leader_epoch: NO_LEADER_EPOCH,
-            stop: stop.unwrap_or(i64::MAX),
-            batches: data.records.unwrap_or_default(),
-            batch: None,
-            filter: TransactionFilter::new(aborted),
+            stop,
+            unopened: data.records.unwrap_or_default(),
+            open: None,
+            transactions: TransactionTracker::new(aborted),
         }
     }
 
@@ -177,13 +177,13 @@ impl FetchedRecords {
 
     /// Returns the size of the batches that have not been opened yet.
     pub fn size_bytes(&self) -> usize {
-        self.batches.len()
+        self.unopened.len()
     }
 
     /// Returns the offset after the last complete batch, where the next fetch continues, and the
     /// leader epoch of that batch.
     pub fn next_fetch_offset(&self) -> Result<OffsetAndEpoch, BatchError> {
-        let mut rest = &self.batches[..];
+        let mut rest = &self.unopened[..];
         let mut next = self.consumed();
         while let Some(header) = complete_batch(rest)? {
             // The fetch offset never moves back, even if a batch ends before it.
@@ -194,61 +194,71 @@ impl FetchedRecords {
         Ok(next)
     }
 
+    /// Like [`Self::next_record`], but adds the partition to the record and to an error.
+    pub fn read_record(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
+        let next = self.next_record().map_err(|source| self.invalid(source))?;
+        Ok(next.map(|(record, batch)| ConsumedRecord {
+            partition: self.partition.clone(),
+            record,
+            batch,
+        }))
+    }
+
     /// Returns the next record that the isolation level allows.
-    pub fn next_record(&mut self) -> Result<Option<(Record, AnyBatch)>, BatchError> {
+    fn next_record(&mut self) -> Result<Option<(Record, AnyBatch)>, BatchError> {
         loop {
-            let Some(batch) = &mut self.batch else {
-                if self.next_batch()? {
-                    continue;
-                }
+            if self.open.is_none() {
+                self.open = self.open_next_batch()?;
+            }
+            let Some(batch) = &mut self.open else {
                 return Ok(None);
             };
 
-            match batch.records.next().transpose()? {
-                // Brokers return whole batches, so the first batch can begin before the fetch
-                // offset.
-                Some(record) if record.offset < self.position => {}
-                // Offsets only increase, so all remaining records are past the stop offset too.
-                Some(record) if record.offset >= self.stop => {
-                    self.batch = None;
-                    self.batches.clear();
-                    return Ok(None);
-                }
-                Some(record) => {
-                    self.position = record.offset + 1;
-                    return Ok(Some((record, batch.header)));
-                }
+            let Some(record) = batch.records.next().transpose()? else {
                 // The batch is exhausted. Move to its end offset, which lies beyond the last record
                 // if compaction has removed records.
-                None => {
-                    self.position = self.position.max(batch.header.next_offset());
-                    self.batch = None;
-                }
+                self.position = self.position.max(batch.header.next_offset());
+                self.open = None;
+                continue;
+            };
+
+            // Brokers return whole batches, so the first batch can begin before the fetch offset.
+            if record.offset < self.position {
+                continue;
             }
+            // Offsets only increase, so all remaining records are past the stop offset too.
+            if self.stop.is_some_and(|stop| record.offset >= stop) {
+                self.open = None;
+                self.unopened.clear();
+                return Ok(None);
+            }
+
+            self.position = record.offset + 1;
+            return Ok(Some((record, batch.header)));
         }
     }
 
-    /// Opens the next batch. Returns false at the end.
-    fn next_batch(&mut self) -> Result<bool, BatchError> {
-        while let Some(header) = complete_batch(&self.batches)? {
-            let batch = self.batches.split_to(header.size_bytes());
+    /// Opens the next batch that a consumer receives. Returns `None` at the end.
+    fn open_next_batch(&mut self) -> Result<Option<OpenBatch>, BatchError> {
+        while let Some(header) = complete_batch(&self.unopened)? {
+            let batch = self.unopened.split_to(header.size_bytes());
             if !header.crc_is_valid(&batch) {
                 return Err(BatchError::BadCrc);
             }
 
             self.leader_epoch = header.leader_epoch();
-            if self.filter.allows(&header, &batch)? {
+            let kind = self.transactions.advance(&header, &batch)?;
+            if kind == BatchKind::Visible {
                 let records = records_shared(&batch, DECOMPRESSED_BYTES_MAX)?;
-                self.batch = Some(OpenBatch { header, records });
-                return Ok(true);
+                return Ok(Some(OpenBatch { header, records }));
             }
             // The position also moves past a skipped control batch or aborted batch.
             self.position = self.position.max(header.next_offset());
         }
 
         // Drop the incomplete batch at the end, if there is one.
-        self.batches.advance(self.batches.len());
-        Ok(false)
+        self.unopened.advance(self.unopened.len());
+        Ok(None)
     }
 }
 
@@ -261,19 +271,30 @@ pub(super) fn complete_batch(batches: &[u8]) -> Result<Option<AnyBatch>, BatchEr
     }
 }
 
-/// Skips control batches and, for `read_committed`, the batches of aborted transactions.
+/// Meaning of a batch for a consumer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum BatchKind {
+    /// The consumer receives the records.
+    Visible,
+    /// The batch belongs to a transaction that the response lists as aborted.
+    Aborted,
+    /// A control batch, such as a transaction marker.
+    Control,
+}
+
+/// Follows the aborted transactions through the batches of a response.
 ///
 /// A Fetch response lists only the producer id and the first offset of each aborted transaction.
-/// The filter skips the transactional batches of that producer from the first offset on, until it
-/// sees the producer's abort marker.
-pub(super) struct TransactionFilter {
+/// The transactional batches of that producer are aborted from the first offset on, up to the
+/// producer's abort marker.
+pub(super) struct TransactionTracker {
     /// Aborted transactions whose first offset has not been reached yet, sorted by first offset.
     upcoming: VecDeque<AbortedTransaction>,
     /// Producers whose current transaction is aborted.
     aborted_producers: HashSet<i64>,
 }
 
-impl TransactionFilter {
+impl TransactionTracker {
     pub fn new(mut transactions: Vec<AbortedTransaction>) -> Self {
         transactions.sort_by_key(|transaction| transaction.first_offset);
         Self {
@@ -282,12 +303,12 @@ impl TransactionFilter {
         }
     }
 
-    /// Returns whether a consumer receives the records of this batch. The caller must pass all
-    /// batches of the response in order.
-    pub fn allows(&mut self, header: &AnyBatch, batch: &Bytes) -> Result<bool, BatchError> {
+    /// Moves past the next batch of the response, and returns its kind. The caller must pass all
+    /// batches in order.
+    pub fn advance(&mut self, header: &AnyBatch, batch: &Bytes) -> Result<BatchKind, BatchError> {
         // Messages in the formats before Kafka 0.11 cannot be transactional.
         let AnyBatch::Current(header) = header else {
-            return Ok(true);
+            return Ok(BatchKind::Visible);
         };
 
         while let Some(transaction) = self.upcoming.front()
@@ -301,12 +322,13 @@ impl TransactionFilter {
             if let Some((EndTxn::Abort, _)) = end_txn_of(header, batch)? {
                 self.aborted_producers.remove(&header.producer_id);
             }
-            return Ok(false);
+            return Ok(BatchKind::Control);
         }
 
-        let is_aborted =
-            header.is_transactional() && self.aborted_producers.contains(&header.producer_id);
-        Ok(!is_aborted)
+        if header.is_transactional() && self.aborted_producers.contains(&header.producer_id) {
+            return Ok(BatchKind::Aborted);
+        }
+        Ok(BatchKind::Visible)
     }
 }
 

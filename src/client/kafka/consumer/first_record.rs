@@ -10,7 +10,7 @@ use ottla_base::{ErrorCode, TopicPartition};
 use ottla_storage::batch::{BatchError, find_record};
 use ottla_wire::{PeerRequest, WireError};
 
-use super::fetch::{SESSIONLESS_EPOCH, TransactionFilter, complete_batch};
+use super::fetch::{BatchKind, SESSIONLESS_EPOCH, TransactionTracker, complete_batch};
 use crate::{ApiError, Client, ClientError, Isolation, check, text};
 
 /// Size limits of the successive Fetch requests of one search. The first limit is small, because
@@ -89,9 +89,9 @@ fn partition_data(mut response: FetchResponse) -> Result<PartitionData, ApiError
 
 /// Searches the batches of one response for a record from `offset` on and before `end`.
 fn scan(data: PartitionData, mut offset: i64, end: i64) -> Result<FirstRecord, BatchError> {
-    // With `read_uncommitted`, the response lists no aborted transactions, so the filter only skips
-    // transaction markers.
-    let mut filter = TransactionFilter::new(data.aborted_transactions.unwrap_or_default());
+    // With `read_uncommitted`, the response lists no aborted transactions, so only transaction
+    // markers are skipped.
+    let mut transactions = TransactionTracker::new(data.aborted_transactions.unwrap_or_default());
     let mut batches = data.records.unwrap_or_default();
 
     while let Some(header) = complete_batch(&batches)? {
@@ -100,16 +100,18 @@ fn scan(data: PartitionData, mut offset: i64, end: i64) -> Result<FirstRecord, B
             return Err(BatchError::BadCrc);
         }
 
-        let is_wanted =
-            move |record_offset: i64, _timestamp_ms: i64| (offset..end).contains(&record_offset);
-        if filter.allows(&header, &batch)?
-            && let Some((offset, timestamp_ms)) =
-                find_record(&batch, DECOMPRESSED_BYTES_MAX, is_wanted)?
-        {
-            return Ok(FirstRecord::At {
-                offset,
-                timestamp_ms,
-            });
+        let kind = transactions.advance(&header, &batch)?;
+        if kind == BatchKind::Visible {
+            let is_wanted = move |record_offset: i64, _timestamp_ms: i64| {
+                (offset..end).contains(&record_offset)
+            };
+            let record = find_record(&batch, DECOMPRESSED_BYTES_MAX, is_wanted)?;
+            if let Some((record_offset, timestamp_ms)) = record {
+                return Ok(FirstRecord::At {
+                    offset: record_offset,
+                    timestamp_ms,
+                });
+            }
         }
 
         // The batch has no wanted record, so the search continues after it.

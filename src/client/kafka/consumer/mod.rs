@@ -422,32 +422,30 @@ impl Consumer {
     /// Returns the next record if it has already been fetched.
     pub fn next_ready(&mut self) -> Result<Option<ConsumedRecord>, ClientError> {
         loop {
-            if let Some(current) = &mut self.current {
-                let next = current
-                    .next_record()
-                    .map_err(|source| current.invalid(source))?;
-                if let Some((record, batch)) = next {
-                    return Ok(Some(ConsumedRecord {
-                        partition: current.partition.clone(),
-                        record,
-                        batch,
-                    }));
-                }
-
-                // `current` is exhausted, so its position moves to the partition before it is
-                // replaced.
-                if let Some(assigned) = self.partitions.get_mut(&current.partition) {
-                    assigned.position = current.consumed();
-                }
+            if let Some(current) = &mut self.current
+                && let Some(record) = current.read_record()?
+            {
+                return Ok(Some(record));
             }
 
+            self.replace_current();
             // Taking records from `ready` may make room for more read-ahead.
-            self.current = self.ready.pop_front();
             self.start_fetches();
             if self.current.is_none() {
                 return Ok(None);
             }
         }
+    }
+
+    /// Saves the position of the exhausted `current` in its partition, and continues with the next
+    /// records in `ready`.
+    fn replace_current(&mut self) {
+        if let Some(exhausted) = &self.current
+            && let Some(assigned) = self.partitions.get_mut(&exhausted.partition)
+        {
+            assigned.position = exhausted.consumed();
+        }
+        self.current = self.ready.pop_front();
     }
 
     /// Waits for a Fetch response, or looks up the leaders if a lookup is due.
@@ -583,22 +581,9 @@ impl Consumer {
         }
         self.is_fetch_due = false;
 
-        let mut by_leader: BTreeMap<i32, Vec<(&TopicPartition, &mut Assigned)>> = BTreeMap::new();
-        for (partition, assigned) in &mut self.partitions {
-            if let Some((leader, _)) = assigned.leader
-                && !assigned.needs_search()
-                && !self.busy_leaders.contains(&leader)
-                && !assigned.is_at_stop()
-            {
-                by_leader
-                    .entry(leader)
-                    .or_default()
-                    .push((partition, assigned));
-            }
-        }
-
+        let by_leader = fetchable_by_leader(&mut self.partitions, &self.busy_leaders);
         let cluster = self.client.cluster();
-        for (leader, mut partitions) in by_leader {
+        for (leader, partitions) in by_leader {
             let Some(node) = cluster.nodes.get(&leader) else {
                 // The leader's address is unknown. The next lookup refreshes the list of nodes.
                 for (_, assigned) in partitions {
@@ -609,27 +594,12 @@ impl Consumer {
 
             self.last_request += 1;
             let request = self.last_request;
-            partitions.sort_by_key(|(_, assigned)| assigned.last_data_request);
-
-            let mut fetch = Fetch::new(&self.settings);
-            for (partition, assigned) in partitions {
-                assigned.in_flight = Some(request);
-                let leader_epoch = assigned.leader.map_or(NO_LEADER_EPOCH, |(_, epoch)| epoch);
-                let fetch_partition = FetchPartition::default()
-                    .with_partition(partition.partition)
-                    .with_current_leader_epoch(leader_epoch)
-                    .with_fetch_offset(assigned.fetch_offset)
-                    .with_last_fetched_epoch(assigned.last_fetched_epoch)
-                    .with_partition_max_bytes(self.settings.partition_bytes);
-                fetch.add(partition, assigned.topic_id, fetch_partition);
-            }
+            let fetch = prepare_fetch(request, partitions, &self.settings);
 
             let peer = self.peers.at(leader, node.address.clone());
             // The leader may hold the request for `fetch.max.wait.ms`, which must not count as a
             // timeout.
-            let max_wait =
-                Duration::from_millis(u64::try_from(self.settings.max_wait_ms).unwrap_or(0));
-            let limit = self.client.settings().request_timeout + max_wait;
+            let limit = self.client.settings().request_timeout + self.settings.max_wait();
             self.busy_leaders.insert(leader);
             self.fetches.spawn(async move {
                 let result = fetch.send(&peer, limit).await;
@@ -729,6 +699,57 @@ impl Consumer {
         self.ready.push_back(records);
         Ok(())
     }
+}
+
+/// The partitions of one Fetch request.
+type FetchPartitions<'a> = Vec<(&'a TopicPartition, &'a mut Assigned)>;
+
+/// Groups the partitions that can be fetched now by their leader.
+fn fetchable_by_leader<'a>(
+    partitions: &'a mut BTreeMap<TopicPartition, Assigned>,
+    busy_leaders: &BTreeSet<i32>,
+) -> BTreeMap<i32, FetchPartitions<'a>> {
+    let mut by_leader: BTreeMap<i32, FetchPartitions<'a>> = BTreeMap::new();
+    for (partition, assigned) in partitions {
+        if assigned.needs_search() || assigned.is_at_stop() {
+            continue;
+        }
+
+        if let Some((leader, _)) = assigned.leader
+            && !busy_leaders.contains(&leader)
+        {
+            by_leader
+                .entry(leader)
+                .or_default()
+                .push((partition, assigned));
+        }
+    }
+    by_leader
+}
+
+/// Builds the Fetch request with the sequence number `request`, and marks its partitions as in
+/// flight.
+fn prepare_fetch(
+    request: u64,
+    mut partitions: FetchPartitions<'_>,
+    settings: &ConsumerSettings,
+) -> Fetch {
+    partitions.sort_by_key(|(_, assigned)| assigned.last_data_request);
+
+    let mut fetch = Fetch::new(settings);
+    for (partition, assigned) in partitions {
+        assigned.in_flight = Some(request);
+
+        let leader_epoch = assigned.leader.map_or(NO_LEADER_EPOCH, |(_, epoch)| epoch);
+        let entry = FetchPartition::default()
+            .with_partition(partition.partition)
+            .with_current_leader_epoch(leader_epoch)
+            .with_fetch_offset(assigned.fetch_offset)
+            .with_last_fetched_epoch(assigned.last_fetched_epoch)
+            .with_partition_max_bytes(settings.partition_bytes);
+        fetch.add(partition, assigned.topic_id, entry);
+    }
+    fetch
 }
 
 /// Returns the error for one of the [`READ_FAILURES`], with a message that locates the failure.

@@ -1,5 +1,7 @@
 //! Consumer settings.
 
+use std::time::Duration;
+
 use ottla_config::{ClientConfig, SettingError, ShareOffsetReset, StartError};
 
 use crate::{ClientError, Isolation, Position};
@@ -62,5 +64,10 @@ impl ConsumerSettings {
             max_bytes: number("fetch.max.bytes", 50 << 20)?,
             partition_bytes: number("max.partition.fetch.bytes", 1 << 20)?,
         })
+    }
+
+    /// Returns `fetch.max.wait.ms`. A negative value counts as zero.
+    pub(super) fn max_wait(&self) -> Duration {
+        Duration::from_millis(u64::try_from(self.max_wait_ms).unwrap_or(0))
     }
 }

@@ -22,7 +22,7 @@ use kafka_protocol::messages::share_acknowledge_request::{
 use kafka_protocol::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic,
 };
-use kafka_protocol::messages::share_fetch_response::PartitionData;
+use kafka_protocol::messages::share_fetch_response::{AcquiredRecords, PartitionData};
 use kafka_protocol::messages::{
     GroupId, ShareAcknowledgeRequest, ShareFetchRequest, ShareFetchResponse,
     ShareGroupHeartbeatRequest, TopicName,
@@ -88,6 +88,20 @@ struct AcknowledgedRange {
 }
 
 impl AcknowledgedRange {
+    /// Cuts the offsets of this range off `next`, and then extends this range over `next` if that
+    /// continues it with the same acknowledgement.
+    ///
+    /// For example, Accept 1..=3 and Accept 4..=5 make this range Accept 1..=5. After that range,
+    /// Release 5..=6 becomes Release 6..=6.
+    fn merge_with(&mut self, next: &mut Self) {
+        let end = self.last_offset + 1;
+        next.first_offset = next.first_offset.max(end);
+
+        if next.how == self.how && next.first_offset == end {
+            self.last_offset = self.last_offset.max(next.last_offset);
+        }
+    }
+
     fn for_share_fetch(self) -> AcknowledgementBatch {
         AcknowledgementBatch::default()
             .with_first_offset(self.first_offset)
@@ -381,7 +395,7 @@ impl ShareConsumer {
             .acknowledged
             .keys()
             .copied()
-            .filter(|index| self.leaders.get(index) == Some(&leader))
+            .filter(|index| self.is_led_by(*index, leader))
             .collect();
         if let Err(error) = self.close_session(leader).await {
             for index in sent {
@@ -390,12 +404,16 @@ impl ShareConsumer {
         }
     }
 
+    fn is_led_by(&self, partition: i32, leader: i32) -> bool {
+        self.leaders.get(&partition) == Some(&leader)
+    }
+
     /// Removes the pending acknowledgements for one leader, and returns them in the order of their
     /// offsets.
     fn take_acknowledged(&mut self, leader: i32) -> BTreeMap<i32, Vec<AcknowledgedRange>> {
         let (mut taken, remaining): (BTreeMap<_, _>, _) = std::mem::take(&mut self.acknowledged)
             .into_iter()
-            .partition(|(index, _)| self.leaders.get(index) == Some(&leader));
+            .partition(|(index, _)| self.is_led_by(*index, leader));
         self.acknowledged = remaining;
 
         taken.values_mut().for_each(sort_and_merge);
@@ -414,7 +432,7 @@ impl ShareConsumer {
 
         let mut requests = Vec::with_capacity(leaders.len());
         for leader in leaders {
-            requests.push((leader, self.next_request(leader, wait)));
+            requests.push((leader, self.prepare_fetch(leader, wait)));
         }
 
         // A leader may hold the request for `wait`, which must not count as a timeout.
@@ -466,7 +484,7 @@ impl ShareConsumer {
     ) -> Result<(), ClientError> {
         self.sessions.remove(&leader);
 
-        // `next_request` has removed these acknowledgements from the queue, and a new session
+        // `prepare_fetch` has removed these acknowledgements from the queue, and a new session
         // cannot send them again.
         for partition in request.topics.iter().flat_map(|topic| &topic.partitions) {
             if !partition.acknowledgement_batches.is_empty() {
@@ -482,7 +500,7 @@ impl ShareConsumer {
 
     /// Builds the next request for a leader. Moves the pending acknowledgements into it, and
     /// updates the partitions of the share session.
-    fn next_request(&mut self, leader: i32, wait: Duration) -> ShareFetchRequest {
+    fn prepare_fetch(&mut self, leader: i32, wait: Duration) -> ShareFetchRequest {
         let mut acknowledged = self.take_acknowledged(leader);
         let indexes: BTreeSet<i32> = self
             .leaders
@@ -537,9 +555,7 @@ impl ShareConsumer {
             .with_forgotten_topics_data(forgotten_topics)
     }
 
-    /// Queues the acquired records of a partition; the batches may also contain records that were
-    /// not acquired. Acquired offsets without a record, such as transaction markers, are
-    /// acknowledged as gaps.
+    /// Applies the response for one partition: the result of its acknowledgements, and its records.
     fn accept_partition(&mut self, leader: i32, data: PartitionData) -> Result<(), ClientError> {
         let index = data.partition_index;
         let acknowledge_result = check(
@@ -560,46 +576,48 @@ impl ShareConsumer {
         // The acquired ranges decide which records are delivered, so the reader needs neither a
         // stop offset nor a list of aborted transactions.
         let stop = None;
-        let mut fetched = FetchedRecords::new(
+        let fetched = FetchedRecords::new(
             leader,
-            partition.clone(),
+            partition,
             first_range.first_offset,
             stop,
             Isolation::ReadUncommitted,
             batches,
         );
-        let mut next_record = || {
-            fetched
-                .next_record()
-                .map_err(|source| fetched.invalid(source))
-        };
+        self.queue_acquired(fetched, &data.acquired_records)
+    }
+
+    /// Queues the records that lie in the acquired ranges. Acquired offsets without a record, such
+    /// as transaction markers, are acknowledged as gaps.
+    ///
+    /// For example, with the range 5..=8 and records at 4, 5 and 7, the record 4 is skipped, 5 and
+    /// 7 are queued, and the offsets 6 and 8 are gaps.
+    fn queue_acquired(
+        &mut self,
+        mut fetched: FetchedRecords,
+        ranges: &[AcquiredRecords],
+    ) -> Result<(), ClientError> {
+        let index = fetched.partition.partition;
 
         // The ranges and the records are both sorted by offset, so one pass over them suffices.
-        // For example, with the acquired range 5..=8 and records at 4, 5 and 7, the record 4 is
-        // skipped, 5 and 7 are queued, and the offsets 6 and 8 are acknowledged as gaps.
-        let mut next = next_record()?;
-        for range in data.acquired_records {
+        let mut next = fetched.read_record()?;
+        for range in ranges {
             // First offset of the range that is neither queued nor acknowledged as a gap.
             let mut expected_offset = range.first_offset;
-            while let Some((record, batch)) =
-                next.take_if(|(record, _)| record.offset <= range.last_offset)
+            while let Some(consumed) =
+                next.take_if(|consumed| consumed.record.offset <= range.last_offset)
             {
-                let is_acquired = record.offset >= expected_offset;
+                let offset = consumed.record.offset;
+                let is_acquired = offset >= expected_offset;
                 if is_acquired {
-                    self.acknowledge_gap(index, expected_offset, record.offset - 1);
-                    expected_offset = record.offset + 1;
-
-                    let record = ConsumedRecord {
-                        partition: partition.clone(),
-                        record,
-                        batch,
-                    };
+                    self.acknowledge_gap(index, expected_offset, offset - 1);
                     self.ready.push_back(SharedRecord {
-                        record,
+                        record: consumed,
                         delivery_count: range.delivery_count,
                     });
+                    expected_offset = offset + 1;
                 }
-                next = next_record()?;
+                next = fetched.read_record()?;
             }
             self.acknowledge_gap(index, expected_offset, range.last_offset);
         }
@@ -618,19 +636,9 @@ impl ShareConsumer {
 /// was acknowledged twice, the first acknowledgement applies.
 fn sort_and_merge(ranges: &mut Vec<AcknowledgedRange>) {
     ranges.sort_by_key(|range| range.first_offset);
-    // `dedup_by` passes each range with the last one that was kept, and removes it on `true`. For
-    // example, Accept 1..=3, Accept 4..=5 and Release 5..=6 become Accept 1..=5 and Release 6..=6.
+    // `dedup_by` passes each range with the last one that was kept, and removes it on `true`.
     ranges.dedup_by(|range, previous| {
-        // Cut off the offsets that the previous range already covers.
-        let after_previous = previous.last_offset + 1;
-        range.first_offset = range.first_offset.max(after_previous);
-
-        // Extend the previous range if this one continues it with the same acknowledgement.
-        if range.how == previous.how && range.first_offset == after_previous {
-            previous.last_offset = previous.last_offset.max(range.last_offset);
-        }
-
-        // Remove the range if the previous one now covers it.
+        previous.merge_with(range);
         range.last_offset <= previous.last_offset
     });
 }

@@ -82,28 +82,12 @@ impl Client {
             self.committed_offsets_on(node.id, &other_ids),
         )?;
 
-        // In `??`, the first `?` handles a group that the response omits, and the second one the
-        // error that the coordinator has returned for the group.
-        let mut details = |id: &str| -> Result<(Group, GroupOffsets), ApiError> {
-            let missing = || ApiError::new(ErrorCode::GroupIdNotFound, None);
-            let group = described.remove(id).ok_or_else(missing)??;
-            let offsets = match group.kind {
-                GroupKind::Share => {
-                    let offsets = share.remove(id).ok_or_else(missing)??;
-                    GroupOffsets::Share(offsets)
-                }
-                _ => {
-                    let offsets = committed.remove(id).ok_or_else(missing)?;
-                    GroupOffsets::Committed(offsets)
-                }
-            };
-            Ok((group, offsets))
-        };
-        let groups = listed.into_iter().map(|listed| CoordinatedGroup {
-            details: details(&listed.id),
-            listed,
-        });
-        Ok(groups.collect())
+        let mut groups = Vec::with_capacity(listed.len());
+        for listed in listed {
+            let details = take_details(&listed.id, &mut described, &mut share, &mut committed);
+            groups.push(CoordinatedGroup { listed, details });
+        }
+        Ok(groups)
     }
 
     /// Describes each group with the API for its type.
@@ -131,4 +115,26 @@ impl Client {
         }
         Ok(described)
     }
+}
+
+/// Removes the description and the offsets of one group from the results of the requests. Fails if
+/// a response omits the group, or has an error for it.
+fn take_details(
+    id: &str,
+    described: &mut GroupResults<Group>,
+    share: &mut GroupResults<PartitionResults<ShareOffset>>,
+    committed: &mut BTreeMap<String, CommittedOffsets>,
+) -> Result<(Group, GroupOffsets), ApiError> {
+    let missing = || ApiError::new(ErrorCode::GroupIdNotFound, None);
+
+    let description = described.remove(id).ok_or_else(missing)?;
+    let group = description?;
+
+    let offsets = if group.kind == GroupKind::Share {
+        let offsets = share.remove(id).ok_or_else(missing)?;
+        GroupOffsets::Share(offsets?)
+    } else {
+        GroupOffsets::Committed(committed.remove(id).ok_or_else(missing)?)
+    };
+    Ok((group, offsets))
 }

@@ -21,8 +21,8 @@ use kafka_protocol::messages::{
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_peers::PeerError;
 use ottla_wire::PeerRequest;
-use parking_lot::Mutex;
 
+use crate::cluster::Retries;
 use crate::{ApiError, Client, ClientError, CoordinatorKind, Node, check, text};
 pub use coordinator::{CoordinatedGroup, GroupOffsets};
 pub use offsets::{CommittedOffsets, OffsetAndEpoch};
@@ -267,33 +267,45 @@ impl Client {
 
     /// Deletes groups of any type with their offsets. Returns the result for each group.
     pub async fn delete_groups(&self, ids: &[&str]) -> Result<GroupResults<()>, ClientError> {
-        // A retry omits the groups that have a result, because a second deletion would fail with
-        // GROUP_ID_NOT_FOUND. The mutex only lets the futures of the attempts share the map and
-        // stay `Send`.
-        let results = Mutex::new(GroupResults::new());
+        let mut results = GroupResults::new();
+        let mut retries = Retries::new(self.settings().api_timeout);
+        loop {
+            match self.delete_remaining_groups(ids, &mut results).await {
+                Ok(()) => return Ok(results),
+                Err(error) => self.prepare_retry(&mut retries, error).await?,
+            }
+        }
+    }
 
-        self.retry(|| async {
-            let mut remaining = ids.to_vec();
-            remaining.retain(|id| !results.lock().contains_key(*id));
+    /// Deletes the groups that have no entry in `results`, and adds their final results. A second
+    /// deletion of the other groups would fail with GROUP_ID_NOT_FOUND.
+    ///
+    /// A retriable error of a group fails the call only after all other results are recorded.
+    async fn delete_remaining_groups(
+        &self,
+        ids: &[&str],
+        results: &mut GroupResults<()>,
+    ) -> Result<(), ClientError> {
+        let mut remaining = ids.to_vec();
+        remaining.retain(|id| !results.contains_key(*id));
 
-            // A retriable error fails the attempt only after all results are recorded.
-            let mut attempt = Ok(());
-            for (node, ids) in self.coordinators(&remaining).await? {
-                let request = DeleteGroupsRequest::default().with_groups_names(group_ids(&ids));
-                for result in self.broker(node.id, &request).await?.results {
-                    match keep_permanent(check(result.error_code, None)) {
-                        Ok(deleted) => {
-                            results.lock().insert(result.group_id.to_string(), deleted);
-                        }
-                        Err(error) => attempt = Err(error),
+        let mut retriable = None;
+        for (node, ids) in self.coordinators(&remaining).await? {
+            let request = DeleteGroupsRequest::default().with_groups_names(group_ids(&ids));
+            for group in self.broker(node.id, &request).await?.results {
+                match check(group.error_code, None) {
+                    Err(error) if error.is_temporary() => retriable = Some(error),
+                    result => {
+                        results.insert(group.group_id.to_string(), result);
                     }
                 }
             }
-            attempt
-        })
-        .await?;
+        }
 
-        Ok(results.into_inner())
+        match retriable {
+            Some(error) => Err(error.into()),
+            None => Ok(()),
+        }
     }
 
     /// Removes members from a classic group or a consumer group.

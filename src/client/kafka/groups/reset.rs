@@ -50,39 +50,50 @@ impl Client {
         committed: &CommittedOffsets,
     ) -> Result<NewOffsets, ClientError> {
         let committed_offset = |partition: &TopicPartition| Some(committed.get(partition)?.offset);
-        let resolved = match position {
-            GroupPosition::Earliest => self.log_offsets(partitions, OffsetSpec::Earliest).await?,
-            // Partitions that are missing from `resolved` move to the end of the log below.
-            GroupPosition::Latest => BTreeMap::new(),
-            GroupPosition::Current => offsets_by_partition(partitions, committed_offset),
+        match position {
+            GroupPosition::Earliest => {
+                let starts = self.log_offsets(partitions, OffsetSpec::Earliest).await?;
+                self.or_log_end(partitions, starts, None).await
+            }
+            GroupPosition::Latest => self.or_log_end(partitions, BTreeMap::new(), None).await,
+            GroupPosition::Current => {
+                let current = offsets_by_partition(partitions, committed_offset);
+                self.or_log_end(partitions, current, None).await
+            }
             GroupPosition::Time(time_ms) => {
-                self.log_offsets(partitions, OffsetSpec::at_time(time_ms))
-                    .await?
+                let at_time = self
+                    .log_offsets(partitions, OffsetSpec::at_time(time_ms))
+                    .await?;
+                self.or_log_end(partitions, at_time, Some(Adjustment::NoLaterRecord))
+                    .await
             }
             GroupPosition::Offset(offset) => {
                 let requested = offsets_by_partition(partitions, |_| Some(offset));
-                return self.within_log(&requested).await;
+                self.within_log(&requested).await
             }
             GroupPosition::ShiftBy(count) => {
                 let requested = offsets_by_partition(partitions, |partition| {
                     committed_offset(partition).map(|offset| offset.saturating_add(count))
                 });
-                return self.within_log(&requested).await;
+                self.within_log(&requested).await
             }
-        };
+        }
+    }
 
-        // The remaining partitions move to the end of the log: all of them for `Latest`, those
-        // without a committed offset for `Current`, and those with only older records for `Time`.
+    /// Moves each partition to its offset in `resolved`, or to the end of the log if it has none.
+    /// Only the latter are marked with `adjustment`.
+    async fn or_log_end(
+        &self,
+        partitions: &[TopicPartition],
+        resolved: BTreeMap<TopicPartition, i64>,
+        adjustment: Option<Adjustment>,
+    ) -> Result<NewOffsets, ClientError> {
         let unresolved: Vec<TopicPartition> = partitions
             .iter()
             .filter(|partition| !resolved.contains_key(partition))
             .cloned()
             .collect();
         let ends = self.log_offsets(&unresolved, OffsetSpec::Latest).await?;
-        let adjustment = match position {
-            GroupPosition::Time(_) => Some(Adjustment::NoLaterRecord),
-            _ => None,
-        };
 
         let mut offsets = NewOffsets::new();
         for (partition, offset) in resolved {

@@ -111,7 +111,7 @@ impl Client {
         }
 
         let mut retries = Retries::new(self.settings().api_timeout);
-        let pending_error = loop {
+        let final_error = loop {
             let round = self
                 .send_to_leaders_once(&pending, &request, &results)
                 .await;
@@ -120,19 +120,21 @@ impl Client {
                 Err(error) => Some(error),
             };
 
-            // Without a retriable error, the loop ends. Usually `pending` is then empty, and the
-            // error below is not used. It is the result of any partition that a leader has omitted
-            // from its response.
             let Some(error) = round_error else {
-                break ApiError::new(ErrorCode::UnknownServerError, None);
+                break None;
             };
             if let Err(error) = retries.wait(error).await {
-                break api_error(&error);
+                break Some(api_error(&error));
             }
         };
 
         for partition in pending {
-            done.insert(partition, Err(pending_error.clone()));
+            let error = match &final_error {
+                Some(error) => error.clone(),
+                // The last round has succeeded, but the leader has omitted this partition.
+                None => ApiError::new(ErrorCode::UnknownServerError, None),
+            };
+            done.insert(partition, Err(error));
         }
         done
     }

@@ -232,24 +232,30 @@ impl Client {
             specs.insert(partition.clone(), spec);
         }
 
+        offsets.extend(self.lookup_offsets_or_end(specs, isolation).await?);
+        Ok(offsets)
+    }
+
+    /// Looks up one offset for each partition, or its end offset if no record matches the spec.
+    async fn lookup_offsets_or_end(
+        &self,
+        mut specs: BTreeMap<TopicPartition, OffsetSpec>,
+        isolation: Isolation,
+    ) -> Result<BTreeMap<TopicPartition, i64>, ClientError> {
+        let mut offsets = BTreeMap::new();
+
         // This normally takes at most two rounds, because a lookup of `Latest` always finds an
         // offset.
         while !specs.is_empty() {
             for (partition, found) in self.lookup_offsets(&specs, isolation).await {
-                match found?.offset {
-                    Some(offset) => {
-                        specs.remove(&partition);
-                        offsets.insert(partition, offset);
-                    }
-                    None => {
-                        // All records are older than the timestamp, so the next round looks up the
-                        // end offset.
-                        specs.insert(partition, OffsetSpec::Latest);
-                    }
+                if let Some(offset) = found?.offset {
+                    specs.remove(&partition);
+                    offsets.insert(partition, offset);
+                } else {
+                    specs.insert(partition, OffsetSpec::Latest);
                 }
             }
         }
-
         Ok(offsets)
     }
 

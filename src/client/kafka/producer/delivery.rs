@@ -38,10 +38,12 @@ use crate::{ApiError, ClientError};
 /// Number of batches of a producer that a partition leader keeps to detect duplicates.
 const BATCHES_IN_FLIGHT_MAX: usize = 5;
 
+/// The bytes of a batch, or the error of its compression.
+type Encoded = Result<Bytes, ApiError>;
+
 /// An encoded batch with its producer id and sequence.
 struct Built<T> {
-    /// Empty if the compression has failed.
-    records: Bytes,
+    records: Encoded,
     /// Size before compression.
     size_bytes: usize,
     /// One for each record, so the length is also the record count.
@@ -117,9 +119,8 @@ impl<T: Send + 'static> Delivery<T> {
         match result {
             Ok(offset) => self.pipeline(batch, offset, progress).await,
             Err(error) => {
-                let mut requeued = Vec::new();
-                self.rebuild_or_fail(batch, error, progress, &mut requeued);
-                self.partition.push_front(requeued);
+                let rebuilt = self.rebuild_or_fail(batch, error, progress);
+                self.partition.push_front(rebuilt);
             }
         }
     }
@@ -179,7 +180,7 @@ impl<T: Send + 'static> Delivery<T> {
             let Some(batch) = self.partition.pop() else {
                 return;
             };
-            if self.check_sendable(batch.created).is_err() {
+            if self.admit(batch.created).is_err() {
                 // `deliver` reports the error after the batches in flight have completed.
                 return self.partition.push_front(vec![batch]);
             }
@@ -217,70 +218,118 @@ impl<T: Send + 'static> Delivery<T> {
             batches.push((batch, offset));
         }
 
-        let mut requeued = Vec::new();
+        let mut rebuilt = Vec::new();
         for (batch, acknowledged_offset) in batches {
-            let sendable = self.check_sendable(batch.created);
-            let result = if !requeued.is_empty() {
-                // An earlier batch was rebuilt. This error makes `rebuild_or_fail` queue this batch
-                // behind it, even if the leader has acknowledged this batch.
-                Err(ApiError::new(ErrorCode::OutOfOrderSequenceNumber, None).into())
-            } else if let Some(offset) = acknowledged_offset {
-                // A written batch succeeds, even if it has expired meanwhile.
-                Ok(offset)
-            } else if let Err(error) = sendable {
-                Err(error)
+            if rebuilt.is_empty() {
+                rebuilt = self.settle(batch, acknowledged_offset, progress).await;
             } else {
-                self.send_with_retries(&batch.records, batch.created, progress)
-                    .await
-            };
-
-            match result {
-                Ok(offset) => {
-                    progress.advance(batch.contexts.len());
-                    self.complete(batch.contexts, batch.memory_bytes, Ok(offset));
-                }
-                Err(error) => self.rebuild_or_fail(batch, error, progress, &mut requeued),
+                rebuilt.extend(self.rebuild_successor(batch));
             }
         }
 
-        self.partition.push_front(requeued);
+        self.partition.push_front(rebuilt);
     }
 
-    /// Handles a failed batch: rebuilds it into `requeued` if a retry can succeed, and otherwise
-    /// completes it with the error.
+    /// Completes a batch during the recovery, and first resends it if it was not acknowledged.
+    /// Returns the batches that replace it if it has to be rebuilt instead.
+    async fn settle(
+        &self,
+        batch: Built<T>,
+        acknowledged_offset: Option<i64>,
+        progress: &mut Progress,
+    ) -> Vec<Batch<T>> {
+        let result = match acknowledged_offset {
+            // A written batch succeeds, even if it has expired meanwhile.
+            Some(offset) => Ok(offset),
+            None => self.resend(&batch.records, batch.created, progress).await,
+        };
+
+        match result {
+            Ok(offset) => {
+                progress.advance(batch.contexts.len());
+                self.complete(batch.contexts, batch.memory_bytes, Ok(offset));
+                Vec::new()
+            }
+            Err(error) => self.rebuild_or_fail(batch, error, progress),
+        }
+    }
+
+    /// Sends a batch again with its original sequence number, and returns its base offset.
+    async fn resend(
+        &self,
+        records: &Encoded,
+        created: Instant,
+        progress: &mut Progress,
+    ) -> Result<i64, ClientError> {
+        self.admit(created)?;
+        self.send_with_retries(records, created, progress).await
+    }
+
+    /// Handles a failed batch. Returns the batches that replace it if a retry can succeed, and
+    /// otherwise completes it with the error.
     fn rebuild_or_fail(
         &self,
         batch: Built<T>,
         error: ClientError,
         progress: &mut Progress,
-        requeued: &mut Vec<Batch<T>>,
-    ) {
-        let core = &self.core;
-        let error = core.transactions.explain(error);
-        progress.fail(core.is_transactional());
+    ) -> Vec<Batch<T>> {
+        let error = self.core.transactions.explain(error);
+        progress.fail(self.core.is_transactional());
 
-        // After a sequence error, a producer without transactions starts again with a new producer
-        // id. A transactional producer must keep its id, so the error normally fails the
-        // transaction. The exception is a gap that this task has caused: an earlier batch was too
-        // large and is now in `requeued`, and its parts will fill the gap.
-        let is_gap_safe = !core.is_transactional() || !requeued.is_empty();
-        let may_retry_whole =
-            is_gap_safe && batch.created.elapsed() < core.settings.delivery_timeout;
-
-        // A split needs no such check: the leader has not written the oversized batch, and
-        // `check_sendable` fails the parts if they have expired.
-        if let Some(parts) = parts_for_retry(error.code(), batch.contexts.len())
-            && (parts > 1 || may_retry_whole)
+        if let Some(parts) = self.parts_for_retry(&batch, &error)
             && let Some(records) = decode(&batch.records)
         {
             if parts > 1 {
                 // Keep later batches from being rejected for the same reason.
                 self.partition.limit_batches(batch.size_bytes / parts);
             }
-            requeued.extend(self.rebuild(batch, &records, parts));
-        } else {
-            self.complete(batch.contexts, batch.memory_bytes, Err(&error));
+            return self.rebuild(batch, &records, parts);
         }
+
+        self.complete(batch.contexts, batch.memory_bytes, Err(&error));
+        Vec::new()
+    }
+
+    /// Returns the number of batches into which a rejected batch is rebuilt, or `None` if a retry
+    /// cannot succeed.
+    fn parts_for_retry(&self, batch: &Built<T>, error: &ClientError) -> Option<usize> {
+        match error.code()? {
+            // Halve the batch. A half that is still too large is split again; a single record
+            // cannot be. If the halves have expired, `admit` fails them.
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge => {
+                (batch.contexts.len() > 1).then_some(2)
+            }
+            // The leader has lost the previous batches, so the records are written with a new
+            // producer id. A transactional producer must keep its id, and fails the transaction
+            // instead.
+            ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
+                let may_retry = !self.core.is_transactional() && self.has_time_left(batch);
+                may_retry.then_some(1)
+            }
+            _ => None,
+        }
+    }
+
+    /// Rebuilds a batch that follows a rebuilt one, even if the leader has acknowledged it. An
+    /// expired batch fails instead.
+    ///
+    /// This is also safe in a transaction. There, the earlier batch was too large, and its parts
+    /// fill the gap in the sequence numbers.
+    fn rebuild_successor(&self, batch: Built<T>) -> Vec<Batch<T>> {
+        if self.has_time_left(&batch)
+            && let Some(records) = decode(&batch.records)
+        {
+            return self.rebuild(batch, &records, 1);
+        }
+
+        let error = ClientError::from(ApiError::new(ErrorCode::OutOfOrderSequenceNumber, None));
+        self.complete(batch.contexts, batch.memory_bytes, Err(&error));
+        Vec::new()
+    }
+
+    /// Returns whether `delivery.timeout.ms` allows another attempt.
+    fn has_time_left(&self, batch: &Built<T>) -> bool {
+        batch.created.elapsed() < self.core.settings.delivery_timeout
     }
 
     /// Reports the outcome of a batch to the caller. An error also fails the transaction.
@@ -298,8 +347,9 @@ impl<T: Send + 'static> Delivery<T> {
         self.core.complete(completed, memory_bytes);
     }
 
-    /// Fails if the batch has expired or its transaction has failed.
-    fn check_sendable(&self, created: Instant) -> Result<(), ClientError> {
+    /// Admits a batch for sending, and registers it with the transaction. Fails if the batch has
+    /// expired or the transaction has failed.
+    fn admit(&self, created: Instant) -> Result<(), ClientError> {
         let limit = self.core.settings.delivery_timeout;
         // Without this check, all batches in the queue would wait for an unreachable leader, one
         // after another. A zero limit only disables retries, and does not expire batches.
@@ -309,9 +359,7 @@ impl<T: Send + 'static> Delivery<T> {
         }
 
         if self.core.is_transactional() {
-            // Only the error is of interest. The call also records that the transaction has sent a
-            // batch.
-            self.core.transactions.identity_for_batch()?;
+            self.core.transactions.register_batch()?;
         }
         Ok(())
     }
@@ -334,14 +382,14 @@ impl<T: Send + 'static> Delivery<T> {
         }
 
         let records = if options.codec == Codec::None {
-            builder.build()
+            Ok(builder.build())
         } else {
             // Compress on a blocking thread, so that the other tasks of this worker thread are not
-            // delayed. If the thread fails, the result is empty, which `submit` reports as an
-            // error.
-            spawn_blocking(move || builder.build())
-                .await
-                .unwrap_or_default()
+            // delayed.
+            let compressed = spawn_blocking(move || builder.build()).await;
+            compressed.map_err(|_| {
+                ApiError::new(ErrorCode::UnknownServerError, Some("compression failed"))
+            })
         };
 
         Built {
@@ -356,7 +404,7 @@ impl<T: Send + 'static> Delivery<T> {
     /// Sends a batch until the leader acknowledges it. Returns its base offset.
     async fn send_with_retries(
         &self,
-        records: &Bytes,
+        records: &Encoded,
         created: Instant,
         progress: &mut Progress,
     ) -> Result<i64, ClientError> {
@@ -384,9 +432,9 @@ impl<T: Send + 'static> Delivery<T> {
         }
     }
 
-    /// Checks that a batch created at `created` may still be sent, and selects its producer id.
+    /// Admits a batch created at `created`, and selects its producer id.
     async fn prepare(&self, created: Instant, progress: &mut Progress) -> Result<(), ClientError> {
-        self.check_sendable(created)?;
+        self.admit(created)?;
         self.select_producer_id(progress).await
     }
 
@@ -399,7 +447,7 @@ impl<T: Send + 'static> Delivery<T> {
         }
 
         let current = if core.is_transactional() {
-            core.transactions.identity_for_batch()?
+            core.transactions.register_batch()?
         } else if progress.producer == ProducerIdentity::NONE {
             // A failed batch has left the sequence number of this partition unknown, so the
             // partition gets a new producer id. The other partitions keep their id and sequence
@@ -417,7 +465,11 @@ impl<T: Send + 'static> Delivery<T> {
     }
 
     /// Sends a batch once and returns its base offset.
-    async fn attempt(&self, records: &Bytes, progress: &mut Progress) -> Result<i64, ClientError> {
+    async fn attempt(
+        &self,
+        records: &Encoded,
+        progress: &mut Progress,
+    ) -> Result<i64, ClientError> {
         let core = &self.core;
 
         // Before KIP-890, each transaction must register the partition before its first batch.
@@ -456,11 +508,11 @@ impl<T: Send + 'static> Delivery<T> {
     }
 
     /// Passes a batch to the sender of its leader.
-    async fn submit(&self, leader: i32, records: &Bytes) -> Response {
-        if records.is_empty() {
-            let error = ApiError::new(ErrorCode::UnknownServerError, Some("compression failed"));
-            return Response::Failed(error.into());
-        }
+    async fn submit(&self, leader: i32, records: &Encoded) -> Response {
+        let records = match records {
+            Ok(records) => records,
+            Err(error) => return Response::Failed(error.clone().into()),
+        };
 
         let partition = TopicPartition::new(self.topic.name.as_str(), self.partition.index);
         match self.core.client.broker_peer(leader).await {
@@ -517,23 +569,11 @@ fn append_decoded(builder: &mut BatchBuilder, record: &batch::Record) {
     );
 }
 
-/// Returns the number of batches into which a rejected batch is split for a retry, or `None` if a
-/// retry cannot succeed.
-fn parts_for_retry(code: Option<ErrorCode>, records: usize) -> Option<usize> {
-    match code? {
-        // Halve the batch. A half that is still too large is split again; a single record cannot
-        // be.
-        ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if records > 1 => Some(2),
-        // The leader has lost the previous batches. The records are written with a new producer id.
-        ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => Some(1),
-        _ => None,
-    }
-}
-
 /// Decodes the records of a batch that this producer has built.
-fn decode(encoded: &Bytes) -> Option<Vec<batch::Record>> {
+fn decode(encoded: &Encoded) -> Option<Vec<batch::Record>> {
+    let bytes = encoded.as_ref().ok()?;
     // The batch is the producer's own, so its decompressed size needs no limit.
-    let records = batch::records(encoded, usize::MAX).ok()?;
+    let records = batch::records(bytes, usize::MAX).ok()?;
     records.collect::<Result<_, _>>().ok()
 }
 

@@ -140,7 +140,7 @@ impl Sender {
             }
 
             while !queue.is_empty() && in_flight.len() < self.settings.in_flight_max {
-                let batches = next_request(&mut queue, self.settings.record_bytes_max);
+                let batches = take_batches(&mut queue, self.settings.record_bytes_max);
                 in_flight.push(self.send(batches));
             }
 
@@ -160,7 +160,7 @@ impl Sender {
 
     /// Sends one request, and passes the result for each batch to its delivery task.
     async fn send(&self, batches: Vec<Submitted>) {
-        // `next_request` takes at least one batch, and keeps the order of submission.
+        // `take_batches` takes at least one batch, and keeps the order of submission.
         let Some(oldest) = batches.first() else {
             return;
         };
@@ -215,21 +215,40 @@ impl Sender {
 
 /// Takes the batches for the next request from the queue: the oldest batch of each partition, up to
 /// `bytes_max` in total. The first batch is taken regardless of its size.
-fn next_request(queue: &mut Vec<Submitted>, bytes_max: usize) -> Vec<Submitted> {
-    let mut seen_partitions = BTreeSet::new();
-    let mut bytes = 0;
-    let taken = queue.extract_if(.., |batch| {
+fn take_batches(queue: &mut Vec<Submitted>, bytes_max: usize) -> Vec<Submitted> {
+    let mut selection = Selection {
+        seen_partitions: BTreeSet::new(),
+        bytes: 0,
+        bytes_max,
+    };
+    queue
+        .extract_if(.., |batch| selection.try_add(batch))
+        .collect()
+}
+
+/// Selects the batches of one request during a pass over the queue.
+struct Selection {
+    seen_partitions: BTreeSet<TopicPartition>,
+    /// Total size of the selected batches.
+    bytes: usize,
+    bytes_max: usize,
+}
+
+impl Selection {
+    /// Adds the next batch of the queue if it is the oldest of its partition and fits. Returns
+    /// whether it was added.
+    fn try_add(&mut self, batch: &Submitted) -> bool {
         // A partition counts as seen even if its oldest batch does not fit. Otherwise a smaller,
         // later batch of the partition could overtake that batch.
-        let is_oldest = seen_partitions.insert(batch.partition.clone());
-        let fits = bytes == 0 || bytes + batch.size_bytes() <= bytes_max;
-        let is_taken = is_oldest && fits;
-        if is_taken {
-            bytes += batch.size_bytes();
+        let is_oldest = self.seen_partitions.insert(batch.partition.clone());
+        let fits = self.bytes == 0 || self.bytes + batch.size_bytes() <= self.bytes_max;
+        if !is_oldest || !fits {
+            return false;
         }
-        is_taken
-    });
-    taken.collect()
+
+        self.bytes += batch.size_bytes();
+        true
+    }
 }
 
 /// Passes the result of each partition to its batch. A batch that the response omits is dropped,

@@ -98,10 +98,9 @@ impl Transactions {
         self.is_implicit.load(Ordering::Relaxed)
     }
 
-    /// Returns the producer id and epoch for a batch in the current transaction, and records that
-    /// the transaction has started to send batches. Fails if no transaction is open, or if the
-    /// transaction has failed.
-    pub fn identity_for_batch(&self) -> Result<ProducerIdentity, ApiError> {
+    /// Records that the current transaction sends a batch, and returns the producer id and epoch
+    /// for that batch. Fails if no transaction is open, or if the transaction has failed.
+    pub fn register_batch(&self) -> Result<ProducerIdentity, ApiError> {
         let mut state = self.state.lock();
         if !state.is_open {
             return Err(invalid("no transaction has begun"));
@@ -173,6 +172,13 @@ impl Transactions {
         state.started = None;
         state.error = None;
         Ok(())
+    }
+
+    /// Closes the transaction. The next one uses `next_producer`.
+    fn finish(&self, next_producer: ProducerIdentity) {
+        let mut state = self.state.lock();
+        state.producer = next_producer;
+        state.is_open = false;
     }
 }
 
@@ -270,22 +276,18 @@ impl<T> Core<T> {
 
     /// Commits or aborts the transaction. Sends no request if it has no batches.
     async fn end(&self, outcome: EndTxn) -> Result<(), ClientError> {
-        let is_commit = matches!(outcome, EndTxn::Commit);
-        let state = &self.transactions.state;
         let (producer, has_batches) = {
-            let state = state.lock();
+            let state = self.transactions.state.lock();
             (state.producer, state.started.is_some())
         };
 
         let next_producer = if has_batches {
-            self.send_end_txn(producer, is_commit).await?
+            self.send_end_txn(producer, outcome).await?
         } else {
             producer
         };
 
-        let mut state = state.lock();
-        state.producer = next_producer;
-        state.is_open = false;
+        self.transactions.finish(next_producer);
         Ok(())
     }
 
@@ -293,8 +295,9 @@ impl<T> Core<T> {
     async fn send_end_txn(
         &self,
         producer: ProducerIdentity,
-        is_commit: bool,
+        outcome: EndTxn,
     ) -> Result<ProducerIdentity, ClientError> {
+        let is_commit = outcome == EndTxn::Commit;
         let request = EndTxnRequest::default()
             .with_transactional_id(self.transactional_id())
             .with_producer_id(ProducerId(producer.id))
@@ -407,7 +410,7 @@ mod tests {
             let transactions = Transactions::new(timeout_ms);
             transactions.begin().expect("no transaction is open");
             transactions
-                .identity_for_batch()
+                .register_batch()
                 .expect("a transaction is open");
             let error = ApiError::new(code, Some("refused"));
             transactions.explain(error.into()).to_string()

@@ -189,13 +189,8 @@ impl Client {
             };
 
             for topic in response.topics {
-                match (topics.last_mut(), described_topic(topic)) {
-                    // The partitions of a topic can continue in the next response.
-                    (Some((last_name, Ok(last))), (name, Ok(continued))) if *last_name == name => {
-                        last.partitions.extend(continued.partitions);
-                    }
-                    (_, topic) => topics.push(topic),
-                }
+                let (name, topic) = described_topic(topic);
+                append_topic(&mut topics, name, topic);
             }
 
             let Some(next) = response.next_cursor else {
@@ -223,6 +218,20 @@ impl Client {
         let response = self.any(&request).await?;
         check(response.error_code, None)?;
         Ok(response.topics.into_iter().map(metadata_topic).collect())
+    }
+}
+
+/// Appends a topic of a DescribeTopicPartitions response. If it continues the last topic of the
+/// previous response, only its partitions are added.
+fn append_topic(topics: &mut TopicResults<Topic>, name: String, topic: Result<Topic, ApiError>) {
+    let previous = match topics.last_mut() {
+        Some((last_name, Ok(last))) if *last_name == name => Some(last),
+        _ => None,
+    };
+
+    match (previous, topic) {
+        (Some(previous), Ok(continued)) => previous.partitions.extend(continued.partitions),
+        (_, topic) => topics.push((name, topic)),
     }
 }
 

@@ -153,16 +153,27 @@ fn sticky(
     topics: &BTreeMap<String, i32>,
     assignments: &mut Assignments,
 ) {
-    // For example, 7 partitions and 3 members give a share of 2, and one member may keep 3.
-    // `max(1)` avoids a division by zero for a group without members.
-    let total: usize = topics.values().map(|count| *count as usize).sum();
-    let share = total / members.len().max(1);
-    // Number of members that may still keep one partition more than `share`.
-    let mut larger_shares = total % members.len().max(1);
     let mut unassigned: BTreeSet<TopicPartition> = topics
         .iter()
         .flat_map(|(topic, &count)| partitions(topic, count))
         .collect();
+
+    keep_owned(members, &mut unassigned, assignments);
+    assign_to_least_loaded(members, unassigned, assignments);
+}
+
+/// Moves the partitions that members own from `unassigned` to their assignments, up to an even
+/// share for each member.
+fn keep_owned(
+    members: &[(&String, &Subscriber)],
+    unassigned: &mut BTreeSet<TopicPartition>,
+    assignments: &mut Assignments,
+) {
+    // For example, 7 partitions and 3 members give a share of 2, and one member may keep 3.
+    // `max(1)` avoids a division by zero for a group without members.
+    let share = unassigned.len() / members.len().max(1);
+    // Number of members that may still keep one partition more than `share`.
+    let mut larger_shares = unassigned.len() % members.len().max(1);
 
     let newest_generation = members.iter().map(|(_, member)| member.generation).max();
     for (id, member) in members {
@@ -171,20 +182,34 @@ fn sticky(
             continue;
         }
 
-        let assigned = assignments.entry((*id).clone()).or_default();
-        for partition in &member.owned {
-            let takes_larger_share = assigned.len() == share && larger_shares > 0;
-            let has_room = assigned.len() < share || takes_larger_share;
-            let may_keep = has_room && member.topics.contains(&*partition.topic);
-            // The removal fails if the partition no longer exists, or if an earlier member has kept
-            // it.
-            if may_keep && unassigned.remove(partition) {
-                larger_shares -= usize::from(takes_larger_share);
-                assigned.insert(partition.clone());
-            }
-        }
-    }
+        // A partition is not in `unassigned` if it no longer exists, or if an earlier member has
+        // kept it.
+        let limit = if larger_shares > 0 { share + 1 } else { share };
+        let kept: BTreeSet<TopicPartition> = member
+            .owned
+            .iter()
+            .filter(|partition| member.topics.contains(&*partition.topic))
+            .filter(|partition| unassigned.contains(*partition))
+            .take(limit)
+            .cloned()
+            .collect();
 
+        if kept.len() > share {
+            larger_shares -= 1;
+        }
+        for partition in &kept {
+            unassigned.remove(partition);
+        }
+        assignments.insert((*id).clone(), kept);
+    }
+}
+
+/// Assigns each partition to the subscriber of its topic that has the fewest partitions.
+fn assign_to_least_loaded(
+    members: &[(&String, &Subscriber)],
+    unassigned: BTreeSet<TopicPartition>,
+    assignments: &mut Assignments,
+) {
     for partition in unassigned {
         let least_loaded = members
             .iter()

@@ -74,19 +74,8 @@ pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), Client
     };
 
     loop {
-        let Err(error) = classic.rebalance().await else {
-            continue;
-        };
-        match error.code() {
-            // Both errors mean that the member must send JoinGroup again.
-            Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress) => {}
-            // The group has rebalanced without this member, so others may already own its
-            // partitions.
-            Some(code @ (ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)) => {
-                classic.drop_partitions(code).await
-            }
-            _ if may_continue(&error) => sleep(RETRY_BACKOFF).await,
-            _ => return Err(error),
+        if let Err(error) = classic.rebalance().await {
+            classic.recover(error).await?;
         }
     }
 }
@@ -113,6 +102,22 @@ impl ClassicMember<'_> {
         self.assignors
             .iter()
             .all(|assignor| *assignor == Assignor::CooperativeSticky)
+    }
+
+    /// Prepares the member to join again after an error. Returns the error if it is not retriable.
+    async fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
+        match error.code() {
+            // Both errors only mean that the member must send JoinGroup again.
+            Some(ErrorCode::MemberIdRequired | ErrorCode::RebalanceInProgress) => {}
+            // The group has rebalanced without this member, so others may already own its
+            // partitions.
+            Some(code @ (ErrorCode::UnknownMemberId | ErrorCode::IllegalGeneration)) => {
+                self.drop_partitions(code).await
+            }
+            _ if may_continue(&error) => sleep(RETRY_BACKOFF).await,
+            _ => return Err(error),
+        }
+        Ok(())
     }
 
     /// Takes part in a rebalance, and sends heartbeats until the next one.
@@ -331,15 +336,18 @@ impl ClassicMember<'_> {
                 Err(error) => return Err(error),
             }
 
-            if self.watch.is_due() && self.have_topics_changed().await? {
-                return Ok(());
+            if self.watch.is_due() {
+                let has_changed = self.refresh_topics().await?;
+                if has_changed {
+                    return Ok(());
+                }
             }
         }
     }
 
-    /// Fetches the subscribed topics and compares them with the last check. An outage counts as no
-    /// change.
-    async fn have_topics_changed(&mut self) -> Result<bool, ClientError> {
+    /// Fetches the subscribed topics, and returns whether they have changed since the last check.
+    /// An outage counts as no change.
+    async fn refresh_topics(&mut self) -> Result<bool, ClientError> {
         match self.member.subscription.topics(&self.member.client).await {
             Ok(topics) => Ok(self.watch.update(&topics)),
             Err(error) if may_continue(&error) => Ok(false),

@@ -76,25 +76,8 @@ pub(super) async fn run(member: &Member, changes: &Changes) -> Result<(), Client
     member_state.find_topics().await?;
 
     loop {
-        let Err(error) = member_state.run_once().await else {
-            continue;
-        };
-        match error.code() {
-            // The coordinator has removed the member, so others may already own its partitions.
-            Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
-                member_state.drop_partitions().await
-            }
-            // The session of the previous instance of a static member has not ended.
-            Some(ErrorCode::UnreleasedInstanceId) => sleep(DEFAULT_HEARTBEAT_INTERVAL).await,
-            // The next heartbeat returns the current epoch.
-            Some(ErrorCode::StaleMemberEpoch) => sleep(RETRY_BACKOFF).await,
-            // Kafka 3.7 to 3.9 have the API, but usually reject it.
-            Some(code @ ErrorCode::UnsupportedVersion) => {
-                let why = "group.protocol=consumer requires Apache Kafka 4.0; set it to classic";
-                return Err(ApiError::new(code, Some(why)).into());
-            }
-            _ if may_continue(&error) => sleep(RETRY_BACKOFF).await,
-            _ => return Err(error),
+        if let Err(error) = member_state.run_once().await {
+            member_state.recover(error).await?;
         }
     }
 }
@@ -132,6 +115,28 @@ impl ConsumerMember<'_> {
         let has_changed = self.apply_assignment().await?;
         if !has_changed {
             self.wait_for_heartbeat().await?;
+        }
+        Ok(())
+    }
+
+    /// Prepares the next heartbeat after an error. Returns the error if it is not retriable.
+    async fn recover(&mut self, error: ClientError) -> Result<(), ClientError> {
+        match error.code() {
+            // The coordinator has removed the member, so others may already own its partitions.
+            Some(ErrorCode::UnknownMemberId | ErrorCode::FencedMemberEpoch) => {
+                self.drop_partitions().await
+            }
+            // The session of the previous instance of a static member has not ended.
+            Some(ErrorCode::UnreleasedInstanceId) => sleep(DEFAULT_HEARTBEAT_INTERVAL).await,
+            // The next heartbeat returns the current epoch.
+            Some(ErrorCode::StaleMemberEpoch) => sleep(RETRY_BACKOFF).await,
+            // Kafka 3.7 to 3.9 have the API, but usually reject it.
+            Some(code @ ErrorCode::UnsupportedVersion) => {
+                let why = "group.protocol=consumer requires Apache Kafka 4.0; set it to classic";
+                return Err(ApiError::new(code, Some(why)).into());
+            }
+            _ if may_continue(&error) => sleep(RETRY_BACKOFF).await,
+            _ => return Err(error),
         }
         Ok(())
     }
@@ -251,15 +256,41 @@ impl ConsumerMember<'_> {
         if !self.knows_topics(&target) {
             self.find_topics().await?;
         }
-        // The metadata may not contain a new topic yet. The member then applies the other topics,
-        // and keeps the target to try again after the next heartbeat.
-        let is_complete = self.knows_topics(&target);
 
         let assigned = self.resolve(&target);
+        let has_changed = assigned != self.owned;
+        if has_changed {
+            self.reconcile(assigned).await?;
+        }
+
+        // The metadata may not contain a new topic yet. The member has then applied only the other
+        // topics, and keeps the target to try again after the next heartbeat.
+        if self.knows_topics(&target) {
+            self.target = None;
+        }
+        Ok(has_changed)
+    }
+
+    /// Revokes and adds partitions, so that the member owns exactly `assigned`.
+    async fn reconcile(&mut self, assigned: BTreeSet<TopicPartition>) -> Result<(), ClientError> {
         let revoked: BTreeSet<_> = self.owned.difference(&assigned).cloned().collect();
         let added: BTreeSet<_> = assigned.difference(&self.owned).cloned().collect();
-        let has_changed = !revoked.is_empty() || !added.is_empty();
 
+        self.revoke(revoked).await;
+        // Record the revocation now, so that the next heartbeat acknowledges it even if `assign`
+        // fails below.
+        self.owned.retain(|partition| assigned.contains(partition));
+        self.needs_full_heartbeat = true;
+
+        if !added.is_empty() {
+            self.member.assign(added, self.changes).await?;
+        }
+        self.owned = assigned;
+        Ok(())
+    }
+
+    /// Waits until the consumer has given up the partitions, and commits their offsets.
+    async fn revoke(&self, partitions: BTreeSet<TopicPartition>) {
         let member = self.member;
         let heartbeat = || async {
             // This heartbeat omits the owned partitions, so it keeps the session alive without
@@ -269,23 +300,8 @@ impl ConsumerMember<'_> {
                 .await;
         };
         member
-            .revoke(revoked, self.changes, self.heartbeat_interval, heartbeat)
+            .revoke(partitions, self.changes, self.heartbeat_interval, heartbeat)
             .await;
-
-        // Record the revocation now, so that the next heartbeat acknowledges it even if `assign`
-        // fails below.
-        self.owned.retain(|partition| assigned.contains(partition));
-        self.needs_full_heartbeat |= has_changed;
-
-        if !added.is_empty() {
-            member.assign(added, self.changes).await?;
-        }
-        self.owned = assigned;
-
-        if is_complete {
-            self.target = None;
-        }
-        Ok(has_changed)
     }
 
     /// Returns whether the names of all topics in an assignment are known.
