@@ -4,8 +4,11 @@
 //! Offsets are stored with the topic id, so that a new topic with the same name does not inherit
 //! them. Unknown partitions get their own error, even if the group rejects the whole commit.
 
+use std::sync::Arc;
+
 use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{CommitTopic, TopicErrors};
+use ottla_metadata::image::Topic;
 
 use crate::Ctx;
 use crate::authorizer::{Operation, Resource};
@@ -53,23 +56,9 @@ impl CommitResults {
                 None
             };
 
-            // Every partition gets a result, and only those without an error stay in `topic`.
-            let mut errors = Vec::with_capacity(topic.partitions.len());
-            topic.partitions.retain(|commit| {
-                let exists = topic_image
-                    .is_some_and(|topic| topic.partitions.contains_key(&commit.partition));
-                let error = match topic_error {
-                    None if !exists => Some(ErrorCode::UnknownTopicOrPartition),
-                    error => error,
-                };
-                errors.push((commit.partition, error.unwrap_or(ErrorCode::None)));
-                error.is_none()
-            });
-            results.push(TopicErrors {
-                topic_id: topic.topic_id,
-                name: topic.name.clone(),
-                partitions: errors,
-            });
+            let result = check_partitions(&topic, topic_image, topic_error);
+            remove_failed_partitions(&mut topic, &result);
+            results.push(result);
 
             // Older metadata versions store offsets without the topic id.
             if !image.features.metadata_version().has_topic_ids_in_offsets() {
@@ -122,4 +111,37 @@ impl CommitResults {
         }
         self.topics
     }
+}
+
+/// Returns the result of each partition: the error of the topic if it has one, and otherwise
+/// whether the partition exists.
+fn check_partitions(
+    topic: &CommitTopic,
+    topic_image: Option<&Arc<Topic>>,
+    topic_error: Option<ErrorCode>,
+) -> TopicErrors {
+    let exists =
+        |index: i32| topic_image.is_some_and(|topic| topic.partitions.contains_key(&index));
+    let partitions = topic.partitions.iter().map(|commit| {
+        let error = match topic_error {
+            Some(error) => error,
+            None if exists(commit.partition) => ErrorCode::None,
+            None => ErrorCode::UnknownTopicOrPartition,
+        };
+        (commit.partition, error)
+    });
+
+    TopicErrors {
+        topic_id: topic.topic_id,
+        name: topic.name.clone(),
+        partitions: partitions.collect(),
+    }
+}
+
+/// Removes the partitions that have an error in `result`, which lists them in the same order.
+fn remove_failed_partitions(topic: &mut CommitTopic, result: &TopicErrors) {
+    let mut errors = result.partitions.iter().map(|(_, error)| *error);
+    topic
+        .partitions
+        .retain(|_| errors.next() == Some(ErrorCode::None));
 }

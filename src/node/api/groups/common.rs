@@ -34,6 +34,18 @@ pub fn visible_topics(ctx: &Ctx) -> VisibleTopics {
     VisibleTopics::filtered(move |topic| ctx.allows(Operation::Describe, Resource::Topic, topic))
 }
 
+/// Returns whether the client may describe all of the topics. Checks every topic, so that the log
+/// contains all denied ones.
+pub fn authorize_describe_topics<'a>(ctx: &Ctx, topics: impl Iterator<Item = &'a str>) -> bool {
+    let mut are_all_allowed = true;
+    for topic in topics {
+        if !ctx.authorize(Operation::Describe, Resource::Topic, topic) {
+            are_all_allowed = false;
+        }
+    }
+    are_all_allowed
+}
+
 pub fn owned(text: &StrBytes) -> String {
     text.as_str().to_owned()
 }

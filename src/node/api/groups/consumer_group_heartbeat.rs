@@ -14,9 +14,9 @@ use ottla_base::{ErrorCode, Uuid};
 use ottla_coordinator::command::{ConsumerHeartbeat, ConsumerHeartbeatResponse};
 
 use super::common::{
-    client_host, is_consumer_protocol_enabled, owned, owned_option, visible_topics,
+    authorize_describe_topics, client_host, is_consumer_protocol_enabled, owned, owned_option,
+    visible_topics,
 };
-use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
 use crate::{Ctx, MaybeReady};
 
@@ -36,14 +36,8 @@ pub fn handle(
         return MaybeReady::Now(failed(ErrorCode::GroupAuthorizationFailed, None));
     }
 
-    // Check every topic, so that the log contains all denied ones.
-    let denied_topics = request
-        .subscribed_topic_names
-        .iter()
-        .flatten()
-        .filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic))
-        .count();
-    if denied_topics > 0 {
+    let topics = request.subscribed_topic_names.iter().flatten();
+    if !authorize_describe_topics(ctx, topics.map(|topic| topic.as_str())) {
         return MaybeReady::Now(failed(ErrorCode::TopicAuthorizationFailed, None));
     }
 

@@ -42,84 +42,131 @@ pub struct Coordinated {
 
 /// Returns all groups on this node with their committed offsets, without checking permissions.
 pub async fn coordinated(node: &Node) -> Coordinated {
-    let mut all = Coordinated::default();
-    let mut reported_offsets = 0;
-    let mut share_queries = Vec::new();
-
+    let mut collector = Collector::default();
     for partition in node.groups.led_partitions() {
+        collector.add_partition(node, partition).await;
+    }
+    collector.finish(node).await
+}
+
+/// Builds a [`Coordinated`] from one partition of `__consumer_offsets` after another.
+#[derive(Default)]
+struct Collector {
+    report: Coordinated,
+    /// Share groups whose offsets `finish` reads.
+    share_groups: Vec<ShareGroup>,
+    /// Number of offsets that count toward [`OFFSETS_MAX`], including those of `share_groups`.
+    reported_offsets: usize,
+}
+
+/// A share group without its offsets, which the share coordinators store.
+struct ShareGroup {
+    group: ListedGroup,
+    members: usize,
+    partitions: Partitions,
+}
+
+impl Collector {
+    async fn add_partition(&mut self, node: &Node, partition: i32) {
         let list = Arc::new(ListGroups::default());
         let listed = node.groups.submit_to(partition, list).await;
         let state = match listed {
             Ok(_) => "active",
             Err(ErrorCode::CoordinatorLoadInProgress) => "loading",
             // The partition has just moved to another broker.
-            Err(_) if !node.groups.led_partitions().contains(&partition) => continue,
+            Err(_) if !node.groups.led_partitions().contains(&partition) => return,
             Err(_) => "failed",
         };
-        *all.partitions.entry(state).or_default() += 1;
+        *self.report.partitions.entry(state).or_default() += 1;
 
         // A partition that is loading or has failed is counted, but has no groups to report.
-        let Ok(groups) = listed else { continue };
+        if let Ok(groups) = listed {
+            self.add_groups(node, partition, groups).await;
+        }
+    }
 
+    /// Counts all groups of a partition, and reports their offsets up to the limit.
+    async fn add_groups(&mut self, node: &Node, partition: i32, groups: Vec<ListedGroup>) {
         let member_counts = member_counts(node, partition, &groups).await;
         if let Ok(count) = node.groups.submit_to(partition, CountOffsets).await {
-            all.offset_count += count;
+            self.report.offset_count += count;
         }
 
         for group in groups {
-            *all.states
-                .entry((group.group_type, group.state))
-                .or_default() += 1;
-            if reported_offsets >= OFFSETS_MAX {
-                all.left_out += 1;
+            let type_and_state = (group.group_type, group.state);
+            *self.report.states.entry(type_and_state).or_default() += 1;
+            if self.reported_offsets >= OFFSETS_MAX {
+                self.report.left_out += 1;
                 continue;
             }
 
             let members = member_counts.get(&group.group_id).copied().unwrap_or(0);
-            // The offsets of a share group are stored by the share coordinators. The query runs
-            // after the loop, so its partitions count toward the limit in advance.
             if is_share(group.group_type) {
-                let partitions = group_lag::read_by(node, &group.group_id)
-                    .await
-                    .unwrap_or_default();
-                reported_offsets += partitions.values().map(BTreeSet::len).sum::<usize>();
-                share_queries.push(query_share_group(node, group, members, partitions));
-                continue;
+                self.add_share_group(node, group, members).await;
+            } else {
+                self.add_committed_offsets(node, partition, group, members)
+                    .await;
             }
-
-            let fetch = all_offsets(&group.group_id);
-            // The partition may have moved since it listed the group. The group is then not
-            // reported.
-            let Ok(topics) = node.groups.submit_to(partition, fetch).await else {
-                continue;
-            };
-            let offsets = group_lag::committed(topics);
-            reported_offsets += offsets.len();
-            all.groups.push(Committed {
-                group,
-                members,
-                offsets,
-            });
         }
     }
 
-    // Query all share groups concurrently, because each query may wait for other nodes.
-    all.groups.extend(join_all(share_queries).await);
-    all
+    async fn add_committed_offsets(
+        &mut self,
+        node: &Node,
+        partition: i32,
+        group: ListedGroup,
+        members: usize,
+    ) {
+        let fetch = all_offsets(&group.group_id);
+        // The partition may have moved since it listed the group. The group is then not reported.
+        let Ok(topics) = node.groups.submit_to(partition, fetch).await else {
+            return;
+        };
+
+        let offsets = group_lag::committed(topics);
+        self.reported_offsets += offsets.len();
+        self.report.groups.push(Committed {
+            group,
+            members,
+            offsets,
+        });
+    }
+
+    /// Queues a share group for `finish`. Its partitions count toward the limit in advance.
+    async fn add_share_group(&mut self, node: &Node, group: ListedGroup, members: usize) {
+        let partitions = group_lag::share_partitions(node, &group.group_id)
+            .await
+            .unwrap_or_default();
+        self.reported_offsets += partitions.values().map(BTreeSet::len).sum::<usize>();
+        self.share_groups.push(ShareGroup {
+            group,
+            members,
+            partitions,
+        });
+    }
+
+    /// Queries all share groups concurrently, because each query may wait for other nodes.
+    async fn finish(self, node: &Node) -> Coordinated {
+        let queries: Vec<_> = self
+            .share_groups
+            .into_iter()
+            .map(|group| group.read_offsets(node))
+            .collect();
+
+        let mut report = self.report;
+        report.groups.extend(join_all(queries).await);
+        report
+    }
 }
 
-/// Reads the offsets of a share group from the share coordinators.
-async fn query_share_group(
-    node: &Node,
-    group: ListedGroup,
-    members: usize,
-    partitions: Partitions,
-) -> Committed {
-    let offsets = group_lag::shared(node, &group.group_id, partitions).await;
-    Committed {
-        group,
-        members,
-        offsets,
+impl ShareGroup {
+    async fn read_offsets(self, node: &Node) -> Committed {
+        let offsets = group_lag::share_offsets(node, &self.group.group_id, self.partitions).await;
+        Committed {
+            group: self.group,
+            members: self.members,
+            offsets,
+        }
     }
 }
 

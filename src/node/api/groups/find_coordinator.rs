@@ -23,6 +23,9 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 
+/// First version with the key type [`SHARE`].
+const SHARE_FROM: i16 = 6;
+
 pub fn handle(ctx: &Ctx, request: FindCoordinatorRequest) -> MaybeReady<FindCoordinatorResponse> {
     let ctx = ctx.clone();
     MaybeReady::later(async move {
@@ -49,18 +52,13 @@ pub fn handle(ctx: &Ctx, request: FindCoordinatorRequest) -> MaybeReady<FindCoor
 
 /// Returns the endpoint of the leader of the internal partition to which `key` belongs.
 async fn find(ctx: &Ctx, key_type: i8, key: &str) -> Result<Endpoint, ErrorCode> {
-    let may_describe = |resource| ctx.authorize(Operation::Describe, resource, key);
+    authorize_key(ctx, key_type, key)?;
     let topic = match key_type {
-        GROUP if !may_describe(Resource::Group) => return Err(ErrorCode::GroupAuthorizationFailed),
-        TRANSACTION if !may_describe(Resource::TransactionalId) => {
-            return Err(ErrorCode::TransactionalIdAuthorizationFailed);
-        }
-        SHARE if ctx.api_version >= 6 && !ctx.authorize_cluster(Operation::ClusterAction) => {
-            return Err(ErrorCode::ClusterAuthorizationFailed);
-        }
         GROUP => InternalTopic::ConsumerOffsets,
         TRANSACTION => InternalTopic::TransactionState,
-        SHARE if ctx.api_version >= 6 && is_share_key(key) => InternalTopic::ShareGroupState,
+        SHARE if ctx.api_version >= SHARE_FROM && is_share_key(key) => {
+            InternalTopic::ShareGroupState
+        }
         // An unknown key type, a malformed share key, or a share key before version 6.
         _ => return Err(ErrorCode::InvalidRequest),
     };
@@ -87,6 +85,28 @@ async fn find(ctx: &Ctx, key_type: i8, key: &str) -> Result<Endpoint, ErrorCode>
     endpoints::broker(ctx, &image, partition.leader)
         .filter(|broker| !broker.fenced)
         .ok_or(ErrorCode::CoordinatorNotAvailable)
+}
+
+/// Checks the permission that the key type requires.
+fn authorize_key(ctx: &Ctx, key_type: i8, key: &str) -> Result<(), ErrorCode> {
+    let (is_allowed, error) = match key_type {
+        GROUP => (
+            ctx.authorize(Operation::Describe, Resource::Group, key),
+            ErrorCode::GroupAuthorizationFailed,
+        ),
+        TRANSACTION => (
+            ctx.authorize(Operation::Describe, Resource::TransactionalId, key),
+            ErrorCode::TransactionalIdAuthorizationFailed,
+        ),
+        SHARE if ctx.api_version >= SHARE_FROM => (
+            ctx.authorize_cluster(Operation::ClusterAction),
+            ErrorCode::ClusterAuthorizationFailed,
+        ),
+        // `find` rejects the other key types as invalid.
+        _ => return Ok(()),
+    };
+
+    if is_allowed { Ok(()) } else { Err(error) }
 }
 
 /// Returns whether `key` has the format `group:topic id:partition`.

@@ -85,14 +85,18 @@ pub fn committed(topics: Vec<FetchedTopic>) -> Vec<GroupOffset> {
 }
 
 /// Returns the partitions that a share group reads.
-pub async fn read_by(node: &Node, group_id: &str) -> Result<Partitions, ErrorCode> {
+pub async fn share_partitions(node: &Node, group_id: &str) -> Result<Partitions, ErrorCode> {
     node.groups
         .submit(group_id, ListShareStates(group_id.to_owned()))
         .await
 }
 
 /// Returns the offsets of a share group, as far as the share coordinators respond in time.
-pub async fn shared(node: &Node, group_id: &str, partitions: Partitions) -> Vec<GroupOffset> {
+pub async fn share_offsets(
+    node: &Node,
+    group_id: &str,
+    partitions: Partitions,
+) -> Vec<GroupOffset> {
     let image = node.image.load_full();
     let partitions = partitions.into_iter().flat_map(|(topic_id, partitions)| {
         partitions

@@ -14,10 +14,10 @@ use crate::{Ctx, MaybeReady};
 
 pub fn handle(ctx: &Ctx, request: LeaveGroupRequest) -> MaybeReady<LeaveGroupResponse> {
     if !ctx.authorize_member(&request.group_id) {
-        return MaybeReady::Now(failed(ErrorCode::GroupAuthorizationFailed));
+        return MaybeReady::Now(top_level_response(ErrorCode::GroupAuthorizationFailed));
     }
     if request.group_id.is_empty() {
-        return MaybeReady::Now(failed(ErrorCode::InvalidGroupId));
+        return MaybeReady::Now(top_level_response(ErrorCode::InvalidGroupId));
     }
 
     let is_batched = ctx.api_version >= 3;
@@ -47,9 +47,9 @@ pub fn handle(ctx: &Ctx, request: LeaveGroupRequest) -> MaybeReady<LeaveGroupRes
                     .into_iter()
                     .map(|member| member.error)
                     .find(|error| *error != ErrorCode::None);
-                failed(first_error.unwrap_or(ErrorCode::None))
+                top_level_response(first_error.unwrap_or(ErrorCode::None))
             }
-            Err(error) => failed(error),
+            Err(error) => top_level_response(error),
         }
     })
 }
@@ -69,6 +69,6 @@ fn member_response(member: LeftMember) -> MemberResponse {
         .with_error_code(member.error.code())
 }
 
-fn failed(error: ErrorCode) -> LeaveGroupResponse {
+fn top_level_response(error: ErrorCode) -> LeaveGroupResponse {
     LeaveGroupResponse::default().with_error_code(error.code())
 }

@@ -202,7 +202,6 @@ fn fetch(
     requested: RequestedGroup,
     require_stable: bool,
 ) -> impl Future<Output = FetchedGroup> + Send + use<> {
-    let version = ctx.api_version;
     let image = ctx.image();
     let RequestedGroup {
         group_id,
@@ -212,27 +211,13 @@ fn fetch(
     } = requested;
     let may_describe_group = ctx.authorize(Operation::Describe, Resource::Group, &group_id);
 
-    let topics = topics.map(without_duplicates);
-    let is_all_topics = topics.is_none();
-    // Version 1 has no field for group errors, so each partition gets the error.
-    let topics_for_group_error = match &topics {
-        Some(topics) if version < 2 => topics.clone(),
-        _ => Vec::new(),
+    let (selection, topics) = match topics {
+        Some(topics) => {
+            let (selection, accepted) = Selection::named(ctx, &image, topics, may_describe_group);
+            (selection, Some(accepted))
+        }
+        None => (Selection::All, None),
     };
-
-    // Topics with an unknown id or without permission are not sent to the coordinator. If the group
-    // itself is denied, its error is the whole result, so the permissions for the topics are not
-    // checked.
-    let mut rejected = Vec::new();
-    let topics = topics.map(|mut topics| {
-        if version >= 10 {
-            topics = resolve_topic_ids(&image, topics, &mut rejected);
-        }
-        if may_describe_group {
-            topics = authorize_topics(ctx, topics, &mut rejected);
-        }
-        topics
-    });
 
     let command = FetchOffsets {
         group_id: group_id.clone(),
@@ -241,41 +226,105 @@ fn fetch(
         member_id,
         member_epoch,
     };
-    let response = may_describe_group.then(|| ctx.node.groups.submit(&group_id, command));
+    let response = if may_describe_group {
+        Some(ctx.node.groups.submit(&group_id, command))
+    } else {
+        None
+    };
 
     let ctx = ctx.clone();
     async move {
         let result = match response {
-            Some(response) => response.await,
+            Some(response) => response.await.map_err(consumer_error),
             None => Err(ErrorCode::GroupAuthorizationFailed),
         };
-        let mut topics = match result {
-            Ok(topics) => topics,
-            Err(error) => {
-                let error = consumer_error(error);
-                let topics = failed_topics(topics_for_group_error, error);
-                return FetchedGroup {
-                    group_id,
-                    error,
-                    topics,
-                };
-            }
+        let (error, topics) = match result {
+            Ok(topics) => (ErrorCode::None, selection.complete(&ctx, &image, topics)),
+            Err(error) => (error, selection.fail(error)),
         };
-
-        // The request named no topics, so their permissions can only be checked now. Denied topics
-        // are left out without an error, which would reveal their names.
-        if is_all_topics {
-            topics.retain(|topic| ctx.audit(Operation::Describe, Resource::Topic, &topic.name));
-            if version >= 10 {
-                set_topic_ids(&image, &mut topics);
-            }
-        }
-        topics.extend(rejected);
-
         FetchedGroup {
             group_id,
-            error: ErrorCode::None,
+            error,
             topics,
+        }
+    }
+}
+
+/// How the request selects the topics of a group, with the data that the response needs besides the
+/// coordinator's result.
+enum Selection {
+    All,
+    Named {
+        /// Results of the topics with an unknown id or without permission.
+        rejected: Vec<FetchedTopic>,
+        /// Topics whose partitions report an error of the group. Empty except in version 1, which
+        /// has no field for group errors.
+        group_error_topics: Vec<FetchTopic>,
+    },
+}
+
+impl Selection {
+    /// Checks the topics that the request names. Also returns those to send to the coordinator.
+    fn named(
+        ctx: &Ctx,
+        image: &Image,
+        topics: Vec<FetchTopic>,
+        may_describe_group: bool,
+    ) -> (Self, Vec<FetchTopic>) {
+        let mut topics = without_duplicates(topics);
+        let group_error_topics = if ctx.api_version < 2 {
+            topics.clone()
+        } else {
+            Vec::new()
+        };
+
+        let mut rejected = Vec::new();
+        if ctx.api_version >= 10 {
+            topics = resolve_topic_ids(image, topics, &mut rejected);
+        }
+        // If the group itself is denied, its error is the whole result, so the permissions for the
+        // topics are not checked.
+        if may_describe_group {
+            topics = authorize_topics(ctx, topics, &mut rejected);
+        }
+
+        (
+            Self::Named {
+                rejected,
+                group_error_topics,
+            },
+            topics,
+        )
+    }
+
+    /// Returns the topics of the response, given those that the coordinator has returned.
+    fn complete(
+        self,
+        ctx: &Ctx,
+        image: &Image,
+        mut topics: Vec<FetchedTopic>,
+    ) -> Vec<FetchedTopic> {
+        match self {
+            Self::Named { rejected, .. } => topics.extend(rejected),
+            // The request named no topics, so their permissions can only be checked now. Denied
+            // topics are left out without an error, which would reveal their names.
+            Self::All => {
+                topics.retain(|topic| ctx.audit(Operation::Describe, Resource::Topic, &topic.name));
+                if ctx.api_version >= 10 {
+                    set_topic_ids(image, &mut topics);
+                }
+            }
+        }
+        topics
+    }
+
+    /// Returns the topics of the response after an error of the group.
+    fn fail(self, error: ErrorCode) -> Vec<FetchedTopic> {
+        match self {
+            Self::Named {
+                group_error_topics, ..
+            } => failed_topics(group_error_topics, error),
+            Self::All => Vec::new(),
         }
     }
 }

@@ -24,7 +24,9 @@ use ottla_wire::messages::streams_group_heartbeat::{
     Topology,
 };
 
-use super::common::{client_host, is_streams_protocol_enabled, task_ids};
+use super::common::{
+    authorize_describe_topics, client_host, is_streams_protocol_enabled, task_ids,
+};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::shortened;
 use crate::topics::auto_create::create_for_client;
@@ -65,7 +67,7 @@ pub fn handle(
         };
 
         let missing = std::mem::take(&mut accepted.missing_topics);
-        if let Some(problem) = create_missing(&ctx, missing).await {
+        if let Err(problem) = create_missing(&ctx, missing).await {
             explain_missing_topics(&mut accepted.status, &problem);
         }
 
@@ -137,12 +139,7 @@ fn admit_topics(ctx: &Ctx, topology: &Topology) -> Result<(), Rejection> {
         return Err((ErrorCode::StreamsInvalidTopology, Some(problem)));
     }
 
-    // Check every topic, so that the log contains all denied ones.
-    let denied_topics = topics
-        .iter()
-        .filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic))
-        .count();
-    if denied_topics > 0 {
+    if !authorize_describe_topics(ctx, topics.iter().copied()) {
         return Err((ErrorCode::TopicAuthorizationFailed, None));
     }
 
@@ -258,31 +255,19 @@ fn internal_topic(topic: TopicInfo) -> InternalTopic {
     }
 }
 
-/// Creates the missing internal topics. Returns a message if that fails.
-async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Option<String> {
+/// Creates the missing internal topics. The error is a message for the member.
+async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Result<(), String> {
     if topics.is_empty() {
-        return None;
+        return Ok(());
     }
-
-    let may_create_any = ctx.allows_on_cluster(Operation::Create);
-    let may_create =
-        |name: &str| may_create_any || ctx.audit(Operation::Create, Resource::Topic, name);
-    let unauthorized: Vec<&str> = topics
-        .iter()
-        .map(|topic| topic.name.as_str())
-        .filter(|name| !may_create(name))
-        .collect();
-    if !unauthorized.is_empty() {
-        let names = unauthorized.join(", ");
-        return Some(format!("Unauthorized to CREATE on topics {names}."));
-    }
+    authorize_creation(ctx, &topics)?;
 
     let creation = create_for_client(ctx, topics.into_iter().map(topic_to_create).collect());
     let results = match tokio::time::timeout(CREATION_WAIT_MAX, creation).await {
         Ok(Ok(results)) => results,
-        Ok(Err(error)) => return Some(format!("Creation failed: {error}.")),
+        Ok(Err(error)) => return Err(format!("Creation failed: {error}.")),
         // A timeout is not reported as an error, because the topics may still be created.
-        Err(_) => return None,
+        Err(_) => return Ok(()),
     };
 
     // TOPIC_ALREADY_EXISTS is no failure: the heartbeat of another member may have created the
@@ -296,9 +281,28 @@ async fn create_missing(ctx: &Ctx, topics: Vec<InternalTopic>) -> Option<String>
         }
     }
     if problems.is_empty() {
-        return None;
+        return Ok(());
     }
-    Some(format!("Creation failed: {}.", problems.join(", ")))
+    Err(format!("Creation failed: {}.", problems.join(", ")))
+}
+
+/// Checks that the client may create all of the topics. The error names the others.
+fn authorize_creation(ctx: &Ctx, topics: &[InternalTopic]) -> Result<(), String> {
+    if ctx.allows_on_cluster(Operation::Create) {
+        return Ok(());
+    }
+
+    let unauthorized: Vec<&str> = topics
+        .iter()
+        .map(|topic| topic.name.as_str())
+        .filter(|name| !ctx.audit(Operation::Create, Resource::Topic, name))
+        .collect();
+    if unauthorized.is_empty() {
+        return Ok(());
+    }
+
+    let names = unauthorized.join(", ");
+    Err(format!("Unauthorized to CREATE on topics {names}."))
 }
 
 fn topic_to_create(topic: InternalTopic) -> CreateTopic {

@@ -120,47 +120,54 @@ impl NameFilter {
 }
 
 fn parse_filter(components: &[ComponentData]) -> Result<Filter<'_>, Problem> {
-    let invalid = |message: String| Err(Problem::new(ErrorCode::InvalidRequest, message));
-
     let mut filter = BTreeMap::new();
     for component in components {
         let kind = &*component.entity_type;
-        if kind.is_empty() {
-            return invalid("Invalid empty entity type.".to_owned());
-        }
-        if filter.contains_key(kind) {
-            return invalid(format!(
-                "Entity type {kind} cannot appear more than once in the filter."
-            ));
-        }
-        if !ENTITY_TYPES.contains(&kind) {
-            return Err(Problem::new(
-                ErrorCode::UnsupportedVersion,
-                format!("Unsupported entity type {kind}"),
-            ));
-        }
-
-        let name_filter = match (component.match_type, &component._match) {
-            (MATCH_EXACT, Some(name)) => NameFilter::Exactly(Some(name.to_string())),
-            (MATCH_DEFAULT, None) => NameFilter::Exactly(None),
-            (MATCH_ANY, None) => NameFilter::Anything,
-            (MATCH_EXACT | MATCH_DEFAULT | MATCH_ANY, _) => {
-                return invalid(format!(
-                    "The match of {kind} does not correspond to its match type."
-                ));
-            }
-            (other, _) => return invalid(format!("Unknown match type {other}")),
-        };
-        filter.insert(kind, name_filter);
+        check_entity_type(kind, &filter)?;
+        filter.insert(kind, parse_name_filter(component)?);
     }
 
     if filter.contains_key("ip") && filter.len() > 1 {
         let message = "Invalid entity filter component combination. IP filter component should \
                        not be used with user or clientId filter component.";
-        return invalid(message.to_owned());
+        return Err(invalid(message.to_owned()));
     }
 
     Ok(filter)
+}
+
+/// Checks that the entity type is supported and not yet part of the filter.
+fn check_entity_type(kind: &str, filter: &Filter<'_>) -> Result<(), Problem> {
+    if kind.is_empty() {
+        return Err(invalid("Invalid empty entity type.".to_owned()));
+    }
+    if filter.contains_key(kind) {
+        let message = format!("Entity type {kind} cannot appear more than once in the filter.");
+        return Err(invalid(message));
+    }
+    if !ENTITY_TYPES.contains(&kind) {
+        let message = format!("Unsupported entity type {kind}");
+        return Err(Problem::new(ErrorCode::UnsupportedVersion, message));
+    }
+    Ok(())
+}
+
+fn parse_name_filter(component: &ComponentData) -> Result<NameFilter, Problem> {
+    match (component.match_type, &component._match) {
+        (MATCH_EXACT, Some(name)) => Ok(NameFilter::Exactly(Some(name.to_string()))),
+        (MATCH_DEFAULT, None) => Ok(NameFilter::Exactly(None)),
+        (MATCH_ANY, None) => Ok(NameFilter::Anything),
+        (MATCH_EXACT | MATCH_DEFAULT | MATCH_ANY, _) => {
+            let kind = &*component.entity_type;
+            let message = format!("The match of {kind} does not correspond to its match type.");
+            Err(invalid(message))
+        }
+        (other, _) => Err(invalid(format!("Unknown match type {other}"))),
+    }
+}
+
+fn invalid(message: String) -> Problem {
+    Problem::new(ErrorCode::InvalidRequest, message)
 }
 
 fn entity_data(entity: &QuotaEntity) -> Vec<EntityData> {

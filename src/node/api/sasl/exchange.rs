@@ -2,8 +2,8 @@
 //! credentials and delegation tokens from the cluster metadata, trusted issuers for OAUTHBEARER,
 //! and keytabs for GSSAPI.
 //!
-//! Each client message is handled in two calls. `Exchange::verification_data` starts any slow work,
-//! such as checking a signature or a ticket, away from the reactor threads, which serve the
+//! Each client message is handled in two calls. `Exchange::start_verification` starts any slow
+//! work, such as checking a signature or a ticket, away from the reactor threads, which serve the
 //! connections. `Exchange::step` then takes the result and advances the exchange without blocking.
 //! If the slow work of OAUTHBEARER or GSSAPI has no result, for example because the keys of the
 //! identity provider are not loaded yet, the login fails with `Failure::Undecided`, which the
@@ -99,7 +99,7 @@ impl Exchange {
 
     /// Starts the slow part of verifying a client message, which must not run on a reactor thread.
     /// Returns `None` if there is no such part. The caller passes the result to [`Self::step`].
-    pub fn verification_data(
+    pub fn start_verification(
         &self,
         message: &[u8],
         node: &Node,
@@ -138,7 +138,7 @@ impl Exchange {
         }
     }
 
-    /// Processes a client message, with the result of [`Self::verification_data`] for it.
+    /// Processes a client message, with the result of [`Self::start_verification`] for it.
     pub fn step(
         self,
         message: &[u8],
@@ -158,20 +158,7 @@ impl Exchange {
 
             Self::ScramFirst(mechanism) => {
                 let first = scram::ClientFirst::read(message)?;
-                let (credential, token_end_ms) = match verification_data {
-                    Some(VerificationData::Delegation(token)) => {
-                        (token.credential, Some(token.end_ms))
-                    }
-                    _ => (scram_credential(node, &first, mechanism), None),
-                };
-
-                let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
-                let (exchange, response) = first.challenge(credential, &nonce);
-                let next = Self::ScramProof {
-                    exchange,
-                    token_end_ms,
-                };
-                Ok(Step::Next(next, response))
+                Ok(scram_challenge(node, first, mechanism, verification_data))
             }
             Self::ScramProof {
                 exchange,
@@ -200,11 +187,7 @@ impl Exchange {
                 let Some(VerificationData::Ticket(result)) = verification_data else {
                     return Err(Failure::Undecided);
                 };
-                let (context, response) = result?;
-                match response {
-                    Some(response) => Ok(Step::Next(Self::AwaitingConfirmation(context), response)),
-                    None => Ok(offer_security_layer(context)),
-                }
+                Ok(ticket_step(result?))
             }
             Self::AwaitingConfirmation(context) if message.is_empty() => {
                 Ok(offer_security_layer(context))
@@ -236,6 +219,38 @@ impl User {
 
 fn kerberos_listener(node: &Node, listener: &Listener) -> Option<Arc<KerberosListener>> {
     node.logins.for_listener(listener)?.kerberos.clone()
+}
+
+/// Continues after a valid ticket. If the client expects a response token, it must confirm that
+/// first.
+fn ticket_step((context, response): Accepted) -> Step {
+    match response {
+        Some(response) => Step::Next(Exchange::AwaitingConfirmation(context), response),
+        None => offer_security_layer(context),
+    }
+}
+
+/// Responds to the first SCRAM message with a challenge for the delegation token or the user.
+fn scram_challenge(
+    node: &Node,
+    first: scram::ClientFirst,
+    mechanism: Mechanism,
+    verification_data: Option<VerificationData>,
+) -> Step {
+    let (credential, token_end_ms) = match verification_data {
+        Some(VerificationData::Delegation(token)) => (token.credential, Some(token.end_ms)),
+        _ => (scram_credential(node, &first, mechanism), None),
+    };
+
+    let nonce = format!("{}{}", Uuid::new_v4().simple(), Uuid::new_v4().simple());
+    let (exchange, response) = first.challenge(credential, &nonce);
+    Step::Next(
+        Exchange::ScramProof {
+            exchange,
+            token_end_ms,
+        },
+        response,
+    )
 }
 
 fn offer_security_layer(context: gssapi::Context) -> Step {

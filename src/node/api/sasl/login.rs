@@ -11,8 +11,8 @@
 //! ```
 //!
 //! A rejected token or an unsupported mechanism leads to `Failed`, which accepts no more frames. A
-//! "token" is any SASL message of the client. Only `is_by_token` and `token_end_ms` refer to a
-//! credential, that is, a delegation token or an OAUTHBEARER token.
+//! "token" is any SASL message of the client. Only `token_end_ms` refers to a credential, that is,
+//! a delegation token or an OAUTHBEARER token.
 
 use std::time::Duration;
 
@@ -42,7 +42,7 @@ pub struct Login {
     /// Start of the last reauthentication.
     last_renewal: Option<Instant>,
     /// Whether the client used a delegation token.
-    pub is_by_token: bool,
+    pub is_by_delegation: bool,
 }
 
 #[derive(Default)]
@@ -75,16 +75,18 @@ pub enum Admission {
 
 /// Result of a SaslHandshake request.
 pub enum Handshake {
-    /// The handshake is allowed in this state.
+    /// The client may now send its tokens.
     Started,
+    /// The listener does not support the requested mechanism, so the login has failed.
+    UnsupportedMechanism,
     /// The client is already authenticated, and a reauthentication is not allowed yet.
     LoggedIn,
     /// The client has sent a second SaslHandshake before the first token.
     Repeated,
 }
 
-/// Result of processing a token.
-pub struct Step {
+/// Reply to an accepted token.
+pub struct Reply {
     pub response: Vec<u8>,
     /// Session lifetime in milliseconds; 0 if it is unlimited or the login is not complete.
     pub session_ms: u64,
@@ -94,7 +96,8 @@ pub struct Step {
 pub struct FailedLogin {
     /// Message for the client; `None` if the connection is closed without a response.
     pub message: Option<String>,
-    pub reason: &'static str,
+    /// Short reason for the log.
+    summary: &'static str,
     /// Details for the log, if they differ from the client's message.
     details: Option<String>,
 }
@@ -138,8 +141,7 @@ impl Login {
     }
 
     /// Handles a SaslHandshake. `mechanism` is `None` if the listener does not support the
-    /// requested mechanism. The login then fails, but the result is still `Started`, because the
-    /// handshake was allowed in this stage.
+    /// requested mechanism.
     pub fn start(&mut self, mechanism: Option<SaslMechanism>, are_bare: bool) -> Handshake {
         match &self.stage {
             Stage::New => {}
@@ -151,17 +153,17 @@ impl Login {
             }
         }
 
-        self.stage = match mechanism {
-            Some(mechanism) => {
-                let first_mechanism = *self.mechanism.get_or_insert(mechanism);
-                let exchange = (mechanism == first_mechanism).then(|| Exchange::new(mechanism));
-                Stage::Tokens {
-                    mechanism,
-                    exchange,
-                    are_bare,
-                }
-            }
-            None => Stage::Failed,
+        let Some(mechanism) = mechanism else {
+            self.stage = Stage::Failed;
+            return Handshake::UnsupportedMechanism;
+        };
+
+        let first_mechanism = self.mechanism.unwrap_or(mechanism);
+        self.mechanism = Some(first_mechanism);
+        self.stage = Stage::Tokens {
+            mechanism,
+            exchange: (mechanism == first_mechanism).then(|| Exchange::new(mechanism)),
+            are_bare,
         };
         Handshake::Started
     }
@@ -169,7 +171,7 @@ impl Login {
     /// Starts the slow part of verifying a token, such as checking a signature. Returns `None` if
     /// there is no such part, or if no token is expected. The caller passes the result of the
     /// future to `process`.
-    pub fn verification_data(
+    pub fn start_verification(
         &self,
         message: &[u8],
         node: &Node,
@@ -178,12 +180,12 @@ impl Login {
         match &self.stage {
             Stage::Tokens { exchange, .. } => exchange
                 .as_ref()?
-                .verification_data(message, node, listener),
+                .start_verification(message, node, listener),
             _ => None,
         }
     }
 
-    /// Processes the next client message, with the result of [`Self::verification_data`] for it.
+    /// Processes the next client message, with the result of [`Self::start_verification`] for it.
     /// After a failure, the connection accepts no more frames.
     pub fn process(
         &mut self,
@@ -191,15 +193,15 @@ impl Login {
         verification_data: Option<VerificationData>,
         node: &Node,
         connection: &ConnectionInfo,
-    ) -> Result<Step, FailedLogin> {
-        let step = self.try_process(message, verification_data, node, connection);
-        if let Err(refusal) = &step {
-            let reason = refusal.reason();
+    ) -> Result<Reply, FailedLogin> {
+        let result = self.try_process(message, verification_data, node, connection);
+        if let Err(failed) = &result {
+            let reason = failed.reason();
             node.record_refusal(connection.refused_client(), Cause::Sasl { reason });
             node.meters.events.record_failed_login(connection);
             self.stage = Stage::Failed;
         }
-        step
+        result
     }
 
     fn try_process(
@@ -208,7 +210,7 @@ impl Login {
         verification_data: Option<VerificationData>,
         node: &Node,
         connection: &ConnectionInfo,
-    ) -> Result<Step, FailedLogin> {
+    ) -> Result<Reply, FailedLogin> {
         // The exchange is consumed by its step, so the stage is moved out. Success sets the next
         // stage below; after an error, `process` sets `Failed`.
         let Stage::Tokens {
@@ -240,7 +242,7 @@ impl Login {
                     exchange: Some(exchange),
                     are_bare,
                 };
-                Ok(Step {
+                Ok(Reply {
                     response,
                     session_ms: 0,
                 })
@@ -248,7 +250,7 @@ impl Login {
             exchange::Step::Done(user, response) => {
                 let session_ms =
                     self.start_session(&user, mechanism, is_renewal, node, connection)?;
-                Ok(Step {
+                Ok(Reply {
                     response,
                     session_ms,
                 })
@@ -257,7 +259,7 @@ impl Login {
     }
 
     /// Sets the principal of the connection and starts its session. Returns the lifetime for
-    /// [`Step::session_ms`].
+    /// [`Reply::session_ms`].
     fn start_session(
         &mut self,
         user: &User,
@@ -275,19 +277,12 @@ impl Login {
             ));
         }
 
-        // The session ends at the limit of the listener or when the token expires, whichever is
-        // earlier. If the token has already expired, the response contains no session lifetime, and
-        // the next request closes the connection.
-        let listener_ms = node.logins.session_ms(&connection.listener, mechanism);
-        let token_ms = user
-            .token_end_ms
-            .map(|end_ms| u64::try_from(end_ms - node.clock.now_ms()).unwrap_or(0));
-        let session_ms = [listener_ms, token_ms].into_iter().flatten().min();
+        let session_ms = session_lifetime_ms(user, mechanism, node, &connection.listener);
 
         // A lifetime that is too long for `Instant` counts as unlimited.
         self.session_end =
             session_ms.and_then(|ms| Instant::now().checked_add(Duration::from_millis(ms)));
-        self.is_by_token = user.is_by_delegation;
+        self.is_by_delegation = user.is_by_delegation;
         self.stage = Stage::LoggedIn;
 
         node.meters.events.record_login(connection, |counts| {
@@ -312,12 +307,30 @@ impl Login {
     }
 }
 
+/// Returns the time until the limit of the listener or the expiry of the user's credential,
+/// whichever is earlier; `None` if there is neither.
+///
+/// The lifetime is 0 if the credential has already expired. The response then contains no session
+/// lifetime, and the next request closes the connection.
+fn session_lifetime_ms(
+    user: &User,
+    mechanism: SaslMechanism,
+    node: &Node,
+    listener: &Listener,
+) -> Option<u64> {
+    let listener_ms = node.logins.session_ms(listener, mechanism);
+    let credential_ms = user
+        .token_end_ms
+        .map(|end_ms| u64::try_from(end_ms - node.clock.now_ms()).unwrap_or(0));
+    [listener_ms, credential_ms].into_iter().flatten().min()
+}
+
 impl FailedLogin {
     /// A failure that closes the connection without a response.
-    fn silent(reason: &'static str) -> Self {
+    fn silent(summary: &'static str) -> Self {
         Self {
             message: None,
-            reason,
+            summary,
             details: None,
         }
     }
@@ -360,7 +373,7 @@ impl FailedLogin {
 
         Self {
             message: Some(message),
-            reason: "authentication failed",
+            summary: "authentication failed",
             details,
         }
     }
@@ -375,7 +388,7 @@ impl FailedLogin {
                 dotted(before),
                 dotted(now)
             )),
-            reason: "principal changed during re-authentication",
+            summary: "principal changed during re-authentication",
             details: None,
         }
     }
@@ -383,8 +396,8 @@ impl FailedLogin {
     /// Returns the full reason, for the log.
     pub fn reason(&self) -> String {
         match self.details.as_ref().or(self.message.as_ref()) {
-            Some(details) => format!("{}: {details}", self.reason),
-            None => self.reason.to_owned(),
+            Some(details) => format!("{}: {details}", self.summary),
+            None => self.summary.to_owned(),
         }
     }
 }

@@ -170,14 +170,16 @@ impl Logins {
 
 /// Returns whether the client authenticated with a delegation token.
 pub fn is_by_token(connection: &ConnectionInfo) -> bool {
-    connection.state.with(|login: &mut Login| login.is_by_token)
+    connection
+        .state
+        .with(|login: &mut Login| login.is_by_delegation)
 }
 
 /// Records whether the client of a forwarded request has authenticated with a delegation token.
 pub fn set_token_authenticated(connection: &ConnectionInfo, is_by_token: bool) {
     connection
         .state
-        .with(|login: &mut Login| login.is_by_token = is_by_token);
+        .with(|login: &mut Login| login.is_by_delegation = is_by_token);
 }
 
 /// Checks a frame of a SASL listener. Returns `None` if it is a request that may be handled now.
@@ -189,31 +191,35 @@ pub fn admit(
     // A request starts with its API key. For a bare token, these two bytes have no meaning, and
     // `Login::admit` ignores them.
     let api_key = frame.first_chunk().map(|key| i16::from_be_bytes(*key));
-    let close = |reason: &'static str| {
-        let cause = Cause::Sasl {
-            reason: reason.to_owned(),
-        };
-        node.record_refusal(connection.refused_client(), cause);
-        Some(MaybeReady::Now(Response::close(reason)))
-    };
-
     let admission = connection
         .state
         .with(|login: &mut Login| login.admit(api_key));
-    match admission {
-        Admission::Request => None,
-        Admission::Rejected(reason) => close(reason),
+
+    let response = match admission {
+        Admission::Request => return None,
+        Admission::Token => {
+            let response = respond_bare(node.clone(), connection.clone(), frame.clone());
+            MaybeReady::exclusive(response)
+        }
+        Admission::Rejected(reason) => close(node, connection, reason),
         Admission::Expired => {
             node.meters
                 .events
                 .record_login(connection, |counts| counts.expired += 1);
-            close("authentication session expired (connections.max.reauth.ms)")
+            let reason = "authentication session expired (connections.max.reauth.ms)";
+            close(node, connection, reason)
         }
-        Admission::Token => {
-            let response = respond_bare(node.clone(), connection.clone(), frame.clone());
-            Some(MaybeReady::exclusive(response))
-        }
-    }
+    };
+    Some(response)
+}
+
+/// Records the refusal of a frame, and closes the connection without a response.
+fn close(node: &Node, connection: &ConnectionInfo, reason: &'static str) -> MaybeReady<Response> {
+    let cause = Cause::Sasl {
+        reason: reason.to_owned(),
+    };
+    node.record_refusal(connection.refused_client(), cause);
+    MaybeReady::Now(Response::close(reason))
 }
 
 /// Returns whether the client has sent SaslHandshake and has not completed the authentication.
@@ -249,13 +255,13 @@ async fn respond_bare(node: Arc<Node>, connection: Arc<ConnectionInfo>, token: B
     // Slow work, such as checking a signature, runs between the two accesses to the login, so that
     // the connection state is not locked meanwhile.
     let pending = state
-        .with(|login: &mut Login| login.verification_data(&token, &node, &connection.listener));
+        .with(|login: &mut Login| login.start_verification(&token, &node, &connection.listener));
     let verification_data = OptionFuture::from(pending).await.flatten();
 
     let result = state
         .with(|login: &mut Login| login.process(&token, verification_data, &node, &connection));
     match result {
-        Ok(step) => Body::from(Bytes::from(step.response)).into(),
+        Ok(reply) => Body::from(Bytes::from(reply.response)).into(),
         // A bare response has no field for an error, so the connection is just closed.
         Err(refusal) => {
             sleep(node.logins.failure_delay).await;

@@ -17,64 +17,64 @@ pub fn handle(
     ctx: &Ctx,
     request: SaslAuthenticateRequest,
 ) -> MaybeReady<Response<SaslAuthenticateResponse>> {
-    let message = request.auth_bytes;
+    let token = request.auth_bytes;
     let listener = &ctx.connection.listener;
-    let (awaits_token, verification_data) = ctx.connection.state.with(|login: &mut Login| {
-        let verification_data = login.verification_data(&message, &ctx.node, listener);
-        (login.awaits_token(), verification_data)
+    let (awaits_token, verification) = ctx.connection.state.with(|login: &mut Login| {
+        let verification = login.start_verification(&token, &ctx.node, listener);
+        (login.awaits_token(), verification)
     });
     if !awaits_token {
         let text = "SaslAuthenticate request received after successful authentication";
-        return MaybeReady::Now(refusal(ErrorCode::IllegalSaslState, text).into());
+        return MaybeReady::Now(failed(ErrorCode::IllegalSaslState, text).into());
     }
 
-    // Most messages are verified at once. For the others, `verification_data` is a future that does
-    // the slow work, such as checking a signature. An `exclusive` response makes later requests of
-    // the connection wait, because they depend on the result of the login.
-    let Some(verification_data) = verification_data else {
-        return match process_token(ctx, &message, None) {
+    // Most tokens are verified at once. For the others, `verification` does the slow work, such as
+    // checking a signature. An `exclusive` response makes later requests of the connection wait,
+    // because they depend on the result of the login.
+    let Some(verification) = verification else {
+        return match process_token(ctx, &token, None) {
             Ok(response) => MaybeReady::Now(response.into()),
-            Err(refused) => MaybeReady::exclusive(refuse(refused, ctx.node.logins.failure_delay)),
+            Err(failure) => MaybeReady::exclusive(refuse(failure, ctx.node.logins.failure_delay)),
         };
     };
 
     let ctx = ctx.clone();
     MaybeReady::exclusive(async move {
-        match process_token(&ctx, &message, verification_data.await) {
+        match process_token(&ctx, &token, verification.await) {
             Ok(response) => response.into(),
-            Err(refused) => refuse(refused, ctx.node.logins.failure_delay).await,
+            Err(failure) => refuse(failure, ctx.node.logins.failure_delay).await,
         }
     })
 }
 
 fn process_token(
     ctx: &Ctx,
-    message: &[u8],
+    token: &[u8],
     verification_data: Option<VerificationData>,
 ) -> Result<SaslAuthenticateResponse, FailedLogin> {
-    let step = ctx.connection.state.with(|login: &mut Login| {
-        login.process(message, verification_data, &ctx.node, &ctx.connection)
+    let reply = ctx.connection.state.with(|login: &mut Login| {
+        login.process(token, verification_data, &ctx.node, &ctx.connection)
     })?;
 
     let response = SaslAuthenticateResponse::default()
-        .with_auth_bytes(Bytes::from(step.response))
-        .with_session_lifetime_ms(i64::try_from(step.session_ms).unwrap_or(i64::MAX));
+        .with_auth_bytes(Bytes::from(reply.response))
+        .with_session_lifetime_ms(i64::try_from(reply.session_ms).unwrap_or(i64::MAX));
     Ok(response)
 }
 
 /// Waits for `delay`, sends the error if the failure has a message, and closes the connection.
-async fn refuse(refused: FailedLogin, delay: Duration) -> Response<SaslAuthenticateResponse> {
+async fn refuse(failure: FailedLogin, delay: Duration) -> Response<SaslAuthenticateResponse> {
     sleep(delay).await;
-    match &refused.message {
+    match &failure.message {
         Some(text) => {
-            let response = refusal(ErrorCode::SaslAuthenticationFailed, text);
-            Response::from(response).and_close(refused.reason())
+            let response = failed(ErrorCode::SaslAuthenticationFailed, text);
+            Response::from(response).and_close(failure.reason())
         }
-        None => Response::close(refused.reason()),
+        None => Response::close(failure.reason()),
     }
 }
 
-fn refusal(code: ErrorCode, text: &str) -> SaslAuthenticateResponse {
+fn failed(code: ErrorCode, text: &str) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse::default()
         .with_error_code(code.code())
         .with_error_message(message(text))

@@ -35,11 +35,11 @@ pub fn handle(
         .map(|mechanism| text(mechanism.name()))
         .collect();
     match handshake {
-        Handshake::Started if requested.is_some() => {
+        Handshake::Started => {
             let response = SaslHandshakeResponse::default().with_mechanisms(mechanisms);
             MaybeReady::Now(response.into())
         }
-        Handshake::Started => {
+        Handshake::UnsupportedMechanism => {
             let response = failed(ErrorCode::UnsupportedSaslMechanism).with_mechanisms(mechanisms);
             super::refuse(ctx, response, "SASL mechanism is not enabled")
         }

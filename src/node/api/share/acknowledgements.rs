@@ -44,7 +44,6 @@ impl Acknowledger<'_> {
     ) -> impl Future<Output = Vec<Acknowledged>> + Send + use<> {
         let image = self.ctx.image();
         let mut outcomes = Vec::new();
-        let mut has_acknowledgements = false;
 
         // As in Kafka, only the last entry of a repeated partition counts. The loops run backwards,
         // so that this entry is the first one they see.
@@ -61,13 +60,15 @@ impl Acknowledger<'_> {
                 }
 
                 let outcome = self.apply_partition(&image, id, partition, topic_error);
-                has_acknowledgements |= matches!(outcome, Outcome::Applied(_));
                 outcomes.push((id, outcome));
             }
         }
 
         // As in Kafka, the response includes partitions without acknowledgements only if another
         // partition has some.
+        let has_acknowledgements = outcomes
+            .iter()
+            .any(|(_, outcome)| matches!(outcome, Outcome::Applied(_)));
         if !has_acknowledgements {
             outcomes.retain(|(_, outcome)| !matches!(outcome, Outcome::Empty));
         }
@@ -118,6 +119,12 @@ impl Acknowledger<'_> {
             return Outcome::Empty;
         }
 
+        self.acknowledge(id, batches)
+    }
+
+    /// Passes valid acknowledgements to the share partition, and counts them once they are
+    /// persisted.
+    fn acknowledge(&self, id: TopicIdPartition, batches: Vec<AcknowledgedBatch>) -> Outcome {
         let Some(share) = self
             .ctx
             .node

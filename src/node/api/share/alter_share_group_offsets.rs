@@ -16,7 +16,7 @@ use ottla_coordinator::command::AlterTopic;
 use ottla_coordinator::request::AlterShareStates;
 use ottla_metadata::Image;
 
-use super::common::{initialize_states, is_share_protocol_enabled};
+use super::common::{PartitionErrors, initialize_states, is_share_protocol_enabled};
 use crate::authorizer::{Operation, Resource};
 use crate::conversions::{error_message, message, topic_name};
 use crate::groups::common::owned;
@@ -37,26 +37,7 @@ pub fn handle(
     }
 
     let image = ctx.image();
-    let mut responses = Vec::new();
-    let mut to_alter = Vec::new();
-    for topic in request.topics {
-        let topic_id = topic_id(&image, &topic.topic_name);
-        if !ctx.authorize(Operation::Read, Resource::Topic, &topic.topic_name) {
-            responses.push(failed_topic(
-                &topic,
-                topic_id,
-                ErrorCode::TopicAuthorizationFailed,
-            ));
-        } else if topic_id.is_nil() {
-            responses.push(failed_topic(
-                &topic,
-                topic_id,
-                ErrorCode::UnknownTopicOrPartition,
-            ));
-        } else {
-            to_alter.push(topic_to_alter(&topic));
-        }
-    }
+    let (mut responses, to_alter) = split_request(ctx, &image, &request.topics);
 
     let group_id = owned(&request.group_id);
     let command = AlterShareStates(group_id.clone(), to_alter);
@@ -75,22 +56,56 @@ pub fn handle(
             Err(error) => return failed(error),
         };
 
-        // Errors of the share coordinators replace the results of the group coordinator.
         let state_errors = initialize_states(&node, &group_id, states).await;
         for (name, partitions) in results {
             let topic_id = topic_id(&image, &name);
-            let errors = partitions.into_iter().map(|(partition, error)| {
-                let id = TopicIdPartition {
-                    topic_id,
-                    partition,
-                };
-                (partition, state_errors.get(&id).copied().unwrap_or(error))
-            });
-            responses.push(topic_response(&name, topic_id, errors.collect()));
+            let errors = final_errors(topic_id, partitions, &state_errors);
+            responses.push(topic_response(&name, topic_id, errors));
         }
 
         AlterShareGroupOffsetsResponse::default().with_responses(responses)
     })
+}
+
+/// Splits the topics into those that already have a result and those that go to the group
+/// coordinator.
+fn split_request(
+    ctx: &Ctx,
+    image: &Image,
+    topics: &[offsets_request::AlterShareGroupOffsetsRequestTopic],
+) -> (Vec<AlterShareGroupOffsetsResponseTopic>, Vec<AlterTopic>) {
+    let mut refused = Vec::new();
+    let mut accepted = Vec::new();
+
+    for topic in topics {
+        let id = topic_id(image, &topic.topic_name);
+        if !ctx.authorize(Operation::Read, Resource::Topic, &topic.topic_name) {
+            refused.push(failed_topic(topic, id, ErrorCode::TopicAuthorizationFailed));
+        } else if id.is_nil() {
+            refused.push(failed_topic(topic, id, ErrorCode::UnknownTopicOrPartition));
+        } else {
+            accepted.push(topic_to_alter(topic));
+        }
+    }
+
+    (refused, accepted)
+}
+
+/// Returns the result of each partition of a topic. Errors of the share coordinators replace the
+/// results of the group coordinator.
+fn final_errors(
+    topic_id: Uuid,
+    group_results: impl IntoIterator<Item = (i32, ErrorCode)>,
+    state_errors: &PartitionErrors,
+) -> BTreeMap<i32, ErrorCode> {
+    let errors = group_results.into_iter().map(|(partition, error)| {
+        let id = TopicIdPartition {
+            topic_id,
+            partition,
+        };
+        (partition, state_errors.get(&id).copied().unwrap_or(error))
+    });
+    errors.collect()
 }
 
 /// Returns the nil id for an unknown topic.

@@ -51,9 +51,27 @@ struct Session {
     id: u64,
     /// Expected epoch of the next request; the final epoch after the member has closed the session.
     epoch: i32,
-    /// Partitions of the session. The value is true if the next response must include the partition
-    /// even without data.
-    partitions: BTreeMap<TopicIdPartition, bool>,
+    partitions: BTreeMap<TopicIdPartition, SessionPartition>,
+}
+
+/// State of a partition in a session.
+struct SessionPartition {
+    /// Whether the next response must include the partition even without data.
+    must_include: bool,
+}
+
+impl Session {
+    /// Stores the result of a partition, and returns whether the response includes it.
+    fn record_result(&mut self, id: &TopicIdPartition, result: PartitionResult) -> bool {
+        let has_content = result.is_error || result.has_records;
+        let Some(partition) = self.partitions.get_mut(id) else {
+            return has_content;
+        };
+
+        let is_included = has_content || partition.must_include;
+        partition.must_include = result.is_error;
+        is_included
+    }
 }
 
 /// Session fields of a request.
@@ -102,16 +120,18 @@ impl ShareFetchState {
             INITIAL_EPOCH if request.has_acknowledgements => Err(ErrorCode::InvalidRequest),
             INITIAL_EPOCH => self.open(connection, member, request.added),
             FINAL_EPOCH => {
-                self.check(member, FINAL_EPOCH)?;
+                self.accept_epoch(member, FINAL_EPOCH)?;
                 Ok(Vec::new())
             }
             epoch => {
                 let mut sessions = self.sessions.lock();
                 let session = sessions.advance(member, epoch)?;
 
-                // `true`: the next response must include a partition that is new in the session.
-                for partition in request.added {
-                    session.partitions.entry(partition).or_insert(true);
+                for id in request.added {
+                    session
+                        .partitions
+                        .entry(id)
+                        .or_insert(SessionPartition { must_include: true });
                 }
                 for partition in &request.forgotten {
                     session.partitions.remove(partition);
@@ -124,7 +144,7 @@ impl ShareFetchState {
     /// Checks the session and epoch of a request that changes no partitions, and advances the
     /// epoch. The final epoch only marks the session; `close` removes it after the acknowledgements
     /// of the request are complete.
-    pub fn check(&self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
+    pub fn accept_epoch(&self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
         let mut sessions = self.sessions.lock();
         match epoch {
             // Only ShareFetch can open a session, and `fetch` does not call this function for that.
@@ -137,12 +157,13 @@ impl ShareFetchState {
         Ok(())
     }
 
-    /// Returns for each entry of `results` whether the response must include the partition.
+    /// Stores the results in the session, and returns for each whether the response must include
+    /// the partition.
     ///
     /// The first and the last response of a session include all partitions. The others include a
     /// partition if it has records or an error, if it is new in the session, or if its previous
     /// result was an error. The client thus learns that the error is gone.
-    pub fn included_partitions(
+    pub fn record_results(
         &self,
         member: &Member,
         epoch: i32,
@@ -161,15 +182,11 @@ impl ShareFetchState {
             .filter(|session| session.epoch == next_epoch(epoch))
             .ok_or(ErrorCode::InvalidShareSessionEpoch)?;
 
-        let is_included = results.iter().map(|(partition, result)| {
-            let mut must_include = false;
-            if let Some(include_next) = session.partitions.get_mut(partition) {
-                must_include = *include_next;
-                *include_next = result.is_error;
-            }
-            must_include || result.is_error || result.has_records
-        });
-        Ok(is_included.collect())
+        let mut is_included = Vec::with_capacity(results.len());
+        for (id, result) in results {
+            is_included.push(session.record_result(id, *result));
+        }
+        Ok(is_included)
     }
 
     /// Called after the last request of a session: releases the member's records to other members.
@@ -194,7 +211,14 @@ impl ShareFetchState {
         // The first response includes all partitions, so the second one need not repeat any.
         let partitions: BTreeMap<_, _> = added
             .into_iter()
-            .map(|partition| (partition, false))
+            .map(|id| {
+                (
+                    id,
+                    SessionPartition {
+                        must_include: false,
+                    },
+                )
+            })
             .collect();
         let fetched = partitions.keys().copied().collect();
         let id = self.sessions.lock().insert(member, partitions)?;
@@ -287,7 +311,7 @@ impl Sessions {
     fn insert(
         &mut self,
         member: &Member,
-        partitions: BTreeMap<TopicIdPartition, bool>,
+        partitions: BTreeMap<TopicIdPartition, SessionPartition>,
     ) -> Result<u64, ErrorCode> {
         self.by_member.remove(member);
         if self.by_member.len() >= self.max {
@@ -474,16 +498,19 @@ mod tests {
             Err(ErrorCode::InvalidShareSessionEpoch)
         );
 
-        assert_eq!(shares.check(&a, 2), Ok(()));
+        assert_eq!(shares.accept_epoch(&a, 2), Ok(()));
         assert_eq!(
-            shares.check(&a, 0),
+            shares.accept_epoch(&a, 0),
             Err(ErrorCode::InvalidShareSessionEpoch)
         );
         assert_eq!(fetch(request(3, &[], &[])), Ok(vec![1, 2]));
 
         assert_eq!(fetch(request(-1, &[], &[])), Ok(vec![]));
         shares.close(&a);
-        assert_eq!(shares.check(&a, -1), Err(ErrorCode::ShareSessionNotFound));
+        assert_eq!(
+            shares.accept_epoch(&a, -1),
+            Err(ErrorCode::ShareSessionNotFound)
+        );
 
         assert_eq!(next_epoch(i32::MAX), 1);
     }
@@ -498,7 +525,7 @@ mod tests {
                 has_records,
                 is_error,
             };
-            shares.included_partitions(&a, epoch, &[(partition(0), result), (partition(1), result)])
+            shares.record_results(&a, epoch, &[(partition(0), result), (partition(1), result)])
         };
         let next = |epoch, added: &[i32]| {
             shares
@@ -549,11 +576,11 @@ mod tests {
         assert_eq!(open(&first, "a"), Ok(vec![0]));
         assert_eq!(open(&second, "a"), Ok(vec![0]));
         drop(first);
-        assert_eq!(shares.check(&member("a"), 1), Ok(()));
+        assert_eq!(shares.accept_epoch(&member("a"), 1), Ok(()));
 
         drop(second);
         assert_eq!(
-            shares.check(&member("a"), 2),
+            shares.accept_epoch(&member("a"), 2),
             Err(ErrorCode::ShareSessionNotFound)
         );
         assert_eq!(open(&connection(), "b"), Ok(vec![0]));
@@ -569,7 +596,7 @@ mod tests {
             shares
                 .fetch(&connection, &member, request(0, &[0], &[]))
                 .unwrap();
-            assert_eq!(shares.check(&member, FINAL_EPOCH), Ok(()));
+            assert_eq!(shares.accept_epoch(&member, FINAL_EPOCH), Ok(()));
             shares.close(&member);
         }
 

@@ -22,7 +22,7 @@ pub fn handle(ctx: &Ctx, request: ShareAcknowledgeRequest) -> MaybeReady<ShareAc
         Ok(member) => member,
         Err(error) => return MaybeReady::Now(failed(error)),
     };
-    if let Err(error) = ctx.node.shares.check(&member, epoch) {
+    if let Err(error) = ctx.node.shares.accept_epoch(&member, epoch) {
         return MaybeReady::Now(failed(error));
     }
 

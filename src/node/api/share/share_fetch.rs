@@ -116,7 +116,7 @@ impl Fetch {
         if acknowledged.is_none()
             && let Some(fetched) = self.acquire_now(wait)
         {
-            return MaybeReady::Now(self.response(fetched, Vec::new()));
+            return MaybeReady::Now(self.finish(fetched, Vec::new()));
         }
 
         let deadline = Instant::now() + wait;
@@ -131,7 +131,7 @@ impl Fetch {
                 .plan
                 .wait(&self.settings, &self.ctx.node.clock, deadline)
                 .await;
-            self.response(fetched, acknowledged)
+            self.finish(fetched, acknowledged)
         })
     }
 
@@ -147,13 +147,13 @@ impl Fetch {
         {
             Acquisition::Done(fetched) => Some(fetched),
             // There is less than `min_bytes`, or other members have acquired the records first.
-            Acquisition::TooLittle | Acquisition::TooLate => None,
+            Acquisition::TooLittle | Acquisition::TakenByOthers => None,
         }
     }
 
     /// Builds the response from the partitions that the session includes, and closes the session
     /// after its last request.
-    fn response(
+    fn finish(
         self,
         fetched: Vec<(TopicIdPartition, FetchedShare)>,
         acknowledged: Vec<Acknowledged>,
@@ -166,7 +166,7 @@ impl Fetch {
 
         // After a session error, the response has no records but still reports the
         // acknowledgements.
-        let is_included = shares.included_partitions(&self.member, self.epoch, &results);
+        let is_included = shares.record_results(&self.member, self.epoch, &results);
         let (error, is_included) = match is_included {
             Ok(is_included) => (ErrorCode::None, is_included),
             Err(error) => (error, vec![false; fetched.len()]),

@@ -103,13 +103,47 @@ pub struct ReadPass {
     is_enough: bool,
 }
 
+/// Where the read of a partition starts.
+enum Position<'a> {
+    At {
+        share: &'a SharePartition,
+        offset: i64,
+    },
+    /// See [`PartitionRead::Skipped`].
+    Skipped,
+    Failed(ErrorCode),
+}
+
+impl Target {
+    fn position(&self, settings: &ShareSettings) -> Position<'_> {
+        let share = match &self.share {
+            Ok(share) => share,
+            Err(error) => return Position::Failed(*error),
+        };
+        match share.next_read_offset(settings) {
+            Ok(Some(offset)) => Position::At { share, offset },
+            Ok(None) => Position::Skipped,
+            Err(error) => Position::Failed(error),
+        }
+    }
+}
+
 enum PartitionRead {
     /// No records can be acquired at the moment, for example because the share partition is loading
     /// or has reached its limit of record locks. The response leaves the partition out.
     Skipped,
-    /// The log was read. `None` if it has no data for the group.
-    Read(Option<UnacquiredBatches>),
+    Batches(UnacquiredBatches),
+    /// The log has no data for the group.
+    Empty,
     Failed(ErrorCode),
+}
+
+impl PartitionRead {
+    /// Returns whether the read has stopped at the end of a segment although later segments have
+    /// data. Waiting would then not add any.
+    fn has_more(&self) -> bool {
+        matches!(self, Self::Batches(batches) if batches.has_more)
+    }
 }
 
 /// Result of an attempt to acquire records.
@@ -119,7 +153,7 @@ pub enum Acquisition {
     /// There is not enough data yet.
     TooLittle,
     /// There was enough data, but other members have acquired the records in the meantime.
-    TooLate,
+    TakenByOthers,
 }
 
 impl Plan {
@@ -167,39 +201,22 @@ impl Plan {
     pub fn read(&self, settings: &ShareSettings, blocking: Blocking) -> Option<ReadPass> {
         // Find all read offsets first, because the size limit of each read depends on the number of
         // readable partitions.
-        // `Ok(None)` means that no records of the partition can be acquired at the moment.
-        let positions: Vec<Result<Option<_>, ErrorCode>> = self
+        let positions: Vec<_> = self
             .targets
             .iter()
-            .map(|target| {
-                let share = target.share.as_ref().map_err(|error| *error)?;
-                let offset = share.next_read_offset(settings)?;
-                Ok(offset.map(|offset| (share, offset)))
-            })
+            .map(|target| target.position(settings))
             .collect();
         let readable_count = positions
             .iter()
-            .filter(|position| matches!(position, Ok(Some(_))))
+            .filter(|position| matches!(position, Position::At { .. }))
             .count();
+        let partition_bytes_max = self.limits.max_bytes / readable_count.max(1);
 
         let mut reads = Vec::with_capacity(positions.len());
         let mut total_bytes = 0;
-        let mut has_more = false;
         for position in positions {
-            let (share, offset) = match position {
-                Ok(Some(position)) => position,
-                Ok(None) => {
-                    reads.push(PartitionRead::Skipped);
-                    continue;
-                }
-                Err(error) => {
-                    reads.push(PartitionRead::Failed(error));
-                    continue;
-                }
-            };
-
-            let read = ShareRead {
-                max_bytes: self.limits.max_bytes / readable_count.max(1),
+            let options = ShareRead {
+                max_bytes: partition_bytes_max,
                 // The first batch of the response may exceed the limit. Otherwise a large batch
                 // would never be delivered.
                 min_one_batch: total_bytes == 0,
@@ -207,23 +224,19 @@ impl Plan {
                 response_bytes: total_bytes,
                 blocking,
             };
-            match share.read(offset, read, settings) {
-                Ok(Some(batches)) => {
-                    total_bytes += batches.len_bytes();
-                    has_more |= batches.has_more;
-                    reads.push(PartitionRead::Read(Some(batches)));
-                }
-                Ok(None) => reads.push(PartitionRead::Read(None)),
-                Err(error) if error.would_block() => return None,
-                Err(error) => reads.push(PartitionRead::Failed(error.code())),
+            let read = read_partition(position, options, settings)?;
+            if let PartitionRead::Batches(batches) = &read {
+                total_bytes += batches.len_bytes();
             }
+            reads.push(read);
         }
 
         // Without a readable partition the request waits even if `min_bytes` is 0, because the
-        // member would otherwise poll in a tight loop. `has_more` means that a read has stopped at
-        // the end of a segment although later segments have data, so waiting would not add any.
+        // member would otherwise poll in a tight loop.
         let has_min_bytes = readable_count > 0 && total_bytes >= self.limits.min_bytes;
-        let is_enough = has_more || has_min_bytes || self.needs_immediate_response(&reads);
+        let is_enough = has_min_bytes
+            || reads.iter().any(PartitionRead::has_more)
+            || self.needs_immediate_response(&reads);
         Some(ReadPass { reads, is_enough })
     }
 
@@ -237,7 +250,7 @@ impl Plan {
             // the member would retry at once and get the same error.
             PartitionRead::Failed(ErrorCode::UnknownServerError) => false,
             PartitionRead::Failed(_) => true,
-            PartitionRead::Skipped | PartitionRead::Read(_) => false,
+            PartitionRead::Skipped | PartitionRead::Batches(_) | PartitionRead::Empty => false,
         };
 
         let has_become_unavailable = self
@@ -261,6 +274,31 @@ impl Plan {
             return Acquisition::TooLittle;
         }
 
+        let has_found_records = pass
+            .reads
+            .iter()
+            .any(|read| matches!(read, PartitionRead::Batches(_)));
+        let fetched = self.acquire_partitions(pass.reads, settings, now_ms);
+        let has_results = fetched.iter().any(|(_, partition)| {
+            partition.records_bytes() > 0 || partition.error != ErrorCode::None
+        });
+
+        // The pass has found records, but none could be acquired, and there is no error to report.
+        // Try again while there is time, instead of sending an empty response.
+        if has_found_records && !has_results && !is_last {
+            Acquisition::TakenByOthers
+        } else {
+            Acquisition::Done(fetched)
+        }
+    }
+
+    /// Acquires the batches of one partition after another, until the record limit is used up.
+    fn acquire_partitions(
+        &self,
+        reads: Vec<PartitionRead>,
+        settings: &ShareSettings,
+        now_ms: i64,
+    ) -> Vec<(TopicIdPartition, FetchedShare)> {
         let mut request = AcquireRequest {
             member: self.member_id.clone(),
             records_max: self.limits.max_records,
@@ -268,18 +306,14 @@ impl Plan {
             counts_records: self.limits.counts_records,
             now_ms,
         };
-        let mut has_found_records = false;
-        let mut has_results = false;
         let mut fetched = Vec::with_capacity(self.targets.len());
 
-        for (target, read) in self.targets.iter().zip(pass.reads) {
-            has_found_records |= matches!(read, PartitionRead::Read(Some(_)));
-
+        for (target, read) in self.targets.iter().zip(reads) {
             let index = target.id.partition;
             let partition = match (&target.share, read) {
                 (_, PartitionRead::Skipped) => continue,
                 (_, PartitionRead::Failed(error)) => FetchedShare::failed(index, error),
-                (Ok(share), PartitionRead::Read(Some(batches))) if request.records_max > 0 => {
+                (Ok(share), PartitionRead::Batches(batches)) if request.records_max > 0 => {
                     let acquired = batches.acquire(share, &request, settings);
                     if let Some(acquired) = &acquired {
                         request.records_max -= acquired.count();
@@ -289,18 +323,10 @@ impl Plan {
                 // The partition has no data, or earlier partitions have used up the record limit.
                 _ => FetchedShare::new(index, None),
             };
-
-            has_results |= partition.records_bytes() > 0 || partition.error != ErrorCode::None;
             fetched.push((target.id, partition));
         }
 
-        // The pass has found records, but none could be acquired, and there is no error to report.
-        // Try again while there is time, instead of sending an empty response.
-        if has_found_records && !has_results && !is_last {
-            Acquisition::TooLate
-        } else {
-            Acquisition::Done(fetched)
-        }
+        fetched
     }
 
     /// Waits until there is enough data, an error occurs, or the deadline passes.
@@ -326,7 +352,7 @@ impl Plan {
                 Acquisition::Done(fetched) => return fetched,
                 // More records may already be available, so read again without waiting for a
                 // change.
-                Acquisition::TooLate => yield_now().await,
+                Acquisition::TakenByOthers => yield_now().await,
                 Acquisition::TooLittle => {
                     // After the timeout, the next attempt is the last one.
                     let _ = timeout_at(deadline, changed.notified()).await;
@@ -356,6 +382,26 @@ impl Plan {
             reads: failures.collect(),
             is_enough: true,
         }
+    }
+}
+
+/// Reads one partition. Returns `None` if blocking is forbidden and the data is not in memory.
+fn read_partition(
+    position: Position<'_>,
+    options: ShareRead,
+    settings: &ShareSettings,
+) -> Option<PartitionRead> {
+    let result = match position {
+        Position::At { share, offset } => share.read(offset, options, settings),
+        Position::Skipped => return Some(PartitionRead::Skipped),
+        Position::Failed(error) => return Some(PartitionRead::Failed(error)),
+    };
+
+    match result {
+        Ok(Some(batches)) => Some(PartitionRead::Batches(batches)),
+        Ok(None) => Some(PartitionRead::Empty),
+        Err(error) if error.would_block() => None,
+        Err(error) => Some(PartitionRead::Failed(error.code())),
     }
 }
 

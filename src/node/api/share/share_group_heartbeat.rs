@@ -10,9 +10,8 @@ use ottla_base::ErrorCode;
 use ottla_coordinator::command::{Partitions, ShareHeartbeat, ShareHeartbeatResponse};
 
 use super::common::{initialize_states, is_share_protocol_enabled};
-use crate::authorizer::{Operation, Resource};
 use crate::conversions::text;
-use crate::groups::common::{client_host, owned, owned_option};
+use crate::groups::common::{authorize_describe_topics, client_host, owned, owned_option};
 use crate::{Ctx, MaybeReady};
 
 /// Length of a UUID in text form; members generate their own id.
@@ -67,14 +66,8 @@ fn admit(ctx: &Ctx, request: &ShareGroupHeartbeatRequest) -> Result<(), ErrorCod
         return Err(ErrorCode::InvalidRequest);
     }
 
-    // Check every topic, so that the log contains all denied ones.
-    let denied_topics = request
-        .subscribed_topic_names
-        .iter()
-        .flatten()
-        .filter(|topic| !ctx.authorize(Operation::Describe, Resource::Topic, topic))
-        .count();
-    if denied_topics > 0 {
+    let topics = request.subscribed_topic_names.iter().flatten();
+    if !authorize_describe_topics(ctx, topics.map(|topic| topic.as_str())) {
         return Err(ErrorCode::TopicAuthorizationFailed);
     }
 

@@ -74,11 +74,7 @@ pub fn submit_commands<Q: Request<StateOperation, Response>>(
 ) -> impl Future<Output = ByPartition<Result<Q::Response, ErrorCode>>> + Send + use<Q> {
     let is_allowed = ctx.authorize_cluster(Operation::ClusterAction);
 
-    // InitializeShareGroupState alone accepts topics without partitions.
-    let accepts_empty_topics = ctx.api_key == ApiKey::InitializeShareGroupState as i16;
-    let has_empty_topic = || topics.iter().any(|(_, partitions)| partitions.is_empty());
-    let is_incomplete = group_id.is_empty() || (!accepts_empty_topics && has_empty_topic());
-    if is_allowed && is_incomplete {
+    if is_allowed && is_incomplete(ctx, &group_id, &topics) {
         topics.clear();
     }
 
@@ -94,8 +90,11 @@ pub fn submit_commands<Q: Request<StateOperation, Response>>(
             topic_id,
             partition,
         };
-        let response =
-            is_allowed.then(|| coordinator.submit(key, group_hash, request.into_command()));
+        let response = if is_allowed {
+            Some(coordinator.submit(key, group_hash, request.into_command()))
+        } else {
+            None
+        };
 
         async move {
             match response {
@@ -114,6 +113,17 @@ pub fn submit_commands<Q: Request<StateOperation, Response>>(
         async move { (topic_id, partitions.await) }
     });
     join_all(topics.collect::<Vec<_>>())
+}
+
+/// Returns whether the request lacks the group id or the partitions of a topic.
+fn is_incomplete<Q>(ctx: &Ctx, group_id: &str, topics: &[(Uuid, Vec<(i32, Q)>)]) -> bool {
+    if group_id.is_empty() {
+        return true;
+    }
+
+    // InitializeShareGroupState alone accepts topics without partitions.
+    let needs_partitions = ctx.api_key != ApiKey::InitializeShareGroupState as i16;
+    needs_partitions && topics.iter().any(|(_, partitions)| partitions.is_empty())
 }
 
 /// Returns the error code and the error message of a result; 0 and `None` on success.

@@ -25,7 +25,9 @@ pub fn handle(
     let subscription = Subscription::of_client(ctx, id);
 
     let now_ms = ctx.monotonic_ms();
-    let admitted = TelemetryState::with(ctx, id, &subscription, |instance| instance.get(now_ms));
+    let admitted = TelemetryState::with(ctx, id, &subscription, |instance| {
+        instance.admit_get(now_ms)
+    });
     if let Err(error) = admitted {
         let response = GetTelemetrySubscriptionsResponse::default().with_error_code(error.code());
         return MaybeReady::Now(response);

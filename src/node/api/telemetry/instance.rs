@@ -20,7 +20,7 @@ pub struct TelemetryState {
     last_push_ms: Option<i64>,
     last_error: Option<ErrorCode>,
     /// Whether the client has sent its last push.
-    terminating: bool,
+    has_terminated: bool,
 }
 
 impl TelemetryState {
@@ -70,7 +70,7 @@ impl TelemetryState {
 
     /// Admits and records a GetTelemetrySubscriptions request. The client may send one after the
     /// push interval, or at once after an error about its subscription or compression type.
-    pub fn get(&mut self, now_ms: i64) -> Result<(), ErrorCode> {
+    pub fn admit_get(&mut self, now_ms: i64) -> Result<(), ErrorCode> {
         let must_resubscribe = matches!(
             self.last_error,
             Some(ErrorCode::UnknownSubscriptionId | ErrorCode::UnsupportedCompressionType)
@@ -107,13 +107,12 @@ impl TelemetryState {
             .and_then(|()| process());
 
         self.last_error = result.err();
-        self.terminating |= terminating;
+        self.has_terminated |= terminating;
         result
     }
 
     fn admit_push(&mut self, now_ms: i64, terminating: bool) -> Result<(), ErrorCode> {
-        // The client has already sent its last push.
-        if self.terminating {
+        if self.has_terminated {
             return Err(ErrorCode::InvalidRequest);
         }
 
@@ -162,13 +161,13 @@ mod tests {
     #[test]
     fn clients_may_send_one_request_per_interval() {
         let mut client = instance();
-        assert_eq!(client.get(10), Ok(()));
-        assert_eq!(client.get(11), THROTTLED);
+        assert_eq!(client.admit_get(10), Ok(()));
+        assert_eq!(client.admit_get(11), THROTTLED);
         assert_eq!(client.push(12, false, right), Ok(()));
         assert_eq!(client.push(13, false, right), THROTTLED);
         assert_eq!(client.push(1012, false, right), Ok(()));
-        assert_eq!(client.get(1013), THROTTLED);
-        assert_eq!(client.get(2012), Ok(()));
+        assert_eq!(client.admit_get(1013), THROTTLED);
+        assert_eq!(client.admit_get(2012), Ok(()));
     }
 
     #[test]
@@ -180,9 +179,9 @@ mod tests {
             client.push(10, false, wrong),
             Err(ErrorCode::UnknownSubscriptionId)
         );
-        assert_eq!(client.get(10), Ok(()));
+        assert_eq!(client.admit_get(10), Ok(()));
         assert_eq!(client.push(11, false, right), THROTTLED);
-        assert_eq!(client.get(12), THROTTLED);
+        assert_eq!(client.admit_get(12), THROTTLED);
     }
 
     #[test]
@@ -200,20 +199,20 @@ mod tests {
             client.for_subscription(id, &subscription, f)
         };
 
-        assert_eq!(call(own, &|client| client.get(10)), Ok(()));
+        assert_eq!(call(own, &|client| client.admit_get(10)), Ok(()));
 
         let wrong = || Err(ErrorCode::UnknownSubscriptionId);
         let pushed = call(other, &|client| client.push(11, false, wrong));
         assert_eq!(pushed, Err(ErrorCode::UnknownSubscriptionId));
 
-        assert_eq!(call(own, &|client| client.get(12)), THROTTLED);
-        assert_eq!(call(other, &|client| client.get(13)), Ok(()));
+        assert_eq!(call(own, &|client| client.admit_get(12)), THROTTLED);
+        assert_eq!(call(other, &|client| client.admit_get(13)), Ok(()));
     }
 
     #[test]
     fn a_terminating_push_is_accepted_once_at_any_time() {
         let mut client = instance();
-        assert_eq!(client.get(10), Ok(()));
+        assert_eq!(client.admit_get(10), Ok(()));
         assert_eq!(client.push(11, false, right), Ok(()));
         assert_eq!(client.push(12, true, right), Ok(()));
         assert_eq!(client.push(13, true, right), Err(ErrorCode::InvalidRequest));

@@ -6,6 +6,7 @@
 //! Metadata requests do not start another creation of the same topic.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry;
 use std::time::Duration;
 
 use ottla_base::{ErrorCode, topic_name};
@@ -54,13 +55,18 @@ impl AutoCreations {
         }
 
         let channel = watch::Sender::new(());
-        // Register each name. `insert` returns `Some` for a name that `names` repeats, which
-        // removes the duplicate.
-        names.retain(|name| self.topics.insert(name.clone(), channel.clone()).is_none());
-        names.shrink_to_fit();
+        let mut registered = Vec::with_capacity(names.len());
+        for name in names {
+            // The request may repeat a name.
+            if let Entry::Vacant(entry) = self.topics.entry(name.clone()) {
+                entry.insert(channel.clone());
+                registered.push(name);
+            }
+        }
+        registered.shrink_to_fit();
         self.count += 1;
 
-        Some(names)
+        Some(registered)
     }
 
     fn end(&mut self, names: &[String]) {

@@ -172,13 +172,14 @@ fn resolve_topic(
     requested: &DeleteTopicState,
 ) -> Resolved {
     let id = requested.topic_id;
-    let problem = match &requested.name {
-        Some(name) if id.is_nil() => return resolve_name(permissions, image, name),
-        None if !id.is_nil() => return resolve_id(permissions, image, id),
-        Some(_) => invalid("You may not specify both topic name and topic id."),
-        None => invalid("Neither topic name nor id were specified."),
-    };
-    Err(failed(requested.name.clone(), id, &problem))
+    let refuse = |message: &str| Err(failed(requested.name.clone(), id, &invalid(message)));
+
+    match &requested.name {
+        Some(name) if id.is_nil() => resolve_name(permissions, image, name),
+        None if !id.is_nil() => resolve_id(permissions, image, id),
+        Some(_) => refuse("You may not specify both topic name and topic id."),
+        None => refuse("Neither topic name nor id were specified."),
+    }
 }
 
 fn resolve_name(permissions: &Permissions<'_>, image: &Image, name: &TopicName) -> Resolved {

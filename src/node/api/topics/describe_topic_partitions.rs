@@ -132,36 +132,39 @@ impl Page<'_> {
             } else {
                 0
             };
-            if !self.add(name, from) {
+            self.add(name, from);
+
+            // The cursor is set when the page is full.
+            if self.response.next_cursor.is_some() {
                 return;
             }
         }
     }
 
-    /// Adds a topic, starting at partition `from`. Returns false if the page is full.
-    fn add(&mut self, name: &str, from: i32) -> bool {
+    /// Adds a topic, starting at partition `from`. Sets the cursor to the first partition that does
+    /// not fit.
+    fn add(&mut self, name: &str, from: i32) {
         // The previous topic has filled the page exactly, so the next page starts with this one.
         if self.partitions_left == 0 {
             self.response.next_cursor = Some(cursor(name, from));
-            return false;
+            return;
         }
         let Some(topic) = self.image.topics.by_name(name) else {
             self.response.topics.push(unknown(self.ctx, name));
-            return true;
+            return;
         };
 
         let mut entry = without_partitions(self.ctx, topic);
-        for (index, partition) in topic.partitions.range(from..) {
-            if self.partitions_left == 0 {
-                self.response.next_cursor = Some(cursor(name, *index));
-                break;
-            }
-            self.partitions_left -= 1;
+        let mut partitions = topic.partitions.range(from..).fuse();
+        for (index, partition) in partitions.by_ref().take(self.partitions_left) {
             entry.partitions.push(self.partition(*index, partition));
         }
-
+        self.partitions_left -= entry.partitions.len();
         self.response.topics.push(entry);
-        self.response.next_cursor.is_none()
+
+        if let Some((index, _)) = partitions.next() {
+            self.response.next_cursor = Some(cursor(name, *index));
+        }
     }
 
     fn partition(

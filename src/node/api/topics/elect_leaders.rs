@@ -61,16 +61,24 @@ pub fn handle(ctx: &Ctx, request: ElectLeadersRequest) -> MaybeReady<ElectLeader
             }
         };
 
-        let topics = if request.topic_partitions.is_some() {
-            by_topic([], results)
-        } else {
-            // As in Kafka, an election for all partitions also lists the topics that needed none.
-            let image = ctx.image();
-            let names = image.topics.iter().map(|topic| topic.name.clone());
-            by_topic(names, results)
-        };
-        ElectLeadersResponse::default().with_replica_election_results(topics)
+        succeeded(&ctx, &request, results)
     })
+}
+
+fn succeeded(
+    ctx: &Ctx,
+    request: &ElectLeadersRequest,
+    results: Vec<ElectionResult>,
+) -> ElectLeadersResponse {
+    let topics = if request.topic_partitions.is_some() {
+        by_topic([], results)
+    } else {
+        // As in Kafka, an election for all partitions also lists the topics that needed none.
+        let image = ctx.image();
+        let names = image.topics.iter().map(|topic| topic.name.clone());
+        by_topic(names, results)
+    };
+    ElectLeadersResponse::default().with_replica_election_results(topics)
 }
 
 /// Returns the partitions of the request; `None` means all partitions.

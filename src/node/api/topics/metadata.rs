@@ -73,26 +73,29 @@ pub fn handle(ctx: &Ctx, request: MetadataRequest) -> MaybeReady<Response<Encode
 
 /// Returns whether the response names the broker as the leader of a partition.
 fn leads_requested_partition(image: &Image, request: &MetadataRequest, broker: i32) -> bool {
-    let is_led = |topic: &Topic| {
-        topic
-            .partitions
-            .values()
-            .any(|partition| partition.leader == broker)
-    };
+    existing_topics(image, request)
+        .flat_map(|topic| topic.partitions.values())
+        .any(|partition| partition.leader == broker)
+}
 
-    match &request.topics {
-        None => image.topics.iter().any(|topic| is_led(topic)),
-        Some(topics) => topics
-            .iter()
-            .filter_map(|topic| lookup(image, topic))
-            .any(is_led),
-    }
+/// Returns the existing topics that the request selects, without checking permissions.
+fn existing_topics<'a>(
+    image: &'a Image,
+    request: &'a MetadataRequest,
+) -> impl Iterator<Item = &'a Topic> {
+    let requested = request.topics.iter().flatten();
+    let named = requested.filter_map(move |topic| lookup(image, topic));
+
+    // A null list selects all topics; `named` is then empty.
+    let all = request.topics.is_none().then(|| image.topics.iter());
+    named.chain(all.into_iter().flatten().map(Arc::as_ref))
 }
 
 /// Normalizes the request, and waits for the creation of missing topics if that is enabled.
 fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<EncodedResponse>> {
     if has_unsupported_ids(ctx, &request) {
-        return MaybeReady::Now(encoded(ctx, refused(&request, ErrorCode::InvalidRequest)));
+        let response = refused(&request, ErrorCode::InvalidRequest);
+        return MaybeReady::Now(count_and_encode(ctx, response));
     }
 
     // In version 0, an empty list selects all topics.
@@ -105,7 +108,7 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
 
     let awaited = awaited_topics(ctx, &request);
     if awaited.is_empty() {
-        return describe(ctx, request, AutoCreation::Start);
+        return build_or_offload(ctx, request, AutoCreation::Start);
     }
 
     auto_create::start(ctx, awaited.clone());
@@ -113,7 +116,7 @@ fn respond(ctx: &Ctx, mut request: MetadataRequest) -> MaybeReady<Response<Encod
     let ctx = ctx.clone();
     MaybeReady::later(async move {
         creations.await;
-        describe(&ctx, request, AutoCreation::AlreadyAwaited)
+        build_or_offload(&ctx, request, AutoCreation::AlreadyAwaited)
             .ready()
             .await
     })
@@ -158,8 +161,8 @@ fn awaited_topics(ctx: &Ctx, request: &MetadataRequest) -> Vec<String> {
     names
 }
 
-/// Builds and encodes the response.
-fn describe(
+/// Builds and encodes the response, in another task if it is large.
+fn build_or_offload(
     ctx: &Ctx,
     request: MetadataRequest,
     auto_creation: AutoCreation,
@@ -167,7 +170,7 @@ fn describe(
     // A large response needs a CPU permit: on a reactor thread, it would delay heartbeats and
     // replica fetches.
     let is_large = is_large(&ctx.image(), &request);
-    let build = move |ctx: &Ctx| encoded(ctx, response(ctx, request, auto_creation));
+    let build = move |ctx: &Ctx| count_and_encode(ctx, build_response(ctx, request, auto_creation));
 
     if !is_large {
         return MaybeReady::Now(build(ctx));
@@ -182,24 +185,18 @@ fn describe(
 
 /// Returns whether the response has more than [`QUICK_PARTITIONS_MAX`] partitions.
 fn is_large(image: &Image, request: &MetadataRequest) -> bool {
-    // The count runs across topics, and the search stops at the topic that exceeds the limit.
     let mut partitions = 0;
-    let exceeds_limit = |topic: &Topic| {
+    for topic in existing_topics(image, request) {
         partitions += topic.partitions.len();
-        partitions > QUICK_PARTITIONS_MAX
-    };
-
-    match &request.topics {
-        None => image.topics.iter().map(Arc::as_ref).any(exceeds_limit),
-        Some(topics) => topics
-            .iter()
-            .filter_map(|topic| lookup(image, topic))
-            .any(exceeds_limit),
+        if partitions > QUICK_PARTITIONS_MAX {
+            return true;
+        }
     }
+    false
 }
 
 /// Counts the errors of the response for the metrics, and encodes it.
-fn encoded(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedResponse> {
+fn count_and_encode(ctx: &Ctx, response: MetadataResponse) -> Response<EncodedResponse> {
     for topic in &response.topics {
         let codes = topic
             .partitions
@@ -227,27 +224,40 @@ fn remove_unauthorized(
 
     let mut hidden = Vec::new();
     topics.retain(|requested| {
-        let by_id = !requested.topic_id.is_nil();
-        let name = if by_id {
-            match image.topics.by_id(requested.topic_id) {
-                Some(topic) => &topic.name,
-                // Keep unknown topic ids in the request; their result is UNKNOWN_TOPIC_ID.
-                None => return true,
-            }
-        } else {
-            requested_name(requested)
-        };
-        if ctx.authorize(Operation::Describe, Resource::Topic, name) {
-            return true;
+        let is_allowed = authorize_describe(ctx, image, requested);
+        if !is_allowed {
+            hidden.push(unauthorized_topic(requested));
         }
-
-        // The error must not reveal the name that belongs to an id.
-        let response_name = if by_id { None } else { requested.name.clone() };
-        let error = ErrorCode::TopicAuthorizationFailed;
-        hidden.push(topic_error(response_name, requested.topic_id, error).with_is_internal(false));
-        false
+        is_allowed
     });
     hidden
+}
+
+fn authorize_describe(ctx: &Ctx, image: &Image, requested: &MetadataRequestTopic) -> bool {
+    if requested.topic_id.is_nil() {
+        return ctx.authorize(
+            Operation::Describe,
+            Resource::Topic,
+            requested_name(requested),
+        );
+    }
+
+    match image.topics.by_id(requested.topic_id) {
+        Some(topic) => ctx.authorize(Operation::Describe, Resource::Topic, &topic.name),
+        // An unknown topic id stays in the request; its result is UNKNOWN_TOPIC_ID.
+        None => true,
+    }
+}
+
+fn unauthorized_topic(requested: &MetadataRequestTopic) -> MetadataResponseTopic {
+    // The error must not reveal the name that belongs to an id.
+    let name = if requested.topic_id.is_nil() {
+        requested.name.clone()
+    } else {
+        None
+    };
+    let error = ErrorCode::TopicAuthorizationFailed;
+    topic_error(name, requested.topic_id, error).with_is_internal(false)
 }
 
 /// Returns an empty string if the name is null.
@@ -295,7 +305,7 @@ fn names_to_create(ctx: &Ctx, image: &Image, request: &MetadataRequest) -> Vec<S
 }
 
 /// Returns the topics to create, and the errors of topics without CREATE permission.
-fn missing_topics(
+fn authorize_creation(
     ctx: &Ctx,
     image: &Image,
     request: &MetadataRequest,
@@ -315,14 +325,14 @@ fn missing_topics(
 
 /// Builds the response from one image, so that a topic cannot appear between its authorization and
 /// its description.
-fn response(
+fn build_response(
     ctx: &Ctx,
     mut request: MetadataRequest,
     auto_creation: AutoCreation,
 ) -> MetadataResponse {
     let image = ctx.image();
     let hidden = remove_unauthorized(ctx, &image, &mut request);
-    let (missing, errors) = missing_topics(ctx, &image, &request);
+    let (missing, errors) = authorize_creation(ctx, &image, &request);
     if auto_creation == AutoCreation::Start {
         auto_create::start(ctx, missing);
     }
@@ -339,7 +349,7 @@ fn response(
             .with_rack(broker.rack)
     });
 
-    let mut topics = topics(ctx, &image, &request, &errors);
+    let mut topics = topic_responses(ctx, &image, &request, &errors);
     topics.extend(hidden);
 
     let with_cluster_operations =
@@ -356,7 +366,7 @@ fn response(
 
 /// Describes the requested topics, which are already authorized, or all topics that the client may
 /// describe.
-fn topics(
+fn topic_responses(
     ctx: &Ctx,
     image: &Image,
     request: &MetadataRequest,
@@ -366,10 +376,11 @@ fn topics(
         operations::topic_operations(ctx, request.include_topic_authorized_operations, name)
     };
     let describe_existing = |topic: &Topic| {
-        existing_topic(ctx, image, topic).with_topic_authorized_operations(operations(&topic.name))
+        existing_topic_response(ctx, image, topic)
+            .with_topic_authorized_operations(operations(&topic.name))
     };
     let describe_missing = |requested: &MetadataRequestTopic| {
-        let mut response = missing_topic(requested, errors);
+        let mut response = missing_topic_response(requested, errors);
         if let Some(name) = &response.name
             && response.error_code != ErrorCode::TopicAuthorizationFailed.code()
         {
@@ -405,7 +416,7 @@ fn lookup<'a>(image: &'a Image, requested: &MetadataRequestTopic) -> Option<&'a 
     topic.map(Arc::as_ref)
 }
 
-fn existing_topic(ctx: &Ctx, image: &Image, topic: &Topic) -> MetadataResponseTopic {
+fn existing_topic_response(ctx: &Ctx, image: &Image, topic: &Topic) -> MetadataResponseTopic {
     let partitions = topic
         .partitions
         .iter()
@@ -456,7 +467,7 @@ fn partition_response(
         .with_offline_replicas(broker_ids(&view.offline))
 }
 
-fn missing_topic(
+fn missing_topic_response(
     requested: &MetadataRequestTopic,
     errors: &CreationErrors,
 ) -> MetadataResponseTopic {

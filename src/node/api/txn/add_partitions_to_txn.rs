@@ -99,23 +99,18 @@ fn submit(
     transaction: AddPartitionsToTxnTransaction,
 ) -> impl Future<Output = AddPartitionsToTxnResult> + Send + use<> {
     let version = ctx.api_version;
-    let submitted = admit(ctx, image, &transaction).map(|()| {
-        let command = command(&transaction, version);
-        ctx.node
-            .transactions
-            .submit(&transaction.transactional_id, command)
-    });
+    let submitted = match admit(ctx, image, &transaction) {
+        Ok(()) => {
+            let id = &transaction.transactional_id;
+            let command = command(&transaction, version);
+            Ok(ctx.node.transactions.submit(id, command))
+        }
+        Err(refused) => Err(refused),
+    };
 
     async move {
         let outcome = match submitted {
-            Ok(result) => match result.await {
-                // The partitions were added. Only a verification has a result per partition.
-                Ok(None) => Outcome::for_all(ErrorCode::None),
-                Ok(Some(verified)) => verification_outcome(verified),
-                Err(error) => {
-                    Outcome::for_all(downgrade_fenced(error, version, PRODUCER_FENCED_FROM))
-                }
-            },
+            Ok(result) => coordinator_outcome(result.await, version),
             Err(refused) => refused,
         };
 
@@ -222,8 +217,22 @@ fn partitions(topics: &[AddPartitionsToTxnTopic]) -> Partitions {
     partitions
 }
 
-/// Converts the coordinator's result of a verification: topic, partition and error.
-fn verification_outcome(verified: Vec<(Arc<str>, i32, ErrorCode)>) -> Outcome {
+/// Topic, partition and error of each partition of a verification.
+type VerifiedPartitions = Vec<(Arc<str>, i32, ErrorCode)>;
+
+fn coordinator_outcome(
+    result: Result<Option<VerifiedPartitions>, ErrorCode>,
+    version: i16,
+) -> Outcome {
+    match result {
+        // The partitions were added. Only a verification has a result per partition.
+        Ok(None) => Outcome::for_all(ErrorCode::None),
+        Ok(Some(verified)) => verification_outcome(verified),
+        Err(error) => Outcome::for_all(downgrade_fenced(error, version, PRODUCER_FENCED_FROM)),
+    }
+}
+
+fn verification_outcome(verified: VerifiedPartitions) -> Outcome {
     let mut by_partition = Results::new();
     for (topic, index, error) in verified {
         by_partition.entry(topic).or_default().insert(index, error);

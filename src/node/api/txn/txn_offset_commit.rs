@@ -53,35 +53,41 @@ pub fn handle(
 
     let ctx = ctx.clone();
     MaybeReady::later(async move {
-        let transaction = match verify(&ctx, &request).await {
-            Ok(transaction) => transaction,
-            Err(error) => return response(results.fail(coordinator_error(error)), version),
-        };
-
-        // A producer must send both id and epoch, or neither. If the verification is disabled, no
-        // coordinator has checked these fields yet.
-        let has_id = request.producer_id != NO_PRODUCER_ID;
-        let has_epoch = request.producer_epoch != NO_PRODUCER_EPOCH;
-        if has_id != has_epoch {
-            return response(results.fail(ErrorCode::InvalidRequest), version);
-        }
-
-        let commit = CommitOffsets {
-            group_id: request.group_id.clone(),
-            member_id: request.member_id,
-            group_instance_id: request.group_instance_id,
-            generation_id: request.generation_id_or_member_epoch,
-            supports_epoch_errors: version >= TOPIC_IDS_FROM,
-            retention_ms: DEFAULT_RETENTION_MS,
-            is_transactional: true,
-            topics,
-        };
-        let result = ctx
-            .node
-            .groups
-            .submit_in(&request.group_id, transaction, commit);
-        response(results.complete(result.await), version)
+        let committed = verify_and_commit(&ctx, request, topics).await;
+        response(results.complete(committed), version)
     })
+}
+
+/// Verifies the transaction, and sends the valid partitions to the group coordinator.
+async fn verify_and_commit(
+    ctx: &Ctx,
+    request: TxnOffsetCommitRequest,
+    topics: Vec<CommitTopic>,
+) -> Result<Vec<TopicErrors>, ErrorCode> {
+    let transaction = verify(ctx, &request).await.map_err(coordinator_error)?;
+
+    // A producer must send both id and epoch, or neither. If the verification is disabled, no
+    // coordinator has checked these fields yet.
+    let has_id = request.producer_id != NO_PRODUCER_ID;
+    let has_epoch = request.producer_epoch != NO_PRODUCER_EPOCH;
+    if has_id != has_epoch {
+        return Err(ErrorCode::InvalidRequest);
+    }
+
+    let commit = CommitOffsets {
+        group_id: request.group_id.clone(),
+        member_id: request.member_id,
+        group_instance_id: request.group_instance_id,
+        generation_id: request.generation_id_or_member_epoch,
+        supports_epoch_errors: ctx.api_version >= TOPIC_IDS_FROM,
+        retention_ms: DEFAULT_RETENTION_MS,
+        is_transactional: true,
+        topics,
+    };
+    let groups = &ctx.node.groups;
+    groups
+        .submit_in(&request.group_id, transaction, commit)
+        .await
 }
 
 /// Returns the authorization error of the whole request, if there is one.

@@ -188,20 +188,10 @@ impl Verification {
         }
 
         let config = self.node.replicas.config();
-        let millis =
-            |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
-        let start = Instant::now();
-        let mut retries = Retries {
-            deadline: start + millis(keys::REQUEST_TIMEOUT_MS),
-            completion_delay: millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS),
-            completion_deadline: start + millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS),
-            takeover_delay: TAKEOVER_DELAY_MIN,
-            takeover_deadline: None,
-        };
-
+        let mut retries = Retries::start(&*config);
         loop {
             let responses = self.request_verification(results).await;
-            let Some(delay) = retries.delay(&responses, Instant::now()) else {
+            let Some(delay) = retries.back_off(&responses, Instant::now()) else {
                 return responses;
             };
 
@@ -282,31 +272,54 @@ struct Retries {
 }
 
 impl Retries {
-    /// Returns the delay before the next attempt, or `None` if the responses are final.
-    fn delay(&mut self, responses: &[Verified], now: Instant) -> Option<Duration> {
-        let is_in_takeover = responses.iter().any(|response| {
-            matches!(
-                response,
-                Err(ErrorCode::CoordinatorNotAvailable
-                    | ErrorCode::CoordinatorLoadInProgress
-                    | ErrorCode::NotCoordinator)
-            )
-        });
-        if is_in_takeover {
-            let deadline = *self
-                .takeover_deadline
-                .get_or_insert(now + TAKEOVER_WAIT_MAX);
-            let delay = self.takeover_delay;
-            self.takeover_delay = (delay * 2).min(TAKEOVER_DELAY_MAX);
-            // Each kind of retry ends at its own deadline or at the overall one, whichever is
-            // earlier.
-            return (now < deadline.min(self.deadline)).then_some(delay);
+    /// Starts the deadlines now.
+    fn start(config: &impl Settings) -> Self {
+        let millis =
+            |key: Key<i32>| Duration::from_millis(u64::try_from(config.get(key)).unwrap_or(0));
+        let now = Instant::now();
+        Self {
+            deadline: now + millis(keys::REQUEST_TIMEOUT_MS),
+            completion_delay: millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MS),
+            completion_deadline: now + millis(keys::ADD_PARTITIONS_TO_TXN_RETRY_BACKOFF_MAX_MS),
+            takeover_delay: TAKEOVER_DELAY_MIN,
+            takeover_deadline: None,
         }
-
-        let is_completing = responses.contains(&Err(ErrorCode::ConcurrentTransactions));
-        let deadline = self.completion_deadline.min(self.deadline);
-        (is_completing && now < deadline).then_some(self.completion_delay)
     }
+
+    /// Records an attempt. Returns the delay before the next one, or `None` if the responses are
+    /// final.
+    fn back_off(&mut self, responses: &[Verified], now: Instant) -> Option<Duration> {
+        let (delay, deadline) = if responses.iter().any(is_takeover) {
+            self.advance_takeover(now)
+        } else if responses.contains(&Err(ErrorCode::ConcurrentTransactions)) {
+            (self.completion_delay, self.completion_deadline)
+        } else {
+            return None;
+        };
+
+        // Each kind of retry ends at its own deadline or at the overall one, whichever is earlier.
+        (now < deadline.min(self.deadline)).then_some(delay)
+    }
+
+    /// Returns the delay and the deadline of a retry during a takeover, and doubles the next delay.
+    fn advance_takeover(&mut self, now: Instant) -> (Duration, Instant) {
+        let deadline = *self
+            .takeover_deadline
+            .get_or_insert(now + TAKEOVER_WAIT_MAX);
+        let delay = self.takeover_delay;
+        self.takeover_delay = (delay * 2).min(TAKEOVER_DELAY_MAX);
+        (delay, deadline)
+    }
+}
+
+/// Returns whether the coordinator is unavailable or is moving to another broker.
+fn is_takeover(response: &Verified) -> bool {
+    matches!(
+        response,
+        Err(ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NotCoordinator)
+    )
 }
 
 #[cfg(test)]
@@ -329,17 +342,17 @@ mod tests {
             takeover_deadline: None,
         };
 
-        assert_eq!(retries.delay(&[Ok(None)], start), None);
+        assert_eq!(retries.back_off(&[Ok(None)], start), None);
         let ending = [Err(ErrorCode::ConcurrentTransactions)];
         assert_eq!(
-            retries.delay(&ending, start),
+            retries.back_off(&ending, start),
             Some(Duration::from_millis(20))
         );
 
         // The coordinator hung, and was fenced after nine seconds.
         let fenced = start + Duration::from_secs(9);
         let unavailable = [Ok(None), Err(ErrorCode::CoordinatorNotAvailable)];
-        let mut delay = |now| retries.delay(&unavailable, now);
+        let mut delay = |now| retries.back_off(&unavailable, now);
         assert_eq!(delay(fenced), Some(TAKEOVER_DELAY_MIN));
         assert_eq!(delay(fenced), Some(2 * TAKEOVER_DELAY_MIN));
 
@@ -349,11 +362,11 @@ mod tests {
         assert_eq!(delay(fenced), Some(TAKEOVER_DELAY_MAX));
         assert_eq!(delay(fenced + TAKEOVER_WAIT_MAX), None);
 
-        assert_eq!(retries.delay(&ending, fenced), None);
+        assert_eq!(retries.back_off(&ending, fenced), None);
 
         retries.takeover_deadline = None;
         assert_eq!(
-            retries.delay(&unavailable, start + Duration::from_secs(30)),
+            retries.back_off(&unavailable, start + Duration::from_secs(30)),
             None
         );
     }

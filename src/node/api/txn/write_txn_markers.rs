@@ -32,34 +32,50 @@ pub fn handle(ctx: &Ctx, request: WriteTxnMarkersRequest) -> MaybeReady<WriteTxn
     // transactions.
     let is_allowed =
         ctx.allows_on_cluster(Operation::Alter) || ctx.authorize_cluster(Operation::ClusterAction);
-    let writer = is_allowed.then(|| ctx.node.markers.clone());
+    if !is_allowed {
+        return MaybeReady::later(async move { response(refuse_all(&request.markers)) });
+    }
 
-    MaybeReady::later(async move {
-        let by_producer = write_all(writer.as_deref(), request.markers).await;
-        response(by_producer)
-    })
+    let writer = ctx.node.markers.clone();
+    MaybeReady::later(async move { response(write_all(&writer, request.markers).await) })
 }
 
-/// Writes the markers one by one, because the markers of a producer must stay in order. Without a
-/// `writer`, the client is not authorized and all markers are rejected.
+/// Writes the markers one by one, because the markers of a producer must stay in order.
 async fn write_all(
-    writer: Option<&MarkerWriter>,
+    writer: &MarkerWriter,
     markers: Vec<WritableTxnMarker>,
 ) -> BTreeMap<i64, Results> {
-    let mut by_producer: BTreeMap<i64, Results> = BTreeMap::new();
+    let mut by_producer = BTreeMap::new();
     for marker in markers {
         let partitions = partitions(&marker);
-        let errors = match writer {
-            Some(writer) => writer.write(txn_marker(&marker), &partitions).await,
-            None => vec![ErrorCode::ClusterAuthorizationFailed; partitions.len()],
-        };
-
-        for (topic, errors) in group_by_topic(partitions.into_iter().zip(errors)) {
-            let results = by_producer.entry(marker.producer_id).or_default();
-            results.entry(topic).or_default().extend(errors);
-        }
+        let errors = writer.write(txn_marker(&marker), &partitions).await;
+        add_results(&mut by_producer, marker.producer_id, partitions, errors);
     }
     by_producer
+}
+
+/// Returns the results for a client that is not authorized.
+fn refuse_all(markers: &[WritableTxnMarker]) -> BTreeMap<i64, Results> {
+    let mut by_producer = BTreeMap::new();
+    for marker in markers {
+        let partitions = partitions(marker);
+        let errors = vec![ErrorCode::ClusterAuthorizationFailed; partitions.len()];
+        add_results(&mut by_producer, marker.producer_id, partitions, errors);
+    }
+    by_producer
+}
+
+/// Adds the results of one marker: one error for each partition.
+fn add_results(
+    by_producer: &mut BTreeMap<i64, Results>,
+    producer_id: i64,
+    partitions: Vec<TopicPartition>,
+    errors: Vec<ErrorCode>,
+) {
+    for (topic, errors) in group_by_topic(partitions.into_iter().zip(errors)) {
+        let results = by_producer.entry(producer_id).or_default();
+        results.entry(topic).or_default().extend(errors);
+    }
 }
 
 fn txn_marker(marker: &WritableTxnMarker) -> TxnMarker {
