@@ -104,6 +104,13 @@ struct Measurements {
     first_error: Option<String>,
 }
 
+/// The result of a benchmark.
+struct Outcome {
+    summary: Summary,
+    /// The exit code, if a signal has ended the benchmark early.
+    signal_exit_code: Option<u8>,
+}
+
 #[derive(Serialize)]
 struct Summary {
     records: u64,
@@ -127,44 +134,54 @@ impl Bench {
         let Verb::Produce(bench) = &self.verb;
         block_on(async {
             let client = Arc::new(self.connection.connect().await?);
+            let settings = self.producer_settings(bench)?;
 
-            let mut settings = ProducerSettings::new(&self.connection.client_config()?)?;
-            bench.producer.apply(&mut settings);
-            settings.memory_bytes = settings.memory_bytes.min(MEMORY_BYTES);
-            // The benchmark begins no transaction, so it ignores a configured `transactional.id`.
-            settings.transactional_id = None;
-
-            let (summary, interrupted) = match &bench.topic {
+            let outcome = match &bench.topic {
                 Some(topic) => {
                     check_topic(&client, topic, "").await?;
                     let mut signals = Signals::new()?;
                     bench.measure(client, settings, topic, &mut signals).await?
                 }
-                None => {
-                    // Catch signals before the topic exists, so that Ctrl-C does not leave it
-                    // behind.
-                    let mut signals = Signals::new()?;
-                    let topic = bench.create_topic(&client).await?;
-
-                    // Delete the topic even if the measurement fails.
-                    let result = bench
-                        .measure(client.clone(), settings, &topic, &mut signals)
-                        .await;
-                    delete_topic(&client, &topic, &mut signals).await?;
-                    result?
-                }
+                None => bench.measure_in_temporary_topic(client, settings).await?,
             };
 
-            self.output.print(&summary, || summary.print())?;
-            match interrupted {
+            self.output
+                .print(&outcome.summary, || outcome.summary.print())?;
+            match outcome.signal_exit_code {
                 Some(code) => std::process::exit(code.into()),
                 None => Ok(()),
             }
         })
     }
+
+    fn producer_settings(&self, bench: &Produce) -> Result<ProducerSettings, CommandError> {
+        let mut settings = ProducerSettings::new(&self.connection.client_config()?)?;
+        bench.producer.apply(&mut settings);
+        settings.memory_bytes = settings.memory_bytes.min(MEMORY_BYTES);
+        // The benchmark begins no transaction, so it ignores a configured `transactional.id`.
+        settings.transactional_id = None;
+        Ok(settings)
+    }
 }
 
 impl Produce {
+    /// Creates a topic, measures, and deletes the topic even if the measurement fails.
+    async fn measure_in_temporary_topic(
+        &self,
+        client: Arc<Client>,
+        settings: ProducerSettings,
+    ) -> Result<Outcome, CommandError> {
+        // Catch signals before the topic exists, so that Ctrl-C does not leave it behind.
+        let mut signals = Signals::new()?;
+        let topic = self.create_topic(&client).await?;
+
+        let outcome = self
+            .measure(client.clone(), settings, &topic, &mut signals)
+            .await;
+        delete_topic(&client, &topic, &mut signals).await?;
+        outcome
+    }
+
     async fn create_topic(&self, client: &Client) -> Result<String, CommandError> {
         let topic = NewTopic {
             name: format!("ottla-bench-{}", Uuid::new_v4()),
@@ -177,15 +194,14 @@ impl Produce {
         Ok(topic.name)
     }
 
-    /// Writes records until the duration has elapsed or a signal arrives. Returns the summary and,
-    /// after a signal, the exit code.
+    /// Writes records until the duration has elapsed or a signal arrives.
     async fn measure(
         &self,
         client: Arc<Client>,
         settings: ProducerSettings,
         topic: &str,
         signals: &mut Signals,
-    ) -> Result<(Summary, Option<u8>), CommandError> {
+    ) -> Result<Outcome, CommandError> {
         let measurements = Arc::new(Mutex::new(Measurements::default()));
         let on_completed = {
             let measurements = measurements.clone();
@@ -193,16 +209,10 @@ impl Produce {
         };
         let producer = Producer::open(client, settings, on_completed).await?;
         let topic = producer.topic(topic).await?;
-
-        // Values are slices of a string of random UUIDs, which compresses about as well as typical
-        // text.
-        let mut text = String::new();
-        while text.len() < 2 * self.size + 1 {
-            text += &Uuid::new_v4().to_string();
-        }
+        let text = random_text(2 * self.size + 1);
 
         let start = Instant::now();
-        let mut interrupted = tokio::select! {
+        let mut signal_exit_code = tokio::select! {
             biased;
             code = signals.next() => Some(code),
             () = self.send(&topic, &text) => None,
@@ -212,7 +222,7 @@ impl Produce {
         // down.
         tokio::select! {
             biased;
-            code = signals.next() => interrupted = Some(code),
+            code = signals.next() => signal_exit_code = Some(code),
             () = producer.flush() => {}
         }
 
@@ -226,7 +236,10 @@ impl Produce {
         }
 
         let summary = measurements.summary(self.size, start.elapsed());
-        Ok((summary, interrupted))
+        Ok(Outcome {
+            summary,
+            signal_exit_code,
+        })
     }
 
     /// Sends slices of `text` as record values until the duration has elapsed.
@@ -260,6 +273,15 @@ impl Produce {
             }
         }
     }
+}
+
+/// Returns at least `min_bytes` of random UUIDs, which compress about as well as typical text.
+fn random_text(min_bytes: usize) -> String {
+    let mut text = String::new();
+    while text.len() < min_bytes {
+        text += &Uuid::new_v4().to_string();
+    }
+    text
 }
 
 /// Deletes the temporary benchmark topic. A signal cancels the wait.

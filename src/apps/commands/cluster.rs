@@ -21,7 +21,6 @@ use tokio::time::{Instant, sleep_until};
 
 use super::CommandError;
 use super::connection::Verbs;
-use super::error::fail_if_any;
 use super::output::{Output, count, ids, or_dash};
 use super::times::wait_time;
 use super::{roll, voters};
@@ -152,9 +151,20 @@ impl Verbs for Verb {
 }
 
 impl HealthCheck {
-    /// Repeats the check until it passes or the time of `--wait` is over, and prints the last
-    /// result. Without `--wait`, the first attempt is also the last.
+    /// Prints the health of the cluster, and fails unless the check passes.
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
+        let health = self.wait_until_passed(client).await?;
+        output.print(&health, || self.print(&health))?;
+
+        match self.failure(&health) {
+            Some(failure) => Err(CommandError::Failed(failure)),
+            None => Ok(()),
+        }
+    }
+
+    /// Repeats the check until it passes or the time of `--wait` is over, and returns the last
+    /// result. Without `--wait`, the first attempt is also the last.
+    async fn wait_until_passed(&self, client: &Client) -> Result<Health, CommandError> {
         let deadline = Instant::now() + self.wait.unwrap_or_default();
         let mut reported_reason = None;
 
@@ -166,15 +176,10 @@ impl HealthCheck {
                 Ok(state) => {
                     self.check_node(&state)?;
                     let health = Health::of(&state);
-                    let Some(failure) = self.failure(&health) else {
-                        return output.print(&health, || self.print(&health));
-                    };
-
-                    if is_last_attempt {
-                        output.print(&health, || self.print(&health))?;
-                        return fail_if_any(&[failure]);
+                    match self.failure(&health) {
+                        Some(failure) if !is_last_attempt => with_problems(failure, &health),
+                        _ => return Ok(health),
                     }
-                    with_problems(failure, &health)
                 }
                 Err(error) if !is_last_attempt && may_recover(&error) => error.to_string(),
                 Err(error) => return Err(error.into()),

@@ -13,7 +13,7 @@ use ottla_client::Client;
 use ottla_client::configs::{ConfigEntry, ConfigResource, ConfigSource, ResourceKind};
 use ottla_client_operations::configs::own_source;
 use ottla_client_operations::lookup::check_broker;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 
 use super::connection::Verbs;
 use super::error::permission;
@@ -85,7 +85,15 @@ struct Entry {
     key: String,
     /// `None` if the value is sensitive, or if the config is reset.
     value: Option<String>,
-    source: &'static str,
+    #[serde(serialize_with = "serialize_source")]
+    source: ConfigSource,
+}
+
+fn serialize_source<S: Serializer>(
+    source: &ConfigSource,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(source_name(*source))
 }
 
 impl Verb {
@@ -182,7 +190,7 @@ async fn get(
             .column("VALUE", |entry| {
                 entry.value.as_deref().unwrap_or("(hidden)")
             })
-            .column("SET BY", |entry| entry.source)
+            .column("SET BY", |entry| source_name(entry.source))
     })
 }
 
@@ -196,7 +204,7 @@ fn entry(config: ConfigEntry) -> Entry {
     Entry {
         key: config.name,
         value,
-        source: source_name(config.source),
+        source: config.source,
     }
 }
 
@@ -228,16 +236,8 @@ async fn alter(
     let dry_run = confirm.is_dry_run();
     let own_source = own_source(&resource.resource);
 
-    // Skip a change that sets `min.insync.replicas` to the value it already has. It would not be
-    // harmless: whenever this config is set for the cluster, the controller clears the eligible
-    // leader replicas (ELR) of all partitions.
     let mut needed = changes.clone();
-    needed.retain(|(key, value)| {
-        let is_same = |config: &ConfigEntry| {
-            config.name == *key && config.value == *value && config.source == own_source
-        };
-        key != "min.insync.replicas" || !current.iter().any(is_same)
-    });
+    needed.retain(|(key, value)| !repeats_min_isr(key, value.as_deref(), &current, own_source));
     if !dry_run && !needed.is_empty() {
         let validate_only = false;
         client
@@ -250,16 +250,36 @@ async fn alter(
         .map(|(key, value)| changed_entry(key, value, &current, own_source))
         .collect();
     output.print(&changed, || {
-        let name = &resource.name;
-        for Entry { key, value, source } in &changed {
-            match (value, dry_run) {
-                (Some(value), false) => println!("{name}: {key} is now {value}"),
-                (Some(value), true) => println!("{name}: {key} would be set to {value}"),
-                (None, false) => println!("{name}: {key} now has {}", inherited(source)),
-                (None, true) => println!("{name}: {key} would have {}", inherited(source)),
-            }
+        for entry in &changed {
+            println!("{}: {}", resource.name, describe_change(entry, dry_run));
         }
     })
+}
+
+/// Returns whether a change sets `min.insync.replicas` to the value that it already has.
+///
+/// Such a change is not harmless, and must be skipped: whenever this config is set for the cluster,
+/// the controller clears the eligible leader replicas (ELR) of all partitions.
+fn repeats_min_isr(
+    key: &str,
+    value: Option<&str>,
+    current: &[ConfigEntry],
+    own_source: ConfigSource,
+) -> bool {
+    let is_same = |config: &ConfigEntry| {
+        config.name == key && config.value.as_deref() == value && config.source == own_source
+    };
+    key == "min.insync.replicas" && current.iter().any(is_same)
+}
+
+fn describe_change(entry: &Entry, dry_run: bool) -> String {
+    let key = &entry.key;
+    match (&entry.value, dry_run) {
+        (Some(value), false) => format!("{key} is now {value}"),
+        (Some(value), true) => format!("{key} would be set to {value}"),
+        (None, false) => format!("{key} now has {}", inherited(entry.source)),
+        (None, true) => format!("{key} would have {}", inherited(entry.source)),
+    }
 }
 
 /// Returns a config as it is after a change. `current` has the configs from before the change.
@@ -285,19 +305,15 @@ fn changed_entry(
         value => value,
     };
 
-    Entry {
-        key,
-        value,
-        source: source_name(source),
-    }
+    Entry { key, value, source }
 }
 
 /// Describes the value that a config falls back to after a reset, given the source of that value.
-fn inherited(source: &str) -> String {
+fn inherited(source: ConfigSource) -> String {
     match source {
-        "default" => "its default value".to_owned(),
-        "unknown" => "no value of its own".to_owned(),
-        source => format!("the value from {source}"),
+        ConfigSource::Default => "its default value".to_owned(),
+        ConfigSource::Unknown => "no value of its own".to_owned(),
+        source => format!("the value from {}", source_name(source)),
     }
 }
 

@@ -174,17 +174,7 @@ async fn describe(
     ids: &[String],
     observe: Option<Duration>,
 ) -> Result<(), CommandError> {
-    let mut views = describe_each(client, ids).await?;
-
-    let mut samples: Vec<Vec<Sample>> = vec![Vec::new(); ids.len()];
-    let end = Instant::now() + observe.unwrap_or_default();
-    while Instant::now() < end {
-        for (samples, view) in samples.iter_mut().zip(&views) {
-            samples.push(Sample::of(view));
-        }
-        sleep_until(end.min(Instant::now() + SAMPLE_INTERVAL)).await;
-        views = describe_each(client, ids).await?;
-    }
+    let (mut views, samples) = sample_offsets(client, ids, observe.unwrap_or_default()).await?;
 
     // Filter no topics in advance: the brokers check the permissions of the user.
     let may_read = |_: &str| true;
@@ -221,6 +211,28 @@ async fn describe(
             print_partitions(&group.view);
         }
     })
+}
+
+/// Samples the offsets of the groups for `period`. Returns the latest view and the earlier samples
+/// of each group, both in the order of `ids`.
+async fn sample_offsets(
+    client: &Client,
+    ids: &[String],
+    period: Duration,
+) -> Result<(Vec<GroupView>, Vec<Vec<Sample>>), CommandError> {
+    let mut views = describe_each(client, ids).await?;
+    let mut samples = vec![Vec::new(); ids.len()];
+
+    let end = Instant::now() + period;
+    while Instant::now() < end {
+        for (group_samples, view) in samples.iter_mut().zip(&views) {
+            group_samples.push(Sample::of(view));
+        }
+        sleep_until(end.min(Instant::now() + SAMPLE_INTERVAL)).await;
+        views = describe_each(client, ids).await?;
+    }
+
+    Ok((views, samples))
 }
 
 async fn describe_each(client: &Client, ids: &[String]) -> Result<Vec<GroupView>, CommandError> {

@@ -178,45 +178,86 @@ impl Apply {
     async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         let plan = read_plan(&self.plan)?;
         let change = Change::new(client, &plan).await?;
-        let moves = &change.moves;
 
-        let mut lines: Vec<String> = moves.iter().map(describe).collect();
-        let mut throttled = None;
-        if let Some(rate) = self.throttle {
-            let observation = Observation::read(client).await?;
-            let replicas = moves
-                .iter()
-                .map(|planned| (&planned.from[..], &planned.to[..]));
-            let warnings = balancer::throttle_warnings(&observation, replicas, rate);
-            lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
-            throttled = Some((rate, Driver::for_command(&observation, &[])));
+        match self.throttle {
+            Some(rate) => self.run_throttled(client, output, &change, rate).await,
+            None => self.run_unthrottled(client, output, &change).await,
+        }
+    }
+
+    async fn run_unthrottled(
+        &self,
+        client: &Client,
+        output: Output,
+        change: &Change,
+    ) -> Result<(), CommandError> {
+        let moves = &change.moves;
+        if !self.confirm_moves(client, output, moves, &[])? {
+            return Ok(());
+        }
+        if moves.is_empty() {
+            return print_completion(output, moves);
         }
 
-        // A dry run goes through `ask` even without changes, because `ask` prints its result.
-        let must_ask = !lines.is_empty() || self.confirm.is_dry_run();
-        if must_ask && !self.confirm.ask(client, output, moves, &lines)? {
+        change.start(client).await?;
+        if !self.wait {
+            return output.print(moves, || {
+                println!("started. Show the progress with: ottla reassign status")
+            });
+        }
+
+        wait(client, output, change).await?;
+        print_completion(output, moves)
+    }
+
+    async fn run_throttled(
+        &self,
+        client: &Client,
+        output: Output,
+        change: &Change,
+        rate_bytes_per_s: u64,
+    ) -> Result<(), CommandError> {
+        let moves = &change.moves;
+        let observation = Observation::read(client).await?;
+        let replicas = moves
+            .iter()
+            .map(|planned| (&planned.from[..], &planned.to[..]));
+        let warnings = balancer::throttle_warnings(&observation, replicas, rate_bytes_per_s);
+        if !self.confirm_moves(client, output, moves, &warnings)? {
             return Ok(());
         }
 
-        // With `--throttle`, run the driver even if nothing is left to move. An interrupted earlier
-        // run may have left throttles behind.
-        if let Some((rate, driver)) = throttled {
-            move_throttled(client, driver, &change.targets, rate).await?;
-        } else if !moves.is_empty() {
-            change.start(client).await?;
-            if !self.wait {
-                return output.print(moves, || {
-                    println!("started. Show the progress with: ottla reassign status")
-                });
-            }
-            wait(client, output, &change).await?;
-        }
-
-        output.print(moves, || match moves[..] {
-            [] => println!("all partitions are where the plan has them"),
-            _ => println!("all moves are complete"),
-        })
+        // Run the driver even if nothing is left to move. An interrupted earlier run may have left
+        // throttles behind.
+        let driver = Driver::for_command(&observation, &[]);
+        move_throttled(client, driver, &change.targets, rate_bytes_per_s).await?;
+        print_completion(output, moves)
     }
+
+    /// Asks for confirmation if there are moves or warnings. Returns false after a dry run.
+    fn confirm_moves(
+        &self,
+        client: &Client,
+        output: Output,
+        moves: &[Move],
+        warnings: &[String],
+    ) -> Result<bool, CommandError> {
+        let mut lines: Vec<String> = moves.iter().map(describe).collect();
+        lines.extend(warnings.iter().map(|warning| format!("Warning: {warning}")));
+
+        // A dry run goes through `ask` even without changes, because `ask` prints its result.
+        if lines.is_empty() && !self.confirm.is_dry_run() {
+            return Ok(true);
+        }
+        self.confirm.ask(client, output, moves, &lines)
+    }
+}
+
+fn print_completion(output: Output, moves: &[Move]) -> Result<(), CommandError> {
+    output.print(moves, || match moves {
+        [] => println!("all partitions are where the plan has them"),
+        _ => println!("all moves are complete"),
+    })
 }
 
 /// Starts the moves with a replication throttle, and waits until they have ended.

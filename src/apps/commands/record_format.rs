@@ -137,37 +137,35 @@ fn parse(text: &str, fields: &str) -> Result<RecordFormat, String> {
 
     while let Some(c) = take_char(&mut rest) {
         match c {
-            '\\' => {
-                let (byte, tail) = parse_escape(rest)?;
-                literal.push(byte);
-                rest = tail;
-            }
-            '%' => {
-                let field = take_char(&mut rest)
-                    .ok_or("the format ends with a single %; write %% for a percent sign")?;
-                if matches!(field, '%' | '{' | '}') {
-                    literal.push(field as u8);
-                    continue;
+            '\\' => literal.push(take_escape(&mut rest)?),
+            '%' => match take_char(&mut rest) {
+                Some(escaped @ ('%' | '{' | '}')) => literal.push(escaped as u8),
+                Some(field) if fields.contains(field) => {
+                    let options = take_braces(&mut rest)?;
+                    end_literal(&mut literal, &mut parts);
+                    parts.push(parse_field(field, options)?);
                 }
-                if !fields.contains(field) {
+                Some(field) => {
                     return Err(format!("unknown field %{field}; --help lists the fields"));
                 }
-
-                if !literal.is_empty() {
-                    parts.push(Part::Text(std::mem::take(&mut literal)));
+                None => {
+                    let message = "the format ends with a single %; write %% for a percent sign";
+                    return Err(message.to_owned());
                 }
-                let (options, tail) = split_braces(rest)?;
-                parts.push(parse_field(field, options)?);
-                rest = tail;
-            }
+            },
             c => literal.extend(c.encode_utf8(&mut [0; 4]).bytes()),
         }
     }
 
-    if !literal.is_empty() {
-        parts.push(Part::Text(literal));
-    }
+    end_literal(&mut literal, &mut parts);
     Ok(RecordFormat { parts })
+}
+
+/// Moves the text that has accumulated in `literal`, if any, to the end of `parts`.
+fn end_literal(literal: &mut Vec<u8>, parts: &mut Vec<Part>) {
+    if !literal.is_empty() {
+        parts.push(Part::Text(std::mem::take(literal)));
+    }
 }
 
 /// Removes the first character from `text` and returns it.
@@ -196,62 +194,67 @@ pub fn unescape(text: &str) -> Result<String, String> {
     let mut rest = text;
     while let Some((plain, sequence)) = rest.split_once('\\') {
         bytes.extend(plain.bytes());
-        let (byte, tail) = parse_escape(sequence)?;
-        bytes.push(byte);
-        rest = tail;
+        rest = sequence;
+        bytes.push(take_escape(&mut rest)?);
     }
     bytes.extend(rest.bytes());
 
     String::from_utf8(bytes).map_err(|_| "the escape sequences are not UTF-8".to_owned())
 }
 
-/// Parses an escape sequence after its backslash. Returns the byte and the remaining text.
-fn parse_escape(text: &str) -> Result<(u8, &str), String> {
-    let byte = match text.chars().next() {
-        Some('n') => b'\n',
-        Some('t') => b'\t',
-        Some('r') => b'\r',
-        Some('0') => 0,
-        Some('\\') => b'\\',
-        Some('x') => {
-            let digits = text
-                .get(1..3)
-                .and_then(|digits| u8::from_str_radix(digits, 16).ok());
-            let byte = digits.ok_or("expected two hexadecimal digits after \\x")?;
-            return Ok((byte, text.get(3..).unwrap_or_default()));
-        }
-        _ => {
-            return Err("unknown escape sequence; known are \\n \\t \\r \\0 \\\\ \\x1f".to_owned());
-        }
-    };
-    Ok((byte, text.get(1..).unwrap_or_default()))
+/// Removes an escape sequence from `text`, which starts after the backslash, and returns its byte.
+fn take_escape(text: &mut &str) -> Result<u8, String> {
+    match take_char(text) {
+        Some('n') => Ok(b'\n'),
+        Some('t') => Ok(b'\t'),
+        Some('r') => Ok(b'\r'),
+        Some('0') => Ok(0),
+        Some('\\') => Ok(b'\\'),
+        Some('x') => take_hex_byte(text)
+            .ok_or_else(|| "expected two hexadecimal digits after \\x".to_owned()),
+        _ => Err("unknown escape sequence; known are \\n \\t \\r \\0 \\\\ \\x1f".to_owned()),
+    }
 }
 
-/// Splits off the text in braces. Braces can be nested, and escaped as `%{` and `%}`.
-fn split_braces(text: &str) -> Result<(Option<&str>, &str), String> {
+/// Removes two hexadecimal digits from the start of `text`, and returns their value.
+fn take_hex_byte(text: &mut &str) -> Option<u8> {
+    let (digits, rest) = text.split_at_checked(2)?;
+    *text = rest;
+    u8::from_str_radix(digits, 16).ok()
+}
+
+/// If `text` starts with a brace, removes everything up to the matching brace, and returns the text
+/// between the two.
+fn take_braces<'a>(text: &mut &'a str) -> Result<Option<&'a str>, String> {
     let Some(inner) = text.strip_prefix('{') else {
-        return Ok((None, text));
+        return Ok(None);
+    };
+    let Some(end) = closing_brace(inner) else {
+        return Err(format!("missing }} after {text}"));
     };
 
+    *text = inner.get(end + 1..).unwrap_or_default();
+    Ok(inner.get(..end))
+}
+
+/// Returns the index of the brace that closes the one before `text`. Braces can be nested, and
+/// escaped as `%{` and `%}`.
+fn closing_brace(text: &str) -> Option<usize> {
     let mut depth = 1;
-    let mut is_escaped = false;
-    for (index, c) in inner.char_indices() {
+    let mut chars = text.char_indices();
+    while let Some((index, c)) = chars.next() {
         match c {
-            _ if is_escaped => {}
+            // Skip the character after `%`, which may be an escaped brace or another `%`.
+            '%' => {
+                chars.next();
+            }
             '{' => depth += 1,
+            '}' if depth == 1 => return Some(index),
             '}' => depth -= 1,
             _ => {}
         }
-        // A `%` escapes the next character, unless it is itself the second half of `%%`.
-        is_escaped = c == '%' && !is_escaped;
-
-        if depth == 0 {
-            let tail = inner.get(index + 1..).unwrap_or_default();
-            return Ok((inner.get(..index), tail));
-        }
     }
-
-    Err(format!("missing }} after {text}"))
+    None
 }
 
 impl RecordFormat {

@@ -9,7 +9,7 @@
 
 use std::collections::BTreeMap;
 use std::io::stderr;
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use clap::Args;
@@ -84,9 +84,15 @@ struct Runner<'a> {
     roll: Roll,
     planned: &'a [Planned],
     timeout: Duration,
-    /// The commands whose restart has not been seen yet, by node id. They are never killed, because
-    /// that could leave a node stopped.
-    children: Vec<(i32, Child)>,
+    /// The commands whose restart has not been seen yet. They are never killed, because that could
+    /// leave a node stopped.
+    commands: Vec<StartedCommand>,
+}
+
+/// The process of the shell command that restarts a node.
+struct StartedCommand {
+    node_id: i32,
+    process: Child,
 }
 
 impl RollOptions {
@@ -126,7 +132,7 @@ impl RollOptions {
             roll,
             planned: &planned,
             timeout: self.timeout,
-            children: Vec::new(),
+            commands: Vec::new(),
         };
         let signal = StopSignal::listen(None)?;
         let result = tokio::select! {
@@ -137,8 +143,7 @@ impl RollOptions {
             result = runner.run() => result,
         };
         if let Err(error) = result {
-            let is_interrupted = matches!(error, CommandError::Interrupted(_));
-            runner.clean_up(is_interrupted).await;
+            runner.clean_up(&error).await;
             return Err(error);
         }
 
@@ -174,31 +179,19 @@ impl Runner<'_> {
             self.continuation()
         );
 
-        for planned in self.planned {
-            if ids.contains(&planned.node.id) {
-                let child = spawn(&planned.command)?;
-                self.children.push((planned.node.id, child));
-            }
-        }
+        self.start_commands(&ids)?;
 
         // Observe the nodes while the commands run, not afterwards. A node of Apache Kafka shows
         // its restart only by being unreachable for a while, and it may be back by the time its
         // command ends.
-        let commands_ended = async {
-            match timeout(limit, wait_for_exits(&mut self.children)).await {
-                Ok(result) => result,
-                Err(_) => Err(CommandError::Failed(
-                    "--timeout has expired: the command has not ended".to_owned(),
-                )),
-            }
-        };
+        let commands_ended = wait_for_exits_within(limit, &mut self.commands);
         let nodes_restarted = async {
             step.restarted(client, waiting(limit))
                 .await
                 .map_err(wait_error)
         };
         tokio::try_join!(commands_ended, nodes_restarted)?;
-        self.children.clear();
+        self.commands.clear();
 
         self.roll
             .end_step(client, step, waiting(limit))
@@ -213,25 +206,33 @@ impl Runner<'_> {
         Ok(())
     }
 
+    fn start_commands(&mut self, node_ids: &[i32]) -> Result<(), CommandError> {
+        for planned in self.planned {
+            let node_id = planned.node.id;
+            if node_ids.contains(&node_id) {
+                let process = spawn(&planned.command)?;
+                self.commands.push(StartedCommand { node_id, process });
+            }
+        }
+        Ok(())
+    }
+
     /// Cleans up after a roll that has stopped early, and prints how to continue it.
     ///
     /// The maintenance ends only if no command is pending, or if all pending commands have failed
     /// by themselves. Otherwise, a node may still go down, and its maintenance must keep other
     /// nodes from being stopped at the same time.
-    async fn clean_up(&mut self, is_interrupted: bool) {
+    async fn clean_up(&mut self, cause: &CommandError) {
         // Only give the commands time to end. Their exit statuses are checked below.
-        let _ = timeout(EXIT_TIMEOUT, wait_for_exits(&mut self.children)).await;
+        let _ = timeout(EXIT_TIMEOUT, wait_for_exits(&mut self.commands)).await;
 
-        // A command that Ctrl-C has ended may already have requested the restart.
-        let has_failed = |child: &mut Child| {
-            !is_interrupted && matches!(child.try_wait(), Ok(Some(status)) if !status.success())
+        let may_still_restart = match cause {
+            // A command that Ctrl-C has ended may already have requested the restart.
+            CommandError::Interrupted(_) => !self.commands.is_empty(),
+            _ => !self.commands.iter_mut().all(StartedCommand::has_failed),
         };
-        let may_still_restart = self
-            .children
-            .iter_mut()
-            .any(|(_, child)| !has_failed(child));
         if may_still_restart {
-            let ids = join(self.children.iter().map(|(id, _)| id), ",");
+            let ids = join(self.commands.iter().map(|command| command.node_id), ",");
             eprintln!(
                 "warning: the restart may be incomplete, so the maintenance continues. Check that \
                  the node is running, and then end it with: ottla broker maintenance end {ids}"
@@ -250,6 +251,22 @@ impl Runner<'_> {
     fn continuation(&self) -> String {
         let pending = self.roll.pending.iter().map(|node| node.id);
         format!("--nodes {}", join(pending, ","))
+    }
+}
+
+impl StartedCommand {
+    async fn wait(&mut self) -> Result<ExitStatus, CommandError> {
+        loop {
+            if let Some(status) = self.process.try_wait()? {
+                return Ok(status);
+            }
+            sleep(EXIT_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns whether the process has already exited with a failure.
+    fn has_failed(&mut self) -> bool {
+        matches!(self.process.try_wait(), Ok(Some(status)) if !status.success())
     }
 }
 
@@ -274,17 +291,26 @@ fn spawn(command: &str) -> Result<Child, CommandError> {
         .map_err(|error| CommandError::Failed(format!("failed to start /bin/sh: {error}")))
 }
 
+/// Like [`wait_for_exits`], but also fails if a command runs for longer than `limit`.
+async fn wait_for_exits_within(
+    limit: Duration,
+    commands: &mut [StartedCommand],
+) -> Result<(), CommandError> {
+    match timeout(limit, wait_for_exits(commands)).await {
+        Ok(result) => result,
+        Err(_) => Err(CommandError::Failed(
+            "--timeout has expired: the command has not ended".to_owned(),
+        )),
+    }
+}
+
 /// Waits until all commands have ended, and fails if one of them has failed.
-async fn wait_for_exits(children: &mut [(i32, Child)]) -> Result<(), CommandError> {
+async fn wait_for_exits(commands: &mut [StartedCommand]) -> Result<(), CommandError> {
     let mut failures = Vec::new();
-    for (id, child) in children {
-        let status = loop {
-            match child.try_wait()? {
-                Some(status) => break status,
-                None => sleep(EXIT_CHECK_INTERVAL).await,
-            }
-        };
+    for command in commands {
+        let status = command.wait().await?;
         if !status.success() {
+            let id = command.node_id;
             failures.push(format!(
                 "the command for node {id} has failed ({status}). Check that the node is running."
             ));

@@ -5,7 +5,7 @@
 //! *finding*. In a *comparison*, this command fetches all replicas of a partition and looks for
 //! differences.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -84,16 +84,9 @@ impl Scrub {
 
     /// Lets the brokers verify their replicas. Fails if they find damage or cannot be checked.
     async fn scrub(&self, client: &Client, selection: &Selection) -> Result<(), CommandError> {
-        let read_bytes_by_broker = RefCell::new(BTreeMap::new());
-        let printed_at = Cell::new(Instant::now());
-        let on_progress = |broker, bytes| {
-            read_bytes_by_broker.borrow_mut().insert(broker, bytes);
-            if printed_at.get().elapsed() >= PROGRESS_INTERVAL {
-                printed_at.set(Instant::now());
-                let total_bytes = read_bytes_by_broker.borrow().values().sum();
-                eprintln!("scrubbing: {} read", bytes_text(total_bytes));
-            }
-        };
+        // The scrubs of all brokers share the callback, so it cannot borrow the progress mutably.
+        let progress = RefCell::new(ScrubProgress::new());
+        let on_progress = |broker, read_bytes| progress.borrow_mut().report(broker, read_bytes);
 
         let report = repairs::scrub(client, selection, on_progress).await?;
         self.output.print(&report, || print_report(&report))?;
@@ -129,6 +122,32 @@ impl Scrub {
             failures.push(format!("the replicas have {differences}"));
         }
         fail_if_any(&failures)
+    }
+}
+
+/// The bytes that the brokers have read so far.
+struct ScrubProgress {
+    read_bytes_by_broker: BTreeMap<i32, u64>,
+    printed_at: Instant,
+}
+
+impl ScrubProgress {
+    fn new() -> Self {
+        Self {
+            read_bytes_by_broker: BTreeMap::new(),
+            printed_at: Instant::now(),
+        }
+    }
+
+    /// Records the progress of a broker, and prints the total once per [`PROGRESS_INTERVAL`].
+    fn report(&mut self, broker: i32, read_bytes: u64) {
+        self.read_bytes_by_broker.insert(broker, read_bytes);
+
+        if self.printed_at.elapsed() >= PROGRESS_INTERVAL {
+            self.printed_at = Instant::now();
+            let total_bytes = self.read_bytes_by_broker.values().sum();
+            eprintln!("scrubbing: {} read", bytes_text(total_bytes));
+        }
     }
 }
 

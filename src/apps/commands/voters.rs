@@ -41,24 +41,7 @@ pub struct RemoveController {
 impl RemoveController {
     pub async fn run(self, client: &Client, output: Output) -> Result<(), CommandError> {
         let quorum = client.describe_quorum().await?;
-        let (mut removed, remaining): (Vec<_>, Vec<_>) = quorum
-            .voters
-            .iter()
-            .partition(|voter| self.is_selected(voter.id));
-        if let Some(id) = self.id
-            && removed.is_empty()
-        {
-            return Err(CommandError::Failed(format!("node {id} is not a voter")));
-        }
-        // `--from-id` may select no voter. The command then succeeds without a check or a
-        // confirmation.
-        if !removed.is_empty() {
-            check_majority(&quorum, &remaining)?;
-        }
-
-        // Remove lagging voters first, so that each step can be committed, and the leader last, so
-        // that there is only one election.
-        removed.sort_by_key(|voter| (voter.id == quorum.leader, voter.last_caught_up_ms));
+        let removed = self.plan_removals(&quorum)?;
 
         let ids: Vec<i32> = removed.iter().map(|voter| voter.id).collect();
         let lines: Vec<String> = ids
@@ -70,13 +53,7 @@ impl RemoveController {
         }
 
         for voter in removed {
-            match client.remove_voter(voter.id, voter.directory).await {
-                // This error has two causes. If the first attempt succeeded and the client retried
-                // it, the voter is gone as intended. If the node is now a voter with another
-                // directory id, it was not removed, which the check below reports.
-                Err(error) if error.code() == Some(ErrorCode::VoterNotFound) => {}
-                result => result?,
-            }
+            remove_voter(client, voter).await?;
         }
 
         let updated = client.describe_quorum().await?;
@@ -89,8 +66,43 @@ impl RemoveController {
         print_voters(output, &voters)
     }
 
+    /// Returns the selected voters in the order of their removal. Fails if the others would have no
+    /// majority.
+    fn plan_removals<'a>(
+        &self,
+        quorum: &'a Quorum,
+    ) -> Result<Vec<&'a QuorumReplica>, CommandError> {
+        let (mut removed, remaining): (Vec<_>, Vec<_>) = quorum
+            .voters
+            .iter()
+            .partition(|voter| self.is_selected(voter.id));
+        if removed.is_empty() {
+            return match self.id {
+                Some(id) => Err(CommandError::Failed(format!("node {id} is not a voter"))),
+                // `--from-id` may select no voter.
+                None => Ok(removed),
+            };
+        }
+        check_majority(quorum, &remaining)?;
+
+        // Remove lagging voters first, so that each step can be committed, and the leader last, so
+        // that there is only one election.
+        removed.sort_by_key(|voter| (voter.id == quorum.leader, voter.last_caught_up_ms));
+        Ok(removed)
+    }
+
     fn is_selected(&self, id: i32) -> bool {
         self.id == Some(id) || self.from_id.is_some_and(|first| id >= first)
+    }
+}
+
+async fn remove_voter(client: &Client, voter: &QuorumReplica) -> Result<(), CommandError> {
+    match client.remove_voter(voter.id, voter.directory).await {
+        // This error has two causes. If the first attempt succeeded and the client retried it, the
+        // voter is gone as intended. If the node is now a voter with another directory id, it was
+        // not removed, which the caller's final check reports.
+        Err(error) if error.code() == Some(ErrorCode::VoterNotFound) => Ok(()),
+        result => Ok(result?),
     }
 }
 

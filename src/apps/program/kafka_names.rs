@@ -61,20 +61,24 @@ pub(super) fn run(arguments: Vec<String>) -> Called {
     if tool == SERVER_STOP {
         return Called::Tool(server_stop::run(rest));
     }
+    Called::Tool(run_client_tool(tool, rest))
+}
 
+/// Runs a tool of `ottla_tools`, and returns its exit code.
+fn run_client_tool(tool: &str, arguments: &[String]) -> ExitCode {
     write_errors::report_without_stack_trace();
     if !CONSUMERS.contains(&tool) {
         write_errors::end_at_closed_pipe();
     }
 
-    let Some(code) = ottla_tools::run(tool, rest) else {
+    let Some(code) = ottla_tools::run(tool, arguments) else {
         eprintln!(
             "{tool}: Ottla does not have this tool; `ottla install-tools --list` prints those \
-         that it has"
+             that it has"
         );
-        return Called::Tool(ExitCode::FAILURE);
+        return ExitCode::FAILURE;
     };
-    Called::Tool(code)
+    code
 }
 
 /// Translates a tool that is an alias into the arguments of its Ottla command. Returns `None` for

@@ -130,7 +130,8 @@ pub async fn follow(
         driver,
         role,
         bar: ProgressBar::default(),
-        is_driving: None,
+        is_first_step: true,
+        is_driving: false,
         failing_since: None,
         last_success: Instant::now(),
     };
@@ -142,12 +143,13 @@ pub async fn follow(
     follower.bar.clear();
 
     if result.is_err() && role == Role::Command {
-        match follower.is_driving {
-            Some(true) => eprintln!(
+        if follower.is_driving {
+            eprintln!(
                 "Running moves continue. Run the command again to complete the others and remove \
                  the throttles."
-            ),
-            _ => eprintln!("The cluster keeps its requests. Show them with: ottla balance status"),
+            );
+        } else {
+            eprintln!("The cluster keeps its requests. Show them with: ottla balance status");
         }
     }
     result
@@ -158,8 +160,10 @@ struct Follower {
     driver: Driver,
     role: Role,
     bar: ProgressBar,
-    /// Whether this command executed the moves in the latest step. `None` before the first step.
-    is_driving: Option<bool>,
+    /// True until a step has succeeded.
+    is_first_step: bool,
+    /// Whether this command executed the moves in the latest step.
+    is_driving: bool,
     /// Time since which every step has shown a [`Problem`].
     failing_since: Option<Instant>,
     /// Time of the latest step without an error.
@@ -177,26 +181,24 @@ impl Follower {
     async fn run(
         &mut self,
         client: &Client,
-        mut stage: impl FnMut(&Progress) -> Stage,
+        mut stage_of: impl FnMut(&Progress) -> Stage,
     ) -> Result<Progress, CommandError> {
         loop {
             let start = Instant::now();
             match self.driver.step(client).await {
                 Ok(progress) => {
-                    // Apache Kafka's brokers learn of new directives at different times. The first
-                    // step may read from a broker that does not have the request yet, find nothing
-                    // to do, and report completion. Without a built-in driver, the result of the
-                    // first step is therefore not trusted.
-                    let is_first_step = self.is_driving.is_none();
-                    let is_current = !is_first_step || progress.driver.is_some();
-                    let stage = stage(&progress);
-                    if stage == Stage::Complete && is_current {
+                    let stage = stage_of(&progress);
+                    if stage == Stage::Complete && !self.may_be_stale(&progress) {
                         return Ok(progress);
                     }
 
                     self.show(&progress);
-                    self.check(&progress, stage)?;
+                    self.is_first_step = false;
+                    self.is_driving = progress.is_driving;
                     self.last_success = Instant::now();
+
+                    let problem = self.problem(&progress, stage);
+                    self.track_problem(problem)?;
                 }
                 Err(error) => self.tolerate(error)?,
             }
@@ -207,9 +209,18 @@ impl Follower {
         }
     }
 
+    /// Returns whether the step may have missed the request.
+    ///
+    /// Apache Kafka's brokers learn of new directives at different times. The first step may read
+    /// from a broker that does not have the request yet, find nothing to do, and report completion.
+    /// Without a built-in driver, its result is therefore not trusted.
+    fn may_be_stale(&self, progress: &Progress) -> bool {
+        self.is_first_step && progress.driver.is_none()
+    }
+
     /// Updates the progress bar, and reports when the moves pass between this command and a broker.
     fn show(&mut self, progress: &Progress) {
-        let was_driving = self.is_driving.replace(progress.is_driving) == Some(true);
+        let was_driving = self.is_driving;
         let mut notes = progress.obstacles();
 
         match (self.role, progress.driver) {
@@ -233,9 +244,9 @@ impl Follower {
         self.bar.update(progress, notes);
     }
 
-    /// Fails if the request cannot be completed without the operator.
-    fn check(&mut self, progress: &Progress, stage: Stage) -> Result<(), CommandError> {
-        let Some(problem) = self.problem(progress, stage) else {
+    /// Records the problem of the latest step. Fails if problems have persisted for its time limit.
+    fn track_problem(&mut self, problem: Option<Problem>) -> Result<(), CommandError> {
+        let Some(problem) = problem else {
             self.failing_since = None;
             return Ok(());
         };
@@ -288,7 +299,7 @@ impl Follower {
         // again.
         self.failing_since = None;
         self.bar
-            .note(vec![Obstacle::without_reason(error.to_string())]);
+            .print_notes(vec![Obstacle::without_reason(error.to_string())]);
         Ok(())
     }
 }

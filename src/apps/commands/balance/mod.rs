@@ -209,14 +209,8 @@ impl Verbs for Verb {
                 confirm,
             } => rebalance(client, output, &scope, moves, confirm).await,
             Self::Status { watch } => status(client, output, watch).await,
-            Self::Enable { kinds } => {
-                let is_enabled = true;
-                automate(client, output, kinds, is_enabled).await
-            }
-            Self::Disable { kinds } => {
-                let is_enabled = false;
-                automate(client, output, kinds, is_enabled).await
-            }
+            Self::Enable { kinds } => enable(client, output, kinds).await,
+            Self::Disable { kinds } => disable(client, output, kinds).await,
             Self::Pause => set_paused(client, output, true).await,
             Self::Resume => set_paused(client, output, false).await,
             Self::Approve { confirm } => approve(client, output, confirm).await,
@@ -315,24 +309,20 @@ async fn status(client: &Client, output: Output, watch: bool) -> Result<(), Comm
     output.print(&progress, || view::print(&view::status(&progress)))
 }
 
-/// Enables or disables kinds of automatic work. The other kinds stay as they are.
-async fn automate(
+/// Enables kinds of automatic work. The other kinds stay as they are.
+async fn enable(
     client: &Client,
     output: Output,
     mut kinds: Vec<Automation>,
-    is_enabled: bool,
 ) -> Result<(), CommandError> {
-    // Without arguments, `disable` covers all kinds. `enable` omits `load`, which must be named
-    // explicitly.
+    // The default omits `load`, which must be named explicitly.
     if kinds.is_empty() {
         kinds.extend(Automation::ALL);
-        if is_enabled {
-            kinds.retain(|kind| *kind != Automation::Load);
-        }
+        kinds.retain(|kind| *kind != Automation::Load);
     }
 
     let observation = Observation::read(client).await?;
-    if is_enabled && observation.driver().is_none() {
+    if observation.driver().is_none() {
         let why = observation.why_no_driver();
         return Err(CommandError::Failed(format!(
             "automatic balancing needs an Ottla broker that executes the moves, but {why}. To \
@@ -340,13 +330,33 @@ async fn automate(
         )));
     }
 
-    let mut enabled: BTreeSet<Automation> = observation.cluster.settings.auto.clone();
-    if is_enabled {
-        enabled.extend(kinds);
-    } else {
-        enabled.retain(|kind| !kinds.contains(kind));
+    let mut enabled = observation.cluster.settings.auto.clone();
+    enabled.extend(kinds);
+    set_automation(client, output, &enabled).await
+}
+
+/// Disables kinds of automatic work, by default all. The other kinds stay as they are.
+async fn disable(
+    client: &Client,
+    output: Output,
+    mut kinds: Vec<Automation>,
+) -> Result<(), CommandError> {
+    if kinds.is_empty() {
+        kinds.extend(Automation::ALL);
     }
-    balancer::set_automation(client, &enabled).await?;
+
+    let observation = Observation::read(client).await?;
+    let mut enabled = observation.cluster.settings.auto.clone();
+    enabled.retain(|kind| !kinds.contains(kind));
+    set_automation(client, output, &enabled).await
+}
+
+async fn set_automation(
+    client: &Client,
+    output: Output,
+    enabled: &BTreeSet<Automation>,
+) -> Result<(), CommandError> {
+    balancer::set_automation(client, enabled).await?;
 
     let names: Vec<&str> = enabled.iter().map(|kind| kind.name()).collect();
     output.print(&json!({ "automation": names }), || match names[..] {

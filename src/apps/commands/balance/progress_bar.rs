@@ -28,12 +28,18 @@ pub struct ProgressBar {
     /// The remaining bytes within [`RATE_WINDOW`], the oldest first.
     samples: VecDeque<(Instant, u64)>,
     /// The largest remaining work seen so far, which counts as 100 %.
-    total_bytes: u64,
-    total_moves: usize,
+    total: Work,
     /// The latest progress line, if standard error is not a terminal.
     last_line: Option<Printed>,
     /// The last output of each current note. The key is the note without its digits.
     notes: BTreeMap<String, Printed>,
+}
+
+/// A number of moves, and the bytes that they copy.
+#[derive(Clone, Copy, Default)]
+struct Work {
+    moves: usize,
+    bytes: u64,
 }
 
 /// A text and the time at which it was printed.
@@ -45,7 +51,7 @@ struct Printed {
 impl ProgressBar {
     /// Shows the remaining work, and the `notes` that are new.
     pub fn update(&mut self, progress: &Progress, notes: Vec<Obstacle>) {
-        self.note(notes);
+        self.print_notes(notes);
 
         let moves = progress.remaining_moves();
         if moves == 0 {
@@ -53,9 +59,15 @@ impl ProgressBar {
         }
 
         let now = Instant::now();
-        let (share, line) = self.record(now, moves, progress.remaining_bytes());
+        let remaining = Work {
+            moves,
+            bytes: progress.remaining_bytes(),
+        };
+        self.add_sample(now, remaining);
+
+        let line = self.describe(now, remaining);
         if stderr().is_terminal() {
-            let bar = "#".repeat((share * WIDTH as f64) as usize);
+            let bar = "#".repeat((self.completed_share(remaining) * WIDTH as f64) as usize);
             // Return to the start of the line and erase it. This crate's own `eprint!` would escape
             // the control characters.
             std::eprint!("\r\x1b[K[{bar:WIDTH$}] {line}");
@@ -75,38 +87,49 @@ impl ProgressBar {
         }
     }
 
-    /// Adds a sample. Returns the completed share of the work, and its description.
-    fn record(&mut self, now: Instant, moves: usize, remaining_bytes: u64) -> (f64, String) {
-        self.total_bytes = self.total_bytes.max(remaining_bytes);
-        self.total_moves = self.total_moves.max(moves);
-        self.samples.retain(|(time, _)| now - *time <= RATE_WINDOW);
-        self.samples.push_back((now, remaining_bytes));
+    fn add_sample(&mut self, now: Instant, remaining: Work) {
+        self.total.bytes = self.total.bytes.max(remaining.bytes);
+        self.total.moves = self.total.moves.max(remaining.moves);
 
+        self.samples.retain(|(time, _)| now - *time <= RATE_WINDOW);
+        self.samples.push_back((now, remaining.bytes));
+    }
+
+    /// Returns the completed share of the work, from 0 to 1.
+    fn completed_share(&self, remaining: Work) -> f64 {
         // Moves that copy no data are measured by their number. The caller ensures that there is at
         // least one.
-        let share = match self.total_bytes {
-            0 => 1.0 - moves as f64 / self.total_moves as f64,
-            total => 1.0 - remaining_bytes as f64 / total as f64,
-        };
-        let percent = (share * 100.0).floor();
-        let moves = count(moves, "move");
+        match self.total.bytes {
+            0 => 1.0 - remaining.moves as f64 / self.total.moves as f64,
+            total_bytes => 1.0 - remaining.bytes as f64 / total_bytes as f64,
+        }
+    }
+
+    /// Returns the copied bytes per second, if the remaining bytes have decreased within
+    /// [`RATE_WINDOW`].
+    fn rate(&self, now: Instant, remaining: Work) -> Option<f64> {
+        let &(time, earlier_bytes) = self.samples.front()?;
+        if earlier_bytes <= remaining.bytes {
+            return None;
+        }
+        Some((earlier_bytes - remaining.bytes) as f64 / (now - time).as_secs_f64())
+    }
+
+    /// Describes the remaining work, with an estimate of its duration if the rate is known.
+    fn describe(&self, now: Instant, remaining: Work) -> String {
+        let percent = (self.completed_share(remaining) * 100.0).floor();
+        let moves = count(remaining.moves, "move");
         let mut line = format!(
             "{percent:.0} %, {moves} and {} left",
-            bytes(remaining_bytes)
+            bytes(remaining.bytes)
         );
 
-        // A rate and an estimate exist only if the remaining bytes have decreased within the
-        // window.
-        if let Some(&(time, earlier_bytes)) = self.samples.front()
-            && earlier_bytes > remaining_bytes
-        {
-            let rate = (earlier_bytes - remaining_bytes) as f64 / (now - time).as_secs_f64();
+        if let Some(rate) = self.rate(now, remaining) {
             let left =
-                Duration::try_from_secs_f64(remaining_bytes as f64 / rate).unwrap_or(Duration::MAX);
+                Duration::try_from_secs_f64(remaining.bytes as f64 / rate).unwrap_or(Duration::MAX);
             line += &format!(", {}/s, about {}", bytes(rate as u64), duration(left));
         }
-
-        (share, line)
+        line
     }
 
     /// Prints the `notes` that the previous call did not have.
@@ -114,7 +137,7 @@ impl ProgressBar {
     /// A note often contains figures that change with every call. To keep it from flooding the
     /// output, notes that differ only in their digits count as the same note, which is printed
     /// again at most once per `NOTE_INTERVAL`.
-    pub fn note(&mut self, notes: Vec<Obstacle>) {
+    pub fn print_notes(&mut self, notes: Vec<Obstacle>) {
         let mut previous = std::mem::take(&mut self.notes);
         for obstacle in notes {
             let text = obstacle.to_string();
@@ -170,8 +193,13 @@ mod tests {
         let mut bar = ProgressBar::default();
         let start = Instant::now();
         let mut line = |seconds, moves, mib: u64| {
-            let (_, line) = bar.record(start + Duration::from_secs(seconds), moves, mib << 20);
-            line
+            let now = start + Duration::from_secs(seconds);
+            let remaining = Work {
+                moves,
+                bytes: mib << 20,
+            };
+            bar.add_sample(now, remaining);
+            bar.describe(now, remaining)
         };
 
         assert_eq!(line(0, 4, 400), "0 %, 4 moves and 400 MiB left");

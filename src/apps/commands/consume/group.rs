@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 
+use ottla_base::TopicPartition;
 use ottla_client::signals::StopSignal;
 use ottla_client::{
     Client, ConsumedRecord, ConsumerEvent, ConsumerSettings, GroupConsumer, Isolation, Position,
@@ -79,59 +81,72 @@ impl Consume {
     ) -> Result<(), CommandError> {
         // With `--exit`, the offset at which each assigned partition ends.
         let mut ends = BTreeMap::new();
-        let mut closed = std::pin::pin!(output_closed());
+        let mut closed = pin!(output_closed());
 
         while !self.is_limit_reached(printer) {
             check_stop(stop)?;
 
             let event = match consumer.next_ready()? {
-                Some(record) => ConsumerEvent::Record(record),
+                Some(record) => Some(ConsumerEvent::Record(record)),
                 None => {
                     printer.flush()?;
-                    let unassigned = consumer.unassigned();
-                    tokio::select! {
-                        biased;
-                        code = stop.wait() => return Err(CommandError::Interrupted(code)),
-                        () = &mut closed => {
-                            return Err(io::Error::from(ErrorKind::BrokenPipe).into());
-                        }
-                        event = consumer.next_until(&ends) => match event? {
-                            Some(event) => event,
-                            // All assigned partitions have reached their offsets in `ends`.
-                            None => break,
-                        },
-                        // A member without partitions has no end offsets to reach, so `--exit`
-                        // would wait forever.
-                        () = unassigned, if self.exit && ends.is_empty() => {
-                            eprintln!(
-                                "warning: the group has assigned all partitions to other members"
-                            );
-                            break;
-                        }
-                    }
+                    self.wait_for_event(consumer, &ends, stop, closed.as_mut())
+                        .await?
                 }
             };
 
             match event {
-                ConsumerEvent::Record(record) => print(record, consumer, printer).await?,
-                ConsumerEvent::Revoked(partitions) => {
-                    ends.retain(|partition, _| !partitions.contains(partition))
+                Some(ConsumerEvent::Record(record)) => print(record, consumer, printer).await?,
+                Some(ConsumerEvent::Assigned(partitions)) if self.exit => {
+                    ends.extend(last_stable_offsets(client, partitions).await?);
                 }
-                ConsumerEvent::Assigned(partitions) if self.exit => {
-                    let latest = partitions
-                        .into_iter()
-                        .map(|partition| (partition, Position::Latest))
-                        .collect();
-                    let assigned_ends = client
-                        .find_positions(&latest, Isolation::ReadCommitted)
-                        .await?;
-                    ends.extend(assigned_ends);
+                Some(ConsumerEvent::Assigned(_)) => {}
+                Some(ConsumerEvent::Revoked(partitions)) => {
+                    ends.retain(|partition, _| !partitions.contains(partition));
                 }
-                ConsumerEvent::Assigned(_) => {}
+                None => break,
             }
         }
         Ok(())
     }
+
+    /// Waits for a record or a change of the assignment. Returns `None` if all assigned partitions
+    /// have reached their offsets in `ends`, or if `--exit` finds none assigned. Fails after a
+    /// signal, or if the output is `closed`.
+    async fn wait_for_event(
+        &self,
+        consumer: &mut GroupConsumer,
+        ends: &BTreeMap<TopicPartition, i64>,
+        stop: &StopSignal,
+        closed: Pin<&mut impl Future<Output = ()>>,
+    ) -> Result<Option<ConsumerEvent>, CommandError> {
+        let unassigned = consumer.unassigned();
+        tokio::select! {
+            biased;
+            code = stop.wait() => Err(CommandError::Interrupted(code)),
+            () = closed => Err(io::Error::from(ErrorKind::BrokenPipe).into()),
+            event = consumer.next_until(ends) => Ok(event?),
+            // A member without partitions has no end offsets to reach, so `--exit` would wait
+            // forever.
+            () = unassigned, if self.exit && ends.is_empty() => {
+                eprintln!("warning: the group has assigned all partitions to other members");
+                Ok(None)
+            }
+        }
+    }
+}
+
+async fn last_stable_offsets(
+    client: &Client,
+    partitions: impl IntoIterator<Item = TopicPartition>,
+) -> Result<BTreeMap<TopicPartition, i64>, CommandError> {
+    let latest = partitions
+        .into_iter()
+        .map(|partition| (partition, Position::Latest))
+        .collect();
+    Ok(client
+        .find_positions(&latest, Isolation::ReadCommitted)
+        .await?)
 }
 
 /// Leaves the group, and commits the offsets unless the output has failed. `result` is the outcome

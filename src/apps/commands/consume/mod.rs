@@ -18,7 +18,9 @@ use clap::Args;
 use ottla_base::TopicPartition;
 use ottla_client::signals::StopSignal;
 use ottla_client::time::now_ms;
-use ottla_client::{Client, ConsumerSettings, Isolation, Position, Subscription, Topic, terminal};
+use ottla_client::{
+    Client, ConsumedRecord, ConsumerSettings, Isolation, Position, Subscription, Topic, terminal,
+};
 use ottla_client_operations::lookup::find_topic;
 use ottla_client_operations::records::{self, Bound, OutOfRange, RangeReader, RecordRange};
 use ottla_tasks::run_blocking;
@@ -276,14 +278,11 @@ impl Consume {
         //
         // Look up the high watermarks first. In the opposite order, a record written between the
         // two lookups would put the high watermark above the stop, and cause a false warning.
-        let checked_partitions = if self.exit { &partitions[..] } else { &[] };
-        let high_watermarks = records::offsets(
-            &client,
-            checked_partitions,
-            latest,
-            Isolation::ReadUncommitted,
-        )
-        .await?;
+        let high_watermarks = if self.exit {
+            records::offsets(&client, &partitions, latest, Isolation::ReadUncommitted).await?
+        } else {
+            BTreeMap::new()
+        };
         let range =
             RecordRange::new(&client, &partitions, self.from, until, settings.isolation).await?;
         if let Some(Bound::At(Position::Offset(offset))) = until {
@@ -297,7 +296,7 @@ impl Consume {
         let outage = reader.outage();
         tokio::select! {
             result = self.follow(&mut reader, printer, stop) => result?,
-            topic = self.deleted_topic(&client, outage) => {
+            topic = self.wait_for_deletion(&client, outage) => {
                 return Err(CommandError::Failed(format!("topic {topic} was deleted")));
             }
         }
@@ -311,7 +310,7 @@ impl Consume {
     /// Prints warnings about outages. Returns only if the command reads a single topic and that
     /// topic is deleted, because nothing is left to read. In all other cases it stays pending, so
     /// that the caller's `select!` keeps reading.
-    async fn deleted_topic(
+    async fn wait_for_deletion(
         &self,
         client: &Client,
         outage: watch::Receiver<Option<TopicPartition>>,
@@ -338,16 +337,8 @@ impl Consume {
         while !self.is_limit_reached(printer) {
             check_stop(stop)?;
 
-            let record = match reader.next_ready()? {
-                Some(record) => record,
-                None => {
-                    // Show the buffered output before waiting for more records.
-                    printer.flush()?;
-                    match reader.next().await? {
-                        Some(record) => record,
-                        None => break,
-                    }
-                }
+            let Some(record) = next_record(reader, printer).await? else {
+                break;
             };
 
             let record = printer.decoder.decode(record).await?;
@@ -392,6 +383,20 @@ impl Consume {
 
         Ok(records::select_partitions(&topics, &self.partitions)?)
     }
+}
+
+/// Returns the next record, or `None` at the end of the range. Flushes the output before it waits,
+/// so that the user sees the earlier records meanwhile.
+async fn next_record(
+    reader: &mut RangeReader,
+    printer: &mut RecordPrinter,
+) -> Result<Option<ConsumedRecord>, CommandError> {
+    if let Some(record) = reader.next_ready()? {
+        return Ok(Some(record));
+    }
+
+    printer.flush()?;
+    Ok(reader.next().await?)
 }
 
 /// Checks the offset of `--from` against the partitions. An offset after their end is an error, and

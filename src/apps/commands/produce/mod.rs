@@ -197,18 +197,13 @@ impl Produce {
         let writer = self.open(client.clone(), &config).await?;
         // Check the key in its encoded form, because those bytes determine the partition.
         if self.tombstone {
-            let record = self
-                .encode(&writer, InputRecord::default())
-                .map_err(CommandError::Failed)?;
+            let record = self.tombstone_record(&writer)?;
             let key = record.key.as_deref().unwrap_or_default();
             placement::check_tombstone(&client, self, key).await?;
         }
 
         let writer = Arc::new(writer);
-        let signals = Signals::new()?;
-        for signal in [SIGINT, SIGTERM] {
-            signal_hook::flag::register(signal, writer.is_interrupted.clone())?;
-        }
+        let signals = writer.catch_signals()?;
         if self.transactional {
             writer.producer.begin()?;
         }
@@ -232,17 +227,17 @@ impl Produce {
         result
     }
 
-    /// Loads the schemas and opens the producer.
-    async fn open(
+    fn producer_settings(
         &self,
-        client: Arc<Client>,
+        client: &Client,
         config: &ClientConfig,
-    ) -> Result<Writer, CommandError> {
+    ) -> Result<ProducerSettings, CommandError> {
         let mut settings = ProducerSettings::new(config)?;
         self.producer.apply(&mut settings);
         // Wait for metadata or memory only as long as for other operations, instead of
         // `max.block.ms`.
         settings.max_block = client.settings().api_timeout;
+
         if self.transactional {
             // -1 is `acks=all`.
             if settings.acks != -1 {
@@ -258,6 +253,16 @@ impl Produce {
             settings.transactional_id = None;
         }
 
+        Ok(settings)
+    }
+
+    /// Loads the schemas and opens the producer.
+    async fn open(
+        &self,
+        client: Arc<Client>,
+        config: &ClientConfig,
+    ) -> Result<Writer, CommandError> {
+        let settings = self.producer_settings(&client, config)?;
         let encoders = self.encoding.encoders(&self.topic, config).await?;
 
         let progress = Arc::new(Progress::new(&self.topic));
@@ -287,9 +292,7 @@ impl Produce {
     /// Sends all records of the arguments or of the input.
     async fn write_all(&self, writer: &Writer) -> Result<(), CommandError> {
         if self.tombstone {
-            let record = self
-                .encode(writer, InputRecord::default())
-                .map_err(CommandError::Failed)?;
+            let record = self.tombstone_record(writer)?;
             self.send(writer, record).await;
             Ok(())
         } else if self.values.is_empty() {
@@ -297,6 +300,12 @@ impl Produce {
         } else {
             self.write_values(writer).await
         }
+    }
+
+    /// Returns the record of `--tombstone`: the encoded key without a value.
+    fn tombstone_record(&self, writer: &Writer) -> Result<InputRecord<'_>, CommandError> {
+        self.encode(writer, InputRecord::default())
+            .map_err(CommandError::Failed)
     }
 
     /// Sends a record for each value on the command line.
@@ -463,22 +472,32 @@ impl Produce {
 }
 
 impl Writer {
+    /// Catches the signals that end the command, and lets their handlers set `is_interrupted`.
+    fn catch_signals(&self) -> Result<Signals, CommandError> {
+        let signals = Signals::new()?;
+        for signal in [SIGINT, SIGTERM] {
+            signal_hook::flag::register(signal, self.is_interrupted.clone())?;
+        }
+        Ok(signals)
+    }
+
     /// Returns the result of the command, and ends its transaction. The transaction is committed
     /// only if the input was valid and all records were written.
     async fn finish(&self, input_result: Result<(), CommandError>) -> Result<(), CommandError> {
-        let result = input_result.and_then(|()| self.progress.result());
+        let written = input_result.and_then(|()| self.progress.result());
         if !self.is_transactional {
-            return result;
+            return written;
         }
 
-        let result = match result {
-            Ok(()) => self.producer.commit().await.map_err(CommandError::from),
-            error => error,
-        };
-        if result.is_err() {
+        if let Err(error) = written {
             self.abort().await;
+            return Err(error);
         }
-        result
+        if let Err(error) = self.producer.commit().await {
+            self.abort().await;
+            return Err(error.into());
+        }
+        Ok(())
     }
 
     /// Aborts the transaction, and counts its records as failed.

@@ -80,10 +80,7 @@ impl Top {
 
     /// Updates the view until the user quits.
     async fn show(&self, client: &Client) -> Result<(), CommandError> {
-        let mut screen = Screen::open()?;
-        let mut history = History::default();
-        let mut order = Order::default();
-        let mut problem = None;
+        let mut dashboard = Dashboard::open()?;
         let mut ticks = interval(self.interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
 
@@ -94,47 +91,69 @@ impl Top {
             });
 
             // Handle keys while the measurement is pending, without starting it again.
-            let mut is_measured = false;
-            while !is_measured {
-                tokio::select! {
-                    result = &mut measurement => {
-                        match result {
-                            Ok(measurement) => {
-                                history.add(measurement);
-                                problem = None;
-                            }
-                            // The previous figures stay on the screen, below the error.
-                            Err(error) => problem = Some(error),
-                        }
-                        is_measured = true;
-                    }
-                    event = screen.event() => match event {
-                        Event::Quit => return Ok(()),
-                        Event::Resized => {}
-                        Event::SortTopics(step) => order.move_topics(step),
-                        Event::SortGroups(step) => order.move_groups(step),
-                    }
+            let result = loop {
+                let event = tokio::select! {
+                    result = &mut measurement => break result,
+                    event = dashboard.screen.event() => event,
+                };
+                match event {
+                    Event::Quit => return Ok(()),
+                    Event::Resized => {}
+                    Event::SortTopics(step) => dashboard.order.move_topics(step),
+                    Event::SortGroups(step) => dashboard.order.move_groups(step),
                 }
-                draw(&mut screen, &history, order, problem.as_ref())?;
-            }
+                dashboard.draw()?;
+            };
+
+            dashboard.update(result);
+            dashboard.draw()?;
         }
     }
 }
 
-/// Draws the latest view. If the last measurement has failed, its error replaces the title line.
-fn draw(
-    screen: &mut Screen,
-    history: &History,
+/// The screen of the interactive mode, and the data that it shows.
+struct Dashboard {
+    screen: Screen,
+    history: History,
     order: Order,
-    problem: Option<&ClientError>,
-) -> Result<(), CommandError> {
-    let (width, height) = screen::size();
-    let mut lines = history.view(order).lines(order, width, height);
-    if let (Some(problem), Some(status)) = (problem, lines.first_mut()) {
-        *status = screen::fit(&format!("No update: {problem}"), width);
+    /// The error of the last measurement, if it has failed.
+    error: Option<ClientError>,
+}
+
+impl Dashboard {
+    fn open() -> Result<Self, CommandError> {
+        Ok(Self {
+            screen: Screen::open()?,
+            history: History::default(),
+            order: Order::default(),
+            error: None,
+        })
     }
 
-    Ok(screen.draw(&lines)?)
+    /// Records the result of a measurement. After an error, the previous figures stay.
+    fn update(&mut self, result: Result<Measurement, ClientError>) {
+        match result {
+            Ok(measurement) => {
+                self.history.add(measurement);
+                self.error = None;
+            }
+            Err(error) => self.error = Some(error),
+        }
+    }
+
+    /// Draws the latest view. If the last measurement has failed, its error replaces the title.
+    fn draw(&mut self) -> Result<(), CommandError> {
+        let (width, height) = screen::size();
+        let mut lines = self
+            .history
+            .view(self.order)
+            .lines(self.order, width, height);
+        if let (Some(error), Some(title)) = (&self.error, lines.first_mut()) {
+            *title = screen::fit(&format!("No update: {error}"), width);
+        }
+
+        Ok(self.screen.draw(&lines)?)
+    }
 }
 
 /// The measurements of the last [`TREND_PERIOD`].

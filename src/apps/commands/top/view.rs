@@ -15,18 +15,34 @@ use serde::Serialize;
 use super::screen::fit;
 use crate::output::{Table, count, or_dash};
 
-const TOPIC_COLUMNS: &[&str] = &["TOPIC", "PARTITIONS", "RECORDS/S", "BYTES/S", "SIZE"];
-const GROUP_COLUMNS: &[&str] = &["GROUP", "STATE", "LAG", "TREND/S"];
 /// Number of tables: brokers, topics and groups.
 const TABLES: usize = 3;
 const KEYS: &str = "left/right: sort topics   up/down: sort groups   q: quit";
 
-/// Columns by which topics and groups are sorted, as indexes into [`TOPIC_COLUMNS`] and
-/// [`GROUP_COLUMNS`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Columns by which topics and groups are sorted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Order {
-    topics: usize,
-    groups: usize,
+    topics: TopicColumn,
+    groups: GroupColumn,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum TopicColumn {
+    Name,
+    Partitions,
+    #[default]
+    RecordRate,
+    ByteRate,
+    Size,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum GroupColumn {
+    Name,
+    State,
+    #[default]
+    Lag,
+    Trend,
 }
 
 /// The rows of the three tables.
@@ -67,29 +83,59 @@ struct Group {
     lag_change_per_second: Option<i64>,
 }
 
-impl Default for Order {
-    /// Sorts topics by `RECORDS/S` and groups by `LAG`.
-    fn default() -> Self {
-        Self {
-            topics: 2,
-            groups: 2,
+impl TopicColumn {
+    /// The columns from left to right.
+    const ALL: [Self; 5] = [
+        Self::Name,
+        Self::Partitions,
+        Self::RecordRate,
+        Self::ByteRate,
+        Self::Size,
+    ];
+
+    fn heading(self) -> &'static str {
+        match self {
+            Self::Name => "TOPIC",
+            Self::Partitions => "PARTITIONS",
+            Self::RecordRate => "RECORDS/S",
+            Self::ByteRate => "BYTES/S",
+            Self::Size => "SIZE",
+        }
+    }
+}
+
+impl GroupColumn {
+    /// The columns from left to right.
+    const ALL: [Self; 4] = [Self::Name, Self::State, Self::Lag, Self::Trend];
+
+    fn heading(self) -> &'static str {
+        match self {
+            Self::Name => "GROUP",
+            Self::State => "STATE",
+            Self::Lag => "LAG",
+            Self::Trend => "TREND/S",
         }
     }
 }
 
 impl Order {
     pub fn move_topics(&mut self, step: isize) {
-        self.topics = moved(self.topics, step, TOPIC_COLUMNS.len());
+        self.topics = neighbor(&TopicColumn::ALL, self.topics, step);
     }
 
     pub fn move_groups(&mut self, step: isize) {
-        self.groups = moved(self.groups, step, GROUP_COLUMNS.len());
+        self.groups = neighbor(&GroupColumn::ALL, self.groups, step);
     }
 }
 
-/// Moves the index of a column by `step`, and wraps around at both ends.
-fn moved(column: usize, step: isize, columns: usize) -> usize {
-    (column as isize + step).rem_euclid(columns as isize) as usize
+/// Returns the column that is `step` places to the right of `current`. Wraps around at both ends.
+fn neighbor<C: Copy + PartialEq>(columns: &[C], current: C, step: isize) -> C {
+    let index = columns
+        .iter()
+        .position(|column| *column == current)
+        .unwrap_or(0);
+    let moved = (index as isize + step).rem_euclid(columns.len() as isize);
+    columns.get(moved as usize).copied().unwrap_or(current)
 }
 
 impl View {
@@ -101,12 +147,10 @@ impl View {
         order: Order,
     ) -> Self {
         let mut topics = topic_rows(last, previous);
-        let topic_column = TOPIC_COLUMNS.get(order.topics).copied();
-        topics.sort_by(|a, b| a.compare(b, topic_column));
+        topics.sort_by(|a, b| a.compare(b, order.topics));
 
         let mut groups = group_rows(last, first);
-        let group_column = GROUP_COLUMNS.get(order.groups).copied();
-        groups.sort_by(|a, b| a.compare(b, group_column));
+        groups.sort_by(|a, b| a.compare(b, order.groups));
 
         Self {
             brokers: broker_rows(last, previous),
@@ -140,16 +184,20 @@ impl View {
             .column("SIZE", |broker| size(broker.size_bytes))
             .column("BYTES/S", |broker| bytes(broker.written_bytes_per_second));
         let topics = Table::new(&self.topics)
-            .column("TOPIC", |topic| &topic.topic)
-            .column("PARTITIONS", |topic| topic.partitions)
-            .column("RECORDS/S", |topic| or_dash(topic.records_per_second))
-            .column("BYTES/S", |topic| bytes(topic.bytes_per_second))
-            .column("SIZE", |topic| size(topic.size_bytes));
+            .column(TopicColumn::Name.heading(), |topic| &topic.topic)
+            .column(TopicColumn::Partitions.heading(), |topic| topic.partitions)
+            .column(TopicColumn::RecordRate.heading(), |topic| {
+                or_dash(topic.records_per_second)
+            })
+            .column(TopicColumn::ByteRate.heading(), |topic| {
+                bytes(topic.bytes_per_second)
+            })
+            .column(TopicColumn::Size.heading(), |topic| size(topic.size_bytes));
         let groups = Table::new(&self.groups)
-            .column("GROUP", |group| &group.group)
-            .column("STATE", |group| group.state)
-            .column("LAG", |group| or_dash(group.lag))
-            .column("TREND/S", |group| {
+            .column(GroupColumn::Name.heading(), |group| &group.group)
+            .column(GroupColumn::State.heading(), |group| group.state)
+            .column(GroupColumn::Lag.heading(), |group| or_dash(group.lag))
+            .column(GroupColumn::Trend.heading(), |group| {
                 or_dash(group.lag_change_per_second.map(trend))
             });
 
@@ -170,29 +218,37 @@ impl View {
         // Reserve a blank line and a heading for each table.
         let rows = height.saturating_sub(lines.len() + 2 * TABLES);
         let needed_rows = [self.brokers.len(), self.topics.len(), self.groups.len()];
-        let shown_rows = share(needed_rows, rows);
-        let sort_columns = [
-            None,
-            TOPIC_COLUMNS.get(order.topics),
-            GROUP_COLUMNS.get(order.groups),
-        ];
+        let [shown_brokers, shown_topics, shown_groups] = share(needed_rows, rows);
 
-        for ((table, shown), sort_column) in self.tables().iter().zip(shown_rows).zip(sort_columns)
-        {
-            let mut text = table.iter().map(|line| fit(line, width));
-            let heading = text.next().unwrap_or_default();
-            let heading = match sort_column {
-                Some(column) => heading.replacen(column, &format!("\x1b[4m{column}\x1b[24m"), 1),
-                None => heading,
-            };
-            lines.extend([String::new(), format!("\x1b[1m{heading}\x1b[0m")]);
-            lines.extend(text.take(shown));
-        }
+        let [brokers, topics, groups] = self.tables();
+        let topic_heading = Some(order.topics.heading());
+        let group_heading = Some(order.groups.heading());
+        lines.extend(screen_lines(&brokers, shown_brokers, None, width));
+        lines.extend(screen_lines(&topics, shown_topics, topic_heading, width));
+        lines.extend(screen_lines(&groups, shown_groups, group_heading, width));
 
         // On a very small screen, even the headings do not fit.
         lines.truncate(height);
         lines
     }
+}
+
+/// Returns a blank line, the bold heading and the first `rows` rows of a table, cut to `width`.
+fn screen_lines(
+    table: &[String],
+    rows: usize,
+    underlined: Option<&str>,
+    width: usize,
+) -> Vec<String> {
+    let mut fitted = table.iter().map(|line| fit(line, width));
+    let mut heading = fitted.next().unwrap_or_default();
+    if let Some(column) = underlined {
+        heading = heading.replacen(column, &format!("\x1b[4m{column}\x1b[24m"), 1);
+    }
+
+    let mut lines = vec![String::new(), format!("\x1b[1m{heading}\x1b[0m")];
+    lines.extend(fitted.take(rows));
+    lines
 }
 
 fn broker_rows(last: &Measurement, previous: &Measurement) -> Vec<Broker> {
@@ -277,13 +333,13 @@ fn rate(change: i64, from: &Measurement, to: &Measurement) -> Option<i64> {
 
 impl Topic {
     /// Compares by a column: names in ascending order, numbers in descending order.
-    fn compare(&self, other: &Self, column: Option<&str>) -> Ordering {
+    fn compare(&self, other: &Self, column: TopicColumn) -> Ordering {
         let by_column = match column {
-            Some("PARTITIONS") => other.partitions.cmp(&self.partitions),
-            Some("RECORDS/S") => other.records_per_second.cmp(&self.records_per_second),
-            Some("BYTES/S") => other.bytes_per_second.cmp(&self.bytes_per_second),
-            Some("SIZE") => other.size_bytes.cmp(&self.size_bytes),
-            _ => Ordering::Equal,
+            TopicColumn::Name => Ordering::Equal,
+            TopicColumn::Partitions => other.partitions.cmp(&self.partitions),
+            TopicColumn::RecordRate => other.records_per_second.cmp(&self.records_per_second),
+            TopicColumn::ByteRate => other.bytes_per_second.cmp(&self.bytes_per_second),
+            TopicColumn::Size => other.size_bytes.cmp(&self.size_bytes),
         };
         by_column.then_with(|| self.topic.cmp(&other.topic))
     }
@@ -291,12 +347,12 @@ impl Topic {
 
 impl Group {
     /// Compares by a column: names and states in ascending order, numbers in descending order.
-    fn compare(&self, other: &Self, column: Option<&str>) -> Ordering {
+    fn compare(&self, other: &Self, column: GroupColumn) -> Ordering {
         let by_column = match column {
-            Some("STATE") => self.state.cmp(other.state),
-            Some("LAG") => other.lag.cmp(&self.lag),
-            Some("TREND/S") => other.lag_change_per_second.cmp(&self.lag_change_per_second),
-            _ => Ordering::Equal,
+            GroupColumn::Name => Ordering::Equal,
+            GroupColumn::State => self.state.cmp(other.state),
+            GroupColumn::Lag => other.lag.cmp(&self.lag),
+            GroupColumn::Trend => other.lag_change_per_second.cmp(&self.lag_change_per_second),
         };
         by_column.then_with(|| self.group.cmp(&other.group))
     }

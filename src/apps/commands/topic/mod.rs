@@ -151,6 +151,16 @@ struct Created<'a> {
     created: bool,
 }
 
+/// The ways in which `create` succeeds for a topic.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Creation {
+    Done,
+    /// A dry run has found no problem.
+    Possible,
+    /// The topic exists, which `--if-not-exists` allows.
+    Unnecessary,
+}
+
 #[derive(Serialize)]
 struct Altered {
     topic: String,
@@ -255,23 +265,8 @@ impl Create {
         let mut failures = Vec::new();
 
         for name in &self.names {
-            let topic = NewTopic {
-                name: name.clone(),
-                partitions: self.partitions,
-                replication_factor: self.replication_factor,
-                assignment: Vec::new(),
-                configs: self.configs.iter().cloned().collect(),
-            };
-
-            let (line, is_created) = match client.create_topic(&topic, self.dry_run).await {
-                Ok(()) if self.dry_run => (format!("{name} can be created"), false),
-                Ok(()) => (format!("created {name}"), true),
-                Err(error)
-                    if error.code() == Some(ErrorCode::TopicAlreadyExists)
-                        && self.if_not_exists =>
-                {
-                    (format!("{name} exists"), false)
-                }
+            let creation = match self.create_topic(client, name).await {
+                Ok(creation) => creation,
                 Err(ClientError::Api(error)) => {
                     let keys = self.configs.iter().map(|(key, _)| key);
                     let suggestion = suggestion(ResourceKind::Topic, keys, &error.message);
@@ -282,17 +277,45 @@ impl Create {
             };
 
             if output.is_table() {
-                println!("{line}");
+                println!("{}", creation.describe(name));
             }
             created.push(Created {
                 topic: name,
-                created: is_created,
+                created: creation == Creation::Done,
             });
         }
 
         // The loop has already printed the lines of the table format.
         output.print(&created, || ())?;
         fail_if_any(&failures)
+    }
+
+    async fn create_topic(&self, client: &Client, name: &str) -> Result<Creation, ClientError> {
+        let topic = NewTopic {
+            name: name.to_owned(),
+            partitions: self.partitions,
+            replication_factor: self.replication_factor,
+            assignment: Vec::new(),
+            configs: self.configs.iter().cloned().collect(),
+        };
+
+        let exists = |error: &ClientError| error.code() == Some(ErrorCode::TopicAlreadyExists);
+        match client.create_topic(&topic, self.dry_run).await {
+            Ok(()) if self.dry_run => Ok(Creation::Possible),
+            Ok(()) => Ok(Creation::Done),
+            Err(error) if self.if_not_exists && exists(&error) => Ok(Creation::Unnecessary),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl Creation {
+    fn describe(self, name: &str) -> String {
+        match self {
+            Self::Done => format!("created {name}"),
+            Self::Possible => format!("{name} can be created"),
+            Self::Unnecessary => format!("{name} exists"),
+        }
     }
 }
 
@@ -305,12 +328,7 @@ impl Alter {
         }
 
         let dry_run = self.confirm.is_dry_run();
-        let sets = self
-            .configs
-            .into_iter()
-            .map(|(key, value)| (key, Some(value)));
-        let resets = self.reset.into_iter().map(|key| (key, None));
-        let configs: Vec<(String, Option<String>)> = sets.chain(resets).collect();
+        let configs = self.config_changes();
         if configs.is_empty() && self.partitions.is_none() {
             let message = "nothing to change: use --partitions, --replication-factor, \
                            --topic-config or --reset";
@@ -327,14 +345,7 @@ impl Alter {
         }
 
         if let Some(total) = self.partitions {
-            let change = NewPartitions {
-                topic: self.name.clone(),
-                total,
-                assignment: Vec::new(),
-            };
-            let results = client.add_partitions(&[change], dry_run).await?;
-            let (_, failures) = split_results(results);
-            fail_if_any(&failures)?;
+            self.add_partitions(client, total).await?;
         }
         if !configs.is_empty() && !dry_run {
             let validate_only = false;
@@ -349,6 +360,31 @@ impl Alter {
             configs: configs.into_iter().collect(),
         };
         output.print(&altered, || altered.print(dry_run))
+    }
+
+    /// Returns the configs to set with their values, and the configs to reset with `None`.
+    fn config_changes(&self) -> Vec<(String, Option<String>)> {
+        let sets = self
+            .configs
+            .iter()
+            .map(|(key, value)| (key.clone(), Some(value.clone())));
+        let resets = self.reset.iter().map(|key| (key.clone(), None));
+        sets.chain(resets).collect()
+    }
+
+    /// Adds partitions until the topic has `total`. A dry run only validates the change.
+    async fn add_partitions(&self, client: &Client, total: i32) -> Result<(), CommandError> {
+        let change = NewPartitions {
+            topic: self.name.clone(),
+            total,
+            assignment: Vec::new(),
+        };
+        let results = client
+            .add_partitions(&[change], self.confirm.is_dry_run())
+            .await?;
+
+        let (_, failures) = split_results(results);
+        fail_if_any(&failures)
     }
 
     /// Requests the new replication factor from the balancer, Ottla's component that moves

@@ -128,7 +128,7 @@ async fn check_topic(
     // Brokers keep copying and deleting segments during the comparison. A segment that was copied
     // after the metadata was read would look orphaned, and a deleted segment would look missing.
     // Ignore all segments that have new metadata records.
-    let changed_segments = metadata.changes().await?;
+    let changed_segments = metadata.read_changes().await?;
     comparison.ignore(&changed_segments);
 
     let without_metadata = match live {
@@ -193,7 +193,7 @@ async fn partitions_without_metadata(
     // - A broker advances the log start offset before it deletes a remote segment. A log start
     //   offset that is read after the catalog is therefore past the segments deleted from it.
     let local_starts = list_offsets(OffsetSpec::EarliestLocal).await;
-    let catalog = metadata.current().await?;
+    let catalog = metadata.refresh().await?;
     let log_starts = list_offsets(OffsetSpec::Earliest).await;
 
     let mut partitions = Vec::new();

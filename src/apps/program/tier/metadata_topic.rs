@@ -12,7 +12,8 @@ use ottla_base::ids::REMOTE_LOG_METADATA_TOPIC as TOPIC;
 use ottla_base::{ErrorCode, TopicPartition, Uuid};
 use ottla_client::producer::{Completed, Record, TopicWriter};
 use ottla_client::{
-    Client, Consumer, ConsumerSettings, Isolation, Position, Producer, ProducerSettings,
+    Client, ConsumedRecord, Consumer, ConsumerSettings, Isolation, Position, Producer,
+    ProducerSettings,
 };
 use ottla_commands::CommandError;
 use ottla_config::ClientConfig;
@@ -51,13 +52,13 @@ impl MetadataReader {
     }
 
     /// Reads the new records, and returns the updated catalog.
-    pub async fn current(&mut self) -> Result<&Catalog, CommandError> {
+    pub async fn refresh(&mut self) -> Result<&Catalog, CommandError> {
         self.catch_up(|_segment_id| {}).await?;
         Ok(&self.catalog)
     }
 
     /// Reads the new records, and returns the ids of their segments.
-    pub async fn changes(&mut self) -> Result<HashSet<Uuid>, CommandError> {
+    pub async fn read_changes(&mut self) -> Result<HashSet<Uuid>, CommandError> {
         let mut changed = HashSet::new();
         self.catch_up(|id| changed.extend([id])).await?;
         Ok(changed)
@@ -88,18 +89,7 @@ impl MetadataReader {
             .await?;
         let mut consumer = self.consumer_until(&end_offsets)?;
 
-        let request_timeout = self.client.settings().request_timeout;
-        let stalled =
-            |_| CommandError::Failed(format!("{TOPIC} cannot be read: a leader does not respond"));
-        loop {
-            // The consumer retries an unreachable leader forever, so each wait needs a limit.
-            let fetched = timeout(request_timeout, consumer.next())
-                .await
-                .map_err(stalled)?;
-            let Some(next) = fetched? else {
-                break;
-            };
-
+        while let Some(next) = self.next_record(&mut consumer).await? {
             let value = next.record.value.unwrap_or_default();
             if let Some(segment_id) = self.catalog.apply(&value) {
                 on_change(segment_id);
@@ -108,6 +98,21 @@ impl MetadataReader {
 
         self.end_offsets = end_offsets;
         Ok(())
+    }
+
+    /// Returns the next record, or `None` at the end offsets. The wait is limited, because the
+    /// consumer retries an unreachable leader forever.
+    async fn next_record(
+        &self,
+        consumer: &mut Consumer,
+    ) -> Result<Option<ConsumedRecord>, CommandError> {
+        let request_timeout = self.client.settings().request_timeout;
+        match timeout(request_timeout, consumer.next()).await {
+            Ok(record) => Ok(record?),
+            Err(_) => Err(CommandError::Failed(format!(
+                "{TOPIC} cannot be read: a leader does not respond"
+            ))),
+        }
     }
 
     /// Returns a consumer of the unread records before `end_offsets`.

@@ -127,50 +127,47 @@ impl Restore {
             let sources = self.sources(&store, None).await?;
             return print_topics(&sources, output);
         };
-        let new_name = self.new_name.as_ref().unwrap_or(name);
 
-        let client = if self.dry_run {
-            None
-        } else {
-            Some(Arc::new(connection.connect().await?))
-        };
-        let unfinished = match &client {
-            Some(client) => unfinished_restore(client, new_name).await?,
-            None => None,
-        };
+        if self.dry_run {
+            return self.preview(&store, name, output).await;
+        }
+        let client = Arc::new(connection.connect().await?);
+        self.restore(client, store, name, output).await
+    }
+
+    /// Prints the plan of a restore. Fails if the restore would be incomplete.
+    async fn preview(
+        &self,
+        store: &RemoteStore,
+        name: &str,
+        output: Output,
+    ) -> Result<(), CommandError> {
+        let (source, listing) = self.only_source(store, name, None, output).await?;
+        let (plan, mut problems) = plan_restore(store, &source, listing).await?;
+        print_plan(&plan, output)?;
+
+        problems.extend(gaps(&plan, |partition| plan.offsets(partition)));
+        fail_if_any(&problems)
+    }
+
+    /// Restores the source with this name, or continues an interrupted restore of it.
+    async fn restore(
+        &self,
+        client: Arc<Client>,
+        store: RemoteStore,
+        name: &str,
+        output: Output,
+    ) -> Result<(), CommandError> {
+        let new_name = self.new_name.as_deref().unwrap_or(name);
+        let unfinished = unfinished_restore(&client, new_name).await?;
 
         // An interrupted restore has already copied segments for its target, which by default has
         // the name of the source. Exclude the target, or the store would seem to have two sources
         // with this name.
         let target_id = unfinished.as_ref().map(|target| target.topic.id);
-        let sources = self.sources(&store, target_id).await?;
-        let (source, listing) = match <[_; 1]>::try_from(sources) {
-            Ok([only]) => only,
-            Err(several) => {
-                print_topics(&several, output)?;
-                return Err(CommandError::Usage(format!(
-                    "{store} has several topics named {name}. Select one with --id"
-                )));
-            }
-        };
-
-        let mut problems = Vec::new();
-        if listing.is_incomplete {
-            problems.push(
-                "the source lacks segments, because its own restore was interrupted".to_owned(),
-            );
-        }
-        let plan = store.plan_restore(&source, listing).await.map_err(failed)?;
-        for error in &plan.unusable {
-            problems.push(format!("skipped a segment: {error}"));
-        }
+        let (source, listing) = self.only_source(&store, name, target_id, output).await?;
+        let (plan, mut problems) = plan_restore(&store, &source, listing).await?;
         print_plan(&plan, output)?;
-
-        // A dry run ends here.
-        let Some(client) = client else {
-            problems.extend(gaps(&plan, |partition| plan.offsets(partition)));
-            return fail_if_any(&problems);
-        };
 
         let TargetTopic { topic, is_copying } = match unfinished {
             Some(target) => target,
@@ -211,6 +208,27 @@ impl Restore {
              retention.ms and local.retention.ms."
         );
         fail_if_any(&problems)
+    }
+
+    /// Returns the one selected topic other than `target`. If there are several, lists them and
+    /// fails.
+    async fn only_source(
+        &self,
+        store: &RemoteStore,
+        name: &str,
+        target: Option<Uuid>,
+        output: Output,
+    ) -> Result<(StoredTopic, Listing), CommandError> {
+        let sources = self.sources(store, target).await?;
+        match <[_; 1]>::try_from(sources) {
+            Ok([only]) => Ok(only),
+            Err(several) => {
+                print_topics(&several, output)?;
+                Err(CommandError::Usage(format!(
+                    "{store} has several topics named {name}. Select one with --id"
+                )))
+            }
+        }
     }
 
     /// Returns the selected topics that have segments, except `target`. Fails if there is none.
@@ -326,6 +344,25 @@ impl Restore {
             }
         }
     }
+}
+
+/// Returns the plan for a source, and a message for each reason why the plan lacks segments.
+async fn plan_restore(
+    store: &RemoteStore,
+    source: &StoredTopic,
+    listing: Listing,
+) -> Result<(RestorePlan, Vec<String>), CommandError> {
+    let mut problems = Vec::new();
+    if listing.is_incomplete {
+        problems
+            .push("the source lacks segments, because its own restore was interrupted".to_owned());
+    }
+
+    let plan = store.plan_restore(source, listing).await.map_err(failed)?;
+    for error in &plan.unusable {
+        problems.push(format!("skipped a segment: {error}"));
+    }
+    Ok((plan, problems))
 }
 
 async fn find_topic(client: &Client, name: &str) -> Result<Option<Topic>, CommandError> {
@@ -470,7 +507,7 @@ impl RestoreJob {
 
         // Step 2.
         let mut problems = self.copy(&metadata, is_copying, concurrency).await?;
-        let catalog = metadata.current().await?;
+        let catalog = metadata.refresh().await?;
         let gaps = gaps(&self.plan, |partition| {
             catalog.offsets(self.topic.id, partition)
         });
@@ -486,19 +523,32 @@ impl RestoreJob {
             let Some(end_offset) = catalog.restored_end(self.topic.id, index) else {
                 return Err(self.source_mismatch());
             };
-            self.wait_for_replicas(&partition, end_offset, has_gaps)
+            self.finish_partition(&partition, end_offset, has_gaps)
                 .await?;
-
-            // The abort markers must reach all replicas too.
-            let has_aborted = self.abort_transactions(&partition).await?;
-            if has_aborted {
-                self.wait_for_replicas(&partition, end_offset, has_gaps)
-                    .await?;
-            }
         }
 
         self.remove_config(CLOSED).await?;
         Ok(problems)
+    }
+
+    /// Waits until the replicas continue after the restored segments, and aborts the open
+    /// transactions.
+    async fn finish_partition(
+        &self,
+        partition: &TopicPartition,
+        end_offset: i64,
+        has_gaps: bool,
+    ) -> Result<(), CommandError> {
+        self.wait_for_replicas(partition, end_offset, has_gaps)
+            .await?;
+
+        // The abort markers must reach all replicas too.
+        let has_aborted = self.abort_transactions(partition).await?;
+        if has_aborted {
+            self.wait_for_replicas(partition, end_offset, has_gaps)
+                .await?;
+        }
+        Ok(())
     }
 
     /// Waits until the leaders of the new topic have created the metadata topic.
@@ -506,8 +556,8 @@ impl RestoreJob {
         &self,
         metadata: &mut MetadataReader,
     ) -> Result<(), CommandError> {
-        let is_created = async || {
-            metadata.current().await?;
+        let poll = async || {
+            metadata.refresh().await?;
             if metadata.partitions() > 0 {
                 return Ok(Some(()));
             }
@@ -515,7 +565,7 @@ impl RestoreJob {
             self.check_brokers().await?;
             Ok(None)
         };
-        wait_for("__remote_log_metadata is created", is_created).await
+        wait_for("__remote_log_metadata is created", poll).await
     }
 
     /// Returns whether the partitions, leader epochs and segments of the target fit the plan. They
@@ -540,14 +590,6 @@ impl RestoreJob {
     }
 
     /// Copies the segments. Returns a message for each segment that was deleted before its copy.
-    ///
-    /// The newest segments are copied first. If the source still belongs to a running cluster, its
-    /// retention deletes the oldest segments meanwhile. In this order, the target then only starts
-    /// at a later offset, instead of having a gap in the middle.
-    ///
-    /// If `is_copying` is false, an earlier attempt has finished step 2, and no segment is added to
-    /// the metadata. Recorded segments whose objects are missing are still copied again, because
-    /// that attempt may have written them to the wrong store.
     async fn copy(
         &self,
         metadata: &MetadataReader,
@@ -565,27 +607,59 @@ impl RestoreJob {
 
         let listing = self.store.listing(target).await.map_err(failed)?;
         let writer = MetadataWriter::open(self.client.clone()).await?;
+        let segments = self.segments_to_copy(metadata, &listing, is_copying);
+        let skipped = self
+            .copy_segments(segments, &writer, metadata.partitions(), concurrency)
+            .await?;
+
+        self.store
+            .set_incomplete(target, false)
+            .await
+            .map_err(failed)?;
+        Ok(skipped)
+    }
+
+    /// Returns the segments that the target lacks, the newest first. `listing` has its objects.
+    ///
+    /// If the source still belongs to a running cluster, its retention deletes the oldest segments
+    /// during the restore. In this order, the target then only starts at a later offset, instead of
+    /// having a gap in the middle.
+    ///
+    /// If `is_copying` is false, an earlier attempt has finished step 2, and no segment is added to
+    /// the metadata. Recorded segments whose objects are missing are still copied again, because
+    /// that attempt may have written them to the wrong store.
+    fn segments_to_copy(
+        &self,
+        metadata: &MetadataReader,
+        listing: &Listing,
+        is_copying: bool,
+    ) -> Vec<&SourceSegment> {
         let needs_copy = |segment: &&SourceSegment| {
-            if segment.is_restored(target.id, &metadata.catalog) {
-                !segment.is_stored(target.id, &listing)
+            if segment.is_restored(self.target.id, &metadata.catalog) {
+                !segment.is_stored(self.target.id, listing)
             } else {
                 is_copying
             }
         };
-        let segments: Vec<_> = self
-            .plan
-            .partitions
-            .values()
-            .flatten()
-            .rev()
-            .filter(needs_copy)
-            .collect();
 
+        let newest_first = self.plan.partitions.values().flatten().rev();
+        newest_first.filter(needs_copy).collect()
+    }
+
+    /// Copies up to `concurrency` segments at a time, and reports the progress. Returns a message
+    /// for each segment that the source no longer has.
+    async fn copy_segments(
+        &self,
+        segments: Vec<&SourceSegment>,
+        writer: &MetadataWriter,
+        metadata_partitions: usize,
+        concurrency: usize,
+    ) -> Result<Vec<String>, CommandError> {
         let mut remaining = segments.len();
         let mut reported_at = Instant::now();
         let mut skipped = Vec::new();
         let mut copies = stream::iter(segments)
-            .map(|segment| self.copy_segment(segment, &writer, metadata.partitions()))
+            .map(|segment| self.copy_segment(segment, writer, metadata_partitions))
             .buffer_unordered(concurrency);
         while let Some(outcome) = copies.next().await {
             if let Some(message) = outcome? {
@@ -599,10 +673,6 @@ impl RestoreJob {
             }
         }
 
-        self.store
-            .set_incomplete(target, false)
-            .await
-            .map_err(failed)?;
         Ok(skipped)
     }
 
@@ -653,7 +723,7 @@ impl RestoreJob {
         has_gaps: bool,
     ) -> Result<(), CommandError> {
         let mut checked_at = Instant::now();
-        let has_moved = async || {
+        let poll = async || {
             if !has_gaps && checked_at.elapsed() > BROKER_ERROR_DELAY {
                 self.check_brokers().await?;
                 checked_at = Instant::now();
@@ -673,7 +743,7 @@ impl RestoreJob {
         };
 
         let goal = format!("the replicas of {partition} have reached offset {end}");
-        wait_for(&goal, has_moved).await
+        wait_for(&goal, poll).await
     }
 
     /// Returns the log end offset of each replica of the partition.
