@@ -25,18 +25,23 @@ const TOPICS_SHOWN: usize = 5;
 pub fn report(log_dirs: &[PathBuf]) -> String {
     let mut report = String::new();
     for dir in log_dirs {
-        let Ok(space) = disk_space(dir) else { continue };
-        let free = if !space.has_free_inodes {
-            "no inodes free".to_owned()
-        } else if space.usable_bytes < FULL_BELOW_BYTES {
-            format!("{} bytes free", space.usable_bytes)
-        } else {
-            continue;
-        };
-
-        report.push_str(&describe(dir, &mount_of(dir), &free));
+        if let Some(free) = shortage(dir) {
+            report.push_str(&describe(dir, &mount_of(dir), &free));
+        }
     }
     report
+}
+
+/// Describes the space that is left for `dir`, if its file system is full.
+fn shortage(dir: &Path) -> Option<String> {
+    let space = disk_space(dir).ok()?;
+    if !space.has_free_inodes {
+        Some("no inodes free".to_owned())
+    } else if space.usable_bytes < FULL_BELOW_BYTES {
+        Some(format!("{} bytes free", space.usable_bytes))
+    } else {
+        None
+    }
 }
 
 /// Tells the operator which files in the log directory `dir` can be deleted.
@@ -89,6 +94,21 @@ struct Usage {
     largest_partition_bytes: u64,
 }
 
+impl Usage {
+    /// Adds the inactive segments of a partition, oldest first.
+    fn add_partition(&mut self, segments: &[SegmentFile]) {
+        let bytes: u64 = segments.iter().map(|segment| segment.disk_bytes).sum();
+        self.bytes += bytes;
+
+        if bytes >= self.largest_partition_bytes
+            && let Some(oldest) = segments.first()
+        {
+            self.largest_partition_bytes = bytes;
+            self.oldest_segment.clone_from(&oldest.path);
+        }
+    }
+}
+
 /// The `.log` file of a segment. Ordered by base offset.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct SegmentFile {
@@ -102,35 +122,33 @@ struct SegmentFile {
 fn old_segments(dir: &Path) -> Vec<(String, Usage)> {
     let mut topics: BTreeMap<String, Usage> = BTreeMap::new();
     for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
-        let name = entry.file_name();
-        let Some(PartitionDirName::Current(partition)) =
-            name.to_str().and_then(PartitionDirName::parse)
-        else {
+        let Some(topic) = user_topic_of(&entry) else {
             continue;
         };
-        if partition.topic.starts_with("__") {
-            continue;
-        }
 
         let mut segments = segments(&entry.path());
         // The last segment is the active one.
         segments.pop();
-        let Some(oldest) = segments.first() else {
-            continue;
-        };
-
-        let bytes: u64 = segments.iter().map(|segment| segment.disk_bytes).sum();
-        let usage = topics.entry(partition.topic.to_string()).or_default();
-        usage.bytes += bytes;
-        if bytes >= usage.largest_partition_bytes {
-            usage.largest_partition_bytes = bytes;
-            usage.oldest_segment.clone_from(&oldest.path);
+        if !segments.is_empty() {
+            topics.entry(topic).or_default().add_partition(&segments);
         }
     }
 
     let mut topics: Vec<_> = topics.into_iter().collect();
     topics.sort_by_key(|(_, usage)| std::cmp::Reverse(usage.bytes));
     topics
+}
+
+/// Returns the topic if `entry` is the current directory of a partition, and the topic is not
+/// internal.
+fn user_topic_of(entry: &fs::DirEntry) -> Option<String> {
+    let name = entry.file_name();
+    match PartitionDirName::parse(name.to_str()?)? {
+        PartitionDirName::Current(partition) if !partition.topic.starts_with("__") => {
+            Some(partition.topic.to_string())
+        }
+        _ => None,
+    }
 }
 
 /// Returns the segments of a partition, oldest first.

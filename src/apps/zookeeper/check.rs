@@ -72,6 +72,12 @@ impl Registration {
     fn listeners(&self) -> impl Iterator<Item = (String, Address)> {
         self.endpoints.iter().filter_map(|text| endpoint(text))
     }
+
+    /// Returns the advertised host of a listener.
+    fn host_of(&self, listener: &str) -> Option<String> {
+        let (_, address) = self.listeners().find(|(name, _)| name == listener)?;
+        Some(address.host)
+    }
 }
 
 impl Check {
@@ -99,13 +105,7 @@ impl Check {
 
         let old_file = fs::read(&self.old.path)?;
         let mut config = NewConfig::new(&old_file, &self.old.overrides, old)?;
-        // The dynamic settings of the broker take precedence over the defaults of the cluster.
-        for name in ["<default>", &node_id.to_string()] {
-            let added = znodes
-                .json(&format!("/config/brokers/{name}"))
-                .and_then(|dynamic| config.add_dynamic(dynamic.unwrap_or_default(), &secrets));
-            findings.ok_or_problem(added);
-        }
+        add_dynamic_settings(&mut config, &znodes, node_id, &secrets, &mut findings);
         config.replace_old_settings(&mut findings);
 
         let voters = if self.controllers.is_empty() {
@@ -192,6 +192,26 @@ impl Check {
     }
 }
 
+/// Adds the dynamic settings of a node to `config`. They take precedence over the defaults of the
+/// cluster.
+fn add_dynamic_settings(
+    config: &mut NewConfig,
+    znodes: &Znodes,
+    node_id: i32,
+    secrets: &[String],
+    findings: &mut Findings,
+) {
+    for name in ["<default>", &node_id.to_string()] {
+        let added = match znodes.json(&format!("/config/brokers/{name}")) {
+            Ok(dynamic) => config.add_dynamic(dynamic.unwrap_or_default(), secrets),
+            Err(error) => Err(error),
+        };
+        if let Err(error) = added {
+            findings.problem(error);
+        }
+    }
+}
+
 fn print_summary(cluster_id: &str, image: &Image, node_id: i32, voters: &[Voter]) {
     eprintln!(
         "ok       cluster {cluster_id}: {}",
@@ -238,27 +258,13 @@ fn registrations(znodes: &Znodes) -> Result<BTreeMap<i32, Registration>> {
         .context(BROKERS)
 }
 
-/// Chooses the brokers with the lowest ids as voters, in different racks if possible. A cluster
-/// with fewer than three brokers gets one voter, because two would tolerate no more failures than
-/// one.
+/// Chooses the voters among the running brokers. Each gets the host of its listener `inter_broker`,
+/// and a port that no broker uses.
 fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> Result<Vec<Voter>> {
     ensure!(
         !brokers.is_empty(),
         "no broker is running. Choose the controllers with --controllers"
     );
-
-    // Each broker is ranked by the number of brokers with a lower id in its rack. The first broker
-    // of each rack thus comes before the second broker of any rack. The sort is stable, so brokers
-    // of equal rank stay in the order of their ids.
-    let mut candidates: Vec<_> = brokers.iter().collect();
-    candidates.sort_by_key(|&(&id, broker)| {
-        let lower_ids = brokers.range(..id);
-        lower_ids
-            .filter(|(_, other)| other.rack == broker.rack)
-            .count()
-    });
-    let voter_count = if brokers.len() < VOTERS { 1 } else { VOTERS };
-    candidates.truncate(voter_count);
 
     let used_ports: Vec<u16> = brokers
         .values()
@@ -267,12 +273,10 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
         .collect();
 
     let mut voters: Vec<Voter> = Vec::new();
-    for (&id, broker) in candidates {
-        let (_, Address { host, .. }) =
-            broker
-                .listeners()
-                .find(|(name, _)| name == inter_broker)
-                .with_context(|| format!("broker {id} has no listener {inter_broker}"))?;
+    for (&id, broker) in voter_candidates(brokers) {
+        let host = broker
+            .host_of(inter_broker)
+            .with_context(|| format!("broker {id} has no listener {inter_broker}"))?;
 
         // Voters on the same host need different ports.
         let voters_on_host = voters.iter().filter(|voter| voter.host == host).count();
@@ -284,6 +288,25 @@ fn choose_voters(brokers: &BTreeMap<i32, Registration>, inter_broker: &str) -> R
     }
 
     Ok(voters)
+}
+
+/// Returns the brokers with the lowest ids, in different racks if possible. A cluster with fewer
+/// than three brokers gets one voter, because two would tolerate no more failures than one.
+fn voter_candidates(brokers: &BTreeMap<i32, Registration>) -> Vec<(&i32, &Registration)> {
+    // Each broker is ranked by the number of brokers with a lower id in its rack. The first broker
+    // of each rack thus comes before the second broker of any rack. The sort is stable, so brokers
+    // of equal rank stay in the order of their ids.
+    let mut candidates: Vec<_> = brokers.iter().collect();
+    candidates.sort_by_key(|&(&id, broker)| {
+        let lower_ids = brokers.range(..id);
+        lower_ids
+            .filter(|(_, other)| other.rack == broker.rack)
+            .count()
+    });
+
+    let voter_count = if brokers.len() < VOTERS { 1 } else { VOTERS };
+    candidates.truncate(voter_count);
+    candidates
 }
 
 /// Returns the problem with the login of a broker on the controller listener, if there is one.

@@ -119,19 +119,24 @@ impl NewConfig {
     pub fn replace_old_settings(&mut self, findings: &mut Findings) {
         self.replace_host_and_port();
         self.replace_removed_settings(findings);
+        self.disable_unclean_election(findings);
+        self.keep_old_defaults();
+        self.replace_authorizer();
+    }
 
-        // Imported partitions start without a leader. With unclean elections, the first broker to
-        // start would lead them even if it is not in the ISR.
+    /// Imported partitions start without a leader. With unclean elections, the first broker to
+    /// start would lead them even if it is not in the ISR.
+    fn disable_unclean_election(&mut self, findings: &mut Findings) {
         if self.resolved.flag(UNCLEAN_ELECTION, false) == Ok(true) {
             self.set(UNCLEAN_ELECTION, "false");
             findings.note(format!(
                 "{UNCLEAN_ELECTION} is now false, because {UNCLEAN_ELECTION_RISK}. Enable it when \
-         the imported cluster is healthy"
+                 the imported cluster is healthy"
             ));
         }
+    }
 
-        self.keep_old_defaults();
-
+    fn replace_authorizer(&mut self) {
         let authorizer = self.get("authorizer.class.name");
         if authorizer.is_some_and(|class| OLD_AUTHORIZERS.contains(&class)) {
             self.set(
@@ -182,13 +187,16 @@ impl NewConfig {
                 continue;
             };
 
-            // `|_| false` says that no successor is set, because that branch has none.
             if let Replacement::Keys(successors) = replacement {
                 for successor in successors {
                     self.set_default(successor, &value);
                 }
-            } else if let Some(warning) = removal_warning(&key, &value, |_| false) {
-                findings.note(warning);
+            } else {
+                // The setting has no successor that could be set instead.
+                let is_successor_set = |_: &str| false;
+                if let Some(warning) = removal_warning(&key, &value, is_successor_set) {
+                    findings.note(warning);
+                }
             }
             self.values.remove(&key);
         }
@@ -223,7 +231,19 @@ impl NewConfig {
         self.set("process.roles", roles);
         self.set("node.id", &node_id.to_string());
         self.set("controller.quorum.voters", &voter_list(voters));
-        let listener = self.add_controller_security()?;
+
+        let protocol_map = self
+            .get(PROTOCOL_MAP)
+            .unwrap_or(DEFAULT_PROTOCOL_MAP)
+            .to_uppercase();
+        let listener = self.controller_listener_name(&protocol_map);
+        self.set("controller.listener.names", &listener);
+        if protocol_of(&protocol_map, &listener).is_some() {
+            // The operator has chosen the protocol, so at most the TLS settings are copied.
+            self.inherit_tls_settings(&listener);
+        } else {
+            self.inherit_security(&listener, &protocol_map)?;
+        }
 
         if let Some(voter) = voter {
             // Two of three voters may start with empty logs because their import was forgotten.
@@ -270,49 +290,54 @@ impl NewConfig {
         }
     }
 
-    /// Gives the controller listener the security settings of the inter-broker listener, unless it
-    /// has its own. Returns its name.
-    fn add_controller_security(&mut self) -> Result<String> {
-        let map = self
-            .get(PROTOCOL_MAP)
-            .unwrap_or(DEFAULT_PROTOCOL_MAP)
-            .to_uppercase();
+    /// Returns the configured name of the controller listener, or else one that is not in use.
+    fn controller_listener_name(&self, protocol_map: &str) -> String {
         // The old broker may already have a listener named `CONTROLLER`, which must keep its
         // purpose.
-        let unused_name = if protocol_of(&map, "CONTROLLER").is_some() {
+        let unused_name = if protocol_of(protocol_map, "CONTROLLER").is_some() {
             "KRAFT"
         } else {
             "CONTROLLER"
         };
-        let name = self
-            .get("controller.listener.names")
+
+        self.get("controller.listener.names")
             .unwrap_or(unused_name)
-            .to_uppercase();
-        let inter_broker = self.inter_broker_listener();
-        self.set("controller.listener.names", &name);
+            .to_uppercase()
+    }
 
-        let from_prefix = listener_prefix(&inter_broker);
-        let to_prefix = listener_prefix(&name);
-        if protocol_of(&map, &name).is_some() {
-            // The operator has chosen the protocol, so at most the TLS settings are copied.
-            let ssl_prefix = format!("{to_prefix}ssl.");
-            let has_ssl_settings = self.values.keys().any(|key| key.starts_with(&ssl_prefix));
-            if !has_ssl_settings {
-                self.copy_settings(&format!("{from_prefix}ssl."), &ssl_prefix);
-            }
-            return Ok(name);
+    /// Gives the listener `controller` the TLS settings of the inter-broker listener, unless it has
+    /// its own.
+    fn inherit_tls_settings(&mut self, controller: &str) {
+        let from_prefix = format!("{}ssl.", listener_prefix(&self.inter_broker_listener()));
+        let to_prefix = format!("{}ssl.", listener_prefix(controller));
+
+        let has_tls_settings = self.values.keys().any(|key| key.starts_with(&to_prefix));
+        if !has_tls_settings {
+            self.copy_settings(&from_prefix, &to_prefix);
         }
+    }
 
-        let protocol = protocol_of(&map, &inter_broker)
+    /// Gives the listener `controller` the security protocol and the settings of the inter-broker
+    /// listener.
+    fn inherit_security(&mut self, controller: &str, protocol_map: &str) -> Result<()> {
+        let inter_broker = self.inter_broker_listener();
+        let protocol = protocol_of(protocol_map, &inter_broker)
             .with_context(|| format!("{PROTOCOL_MAP} lacks the listener {inter_broker}"))?;
-        let new_map = format!("{},{name}:{protocol}", map.trim_end_matches(','));
-        self.set(PROTOCOL_MAP, &new_map);
-        self.copy_settings(&from_prefix, &to_prefix);
+
+        let other_listeners = protocol_map.trim_end_matches(',');
+        self.set(
+            PROTOCOL_MAP,
+            &format!("{other_listeners},{controller}:{protocol}"),
+        );
+        self.copy_settings(
+            &listener_prefix(&inter_broker),
+            &listener_prefix(controller),
+        );
 
         if protocol.starts_with("SASL") {
-            self.add_controller_sasl(&inter_broker, &name)?;
+            self.add_controller_sasl(&inter_broker, controller)?;
         }
-        Ok(name)
+        Ok(())
     }
 
     /// Gives the listener `controller` the SASL mechanism of the listener `inter_broker`. Fails if

@@ -83,23 +83,8 @@ impl PartitionDirs<'_> {
         was_attempted: bool,
         findings: &mut Findings,
     ) -> Result<Option<Uuid>> {
-        let dir_name = PartitionDirName::parse(file_name(path))
-            .context("not a partition. Move it out of the log directory")?;
-        let partition = match dir_name {
-            PartitionDirName::Current(partition) if &*partition.topic != METADATA_TOPIC => {
-                let is_first_copy = self.found.insert(partition.clone());
-                ensure!(
-                    is_first_copy,
-                    "another log directory has this partition, too. Move the older copy away"
-                );
-                partition
-            }
-            // The target of a move between log directories needs the id too, but is not the replica
-            // yet.
-            PartitionDirName::Future(partition) => partition,
-            // The metadata log, stray or deleted partitions, and `lost+found` and the like are not
-            // replicas.
-            _ => return Ok(None),
+        let Some(partition) = self.register_dir(path)? else {
+            return Ok(None);
         };
 
         let topic = self.image.topics.by_name(&partition.topic);
@@ -108,14 +93,7 @@ impl PartitionDirs<'_> {
             .partition(&partition.topic, partition.partition)
             .filter(|state| state.replicas.contains(&self.node_id));
         let Some((topic, state)) = topic.zip(state) else {
-            // A topic that could not be converted is missing from the image, and is already
-            // reported.
-            if !findings.has_problem_at(&format!("/brokers/topics/{}", partition.topic)) {
-                findings.note(format!(
-                    "{} is not assigned to this broker. The first start renames it to *-stray",
-                    path.display()
-                ));
-            }
+            note_stray(path, &partition, findings);
             return Ok(None);
         };
 
@@ -128,20 +106,33 @@ impl PartitionDirs<'_> {
             note_epoch_reset(path, start_offset, state.leader_epoch, findings);
         }
 
-        // A crash can leave the file empty. It then has no id to compare, and is written again.
-        let is_empty = fs::metadata(path.join(partition_metadata::FILE_NAME))
-            .is_ok_and(|file| file.len() == 0);
-        if was_attempted || is_empty {
+        if was_attempted || lacks_topic_id(path, topic.id)? {
             return Ok(Some(topic.id));
         }
+        Ok(None)
+    }
 
-        match read_topic_id(path)? {
-            None => Ok(Some(topic.id)),
-            Some(id) if id == topic.id => Ok(None),
-            Some(_) => bail!(
-                "the topic id differs from that in ZooKeeper. If the directory is left from a \
-                 deleted topic, move it away. Otherwise, delete its partition.metadata"
-            ),
+    /// Adds the current directory of a partition to `found`. Returns the partition, or `None` if
+    /// the directory needs no topic id.
+    fn register_dir(&mut self, path: &Path) -> Result<Option<TopicPartition>> {
+        let dir_name = PartitionDirName::parse(file_name(path))
+            .context("not a partition. Move it out of the log directory")?;
+
+        match dir_name {
+            PartitionDirName::Current(partition) if &*partition.topic != METADATA_TOPIC => {
+                let is_first_copy = self.found.insert(partition.clone());
+                ensure!(
+                    is_first_copy,
+                    "another log directory has this partition, too. Move the older copy away"
+                );
+                Ok(Some(partition))
+            }
+            // The target of a move between log directories needs the id too, but is not the replica
+            // yet.
+            PartitionDirName::Future(partition) => Ok(Some(partition)),
+            // The metadata log, stray or deleted partitions, and `lost+found` and the like are not
+            // replicas.
+            _ => Ok(None),
         }
     }
 
@@ -193,6 +184,35 @@ impl PartitionDirs<'_> {
                 }
             }
         }
+    }
+}
+
+/// Notes the directory of a partition that the image does not assign to this broker.
+fn note_stray(dir: &Path, partition: &TopicPartition, findings: &mut Findings) {
+    // A topic that could not be converted is missing from the image, and is already reported.
+    if !findings.has_problem_at(&format!("/brokers/topics/{}", partition.topic)) {
+        findings.note(format!(
+            "{} is not assigned to this broker. The first start renames it to *-stray",
+            dir.display()
+        ));
+    }
+}
+
+/// Returns whether a partition directory has no topic id. Fails if it has another than `expected`.
+fn lacks_topic_id(dir: &Path, expected: Uuid) -> Result<bool> {
+    // A crash can leave the file empty. It then has no id to compare, and is written again.
+    let file = fs::metadata(dir.join(partition_metadata::FILE_NAME));
+    if file.is_ok_and(|file| file.len() == 0) {
+        return Ok(true);
+    }
+
+    match read_topic_id(dir)? {
+        None => Ok(true),
+        Some(id) if id == expected => Ok(false),
+        Some(_) => bail!(
+            "the topic id differs from that in ZooKeeper. If the directory is left from a \
+             deleted topic, move it away. Otherwise, delete its partition.metadata"
+        ),
     }
 }
 

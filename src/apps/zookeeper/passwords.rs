@@ -27,27 +27,79 @@ pub fn field<'a>(list: &'a str, prefix: &str) -> Result<&'a str> {
 /// Decrypts a password. `value` is a list of fields with the ciphertext and all parameters of the
 /// encryption. Returns `None` if none of the secrets fits.
 pub fn decode(value: &str, secrets: &[String]) -> Result<Option<String>> {
-    let bytes = |prefix| anyhow::Ok(BASE64_STANDARD.decode(field(value, prefix)?)?);
-    let number = |prefix| anyhow::Ok(field(value, prefix)?.parse::<u32>()?);
+    let encrypted = EncryptedPassword::parse(value)?;
+    Ok(secrets.iter().find_map(|secret| encrypted.decrypt(secret)))
+}
 
-    let encrypted = bytes("encryptedPassword:")?;
-    let salt = bytes("salt:")?;
-    let iv = bytes("initializationVector:")?;
-    let iterations = number("iterations:")?;
-    let key_bits = number("keyLength:")?;
-    let password_length = number("passwordLength:")?;
-    ensure!(iterations <= ITERATIONS_MAX, "too many iterations");
+/// Derives a key from a secret, a salt and a number of iterations.
+type DeriveKey = fn(&[u8], &[u8], u32, &mut [u8]);
+/// Takes a key, an initialization vector and the ciphertext, and returns the plaintext.
+type Cipher = fn(&[u8], &[u8], &[u8]) -> Option<Vec<u8>>;
 
-    let key_algorithm = field(value, "keyFactoryAlgorithm:")?.to_uppercase();
-    let derive_key = match key_algorithm.as_str() {
+/// A password with the parameters of its encryption.
+struct EncryptedPassword {
+    ciphertext: Vec<u8>,
+    salt: Vec<u8>,
+    iv: Vec<u8>,
+    iterations: u32,
+    key_bits: u32,
+    /// Length of the plaintext in UTF-16 code units, as Java counts it.
+    password_length: u32,
+    derive_key: DeriveKey,
+    cipher: Cipher,
+}
+
+impl EncryptedPassword {
+    fn parse(value: &str) -> Result<Self> {
+        let bytes = |prefix| anyhow::Ok(BASE64_STANDARD.decode(field(value, prefix)?)?);
+        let number = |prefix| anyhow::Ok(field(value, prefix)?.parse::<u32>()?);
+
+        let ciphertext = bytes("encryptedPassword:")?;
+        let salt = bytes("salt:")?;
+        let iv = bytes("initializationVector:")?;
+        let iterations = number("iterations:")?;
+        let key_bits = number("keyLength:")?;
+        let password_length = number("passwordLength:")?;
+        ensure!(iterations <= ITERATIONS_MAX, "too many iterations");
+
+        Ok(Self {
+            ciphertext,
+            salt,
+            iv,
+            iterations,
+            key_bits,
+            password_length,
+            derive_key: key_derivation_named(field(value, "keyFactoryAlgorithm:")?)?,
+            cipher: cipher_named(field(value, "cipherAlgorithm:")?, key_bits)?,
+        })
+    }
+
+    /// Returns `None` if the password was encrypted with another secret.
+    fn decrypt(&self, secret: &str) -> Option<String> {
+        let mut key = vec![0; self.key_bits as usize / 8];
+        (self.derive_key)(secret.as_bytes(), &self.salt, self.iterations, &mut key);
+        let plaintext = (self.cipher)(&key, &self.iv, &self.ciphertext)?;
+        let password = String::from_utf8(plaintext).ok()?;
+
+        // CBC has no authentication, so a wrong key can give a valid padding. The length is a
+        // second check.
+        let has_expected_length = password.encode_utf16().count() == self.password_length as usize;
+        has_expected_length.then_some(password)
+    }
+}
+
+fn key_derivation_named(algorithm: &str) -> Result<DeriveKey> {
+    let derive_key: DeriveKey = match algorithm.to_uppercase().as_str() {
         "PBKDF2WITHHMACSHA1" => pbkdf2_hmac::<sha1::Sha1>,
         "PBKDF2WITHHMACSHA256" => pbkdf2_hmac::<sha2::Sha256>,
         "PBKDF2WITHHMACSHA512" => pbkdf2_hmac::<sha2::Sha512>,
         other => bail!("{other} is not supported; move the setting into server.properties"),
     };
+    Ok(derive_key)
+}
 
-    let cipher = field(value, "cipherAlgorithm:")?.to_uppercase();
-    let decrypt = match (cipher.as_str(), key_bits) {
+fn cipher_named(algorithm: &str, key_bits: u32) -> Result<Cipher> {
+    let cipher: Cipher = match (algorithm.to_uppercase().as_str(), key_bits) {
         ("AES/CBC/PKCS5PADDING", 128) => cbc::<Aes128>,
         ("AES/CBC/PKCS5PADDING", 192) => cbc::<Aes192>,
         ("AES/CBC/PKCS5PADDING", 256) => cbc::<Aes256>,
@@ -59,18 +111,7 @@ pub fn decode(value: &str, secrets: &[String]) -> Result<Option<String>> {
             )
         }
     };
-
-    let try_secret = |secret: &String| {
-        let mut key = vec![0; key_bits as usize / 8];
-        derive_key(secret.as_bytes(), &salt, iterations, &mut key);
-        let password = String::from_utf8(decrypt(&key, &iv, &encrypted)?).ok()?;
-
-        // CBC has no authentication, so a wrong key can give a valid padding. The length, which
-        // Java counts in UTF-16 code units, is a second check.
-        let has_expected_length = password.encode_utf16().count() == password_length as usize;
-        has_expected_length.then_some(password)
-    };
-    Ok(secrets.iter().find_map(try_secret))
+    Ok(cipher)
 }
 
 /// Decrypts AES-CBC. Returns `None` if the padding is invalid, as it usually is with a wrong key.

@@ -80,7 +80,7 @@ impl Znodes {
         bail!("failed to connect to ZooKeeper: {}", failures.join("; "))
     }
 
-    /// Reads the trees below [`ROOTS`], one level at a time.
+    /// Reads the trees below [`ROOTS`].
     async fn read_from(mut session: ZooKeeper) -> Result<Self> {
         // The server may be a follower that lags behind the leader of the ensemble.
         session.sync().await?;
@@ -88,31 +88,7 @@ impl Znodes {
         let mut all = BTreeMap::new();
         let mut level = Vec::from(ROOTS.map(str::to_owned));
         while !level.is_empty() {
-            let znodes = session.data(&level).await?;
-            let mut parents = Vec::new();
-            for (znode, path) in znodes.into_iter().zip(level.drain(..)) {
-                // A root may never have been created, and a child may have been deleted since it
-                // was listed.
-                let Some(znode) = znode else { continue };
-                if znode.has_children {
-                    parents.push(path.clone());
-                }
-                all.insert(path, znode);
-            }
-
-            let children = session.children(&parents).await?;
-            for (names, parent) in children.into_iter().zip(&parents) {
-                let paths = names
-                    .into_iter()
-                    .flatten()
-                    .map(|name| format!("{parent}/{name}"));
-                if parent == CONSUMERS {
-                    // Only the names of these groups are needed.
-                    all.extend(paths.map(|path| (path, Znode::default())));
-                } else {
-                    level.extend(paths);
-                }
-            }
+            level = read_level(&mut session, level, &mut all).await?;
         }
 
         // ZooKeeper has no consistent read of a tree. If a broker has started and stopped during
@@ -163,6 +139,42 @@ impl Znodes {
         )?;
         Ok(cluster.id)
     }
+}
+
+/// Adds the znodes at `paths` to `all`, and returns the paths of the children that remain to be
+/// read.
+async fn read_level(
+    session: &mut ZooKeeper,
+    paths: Vec<String>,
+    all: &mut BTreeMap<String, Znode>,
+) -> Result<Vec<String>> {
+    let znodes = session.data(&paths).await?;
+    let mut parents = Vec::new();
+    for (znode, path) in znodes.into_iter().zip(paths) {
+        // A root may never have been created, and a child may have been deleted since it was
+        // listed.
+        let Some(znode) = znode else { continue };
+        if znode.has_children {
+            parents.push(path.clone());
+        }
+        all.insert(path, znode);
+    }
+
+    let children = session.children(&parents).await?;
+    let mut next_level = Vec::new();
+    for (names, parent) in children.into_iter().zip(&parents) {
+        let child_paths = names
+            .into_iter()
+            .flatten()
+            .map(|name| format!("{parent}/{name}"));
+        if parent == CONSUMERS {
+            // Only the names of these groups are needed.
+            all.extend(child_paths.map(|path| (path, Znode::default())));
+        } else {
+            next_level.extend(child_paths);
+        }
+    }
+    Ok(next_level)
 }
 
 /// Parses JSON like Apache Kafka: a byte order mark and the text after the first value are ignored,

@@ -116,7 +116,7 @@ impl Connect {
         let settings: Vec<&Settings> = connectors.values().map(|raw| &raw.info.config).collect();
         let password_keys = self.password_keys(&settings).await;
 
-        off_reactor(move || {
+        mask_in_background(move || {
             connectors
                 .into_iter()
                 .map(|(name, raw)| raw.mask(name, &password_keys))
@@ -141,7 +141,7 @@ impl Connect {
         };
 
         let name = name.to_owned();
-        off_reactor(move || RawConnector { info, status }.mask(name, &password_keys)).await
+        mask_in_background(move || RawConnector { info, status }.mask(name, &password_keys)).await
     }
 
     /// Returns the sorted names of the topics that the connector has used. Fails with status 403 if
@@ -194,7 +194,7 @@ impl Connect {
         let (_, secrets) = self.stored_settings(name).await?;
         let Offsets { mut offsets } = self.rest.get(&path, &secrets).await?;
 
-        off_reactor(move || {
+        mask_in_background(move || {
             for offset in &mut offsets {
                 offset.mask(&secrets);
             }
@@ -290,7 +290,7 @@ impl Connect {
 }
 
 /// Runs `mask` on a blocking thread, because the response can have several megabytes.
-pub(crate) async fn off_reactor<T: Send + 'static>(
+pub(crate) async fn mask_in_background<T: Send + 'static>(
     mask: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, ConnectError> {
     // The message of a panic could quote the unmasked text.

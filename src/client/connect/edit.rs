@@ -10,7 +10,7 @@ use hyper::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use crate::client::off_reactor;
+use crate::client::mask_in_background;
 use crate::connector::CLASS;
 use crate::rest::{config_path, connector_path, parse, plugin_config_path};
 use crate::secrets::Secrets;
@@ -76,6 +76,13 @@ struct Edit {
     /// Secrets of the old and the new settings.
     secrets: Secrets,
     changes: Vec<Change>,
+}
+
+/// A requested value that differs from the stored one.
+struct Difference<'a> {
+    key: &'a str,
+    masked_old: Option<String>,
+    new: Option<&'a str>,
 }
 
 impl Connect {
@@ -155,44 +162,25 @@ impl Connect {
         mut secrets: Secrets,
         requested: &Patch,
     ) -> Result<Edit, ConnectError> {
-        let mut patch = Patch::new();
-        let mut changes = Vec::new();
-        for (key, new) in requested {
-            // The new value is compared with the masked old value. A form that returns the mask
-            // unchanged thus leaves the secret as it is. Comparing with the unmasked value would
-            // let a user test passwords: a correct guess would be reported as no change.
-            let old = settings.get(key).map(|old| secrets.mask_setting(key, old));
-            if old == *new {
-                continue;
-            }
+        let differences = differences(&settings, &secrets, requested)?;
 
+        let mut patch = Patch::new();
+        for &Difference { key, new, .. } in &differences {
             match new {
-                // The user has edited a masked value, such as the host of a URL with a password.
-                // Saving it would replace the password by the mask.
-                Some(new) if new.contains(MASK) => {
-                    return Err(ConnectError::ContainsMask(key.clone()));
-                }
-                Some(new) => settings.insert(key.clone(), new.clone()),
+                Some(new) => settings.insert(key.to_owned(), new.to_owned()),
                 None => settings.remove(key),
             };
-
-            patch.insert(key.clone(), new.clone());
-            changes.push(Change {
-                key: key.clone(),
-                old,
-                new: None,
-            });
+            patch.insert(key.to_owned(), new.map(str::to_owned));
         }
 
         // The change can add secrets and plugins, so the new values are masked only after the
         // secrets of the resulting settings are known.
         let password_keys = self.password_keys(&[&settings]).await;
         secrets.add_settings(&settings, &password_keys);
-        for change in &mut changes {
-            if let Some(new) = settings.get(&change.key) {
-                change.new = Some(secrets.mask_setting(&change.key, new));
-            }
-        }
+        let changes = differences
+            .into_iter()
+            .map(|difference| difference.mask(&secrets))
+            .collect();
 
         Ok(Edit {
             patch,
@@ -212,11 +200,54 @@ impl Connect {
             .send(Method::PUT, &path, Some(request), &edit.secrets)
             .await?;
 
-        off_reactor(move || {
+        mask_in_background(move || {
             let validation: RawValidation = parse(&response)?;
             Ok(validation.mask(edit))
         })
         .await?
+    }
+}
+
+/// Returns the `requested` values that change the `stored` settings, whose secrets are `secrets`.
+/// Fails if one contains [`MASK`].
+fn differences<'a>(
+    stored: &Settings,
+    secrets: &Secrets,
+    requested: &'a Patch,
+) -> Result<Vec<Difference<'a>>, ConnectError> {
+    let mut differences = Vec::new();
+    for (key, new) in requested {
+        // The new value is compared with the masked old value. A form that returns the mask
+        // unchanged thus leaves the secret as it is. Comparing with the unmasked value would let a
+        // user test passwords: a correct guess would be reported as no change.
+        let masked_old = stored.get(key).map(|old| secrets.mask_setting(key, old));
+        if masked_old == *new {
+            continue;
+        }
+
+        // The user has edited a masked value, such as the host of a URL with a password. Saving it
+        // would replace the password by the mask.
+        let new = new.as_deref();
+        if new.is_some_and(|new| new.contains(MASK)) {
+            return Err(ConnectError::ContainsMask(key.clone()));
+        }
+
+        differences.push(Difference {
+            key,
+            masked_old,
+            new,
+        });
+    }
+    Ok(differences)
+}
+
+impl Difference<'_> {
+    fn mask(self, secrets: &Secrets) -> Change {
+        Change {
+            key: self.key.to_owned(),
+            old: self.masked_old,
+            new: self.new.map(|new| secrets.mask_setting(self.key, new)),
+        }
     }
 }
 

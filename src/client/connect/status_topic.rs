@@ -65,10 +65,15 @@ enum Subject {
 /// The latest record of a key.
 struct Entry {
     /// `None` for a topic.
-    instance: Option<InstanceStatus>,
-    /// Number of the rebalance after which the worker wrote the record; 0 for a topic.
-    generation: i32,
+    report: Option<Report>,
     size_bytes: usize,
+}
+
+/// The state of a connector or a task, as a worker has reported it.
+struct Report {
+    instance: InstanceStatus,
+    /// Number of the rebalance after which the worker wrote the record.
+    generation: i32,
 }
 
 /// The value of the record of a connector or a task.
@@ -103,30 +108,23 @@ impl StatusTopic {
             return Ok(());
         };
 
-        let mut entry = Entry {
-            instance: None,
-            generation: 0,
-            size_bytes: ENTRY_BYTES + key.len() + value.len(),
-        };
-        if other_bytes + entry.size_bytes > Self::BYTES_MAX {
+        let size_bytes = ENTRY_BYTES + key.len() + value.len();
+        if other_bytes + size_bytes > Self::BYTES_MAX {
             return Err(StatusRecordError::TooLarge);
         }
 
-        // The value of a topic record only repeats its key.
-        if !matches!(parsed_key.subject, Subject::Topic(_)) {
-            let raw: RawValue =
-                serde_json::from_slice(value).map_err(|_| StatusRecordError::InvalidValue)?;
-            if let Some(previous) = previous
-                && raw.is_stale(previous)
-            {
-                return Ok(());
-            }
-            entry.generation = raw.generation;
-            entry.instance = Some(raw.into_instance());
+        let raw = RawValue::parse(&parsed_key.subject, value)?;
+        if let Some(raw) = &raw
+            && let Some(previous) = previous
+            && raw.is_stale(previous)
+        {
+            return Ok(());
         }
 
-        self.size_bytes = other_bytes + entry.size_bytes;
-        self.entries.insert(parsed_key, entry);
+        let report = raw.map(RawValue::into_report);
+        self.entries
+            .insert(parsed_key, Entry { report, size_bytes });
+        self.size_bytes = other_bytes + size_bytes;
         Ok(())
     }
 
@@ -140,7 +138,8 @@ impl StatusTopic {
                 .last_mut()
                 .filter(|connector| connector.name == name);
 
-            match (key.subject, entry.instance, current) {
+            let instance = entry.report.map(|report| report.instance);
+            match (key.subject, instance, current) {
                 (Subject::Connector, Some(instance), _) => connectors.push(RecordedConnector {
                     name,
                     status: Status::new(instance),
@@ -158,6 +157,17 @@ impl StatusTopic {
 }
 
 impl RawValue {
+    /// Returns `None` for a topic, whose value only repeats its key.
+    fn parse(subject: &Subject, value: &[u8]) -> Result<Option<Self>, StatusRecordError> {
+        if let Subject::Topic(_) = subject {
+            return Ok(None);
+        }
+
+        let raw: Self =
+            serde_json::from_slice(value).map_err(|_| StatusRecordError::InvalidValue)?;
+        Ok(Some(raw))
+    }
+
     /// Returns whether this record must not replace the previous record of its key.
     ///
     /// 1. A rebalance moves a task from worker A to worker B.
@@ -167,24 +177,32 @@ impl RawValue {
     /// Applying the last record would show a running task as unassigned. The generation counts the
     /// rebalances, so an `UNASSIGNED` with a higher generation is current.
     fn is_stale(&self, previous: &Entry) -> bool {
-        let Some(instance) = &previous.instance else {
+        let Some(Report {
+            instance,
+            generation,
+        }) = &previous.report
+        else {
             return false;
         };
 
         let runs_elsewhere = instance.state == State::Running && instance.worker != self.worker_id;
-        self.state == State::Unassigned && self.generation <= previous.generation && runs_elsewhere
+        self.state == State::Unassigned && self.generation <= *generation && runs_elsewhere
     }
 
-    fn into_instance(self) -> InstanceStatus {
+    fn into_report(self) -> Report {
         let mut causes = causes(&self.trace.unwrap_or_default());
         for cause in &mut causes {
             cause.remove_messages();
         }
 
-        InstanceStatus {
+        let instance = InstanceStatus {
             state: self.state,
             worker: self.worker_id,
             causes,
+        };
+        Report {
+            instance,
+            generation: self.generation,
         }
     }
 }

@@ -163,27 +163,17 @@ impl Filter {
             return Ok(Self::All);
         }
 
-        let error = match parser::parse(input) {
-            Ok(expression) if !expression.root.is_operand() => {
-                return Ok(Self::Expression(expression));
+        match parse_test(input) {
+            Ok(expression) => Ok(Self::Expression(expression)),
+            Err(error) if EXPRESSION_SIGNS.is_match(text.as_bytes()) => {
+                let message = format!(
+                    "{}. To search for this text, put it in double quotes",
+                    error.message
+                );
+                Err(FilterError { message, ..error })
             }
-            // `key.pem` is a valid test of a boolean field, but is more likely text or an
-            // incomplete comparison.
-            Ok(_) => FilterError::new(input, input.len(), "expected a comparison, such as == true"),
-            Err(error) => error,
-        };
-
-        let is_meant_as_expression = EXPRESSION_SIGNS.is_match(text.as_bytes());
-        if is_meant_as_expression {
-            let message = format!(
-                "{}. To search for this text, put it in double quotes",
-                error.message
-            );
-            return Err(FilterError { message, ..error });
+            Err(_) => TextSearch::new(unquoted(text)).map(Self::Text),
         }
-
-        let search = TextSearch::new(unquoted(text))?;
-        Ok(Self::Text(search))
     }
 
     /// Returns an upper estimate of the memory that the automata of the filter take after many
@@ -215,6 +205,19 @@ impl Filter {
             }
         }
     }
+}
+
+/// Parses an expression that has an operator or a function which tests something.
+fn parse_test(input: &str) -> Result<Expression, FilterError> {
+    let expression = parser::parse(input)?;
+
+    // `key.pem` is a valid test of a boolean field, but is more likely text or an incomplete
+    // comparison.
+    if expression.root.is_operand() {
+        let message = "expected a comparison, such as == true";
+        return Err(FilterError::new(input, input.len(), message));
+    }
+    Ok(expression)
 }
 
 /// Removes the outer double quotes of a text, if it has them. A fragment of JSON, such as

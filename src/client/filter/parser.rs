@@ -110,8 +110,7 @@ pub fn parse(source: &str) -> Parsed<Expression> {
     let mut parser = Parser {
         source,
         tokens: tokens(source)?.into(),
-        regexes: 0,
-        positions: 0,
+        regexes: RegexCompiler::default(),
         variables: Vec::new(),
     };
 
@@ -125,8 +124,47 @@ pub fn parse(source: &str) -> Parsed<Expression> {
         root,
         reads_key: parser.variables.contains(&Variable::Key),
         reads_value: parser.variables.contains(&Variable::Value),
-        regexes: parser.regexes,
+        regexes: parser.regexes.count,
     })
+}
+
+/// Compiles the regular expressions of one expression, and enforces their common limits.
+#[derive(Default)]
+struct RegexCompiler {
+    count: usize,
+    /// Sum of [`positions`] over the regular expressions.
+    positions: usize,
+}
+
+impl RegexCompiler {
+    /// Returns the message for the user if the pattern is invalid or exceeds a limit.
+    fn compile(&mut self, pattern: &str) -> Result<Regex, String> {
+        self.count += 1;
+        if self.count > REGEXES_MAX {
+            return Err(format!(
+                "an expression can have at most {REGEXES_MAX} regular expressions"
+            ));
+        }
+
+        let regex = RegexBuilder::new(pattern)
+            .size_limit(REGEX_BYTES_MAX)
+            .build()
+            .map_err(|error| regex_error_message(&error))?;
+
+        // A compiled regular expression does not expose its syntax tree, so parse the pattern
+        // again.
+        if let Ok(tree) = ParserBuilder::new().utf8(false).build().parse(pattern) {
+            self.positions = self.positions.saturating_add(positions(&tree));
+        }
+        if self.positions > POSITIONS_MAX {
+            return Err(format!(
+                "regular expressions can have at most {POSITIONS_MAX} characters, including \
+                 repetitions"
+            ));
+        }
+
+        Ok(regex)
+    }
 }
 
 /// Counts the characters, classes and assertions of a regular expression, with its repetitions
@@ -168,10 +206,7 @@ struct Parser<'a> {
     source: &'a str,
     /// Remaining tokens with their byte positions.
     tokens: VecDeque<(usize, Token<'a>)>,
-    /// Number of regular expressions so far.
-    regexes: usize,
-    /// Sum of [`positions`] over the regular expressions.
-    positions: usize,
+    regexes: RegexCompiler,
     /// Variables that the expression has used so far.
     variables: Vec<Variable>,
 }
@@ -185,7 +220,7 @@ impl<'a> Parser<'a> {
     }
 
     /// Returns the byte position of the next token.
-    fn position(&self) -> usize {
+    fn next_token_at(&self) -> usize {
         match self.tokens.front() {
             Some((at, _)) => *at,
             None => self.source.len(),
@@ -215,7 +250,7 @@ impl<'a> Parser<'a> {
 
     /// Returns an error that points to the next token.
     fn error(&self, message: impl Into<String>) -> FilterError {
-        self.error_at(self.position(), message)
+        self.error_at(self.next_token_at(), message)
     }
 
     fn error_at(&self, at_bytes: usize, message: impl Into<String>) -> FilterError {
@@ -283,7 +318,7 @@ impl<'a> Parser<'a> {
         };
         self.take();
 
-        let right_at = self.position();
+        let right_at = self.next_token_at();
         let right = self.unary(depth)?;
 
         // `x in "abc"` would fail for every record and silently match nothing, so it is rejected
@@ -365,32 +400,8 @@ impl<'a> Parser<'a> {
         };
         self.expect(")")?;
 
-        self.regexes += 1;
-        if self.regexes > REGEXES_MAX {
-            let message =
-                format!("an expression can have at most {REGEXES_MAX} regular expressions");
-            return Err(self.error_at(at, message));
-        }
-
-        let regex = RegexBuilder::new(&pattern)
-            .size_limit(REGEX_BYTES_MAX)
-            .build()
-            .map_err(|error| self.error_at(at, regex_error_message(&error)))?;
-
-        // A compiled regular expression does not expose its syntax tree, so parse the pattern
-        // again.
-        if let Ok(tree) = ParserBuilder::new().utf8(false).build().parse(&pattern) {
-            self.positions = self.positions.saturating_add(positions(&tree));
-        }
-        if self.positions > POSITIONS_MAX {
-            let message = format!(
-                "regular expressions can have at most {POSITIONS_MAX} characters, including \
-                 repetitions"
-            );
-            return Err(self.error_at(at, message));
-        }
-
-        Ok(regex)
+        let compiled = self.regexes.compile(&pattern);
+        compiled.map_err(|message| self.error_at(at, message))
     }
 
     fn primary(&mut self, depth: usize) -> Parsed {

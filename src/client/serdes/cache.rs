@@ -21,9 +21,15 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
 /// Maximum length of the reason of a failure in characters. The reason can quote the schema.
 const REASON_LENGTH_MAX: usize = 1000;
 
-/// Result of a lookup: a schema, `None` if the registry does not have its id, or the reason why the
-/// schema is invalid. The last two cases are called *failures*.
-pub(crate) type Lookup = Result<Option<Arc<Schema>>, Invalid>;
+/// Result of a lookup. The cases without a schema are called *failures*.
+#[derive(Clone)]
+pub(crate) enum Lookup {
+    Found(Arc<Schema>),
+    /// The registry does not have the id.
+    Unknown,
+    /// The registry has the schema, but it cannot be used.
+    Invalid(Invalid),
+}
 
 /// Caches the results of lookups by schema id, including those that found no usable schema.
 #[derive(Default)]
@@ -48,7 +54,7 @@ impl SchemaCache {
     pub fn get(&self, id: &SchemaId) -> Option<Lookup> {
         let entries = self.entries.read();
         if let Some(schema) = entries.schemas.get(id) {
-            return Some(Ok(Some(schema.clone())));
+            return Some(Lookup::Found(schema.clone()));
         }
 
         let (lookup_time, failure) = entries.failures.get(id)?;
@@ -75,13 +81,13 @@ impl SchemaCache {
         }
 
         let (lookup, text_bytes) = match read(registry, id).await {
-            Ok((schema, text_bytes)) => (Ok(Some(Arc::new(schema))), text_bytes),
-            Err(RegistryError::NotFound(_)) => (Ok(None), 0),
+            Ok((schema, text_bytes)) => (Lookup::Found(Arc::new(schema)), text_bytes),
+            Err(RegistryError::NotFound(_)) => (Lookup::Unknown, 0),
             // An outage says nothing about the schema, so it is not cached.
             Err(RegistryError::Unavailable(error)) => return Err(error),
             Err(error) => {
                 let reason = error.to_string().chars().take(REASON_LENGTH_MAX).collect();
-                (Err(Invalid(reason)), 0)
+                (Lookup::Invalid(Invalid(reason)), 0)
             }
         };
 
@@ -94,7 +100,7 @@ impl SchemaCache {
     pub fn insert(&self, id: SchemaId, lookup: Lookup, text_bytes: usize) {
         let mut entries = self.entries.write();
         match lookup {
-            Ok(Some(schema)) => entries.insert_schema(id, schema, text_bytes),
+            Lookup::Found(schema) => entries.insert_schema(id, schema, text_bytes),
             failure => entries.insert_failure(id, failure),
         }
     }
@@ -151,7 +157,11 @@ mod tests {
 
         let cache = SchemaCache::default();
         for id in 0..100 {
-            cache.insert(SchemaId::Number(id), Ok(Some(schema.clone())), text.len());
+            cache.insert(
+                SchemaId::Number(id),
+                Lookup::Found(schema.clone()),
+                text.len(),
+            );
             assert!(cache.entries.read().schemas.len() < 10);
         }
     }
@@ -159,15 +169,22 @@ mod tests {
     #[test]
     fn missing_ids_expire_and_evict_no_schemas() {
         let cache = SchemaCache::default();
-        cache.insert(SchemaId::Number(0), Ok(Some(Arc::new(Schema::Json))), 0);
+        cache.insert(
+            SchemaId::Number(0),
+            Lookup::Found(Arc::new(Schema::Json)),
+            0,
+        );
         for id in 1..=25_000 {
-            cache.insert(SchemaId::Number(id), Ok(None), 0);
+            cache.insert(SchemaId::Number(id), Lookup::Unknown, 0);
         }
 
         assert!(cache.entries.read().failures.len() <= FAILURES_MAX);
-        assert!(matches!(cache.get(&SchemaId::Number(0)), Some(Ok(Some(_)))));
+        assert!(matches!(
+            cache.get(&SchemaId::Number(0)),
+            Some(Lookup::Found(_))
+        ));
 
-        let expired = (Instant::now() - FAILURE_LIFETIME, Ok(None));
+        let expired = (Instant::now() - FAILURE_LIFETIME, Lookup::Unknown);
         cache
             .entries
             .write()

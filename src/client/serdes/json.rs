@@ -233,23 +233,31 @@ impl Magnitude {
     }
 }
 
+/// The place of a byte in JSON text.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Place {
+    OutsideString,
+    InString,
+    /// In a string, where even a quote does not end it.
+    AfterBackslash,
+}
+
 /// Removes the white space between the tokens of valid JSON.
 pub fn compact(json: &[u8]) -> Vec<u8> {
     let mut compacted = Vec::new();
-    let mut is_in_string = false;
-    let mut is_escaped = false;
+    let mut place = Place::OutsideString;
 
     for &byte in json {
-        if is_in_string || !byte.is_ascii_whitespace() {
+        if place != Place::OutsideString || !byte.is_ascii_whitespace() {
             compacted.push(byte);
         }
 
-        match byte {
-            _ if is_escaped => is_escaped = false,
-            b'\\' if is_in_string => is_escaped = true,
-            b'"' => is_in_string = !is_in_string,
-            _ => {}
-        }
+        place = match (place, byte) {
+            (Place::OutsideString, b'"') | (Place::AfterBackslash, _) => Place::InString,
+            (Place::InString, b'"') => Place::OutsideString,
+            (Place::InString, b'\\') => Place::AfterBackslash,
+            _ => place,
+        };
     }
 
     compacted

@@ -232,8 +232,12 @@ impl<'a> Encoded<'a> {
     /// Converts the data with the schema that was looked up for its id. The error names the id.
     fn decode(&self, lookup: Lookup) -> Result<Vec<u8>, Invalid> {
         let id = &self.id;
-        let Some(schema) = lookup? else {
-            return Err(format!("the schema registry does not have schema {id}").into());
+        let schema = match lookup {
+            Lookup::Found(schema) => schema,
+            Lookup::Unknown => {
+                return Err(format!("the schema registry does not have schema {id}").into());
+            }
+            Lookup::Invalid(reason) => return Err(reason),
         };
 
         self.to_json(&schema)
@@ -344,8 +348,8 @@ impl SchemaDecoder {
         // which reads as the magic byte and the id 1. A key is therefore taken for a number if it
         // fails to decode, and if the registry does not have its id or it has the size of a `long`.
         // Such a key stays unchanged, and no failure is reported.
-        let lookup = self.schema(&encoded.id).await?;
-        let is_unknown_id = matches!(lookup, Ok(None));
+        let lookup = self.load_schema(&encoded.id).await?;
+        let is_unknown_id = matches!(lookup, Lookup::Unknown);
         let has_size_of_long = data.len() == size_of::<i64>();
         let is_number_key = may_be_number && is_key && (is_unknown_id || has_size_of_long);
 
@@ -359,12 +363,11 @@ impl SchemaDecoder {
         }
     }
 
-    /// Looks up a schema. The outer error means that the registry is unavailable. The `Lookup` is
-    /// an error if the schema is invalid, and `Ok(None)` if the registry does not have the id.
-    async fn schema(&self, id: &SchemaId) -> Result<Lookup, RegistryUnavailable> {
+    /// Returns a schema from the cache, or else from the registry.
+    async fn load_schema(&self, id: &SchemaId) -> Result<Lookup, RegistryUnavailable> {
         match &self.registry {
             Some(registry) => self.schemas.load(registry, id).await,
-            None => Ok(Err("there is no schema registry".into())),
+            None => Ok(Lookup::Invalid("there is no schema registry".into())),
         }
     }
 }
@@ -444,11 +447,17 @@ mod tests {
     async fn numbers_are_not_taken_for_encoded_data() {
         let registry = Registry::open(Some("127.0.0.1:1"), &ottla_config::ClientConfig::default());
         let mut decoder = SchemaDecoder::new(registry.expect("a valid URL"), Parts::default());
-        let json = Some(std::sync::Arc::new(Schema::Json));
+        let json = std::sync::Arc::new(Schema::Json);
         // `Mode::Always` looks up every id, even 0.
-        decoder.schemas.insert(SchemaId::Number(0), Ok(None), 0);
-        decoder.schemas.insert(SchemaId::Number(1), Ok(json), 0);
-        decoder.schemas.insert(SchemaId::Number(2), Ok(None), 0);
+        decoder
+            .schemas
+            .insert(SchemaId::Number(0), Lookup::Unknown, 0);
+        decoder
+            .schemas
+            .insert(SchemaId::Number(1), Lookup::Found(json), 0);
+        decoder
+            .schemas
+            .insert(SchemaId::Number(2), Lookup::Unknown, 0);
 
         let mut is_plain = async |mode, is_key, data: &[u8]| {
             let mut part = Some(Bytes::copy_from_slice(data));

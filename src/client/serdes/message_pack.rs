@@ -22,10 +22,9 @@ const MAP_16: u8 = 0xde;
 const MAP_32: u8 = 0xdf;
 
 /// Header of a map or an array.
-struct Collection {
-    is_map: bool,
-    /// Number of entries or elements.
-    count: usize,
+enum Collection {
+    Map { entries: usize },
+    Array { elements: usize },
 }
 
 /// Returns whether the data begins like a map or an array with elements. Detection accepts only
@@ -59,47 +58,54 @@ pub fn to_json(mut data: &[u8]) -> Result<Vec<u8>, Invalid> {
 /// Converts the next value. The library reads only the scalars, because its arrays take up to 150
 /// times their encoded size.
 fn write(data: &mut &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
-    let Some(Collection { is_map, count }) = read_collection(data)? else {
-        return write_scalar(&read_scalar(data)?, out);
-    };
-
-    out.nested(|out| {
-        out.raw(if is_map { "{" } else { "[" })?;
-        for _ in 0..count {
-            if is_map {
+    match read_collection(data)? {
+        Some(Collection::Map { entries }) => out.nested(|out| {
+            out.raw("{")?;
+            for _ in 0..entries {
                 write_name(data, out)?;
-            } else {
-                out.separate()?;
+                write(data, out)?;
             }
-            write(data, out)?;
-        }
-        out.raw(if is_map { "}" } else { "]" })
-    })
+            out.raw("}")
+        }),
+        Some(Collection::Array { elements }) => out.nested(|out| {
+            out.raw("[")?;
+            for _ in 0..elements {
+                out.separate()?;
+                write(data, out)?;
+            }
+            out.raw("]")
+        }),
+        None => write_scalar(&read_scalar(data)?, out),
+    }
 }
 
 /// Reads the header of a map or an array, if one is next.
 fn read_collection(data: &mut &[u8]) -> Result<Option<Collection>, Invalid> {
-    let Some(&marker) = data.first() else {
+    let Some((&marker, mut rest)) = data.split_first() else {
         return Ok(None);
     };
-    let is_map = matches!(marker, FIXMAP..=FIXMAP_LAST | MAP_16 | MAP_32);
 
-    // The count is either in the marker itself, or in the `count_bytes` big-endian bytes after it.
-    let (mut count, count_bytes) = match marker {
-        FIXMAP..=FIXMAP_LAST | FIXARRAY..=FIXARRAY_LAST => (usize::from(marker & 0x0f), 0),
-        ARRAY_16 | MAP_16 => (0, 2),
-        ARRAY_32 | MAP_32 => (0, 4),
+    let count = match marker {
+        FIXMAP..=FIXMAP_LAST | FIXARRAY..=FIXARRAY_LAST => usize::from(marker & 0x0f),
+        ARRAY_16 | MAP_16 => usize::from(u16::from_be_bytes(read_count_bytes(&mut rest)?)),
+        ARRAY_32 | MAP_32 => u32::from_be_bytes(read_count_bytes(&mut rest)?) as usize,
         _ => return Ok(None),
     };
+    *data = rest;
 
-    let Some(header) = data.split_off(..1 + count_bytes) else {
+    Ok(Some(match marker {
+        FIXMAP..=FIXMAP_LAST | MAP_16 | MAP_32 => Collection::Map { entries: count },
+        _ => Collection::Array { elements: count },
+    }))
+}
+
+/// Reads the count that follows the marker of a map or an array.
+fn read_count_bytes<const N: usize>(data: &mut &[u8]) -> Result<[u8; N], Invalid> {
+    let Some((count, rest)) = data.split_first_chunk::<N>() else {
         return Err("the data is not MessagePack: it ends in a length".into());
     };
-    for &byte in &header[1..] {
-        count = (count << 8) | usize::from(byte);
-    }
-
-    Ok(Some(Collection { is_map, count }))
+    *data = rest;
+    Ok(*count)
 }
 
 fn read_scalar<'a>(data: &mut &'a [u8]) -> Result<ValueRef<'a>, Invalid> {
@@ -108,16 +114,17 @@ fn read_scalar<'a>(data: &mut &'a [u8]) -> Result<ValueRef<'a>, Invalid> {
 
 /// Converts the key of a map entry to the name of a JSON member.
 fn write_name(data: &mut &[u8], out: &mut JsonWriter) -> Result<(), Invalid> {
-    let key = match read_collection(data)? {
-        // A collection is rejected below, like nil.
-        Some(_) => ValueRef::Nil,
-        None => read_scalar(data)?,
-    };
+    const INVALID_KEY: &str = "the key of a map is neither a string nor an integer";
 
-    match key {
+    let collection = read_collection(data)?;
+    if collection.is_some() {
+        return Err(INVALID_KEY.into());
+    }
+
+    match read_scalar(data)? {
         ValueRef::String(text) => out.name(text.as_str().ok_or("a string is not UTF-8")?),
         ValueRef::Integer(number) => out.name(&number.to_string()),
-        _ => Err("the key of a map is neither a string nor an integer".into()),
+        _ => Err(INVALID_KEY.into()),
     }
 }
 

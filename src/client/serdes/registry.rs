@@ -399,10 +399,7 @@ impl Node {
     async fn get(&self, path: &str) -> Result<Option<Bytes>, String> {
         // After a recent outage, fail at once. Otherwise, each request would wait for the same
         // timeout.
-        let outage = self.outage.lock().clone();
-        if let Some(outage) = outage
-            && outage.since.elapsed() < RETRY_BACKOFF
-        {
+        if let Some(outage) = self.recent_outage() {
             return Err(outage.reason);
         }
 
@@ -414,19 +411,25 @@ impl Node {
                 "{status}; the credentials are in basic.auth.user.info or bearer.auth.token, or \
                  for the console in ottla.console.schema.registry.username and .password"
             )),
-            Err(error) => {
-                // Other errors can be specific to the path, and must not let one request block all
-                // others.
-                if matches!(error, HttpError::Connect(_) | HttpError::TimedOut(_)) {
-                    let outage = Outage {
-                        since: Instant::now(),
-                        reason: error.to_string(),
-                    };
-                    *self.outage.lock() = Some(outage);
-                }
+            Err(error @ (HttpError::Connect(_) | HttpError::TimedOut(_))) => {
+                self.record_outage(error.to_string());
                 Err(error.to_string())
             }
+            // Other errors can be specific to the path, and must not let one request block all
+            // others.
+            Err(error) => Err(error.to_string()),
         }
+    }
+
+    /// Returns the last outage, if the node is still skipped because of it.
+    fn recent_outage(&self) -> Option<Outage> {
+        let outage = self.outage.lock().clone();
+        outage.filter(|outage| outage.since.elapsed() < RETRY_BACKOFF)
+    }
+
+    fn record_outage(&self, reason: String) {
+        let since = Instant::now();
+        *self.outage.lock() = Some(Outage { since, reason });
     }
 }
 
@@ -484,43 +487,72 @@ fn authorization(
     config: &ClientConfig,
     url_user: Option<String>,
 ) -> Result<Option<String>, StartError> {
-    // Confluent's clients accept these keys with and without the prefix.
-    let setting = |key: &str| {
-        config
-            .get(&format!("{KEY_PREFIX}{key}"))
-            .or_else(|| config.get(key))
-    };
-    let refuse = |key: &str, source: &str, supported: &str| {
-        let problem = format!("{source} is not supported; supported are {supported}");
-        let error = config.locate(SettingError::new(key, problem));
-        Err(StartError::from(error))
-    };
-
-    match setting(BEARER_SOURCE_KEY) {
-        None | Some("STATIC_TOKEN") => {}
-        Some(source) => return refuse(BEARER_SOURCE_KEY, source, "STATIC_TOKEN"),
-    }
-    if let Some(token) = setting("bearer.auth.token") {
+    if let Some(token) = bearer_token(config)? {
         return Ok(Some(format!("Bearer {token}")));
     }
 
-    let user_info = match setting(BASIC_SOURCE_KEY) {
-        None | Some("USER_INFO" | "URL") => setting("basic.auth.user.info")
+    let user_info = match auth_setting(config, BASIC_SOURCE_KEY) {
+        None | Some("USER_INFO" | "URL") => auth_setting(config, "basic.auth.user.info")
             .map(str::to_owned)
             .or(url_user),
-        Some("SASL_INHERIT") => {
-            // The registry gets the user and the password of the client's SASL login to the
-            // brokers.
-            let credentials = config.connection()?.login.map(|login| login.credentials);
-            let Some(Credentials::Password { user, password }) = credentials else {
-                let source = "SASL_INHERIT without a password";
-                return refuse(BASIC_SOURCE_KEY, source, "USER_INFO and URL");
-            };
-            Some(format!("{user}:{password}"))
+        Some("SASL_INHERIT") => Some(sasl_user_info(config)?),
+        Some(source) => {
+            let supported = "USER_INFO, URL and SASL_INHERIT";
+            return Err(unsupported_source(
+                config,
+                BASIC_SOURCE_KEY,
+                source,
+                supported,
+            ));
         }
-        Some(source) => return refuse(BASIC_SOURCE_KEY, source, "USER_INFO, URL and SASL_INHERIT"),
     };
     Ok(user_info.as_deref().map(basic_authorization))
+}
+
+fn bearer_token(config: &ClientConfig) -> Result<Option<&str>, StartError> {
+    match auth_setting(config, BEARER_SOURCE_KEY) {
+        None | Some("STATIC_TOKEN") => Ok(auth_setting(config, "bearer.auth.token")),
+        Some(source) => Err(unsupported_source(
+            config,
+            BEARER_SOURCE_KEY,
+            source,
+            "STATIC_TOKEN",
+        )),
+    }
+}
+
+/// Returns the `USER:PASSWORD` of the client's SASL login to the brokers.
+fn sasl_user_info(config: &ClientConfig) -> Result<String, StartError> {
+    let credentials = config.connection()?.login.map(|login| login.credentials);
+    let Some(Credentials::Password { user, password }) = credentials else {
+        let source = "SASL_INHERIT without a password";
+        return Err(unsupported_source(
+            config,
+            BASIC_SOURCE_KEY,
+            source,
+            "USER_INFO and URL",
+        ));
+    };
+    Ok(format!("{user}:{password}"))
+}
+
+/// Returns a setting for authentication. Confluent's clients accept these keys with and without the
+/// prefix.
+fn auth_setting<'a>(config: &'a ClientConfig, key: &str) -> Option<&'a str> {
+    config
+        .get(&format!("{KEY_PREFIX}{key}"))
+        .or_else(|| config.get(key))
+}
+
+/// Returns the error for the setting `key`, which selects an unsupported source of credentials.
+fn unsupported_source(
+    config: &ClientConfig,
+    key: &str,
+    source: &str,
+    supported: &str,
+) -> StartError {
+    let problem = format!("{source} is not supported; supported are {supported}");
+    StartError::from(config.locate(SettingError::new(key, problem)))
 }
 
 /// Returns the value of the `Authorization` header for `USER:PASSWORD`.

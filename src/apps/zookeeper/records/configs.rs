@@ -68,6 +68,54 @@ impl ConfigZnode {
     }
 }
 
+/// How the conversion treats a dynamic setting.
+enum Treatment<'k> {
+    /// The value is imported under these keys: its own, or those of its successors that are not
+    /// set.
+    Import(Vec<&'k str>),
+    /// The setting has been removed. If that has an effect, there is a warning.
+    Removed(Option<String>),
+    Unknown,
+    /// The setting prevents the conversion, for this reason.
+    Refused(String),
+}
+
+impl<'k> Treatment<'k> {
+    /// Decides on one of the `values` of a topic or a broker.
+    fn of(kind: ConfigKind, key: &'k str, value: &str, values: &Values) -> Self {
+        // Some settings of other Kafka distributions hold data or enforce a rule, so they cannot be
+        // dropped.
+        if let Some(why) = vendors::refusal(key, value) {
+            return Self::Refused(format!("{key}: {why}"));
+        }
+
+        let definition = find(kind.scope(), key);
+        let keys = match Replacement::of(key, value) {
+            Some(Replacement::Keys(successors)) => successors
+                .iter()
+                .copied()
+                .filter(|successor| !values.contains_key(*successor))
+                .collect(),
+            Some(_) => {
+                // The setting has no successor that could be set instead.
+                let is_successor_set = |_: &str| false;
+                return Self::Removed(removal_warning(key, value, is_successor_set));
+            }
+            // Only topics have a fixed set of keys. An unknown key of a broker is kept, because it
+            // can have a listener prefix or belong to a plugin.
+            None if kind == ConfigKind::Topic && definition.is_none() => return Self::Unknown,
+            None => vec![key],
+        };
+
+        if let Some(definition) = definition
+            && let Err(error) = parse_value(definition, value)
+        {
+            return Self::Refused(format!("{error}. Change it with kafka-configs.sh"));
+        }
+        Self::Import(keys)
+    }
+}
+
 impl Conversion<'_> {
     /// Converts a znode below `/config`. Its `path` names the entity, such as `topics/orders`.
     pub(super) fn add_config(&mut self, path: &str, znode: &Znode) -> Result<()> {
@@ -131,77 +179,50 @@ impl Conversion<'_> {
                 continue;
             }
 
-            for imported_key in self.imported_keys(path, kind, key, value, values) {
-                self.add(ConfigRecord {
-                    resource_type: kind.code(),
-                    resource_name: name.to_owned(),
-                    name: imported_key.to_owned(),
-                    value: Some(value.clone()),
-                })?;
+            self.check_unclean_election(path, key, value);
+            match Treatment::of(kind, key, value, values) {
+                Treatment::Import(keys) => self.add_value(kind, name, &keys, value)?,
+                Treatment::Removed(None) => {}
+                Treatment::Removed(Some(warning)) => {
+                    self.findings.note(format!("/config/{path}: {warning}"));
+                }
+                Treatment::Unknown => self.note_unknown(path, key),
+                Treatment::Refused(reason) => {
+                    self.findings.problem(format!("/config/{path}: {reason}"));
+                }
             }
         }
 
         Ok(())
     }
 
-    /// Checks a setting, and returns the keys under which its value is imported: `key` itself, or
-    /// those of its successors that are not among `values`. Returns none if the setting is dropped
-    /// or invalid.
-    fn imported_keys<'k>(
+    /// Sets each of the `keys` of the topic or broker `name` to `value`.
+    fn add_value(
         &mut self,
-        path: &str,
         kind: ConfigKind,
-        key: &'k str,
+        name: &str,
+        keys: &[&str],
         value: &str,
-        values: &Values,
-    ) -> Vec<&'k str> {
+    ) -> Result<()> {
+        for &key in keys {
+            self.add(ConfigRecord {
+                resource_type: kind.code(),
+                resource_name: name.to_owned(),
+                name: key.to_owned(),
+                value: Some(value.to_owned()),
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Adds a problem if the setting enables unclean elections.
+    fn check_unclean_election(&mut self, path: &str, key: &str, value: &str) {
         if key == UNCLEAN_ELECTION && value.trim().eq_ignore_ascii_case("true") {
             self.findings.problem(format!(
                 "/config/{path}: disable {key} until the imported cluster is healthy, because \
                  {UNCLEAN_ELECTION_RISK}"
             ));
         }
-        // Some settings of other Kafka distributions hold data or enforce a rule, so they cannot be
-        // dropped.
-        if let Some(why) = vendors::refusal(key, value) {
-            self.findings
-                .problem(format!("/config/{path}: {key}: {why}"));
-            return Vec::new();
-        }
-
-        let definition = find(kind.scope(), key);
-        let keys = match Replacement::of(key, value) {
-            Some(Replacement::Keys(successors)) => successors
-                .iter()
-                .copied()
-                .filter(|successor| !values.contains_key(*successor))
-                .collect(),
-            Some(_) => {
-                // The setting has no successor that could be set instead.
-                let is_successor_set = |_: &str| false;
-                if let Some(warning) = removal_warning(key, value, is_successor_set) {
-                    self.findings.note(format!("/config/{path}: {warning}"));
-                }
-                return Vec::new();
-            }
-            // Only topics have a fixed set of keys. An unknown key of a broker is kept, because it
-            // can have a listener prefix or belong to a plugin.
-            None if kind == ConfigKind::Topic && definition.is_none() => {
-                self.note_unknown(path, key);
-                return Vec::new();
-            }
-            None => vec![key],
-        };
-
-        if let Some(definition) = definition
-            && let Err(error) = parse_value(definition, value)
-        {
-            self.findings.problem(format!(
-                "/config/{path}: {error}. Change it with kafka-configs.sh"
-            ));
-            return Vec::new();
-        }
-        keys
     }
 
     /// Adds the quotas of an entity, which `names` gives as pairs of a type and an encoded name.

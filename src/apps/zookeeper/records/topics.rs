@@ -44,6 +44,42 @@ struct StateZnode {
     leader_recovery_state: i8,
 }
 
+impl TopicZnode {
+    fn check_supported(&self) -> Result<()> {
+        ensure!(
+            self.observers.values().all(Vec::is_empty),
+            "Ottla does not support the observers of Confluent Server. Reassign the topic without \
+             them"
+        );
+        ensure!(
+            self.confluent_cluster_link.is_none(),
+            "Ottla does not support the mirror topics of Confluent Server. Copy the topic with \
+             MirrorMaker 2, and delete it"
+        );
+        Ok(())
+    }
+}
+
+/// Completes `record` with the state znode of its partition. The partition continues in the next
+/// leader epoch.
+fn apply_state(record: &mut PartitionRecord, znode: &Znode) -> Result<()> {
+    let state: StateZnode = parse(znode)?;
+
+    // Keep only current replicas, and each only once.
+    record.isr.clear();
+    for id in state.isr {
+        if record.replicas.contains(&id) && !record.isr.contains(&id) {
+            record.isr.push(id);
+        }
+    }
+
+    record.leader_recovery_state = state.leader_recovery_state;
+    record.leader_epoch = state.leader_epoch.saturating_add(1);
+    // With ZooKeeper, the version of the state znode serves as the partition epoch.
+    record.partition_epoch = znode.version.saturating_add(1);
+    Ok(())
+}
+
 impl Conversion<'_> {
     /// Converts a topic with its partitions. `name` is a path below `/brokers/topics`.
     pub(super) fn add_topic(&mut self, name: &str, znode: &Znode) -> Result<()> {
@@ -71,16 +107,7 @@ impl Conversion<'_> {
             ));
             return Ok(());
         }
-        ensure!(
-            topic.observers.values().all(Vec::is_empty),
-            "Ottla does not support the observers of Confluent Server. Reassign the topic without \
-             them"
-        );
-        ensure!(
-            topic.confluent_cluster_link.is_none(),
-            "Ottla does not support the mirror topics of Confluent Server. Copy the topic with \
-             MirrorMaker 2, and delete it"
-        );
+        topic.check_supported()?;
 
         let topic_id = match &topic.topic_id {
             Some(text) => uuid_from_string(text)
@@ -139,29 +166,15 @@ impl Conversion<'_> {
         Ok(())
     }
 
-    /// Completes `record` with the state of the partition in ZooKeeper, and adds it. The partition
-    /// continues in the next leader epoch.
+    /// Completes `record` with the state of the partition in ZooKeeper, and adds it.
     fn add_partition(&mut self, name: &str, mut record: PartitionRecord) -> Result<()> {
         let partition_id = record.partition_id;
 
         // A partition that has never had a leader has no state.
         let state_path = format!("/brokers/topics/{name}/partitions/{partition_id}/state");
         if let Some(znode) = self.znodes.all.get(&state_path) {
-            let state: StateZnode =
-                parse(znode).with_context(|| format!("state of partition {partition_id}"))?;
-
-            // Keep only current replicas, and each only once.
-            record.isr.clear();
-            for id in state.isr {
-                if record.replicas.contains(&id) && !record.isr.contains(&id) {
-                    record.isr.push(id);
-                }
-            }
-
-            record.leader_recovery_state = state.leader_recovery_state;
-            record.leader_epoch = state.leader_epoch.saturating_add(1);
-            // With ZooKeeper, the version of the state znode serves as the partition epoch.
-            record.partition_epoch = znode.version.saturating_add(1);
+            apply_state(&mut record, znode)
+                .with_context(|| format!("state of partition {partition_id}"))?;
         }
 
         // If the znodes were once rebuilt, the epochs have started again at 0, and a log can

@@ -39,9 +39,8 @@ impl AvroSchema {
             schema: self,
             out: Vec::new(),
             budget: Budget::default(),
-            is_in_default: false,
         };
-        writer.write(&self.root, json, 0)?;
+        writer.write(&self.root, json, Notation::Input, 0)?;
         Ok(writer.out)
     }
 }
@@ -51,14 +50,26 @@ struct Writer<'a> {
     schema: &'a AvroSchema,
     out: Vec<u8>,
     budget: Budget,
-    /// Whether the JSON is part of a field's default, which has its own notation for bytes and
-    /// unions.
-    is_in_default: bool,
+}
+
+/// The way in which JSON represents bytes and unions.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Notation {
+    /// The caller's JSON, in the form that the decoder prints.
+    Input,
+    /// The default of a field, including all values that are nested in it.
+    Default,
 }
 
 impl Writer<'_> {
     /// Encodes the JSON `text` as a value of the type `schema`.
-    fn write(&mut self, schema: &Schema, text: &str, depth: usize) -> Result<(), EncodeError> {
+    fn write(
+        &mut self,
+        schema: &Schema,
+        text: &str,
+        notation: Notation,
+        depth: usize,
+    ) -> Result<(), EncodeError> {
         if depth == DEPTH_MAX {
             return Err(EncodeError::too_deep(DEPTH_MAX));
         }
@@ -67,32 +78,30 @@ impl Writer<'_> {
         let json = Json::parse(text)?;
 
         match self.schema.resolve(schema)? {
-            Schema::Union(union) => self.union(union.variants(), &json, text, depth + 1),
-            Schema::Record(record) => self.record(record, json.members()?, depth + 1),
+            Schema::Union(union) => self.union(union.variants(), &json, text, notation, depth + 1),
+            Schema::Record(record) => self.record(record, json.members()?, notation, depth + 1),
             Schema::Array(array) => self.block(json.elements()?, |writer, index, element| {
-                let written = writer.write(&array.items, element, depth + 1);
+                let written = writer.write(&array.items, element, notation, depth + 1);
                 written.map_err(|error| error.in_element(index))
             }),
             Schema::Map(map) => self.block(json.members()?, |writer, _, (key, value)| {
                 write_sized(key.as_bytes(), &mut writer.out);
-                let written = writer.write(&map.types, value, depth + 1);
+                let written = writer.write(&map.types, value, notation, depth + 1);
                 written.map_err(|error| error.in_field(key))
             }),
-            scalar => self.scalar(scalar, &json),
+            scalar => self.scalar(scalar, &json, notation),
         }
     }
 
-    fn scalar(&mut self, schema: &Schema, json: &Json<'_>) -> Result<(), EncodeError> {
+    fn scalar(
+        &mut self,
+        schema: &Schema,
+        json: &Json<'_>,
+        notation: Notation,
+    ) -> Result<(), EncodeError> {
         let start = self.out.len();
-        if self.is_in_default && is_binary(schema) {
-            // Each character of the default is one byte.
-            let bytes: Vec<u8> = json
-                .string()?
-                .chars()
-                .map(u8::try_from)
-                .collect::<Result<_, _>>()
-                .map_err(EncodeError::new)?;
-            write_binary(schema, &bytes, &mut self.out)?;
+        if notation == Notation::Default && is_binary(schema) {
+            write_binary(schema, &parse_default_binary(json)?, &mut self.out)?;
         } else {
             write_scalar(schema, json, &mut self.out)?;
         }
@@ -131,20 +140,14 @@ impl Writer<'_> {
         branches: &[Schema],
         json: &Json<'_>,
         text: &str,
+        notation: Notation,
         depth: usize,
     ) -> Result<(), EncodeError> {
         let selected = self
             .schema
             .select_branch(branches, json, text.len(), &mut self.budget)?;
 
-        // In the default of a union field, the value belongs to the first branch, however well it
-        // fits the others. Registries also accept two exceptions: the default `null` for
-        // `["string", "null"]`, and a default such as `"x"` for `["null", "string"]`. In these
-        // cases, the branch is selected as for any other value.
-        let is_default_of_first_branch = self.is_in_default
-            && !matches!(branches.first(), None | Some(Schema::Null))
-            && !matches!(json, Json::Null);
-        let (index, text) = if is_default_of_first_branch {
+        let (index, text) = if notation == Notation::Default && uses_first_branch(branches, json) {
             (0, text)
         } else if let Some(branch) = selected {
             // For a value that names its branch, such as `{"long": 1}`, `wrapped` is the inner `1`.
@@ -155,7 +158,7 @@ impl Writer<'_> {
         };
 
         write_zigzag(index as i64, &mut self.out);
-        self.write(&branches[index], text, depth)
+        self.write(&branches[index], text, notation, depth)
     }
 
     /// Writes the fields in the order of the schema. A missing field gets its default.
@@ -163,6 +166,7 @@ impl Writer<'_> {
         &mut self,
         record: &RecordSchema,
         members: &[Member<'_>],
+        notation: Notation,
         depth: usize,
     ) -> Result<(), EncodeError> {
         let values = values_by_field(record, members)?;
@@ -172,21 +176,37 @@ impl Writer<'_> {
                 .custom_attributes
                 .get(DEFAULT_ATTRIBUTE)
                 .and_then(Value::as_str);
-            let Some(text) = value.or(default) else {
-                let error = EncodeError::new("the field is missing and has no default");
-                return Err(error.in_field(&field.name));
+            let (text, notation) = match (value, default) {
+                (Some(value), _) => (value, notation),
+                (None, Some(default)) => (default, Notation::Default),
+                (None, None) => {
+                    let error = EncodeError::new("the field is missing and has no default");
+                    return Err(error.in_field(&field.name));
+                }
             };
 
-            // The notation of defaults also applies to all values that are nested in a default.
-            let was_in_default = self.is_in_default;
-            let uses_default = value.is_none();
-            self.is_in_default = was_in_default || uses_default;
-            self.write(&field.schema, text, depth)
+            self.write(&field.schema, text, notation, depth)
                 .map_err(|error| error.in_field(&field.name))?;
-            self.is_in_default = was_in_default;
         }
         Ok(())
     }
+}
+
+/// Returns whether the default of a union belongs to the first branch.
+///
+/// That is the rule, however well the value fits the other branches. Registries also accept two
+/// exceptions: the default `null` for `["string", "null"]`, and a default such as `"x"` for
+/// `["null", "string"]`. In these cases, the branch is selected as for any other value.
+fn uses_first_branch(branches: &[Schema], default: &Json<'_>) -> bool {
+    !matches!(branches.first(), None | Some(Schema::Null)) && !matches!(default, Json::Null)
+}
+
+/// Returns the content of a `bytes` or `fixed` value in a default. Each character is one byte.
+fn parse_default_binary(json: &Json<'_>) -> Result<Vec<u8>, EncodeError> {
+    json.string()?
+        .chars()
+        .map(|character| u8::try_from(character).map_err(EncodeError::new))
+        .collect()
 }
 
 /// Returns the JSON text for each field of the record, or `None` if the object lacks the field.

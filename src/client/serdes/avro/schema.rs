@@ -118,7 +118,7 @@ impl Reducer {
     /// Strips one type. `namespace` is that of the enclosing definition.
     fn reduce(&mut self, json: &Value, namespace: &str, depth: usize) -> Result<Value, Invalid> {
         // The type itself counts as an element. Its name, if it has one, is counted later.
-        self.count("", depth)?;
+        self.charge("", depth)?;
 
         // A JSON array is a union.
         if let Some(branches) = json.as_array() {
@@ -144,7 +144,9 @@ impl Reducer {
                 let values = self.reduce(&json["values"], namespace, depth + 1)?;
                 Ok(json!({"type": kind, "values": values}))
             }
-            "record" | "error" | "enum" | "fixed" => self.definition(kind, json, namespace, depth),
+            "record" | "error" => self.record(json, namespace, depth),
+            "enum" => self.enumeration(json, namespace, depth),
+            "fixed" => self.fixed(json, namespace, depth),
             "null" | "boolean" | "int" | "long" | "float" | "double" | "bytes" | "string" => {
                 Ok(scalar(kind, json).into())
             }
@@ -161,75 +163,96 @@ impl Reducer {
             full_name = avro_name(name, "")?;
         }
 
-        self.count(&full_name, depth)?;
+        self.charge(&full_name, depth)?;
         Ok(full_name.into())
     }
 
-    /// Strips the definition of a record, an enum or a fixed type.
-    fn definition(
+    /// Strips a `record`, or an `error`, which has the same structure.
+    fn record(&mut self, json: &Value, namespace: &str, depth: usize) -> Result<Value, Invalid> {
+        let name = self.define(json, namespace, depth)?;
+
+        // The types of the fields inherit the namespace of the record's full name.
+        let (namespace, _) = name.rsplit_once('.').unwrap_or_default();
+        let mut fields = Vec::new();
+        for field in required_list(json, "fields")? {
+            let field_name = required_name(field)?;
+            self.charge(field_name, depth)?;
+
+            let field_type = self.reduce(&field["type"], namespace, depth + 1)?;
+            let mut reduced = json!({"name": field_name, "type": field_type});
+            if let Some(default) = field.get("default").map(Value::to_string) {
+                self.charge(&default, depth)?;
+                reduced[DEFAULT_ATTRIBUTE] = default.into();
+            }
+            fields.push(reduced);
+        }
+
+        Ok(json!({"type": "record", "name": name, "fields": fields}))
+    }
+
+    fn enumeration(
         &mut self,
-        kind: &str,
         json: &Value,
         namespace: &str,
         depth: usize,
     ) -> Result<Value, Invalid> {
-        let missing = |key: &str| format!("the Avro schema has a type or a field without '{key}'");
-        let list = |key: &str| json[key].as_array().ok_or_else(|| missing(key));
+        let name = self.define(json, namespace, depth)?;
 
-        let name = json["name"].as_str().ok_or_else(|| missing("name"))?;
-        let namespace = json["namespace"].as_str().unwrap_or(namespace);
-        let name = avro_name(name, namespace)?;
-        self.count(&name, depth)?;
-        self.defined.insert(name.clone());
-
-        match kind {
-            "fixed" => {
-                let mut fixed = scalar(kind, json);
-                fixed.insert("name".to_owned(), name.into());
-                Ok(fixed.into())
-            }
-
-            "enum" => {
-                let mut symbols = Vec::new();
-                for symbol in list("symbols")?.iter().filter_map(Value::as_str) {
-                    self.count(symbol, depth)?;
-                    symbols.push(Value::from(symbol));
-                }
-                Ok(json!({"type": kind, "name": name, "symbols": symbols}))
-            }
-
-            // A `record`, or an `error`, which has the same structure.
-            _ => {
-                // The types of the fields inherit the namespace of the record's full name.
-                let (namespace, _) = name.rsplit_once('.').unwrap_or_default();
-                let mut fields = Vec::new();
-                for field in list("fields")? {
-                    let field_name = field["name"].as_str().ok_or_else(|| missing("name"))?;
-                    self.count(field_name, depth)?;
-
-                    let field_type = self.reduce(&field["type"], namespace, depth + 1)?;
-                    let mut reduced = json!({"name": field_name, "type": field_type});
-                    if let Some(default) = field.get("default").map(Value::to_string) {
-                        self.count(&default, depth)?;
-                        reduced[DEFAULT_ATTRIBUTE] = default.into();
-                    }
-                    fields.push(reduced);
-                }
-                Ok(json!({"type": "record", "name": name, "fields": fields}))
-            }
+        let mut symbols = Vec::new();
+        for symbol in required_list(json, "symbols")?
+            .iter()
+            .filter_map(Value::as_str)
+        {
+            self.charge(symbol, depth)?;
+            symbols.push(Value::from(symbol));
         }
+
+        Ok(json!({"type": "enum", "name": name, "symbols": symbols}))
+    }
+
+    fn fixed(&mut self, json: &Value, namespace: &str, depth: usize) -> Result<Value, Invalid> {
+        let name = self.define(json, namespace, depth)?;
+
+        let mut fixed = scalar("fixed", json);
+        fixed.insert("name".to_owned(), name.into());
+        Ok(fixed.into())
+    }
+
+    /// Registers a record, an enum or a fixed type, and returns its full name.
+    fn define(&mut self, json: &Value, namespace: &str, depth: usize) -> Result<String, Invalid> {
+        let namespace = json["namespace"].as_str().unwrap_or(namespace);
+        let name = avro_name(required_name(json)?, namespace)?;
+
+        self.charge(&name, depth)?;
+        self.defined.insert(name.clone());
+        Ok(name)
     }
 
     /// Adds a type, a field or a symbol to the memory estimate, and enforces the limits.
     ///
     /// The element counts `depth` times, because each of the enclosing types can hold a copy of it.
-    fn count(&mut self, name: &str, depth: usize) -> Result<(), Invalid> {
+    fn charge(&mut self, name: &str, depth: usize) -> Result<(), Invalid> {
         self.memory_bytes += (ELEMENT_BYTES + name.len()) * depth;
         if depth > DEPTH_MAX || self.memory_bytes > MEMORY_BYTES_MAX {
             return Err("the Avro schema is too large or nested too deeply".into());
         }
         Ok(())
     }
+}
+
+fn required_name(json: &Value) -> Result<&str, Invalid> {
+    json["name"]
+        .as_str()
+        .ok_or_else(|| missing_attribute("name"))
+}
+
+fn required_list<'a>(json: &'a Value, key: &str) -> Result<&'a [Value], Invalid> {
+    let list = json[key].as_array().ok_or_else(|| missing_attribute(key))?;
+    Ok(list.as_slice())
+}
+
+fn missing_attribute(key: &str) -> Invalid {
+    format!("the Avro schema has a type or a field without '{key}'").into()
 }
 
 /// Returns a primitive or fixed type with its logical type.

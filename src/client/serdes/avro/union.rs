@@ -28,13 +28,25 @@ pub(super) struct Branch<'a> {
     pub wrapped: Option<&'a str>,
 }
 
-impl Branch<'_> {
+impl<'a> Branch<'a> {
     /// Returns a branch that is selected by the value itself, not by its name.
     pub fn plain(index: usize) -> Self {
         Self {
             index,
             wrapped: None,
         }
+    }
+
+    /// Returns the branch of type `schema` if `json` is a named value that states it.
+    fn named(index: usize, schema: &Schema, json: &Json<'a>) -> Option<Self> {
+        if let Json::Object(members) = json
+            && let [(name, value)] = members.as_slice()
+            && name == branch_name(schema)
+        {
+            let wrapped = Some(*value);
+            return Some(Self { index, wrapped });
+        }
+        None
     }
 }
 
@@ -51,6 +63,14 @@ enum Fit {
     /// the field.
     OtherFields,
     Mismatch,
+}
+
+/// A branch that a plain value can select. The lowest is the best: it has the best fit, and is the
+/// first of equally good ones.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Candidate {
+    fit: Fit,
+    index: usize,
 }
 
 /// Returns whether a union has at most one branch besides `null`. Its plain values are never
@@ -94,49 +114,49 @@ impl AvroSchema {
         budget: &mut Budget,
     ) -> Result<Option<Branch<'a>>, Invalid> {
         let is_optional = is_optional(branches);
-        let mut best: Option<(Fit, usize)> = None;
+        let mut best: Option<Candidate> = None;
         let mut named = None;
 
         for (index, branch) in branches.iter().enumerate() {
             let branch = self.resolve(branch)?;
             budget.spend(fit_steps(branch, json, size_bytes))?;
 
-            if let Json::Object(members) = json
-                && let [(name, value)] = members.as_slice()
-                && name == branch_name(branch)
-            {
-                named = Some(Branch {
-                    index,
-                    wrapped: Some(*value),
-                });
-            }
+            named = Branch::named(index, branch, json).or(named);
 
             // In a union such as `["null", "int"]`, the `int` is a candidate even if the value does
             // not fit. Encoding then fails with "expected a 32-bit integer", which is more precise
             // than "expected null or int".
             let fit = fit(branch, json);
             let is_only_type = is_optional && !matches!(branch, Schema::Null);
-            let is_candidate = fit < Fit::Mismatch || is_only_type;
-            if is_candidate && best.is_none_or(|(best_fit, _)| fit < best_fit) {
-                best = Some((fit, index));
+            if fit != Fit::Mismatch || is_only_type {
+                let candidate = Candidate { fit, index };
+                best = Some(best.unwrap_or(candidate).min(candidate));
             }
         }
 
-        // No branch fits the value as it is, so only the named form remains.
-        let Some((best_fit, index)) = best else {
-            return Ok(named);
-        };
+        Ok(choose_form(branches, best, named))
+    }
+}
 
-        // A value can be valid in both forms. For `["null", MAP]`, `{"map": 1}` is either a plain
-        // map with the key "map", or the named form of the map branch. The decoder never prints the
-        // named form for an optional type, so the plain form wins there, provided that it is valid
-        // (`Fit::Converted` or better). In all other cases, the named form wins if the value has
-        // one.
-        let plain = Branch::plain(index);
-        if is_optional && best_fit <= Fit::Converted {
-            return Ok(Some(plain));
-        }
-        Ok(Some(named.unwrap_or(plain)))
+/// Decides whether a value is read in the plain form, as the `best` candidate, or in the named
+/// form.
+///
+/// A value can be valid in both forms. For `["null", MAP]`, `{"map": 1}` is either a plain map with
+/// the key "map", or the named form of the map branch. The decoder never prints the named form for
+/// an optional type, so the plain form wins there, provided that it is valid. In all other cases,
+/// the named form wins if the value has one.
+fn choose_form<'a>(
+    branches: &[Schema],
+    best: Option<Candidate>,
+    named: Option<Branch<'a>>,
+) -> Option<Branch<'a>> {
+    let plain = best.map(|best| Branch::plain(best.index));
+    let is_plain_valid = best.is_some_and(|best| best.fit <= Fit::Converted);
+
+    if is_optional(branches) && is_plain_valid {
+        plain
+    } else {
+        named.or(plain)
     }
 }
 

@@ -22,7 +22,7 @@ use uuid::{Uuid, Variant};
 use crate::cache::{Lookup, SchemaCache};
 use crate::input::{Invalid, text};
 use crate::protobuf::ProtobufMessage;
-use crate::registry::{Registry, RegistryUnavailable, SchemaId};
+use crate::registry::{Registry, SchemaId};
 use crate::{Encoded, Schema, message_indexes, message_pack, schema_id_header};
 
 const CONSUMER_OFFSETS: &str = "__consumer_offsets";
@@ -114,6 +114,17 @@ impl<'a> Payload<'a> {
             && str::from_utf8(self.data).is_ok()
             && self.schema_header.is_none()
             && self.topic != CONSUMER_OFFSETS
+    }
+
+    /// Returns the integer or UUID encoding that fits data with a schema id, if that id is only a
+    /// guess. Any binary data can begin with the magic byte 0, so a prefix alone does not prove the
+    /// format.
+    fn alternative_to_schema(&self, options: &DecodeOptions) -> Option<Encoding> {
+        let is_guess = options.encoding.is_none() && self.schema_header.is_none();
+        if !is_guess {
+            return None;
+        }
+        detect_by_length(self.data)
     }
 
     /// Returns the schema id with the data that follows it, if the options allow the registry's
@@ -216,12 +227,11 @@ impl Decoder {
             return Some(without_schema(payload, options));
         };
 
-        // Without a registry, every id is unknown (`Ok(None)`). `with_schema` explains that case.
         let lookup = match &self.registry {
             Some(_) => self.schemas.get(&encoded.id)?,
-            None => Ok(None),
+            None => Lookup::Unknown,
         };
-        Some(self.with_schema(payload, options, &encoded, Ok(lookup)))
+        Some(self.with_schema(payload, options, &encoded, lookup))
     }
 
     /// Decodes, and loads the schema from the registry if necessary. If the registry is
@@ -232,13 +242,14 @@ impl Decoder {
             return without_schema(payload, options);
         };
 
-        // The outer `Result` tells whether the registry responded, and the inner one whether the
-        // schema is valid. `None` is an unknown id, as all ids are without a registry.
-        let lookup = match &self.registry {
-            Some(registry) => self.schemas.load(registry, &encoded.id).await,
-            None => Ok(Ok(None)),
+        let Some(registry) = &self.registry else {
+            return self.with_schema(payload, options, &encoded, Lookup::Unknown);
         };
-        self.with_schema(payload, options, &encoded, lookup)
+
+        match self.schemas.load(registry, &encoded.id).await {
+            Ok(lookup) => self.with_schema(payload, options, &encoded, lookup),
+            Err(unavailable) => Decoded::failed(payload.data, unavailable),
+        }
     }
 
     /// Decodes data that has a schema id, given the result of looking up that id.
@@ -251,34 +262,21 @@ impl Decoder {
         payload: &Payload<'a>,
         options: &DecodeOptions,
         encoded: &Encoded<'_>,
-        lookup: Result<Lookup, RegistryUnavailable>,
+        lookup: Lookup,
     ) -> Decoded<'a> {
-        // Any binary data can begin with the magic byte 0, so a prefix alone does not prove the
-        // format.
-        let is_guess = options.encoding.is_none() && payload.schema_header.is_none();
-        let alternative = if is_guess {
-            detect_by_length(payload.data)
-        } else {
-            None
-        };
-
-        let lookup = match lookup {
-            Ok(lookup) => lookup,
-            Err(unavailable) => return Decoded::failed(payload.data, unavailable),
-        };
-
         let id = &encoded.id;
         let converted = match lookup {
-            Ok(Some(schema)) => {
+            Lookup::Found(schema) => {
                 convert(encoded, &schema).map_err(|reason| format!("schema {id}: {reason}"))
             }
-            Ok(None) if self.registry.is_none() => Err(format!(
+            Lookup::Unknown if self.registry.is_none() => Err(format!(
                 "the data may have schema {id}, but no schema registry is configured"
             )),
-            Ok(None) => Err(format!("the schema registry does not have schema {id}")),
-            Err(reason) => Err(reason.to_string()),
+            Lookup::Unknown => Err(format!("the schema registry does not have schema {id}")),
+            Lookup::Invalid(reason) => Err(reason.to_string()),
         };
 
+        let alternative = payload.alternative_to_schema(options);
         match converted {
             Ok(decoded) => Decoded {
                 alternative,

@@ -17,7 +17,9 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use prost_reflect::{EnumDescriptor, FieldDescriptor, Kind, MessageDescriptor};
 use serde_json::json;
 
-use super::schema::{FieldRules, ProtobufSchema, UNDEFINED, enum_value_name, json_name};
+use super::schema::{
+    FieldRules, ProtobufSchema, UNDEFINED, enum_value_name, field_number, json_name,
+};
 use super::value::{has_short_form, is_map};
 use crate::input::{Budget, write_varint, write_zigzag};
 use crate::json_input::{EncodeError, Json, Member, timestamp_nanos};
@@ -120,27 +122,24 @@ impl Writer<'_> {
                 continue;
             }
 
-            if let Some(oneof) = self.rules(&field).oneof
-                && let Some(other) = name_by_oneof.insert(oneof, name)
-            {
-                let reason = format!("{other} is also set, and both belong to one oneof");
-                return Err(invalid(&reason));
+            if let Some(oneof) = self.rules(&field).oneof {
+                if let Some(other) = name_by_oneof.get(&oneof) {
+                    let reason = format!("{other} is also set, and both belong to one oneof");
+                    return Err(invalid(&reason));
+                }
+                name_by_oneof.insert(oneof, name);
             }
 
             let data = self
                 .field(&field, value)
                 .map_err(|error| error.in_field(name))?;
-            if data_by_number.insert(field.number(), data).is_some() {
+            let previous = data_by_number.insert(field.number(), data);
+            if previous.is_some() {
                 return Err(invalid("the field occurs twice"));
             }
         }
 
-        for field in message.fields() {
-            if field.is_required() && !data_by_number.contains_key(&field.number()) {
-                return Err(EncodeError::new("the field is required").in_field(json_name(&field)));
-            }
-        }
-
+        check_required_fields(message, &data_by_number)?;
         Ok(data_by_number.into_values().flatten().collect())
     }
 
@@ -189,8 +188,8 @@ impl Writer<'_> {
             }
         };
 
-        let type_url_field = (1, url_text.to_owned());
-        let value_field = (2, base64_json(&data));
+        let type_url_field = (field_number::ANY_TYPE_URL, url_text.to_owned());
+        let value_field = (field_number::ANY_VALUE, base64_json(&data));
         self.numbered(any, &[type_url_field, value_field])
     }
 
@@ -243,7 +242,7 @@ impl Writer<'_> {
         Ok(out)
     }
 
-    /// Encodes the key (field 1) and the value (field 2) of a map entry, even if they are defaults.
+    /// Encodes the key and the value of a map entry, even if they are defaults.
     fn map_entry(
         &mut self,
         entry: &MessageDescriptor,
@@ -253,13 +252,13 @@ impl Writer<'_> {
         // A key is the name of a JSON member, so it is always a string. `Self::value` reads
         // integers from strings, so most keys are quoted again. It reads a boolean only from a bare
         // `true` or `false`, so a boolean key stays unquoted.
-        let key_field = standard_field(entry, 1)?;
+        let key_field = standard_field(entry, field_number::ENTRY_KEY)?;
         let key = match key_field.kind() {
             Kind::Bool => key.to_owned(),
             _ => json!(key).to_string(),
         };
 
-        let value_field = standard_field(entry, 2)?;
+        let value_field = standard_field(entry, field_number::ENTRY_VALUE)?;
 
         let mut out = Vec::new();
         for (field, text) in [(key_field, key.as_str()), (value_field, value)] {
@@ -290,6 +289,18 @@ fn find_field(message: &MessageDescriptor, name: &str) -> Option<FieldDescriptor
         .fields()
         .find(|field| json_name(field) == name)
         .or_else(|| message.get_field_by_name(name))
+}
+
+fn check_required_fields(
+    message: &MessageDescriptor,
+    data_by_number: &BTreeMap<u32, Vec<u8>>,
+) -> Result<(), EncodeError> {
+    for field in message.fields() {
+        if field.is_required() && !data_by_number.contains_key(&field.number()) {
+            return Err(EncodeError::new("the field is required").in_field(json_name(&field)));
+        }
+    }
+    Ok(())
 }
 
 /// Returns the JSON text of a member of an object.
@@ -397,7 +408,6 @@ fn base64_json(bytes: &[u8]) -> String {
 }
 
 /// Converts the short form of a well-known type to the numbers and JSON texts of its fields.
-/// The numbers are those of the definitions in `schema::WELL_KNOWN`.
 fn short_form(name: &str, json: &Json<'_>, text: &str) -> Result<Vec<NumberedField>, EncodeError> {
     match name {
         "google.protobuf.Timestamp" => timestamp_fields(json),
@@ -409,16 +419,14 @@ fn short_form(name: &str, json: &Json<'_>, text: &str) -> Result<Vec<NumberedFie
                 .split_terminator(',')
                 .map(snake_case)
                 .collect();
-            // Field 1 is `repeated string paths`.
-            Ok(vec![(1, json!(paths).to_string())])
+            Ok(vec![(field_number::MASK_PATHS, json!(paths).to_string())])
         }
         VALUE => Ok(vec![value_field(json, text)]),
         // Messages whose JSON is that of their only field.
-        _ => Ok(vec![(1, text.to_owned())]),
+        _ => Ok(vec![(field_number::WRAPPED, text.to_owned())]),
     }
 }
 
-/// Returns the fields `seconds` (1) and `nanos` (2) of a `Timestamp`.
 fn timestamp_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
     let Some(total_nanos) = timestamp_nanos(json.string()?) else {
         return Err(json.mismatch("a time such as \"2026-12-01T10:00:00Z\""));
@@ -427,10 +435,9 @@ fn timestamp_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> 
     // The nanoseconds of a timestamp are never negative, even before 1970.
     let seconds = total_nanos.div_euclid(SECOND_NANOS);
     let nanos = total_nanos.rem_euclid(SECOND_NANOS);
-    Ok(vec![(1, seconds.to_string()), (2, nanos.to_string())])
+    Ok(time_fields(seconds, nanos))
 }
 
-/// Returns the fields `seconds` (1) and `nanos` (2) of a `Duration`.
 fn duration_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
     let Some(total_nanos) = duration_nanos(json.string()?) else {
         return Err(json.mismatch("a duration such as \"1.5s\""));
@@ -439,11 +446,17 @@ fn duration_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
     // The seconds and the nanoseconds of a duration have the same sign.
     let seconds = total_nanos / SECOND_NANOS;
     let nanos = total_nanos % SECOND_NANOS;
-    Ok(vec![(1, seconds.to_string()), (2, nanos.to_string())])
+    Ok(time_fields(seconds, nanos))
 }
 
-/// Returns the fields `value` (1), `precision` (2) and `scale` (3) of Confluent's `Decimal`.
-/// `value` has the digits without the decimal point, as a big-endian number in two's complement.
+fn time_fields(seconds: i128, nanos: i128) -> Vec<NumberedField> {
+    vec![
+        (field_number::SECONDS, seconds.to_string()),
+        (field_number::NANOS, nanos.to_string()),
+    ]
+}
+
+/// Returns the fields of Confluent's `Decimal`.
 fn decimal_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
     // A number such as `1e3` has a negative scale, which the decoder would refuse. It is written as
     // 1000 with the scale 0.
@@ -454,9 +467,9 @@ fn decimal_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
     let (unscaled, scale) = number.into_bigint_and_exponent();
     let value = base64_json(&unscaled.to_signed_bytes_be());
     Ok(vec![
-        (1, value),
-        (2, precision.to_string()),
-        (3, scale.to_string()),
+        (field_number::DECIMAL_VALUE, value),
+        (field_number::DECIMAL_PRECISION, precision.to_string()),
+        (field_number::DECIMAL_SCALE, scale.to_string()),
     ])
 }
 
@@ -464,12 +477,12 @@ fn decimal_fields(json: &Json<'_>) -> Result<Vec<NumberedField>, EncodeError> {
 fn value_field(json: &Json<'_>, text: &str) -> NumberedField {
     match json {
         // The only value of the enum `NullValue` has the number 0.
-        Json::Null => (1, "0".to_owned()),
-        Json::Number(_) => (2, text.to_owned()),
-        Json::String(_) => (3, text.to_owned()),
-        Json::Bool(_) => (4, text.to_owned()),
-        Json::Object(_) => (5, text.to_owned()),
-        Json::Array(_) => (6, text.to_owned()),
+        Json::Null => (field_number::NULL_VALUE, "0".to_owned()),
+        Json::Number(_) => (field_number::NUMBER_VALUE, text.to_owned()),
+        Json::String(_) => (field_number::STRING_VALUE, text.to_owned()),
+        Json::Bool(_) => (field_number::BOOL_VALUE, text.to_owned()),
+        Json::Object(_) => (field_number::STRUCT_VALUE, text.to_owned()),
+        Json::Array(_) => (field_number::LIST_VALUE, text.to_owned()),
     }
 }
 

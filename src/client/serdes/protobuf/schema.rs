@@ -76,6 +76,37 @@ const WELL_KNOWN: &[&str] = &[
 /// generates it.
 const GOOGLE_TYPE: &[u8] = include_bytes!("google_type.pb");
 
+/// Numbers of the fields of map entries, and of the types in `WELL_KNOWN`.
+pub(super) mod field_number {
+    pub const ENTRY_KEY: u32 = 1;
+    pub const ENTRY_VALUE: u32 = 2;
+
+    pub const ANY_TYPE_URL: u32 = 1;
+    pub const ANY_VALUE: u32 = 2;
+
+    // `Timestamp` and `Duration`.
+    pub const SECONDS: u32 = 1;
+    pub const NANOS: u32 = 2;
+
+    /// The digits without the decimal point, as a big-endian number in two's complement.
+    pub const DECIMAL_VALUE: u32 = 1;
+    pub const DECIMAL_PRECISION: u32 = 2;
+    pub const DECIMAL_SCALE: u32 = 3;
+
+    // The `oneof` of `Value`.
+    pub const NULL_VALUE: u32 = 1;
+    pub const NUMBER_VALUE: u32 = 2;
+    pub const STRING_VALUE: u32 = 3;
+    pub const BOOL_VALUE: u32 = 4;
+    pub const STRUCT_VALUE: u32 = 5;
+    pub const LIST_VALUE: u32 = 6;
+
+    pub const MASK_PATHS: u32 = 1;
+
+    /// The only field of `Struct`, `ListValue`, and wrappers such as `Int64Value`.
+    pub const WRAPPED: u32 = 1;
+}
+
 /// A parsed Protobuf schema, linked with its imports and the well-known types.
 pub struct ProtobufSchema {
     /// The file of the schema itself. Its parent pool contains all other files.
@@ -148,18 +179,7 @@ impl ProtobufSchema {
             files.push(reducer.file(name, file?)?);
         }
 
-        // Registries also provide the package `google.type` and the rest of `google.protobuf`, such
-        // as `descriptor.proto`. Most schemas do not need these files, and would be several times
-        // larger with them, so they are added only if a field lacks one of their types.
-        let mut optional = Vec::new();
-        // A file in the package `google` can refer to `google.type.Date` as `type.Date`.
-        if reducer.lacks_type_of("type.") {
-            optional.push(FileDescriptorProto::decode(GOOGLE_TYPE).map_err(invalid)?);
-        }
-        if reducer.lacks_type_of("google.protobuf.") {
-            optional.extend(DescriptorPool::global().file_descriptor_protos().cloned());
-        }
-        for file in optional {
+        for file in reducer.missing_standard_files()? {
             let name = files.len().to_string();
             files.push(reducer.file(name, file)?);
         }
@@ -169,14 +189,7 @@ impl ProtobufSchema {
             reducer.resolve_types(&package, &mut file.message_type)?;
         }
 
-        // Each stripped file imports this one, and can thus use the types of all other files.
-        let all = FileDescriptorProto {
-            name: Some(ALL_FILES.to_owned()),
-            dependency: files.iter().map(|file| file.name().to_owned()).collect(),
-            public_dependency: (0..).take(files.len()).collect(),
-            ..FileDescriptorProto::default()
-        };
-        files.push(all);
+        files.push(reexporting_file(&files));
 
         let mut pool = DescriptorPool::new();
         pool.add_file_descriptor_protos(files).map_err(invalid)?;
@@ -259,6 +272,17 @@ impl DescriptorSet {
     /// Encodes JSON as a message of this set, without a prefix.
     pub fn encode(&self, message: &ProtobufMessage, json: &str) -> Result<Vec<u8>, EncodeError> {
         self.0.encode(&message.0, json)
+    }
+}
+
+/// Returns the file that re-exports `files`. Each of them imports it, and can thus use the types of
+/// all others.
+fn reexporting_file(files: &[FileDescriptorProto]) -> FileDescriptorProto {
+    FileDescriptorProto {
+        name: Some(ALL_FILES.to_owned()),
+        dependency: files.iter().map(|file| file.name().to_owned()).collect(),
+        public_dependency: (0..).take(files.len()).collect(),
+        ..FileDescriptorProto::default()
     }
 }
 
@@ -487,6 +511,22 @@ impl Reducer {
 
         self.type_names.insert(scope);
         Ok(())
+    }
+
+    /// Returns the files that registries also provide, and that the fields so far need: the package
+    /// `google.type`, and the rest of `google.protobuf`, such as `descriptor.proto`. Most schemas
+    /// do not need these files, and would be several times larger with them.
+    fn missing_standard_files(&self) -> Result<Vec<FileDescriptorProto>, Invalid> {
+        let mut files = Vec::new();
+
+        // A file in the package `google` can refer to `google.type.Date` as `type.Date`.
+        if self.lacks_type_of("type.") {
+            files.push(FileDescriptorProto::decode(GOOGLE_TYPE).map_err(invalid)?);
+        }
+        if self.lacks_type_of("google.protobuf.") {
+            files.extend(DescriptorPool::global().file_descriptor_protos().cloned());
+        }
+        Ok(files)
     }
 
     /// Returns whether a field has a type that no file has defined so far, and whose name contains

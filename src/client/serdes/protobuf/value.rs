@@ -11,7 +11,8 @@ use prost_reflect::{
 };
 
 use super::schema::{
-    ProtobufMessage, ProtobufSchema, UNDEFINED, camel_case, enum_value_name, json_name,
+    ProtobufMessage, ProtobufSchema, UNDEFINED, camel_case, enum_value_name, field_number,
+    json_name,
 };
 use crate::input::{Invalid, text};
 use crate::json::{JsonWriter, date_time, decimal};
@@ -136,7 +137,9 @@ pub(super) fn is_map(field: &FieldDescriptor) -> bool {
         return false;
     }
 
-    let (Some(key), Some(value)) = (entry.get_field(1), entry.get_field(2)) else {
+    let key = entry.get_field(field_number::ENTRY_KEY);
+    let value = entry.get_field(field_number::ENTRY_VALUE);
+    let (Some(key), Some(value)) = (key, value) else {
         return false;
     };
     let is_key = key.name() == "key" && !key.is_list() && key.kind().as_message().is_none();
@@ -144,30 +147,32 @@ pub(super) fn is_map(field: &FieldDescriptor) -> bool {
     is_key && is_value
 }
 
-/// Writes a list of map entries as an object. Field 1 of an entry is the key, and field 2 the
-/// value.
+/// Writes a list of map entries as an object.
 fn write_map(entries: &[Value], out: &mut JsonWriter) -> Result<(), Invalid> {
     out.raw("{")?;
     for entry in entries.iter().filter_map(Value::as_message) {
-        // The key goes to a writer of its own, because its text decides whether it needs quotes.
-        // The input size 0 selects the smallest size limit.
-        let mut key_writer = JsonWriter::new(0);
-        write_field(entry, 1, &mut key_writer)?;
-        let key = key_writer.into_text();
-        let key = text(&key)?;
-
-        // JSON object keys must be strings, so quote numeric and boolean keys.
-        let quote = if key.starts_with('"') { "" } else { "\"" };
-        out.separate()?;
-        out.raw(&format!("{quote}{key}{quote}:"))?;
-
-        write_field(entry, 2, out)?;
+        write_map_key(entry, out)?;
+        write_field(entry, field_number::ENTRY_VALUE, out)?;
     }
     out.raw("}")
 }
 
-/// Writes a well-known type in its special JSON form. The field numbers are those of the
-/// definitions in `schema::WELL_KNOWN`.
+/// Writes the key of a map entry, which is a scalar, as the name of the next member of an object.
+fn write_map_key(entry: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
+    // The key goes to a writer of its own, because its text decides whether it needs quotes.
+    // The input size 0 selects the smallest size limit.
+    let mut key_writer = JsonWriter::new(0);
+    write_field(entry, field_number::ENTRY_KEY, &mut key_writer)?;
+    let key = key_writer.into_text();
+    let key = text(&key)?;
+
+    // JSON object keys must be strings, so quote numeric and boolean keys.
+    let quote = if key.starts_with('"') { "" } else { "\"" };
+    out.separate()?;
+    out.raw(&format!("{quote}{key}{quote}:"))
+}
+
+/// Writes a well-known type in its special JSON form.
 fn write_short_form(
     name: &str,
     message: &DynamicMessage,
@@ -179,28 +184,30 @@ fn write_short_form(
         "google.protobuf.FieldMask" => write_field_mask(message, out),
         "google.protobuf.Any" => write_any(message, out),
         // A `Value` is a `oneof` with a field for each JSON type. It is null if no field is set, or
-        // only field 1, `null_value`.
+        // only `null_value`.
         "google.protobuf.Value" => match message.fields().last() {
-            Some((field, value)) if field.number() > 1 => write_value(&field, value, out),
+            Some((field, value)) if field.number() > field_number::NULL_VALUE => {
+                write_value(&field, value, out)
+            }
             _ => out.raw("null"),
         },
         "confluent.type.Decimal" => write_decimal(message, out),
         // Messages whose JSON is that of their only field.
-        _ => write_field(message, 1, out),
+        _ => write_field(message, field_number::WRAPPED, out),
     }
 }
 
 fn write_timestamp(timestamp: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
-    let seconds = integer_field(timestamp, 1);
-    let nanos = integer_field(timestamp, 2);
+    let seconds = integer_field(timestamp, field_number::SECONDS);
+    let nanos = integer_field(timestamp, field_number::NANOS);
 
     let time = date_time(seconds, 0).ok_or("a timestamp is out of range")?;
     out.value(format!("{time}{}Z", fraction(nanos)?))
 }
 
 fn write_duration(duration: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
-    let seconds = integer_field(duration, 1);
-    let nanos = integer_field(duration, 2);
+    let seconds = integer_field(duration, field_number::SECONDS);
+    let nanos = integer_field(duration, field_number::NANOS);
 
     // Both fields carry the sign. In -0.5 s, the seconds are 0 and only the nanoseconds show it.
     let sign = if seconds < 0 || nanos < 0 { "-" } else { "" };
@@ -208,9 +215,9 @@ fn write_duration(duration: &DynamicMessage, out: &mut JsonWriter) -> Result<(),
     out.value(format!("{sign}{}{fraction}s", seconds.unsigned_abs()))
 }
 
-/// Writes the `paths` (field 1) of a `FieldMask` as one string, separated by commas.
+/// Writes the paths of a `FieldMask` as one string, separated by commas.
 fn write_field_mask(mask: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
-    let field = mask.get_field_by_number(1);
+    let field = mask.get_field_by_number(field_number::MASK_PATHS);
     let paths: Vec<_> = match field.as_deref() {
         Some(Value::List(paths)) => paths
             .iter()
@@ -222,23 +229,21 @@ fn write_field_mask(mask: &DynamicMessage, out: &mut JsonWriter) -> Result<(), I
     out.value(paths.join(","))
 }
 
-/// Writes Confluent's `Decimal` as a number. Field 1 has the digits without the decimal point, and
-/// field 3 the number of decimal places. The precision in field 2 is not needed.
+/// Writes Confluent's `Decimal` as a number. Its precision is not needed.
 fn write_decimal(message: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
-    let unscaled = bytes_field(message, 1);
-    let Ok(scale) = usize::try_from(integer_field(message, 3)) else {
+    let unscaled = bytes_field(message, field_number::DECIMAL_VALUE);
+    let Ok(scale) = usize::try_from(integer_field(message, field_number::DECIMAL_SCALE)) else {
         return Err("a decimal has a negative scale".into());
     };
     out.raw(&decimal(&unscaled, scale)?)
 }
 
-/// Writes a `google.protobuf.Any`: its type URL (field 1) as `@type`, followed by the packed
-/// message (field 2). A short form goes into the member `value`. So do the bytes in base64, if the
-/// schema lacks the type.
+/// Writes a `google.protobuf.Any`: its type URL as `@type`, followed by the packed message. A short
+/// form goes into the member `value`. So do the bytes in base64, if the schema lacks the type.
 fn write_any(any: &DynamicMessage, out: &mut JsonWriter) -> Result<(), Invalid> {
-    let url = any.get_field_by_number(1);
+    let url = any.get_field_by_number(field_number::ANY_TYPE_URL);
     let url = url.as_deref().and_then(Value::as_str).unwrap_or_default();
-    let data = bytes_field(any, 2);
+    let data = bytes_field(any, field_number::ANY_VALUE);
 
     out.raw("{")?;
     out.name("@type")?;
