@@ -10,9 +10,9 @@
 //!
 //! Each value keeps its location, so that an error can name the file and the line.
 //!
-//! A problem prevents the start. A notice is a warning that the node logs when it starts.
+//! A problem prevents the start. A warning, also called a notice, is only logged.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -118,7 +118,7 @@ pub struct BrokerConfig {
     /// Set only in a copy to which dynamic TLS or SASL values were added (see `sasl::changed`). It
     /// is the original configuration, which controller listeners continue to use.
     pub(super) without_dynamic: Option<Arc<Self>>,
-    notices: StartupWarnings,
+    startup_warnings: StartupWarnings,
 }
 
 /// The unparsed values by key, including unknown keys. Kafka's `AbstractConfig` uses the same name.
@@ -169,8 +169,8 @@ impl fmt::Display for ValueLocation {
 /// Result of [`BrokerConfig::check_start`].
 struct StartFindings {
     problems: Vec<SettingError>,
-    /// Log messages, one sentence each.
-    notices: Vec<String>,
+    /// Warnings about authentication and encryption, one sentence each.
+    security_warnings: Vec<String>,
 }
 
 impl BrokerConfig {
@@ -194,8 +194,10 @@ impl BrokerConfig {
         }
 
         let jmx_warnings = jmx::warnings(source.environment);
-        config.notices.add_security(findings.notices);
-        config.notices.warnings.extend(jmx_warnings);
+        config
+            .startup_warnings
+            .add_security(findings.security_warnings);
+        config.startup_warnings.all.extend(jmx_warnings);
 
         Ok(config)
     }
@@ -213,7 +215,9 @@ impl BrokerConfig {
         }
 
         let findings = config.check_start();
-        config.notices.add_security(findings.notices);
+        config
+            .startup_warnings
+            .add_security(findings.security_warnings);
         let problems = config.problems(findings.problems);
 
         Ok((config, StartError { problems }))
@@ -236,7 +240,7 @@ impl BrokerConfig {
         }
 
         let mut config = Self::assemble(originals, JavaOptions::of(source.environment))?;
-        config.notices.warnings.extend(deprecation);
+        config.startup_warnings.all.extend(deprecation);
         Ok(config)
     }
 
@@ -252,40 +256,46 @@ impl BrokerConfig {
         problems.extend(peer_connections::problems(self));
         problems.extend(console.problems);
 
-        let notices = sasl
+        let security_warnings = sasl
             .notices
             .into_iter()
             .chain(tls.notices)
             .map(|notice| self.locate(notice).to_string())
             .collect();
 
-        StartFindings { problems, notices }
+        StartFindings {
+            problems,
+            security_warnings,
+        }
     }
 
     /// Returns one sentence for each problem, without duplicates. A problem can be found twice,
     /// because a listener and the connections to other nodes share many keys.
     fn problems(&self, errors: impl IntoIterator<Item = SettingError>) -> Vec<String> {
-        let mut seen = BTreeSet::new();
-        errors
-            .into_iter()
-            .map(|error| self.locate(error).to_string())
-            .filter(|problem| seen.insert(problem.clone()))
-            .collect()
+        let mut problems = Vec::new();
+        for error in errors {
+            let problem = self.locate(error).to_string();
+            if !problems.contains(&problem) {
+                problems.push(problem);
+            }
+        }
+
+        problems
     }
 
     /// Startup warnings for settings that have no effect, one line each.
     pub fn notices(&self) -> &[String] {
-        &self.notices.warnings
+        &self.startup_warnings.all
     }
 
     /// The [`Self::notices`] about authentication and encryption.
     pub fn security_warnings(&self) -> &[String] {
-        &self.notices.security
+        &self.startup_warnings.security
     }
 
     /// The unknown settings, each with its location and a similar key if there is one.
     pub fn unknown_settings(&self) -> &[String] {
-        &self.notices.unknown
+        &self.startup_warnings.unknown
     }
 
     /// Returns the errors for the settings of other distributions that hold data or enforce a rule.
@@ -300,7 +310,7 @@ impl BrokerConfig {
 
     /// Returns a line that lists the settings of components that only Apache Kafka has.
     pub fn ignored_settings_note(&self) -> Option<&str> {
-        self.notices.remark.as_deref()
+        self.startup_warnings.ignored_settings_note.as_deref()
     }
 
     /// Returns whether the Java options in the environment disable IPv6.
@@ -387,7 +397,7 @@ impl BrokerConfig {
             java,
             is_client: false,
             without_dynamic: None,
-            notices: startup_warnings::of(&originals),
+            startup_warnings: startup_warnings::of(&originals),
             originals,
         })
     }
@@ -442,15 +452,11 @@ fn read_sources(
         .chain(variable_keys)
         .any(|key| defines_node(key));
 
-    let mut originals = Originals::new();
-    if uses_single_node_defaults {
-        for (key, value) in NO_FILE {
-            insert(&mut originals, key, value, ValueLocation::BuiltIn);
-        }
-        for (key, value) in &container.single_node_defaults {
-            insert(&mut originals, key, value, ValueLocation::BuiltIn);
-        }
-    }
+    let mut originals = if uses_single_node_defaults {
+        single_node_defaults(container)
+    } else {
+        Originals::new()
+    };
     for (key, value) in &container.defaults {
         insert(&mut originals, key, value, ValueLocation::BuiltIn);
     }
@@ -464,19 +470,35 @@ fn read_sources(
         insert(&mut originals, key, value, ValueLocation::Override);
     }
 
-    // `log.dirs` takes precedence over `log.dir`, so a built-in `log.dirs` would hide the user's
-    // directory.
-    if originals.contains_key("log.dir") && is_built_in(&originals, "log.dirs") {
-        originals.remove("log.dirs");
-    }
+    remove_default_log_dirs(&mut originals);
     // The user may have overridden some of the single-node defaults. Adapt the remaining ones.
     if uses_single_node_defaults {
         add_controller_listener(&mut originals);
         remove_default_bootstrap_server(&mut originals);
-        super::console::restrict_default_listener(&mut originals);
+        console::restrict_default_listener(&mut originals);
     }
 
     Ok(originals)
+}
+
+/// Returns [`NO_FILE`] with the changes of the container image.
+fn single_node_defaults(container: &ContainerSettings) -> Originals {
+    let mut defaults = Originals::new();
+    for (key, value) in NO_FILE {
+        insert(&mut defaults, key, value, ValueLocation::BuiltIn);
+    }
+    for (key, value) in &container.single_node_defaults {
+        insert(&mut defaults, key, value, ValueLocation::BuiltIn);
+    }
+    defaults
+}
+
+/// Removes the built-in `log.dirs` if `log.dir` is set. `log.dirs` takes precedence, and would hide
+/// the user's directory.
+fn remove_default_log_dirs(originals: &mut Originals) {
+    if originals.contains_key("log.dir") && is_built_in(originals, "log.dirs") {
+        originals.remove("log.dirs");
+    }
 }
 
 /// Returns whether the key defines the node's role, id or quorum. Without such a key, a file or the

@@ -145,10 +145,19 @@ impl ClientConfig {
 
     /// Returns how to connect to brokers: protocol, trusted certificates and credentials.
     pub fn connection(&self) -> Result<PeerConnectionSettings, StartError> {
-        let protocol = self
-            .protocol()
-            .map_err(|error| StartError::new(self.locate(error)))?;
+        let protocol = self.protocol().map_err(|error| self.locate(error))?;
+        let node = self.node_config(protocol)?;
+        let listener = unbound_listener(LISTENER.to_owned(), protocol);
 
+        node.client_link(listener, NODE_MECHANISM).map_err(|error| {
+            let error = SettingError::new(client_key(&error.key), &error.problem);
+            StartError::new(self.locate(error))
+        })
+    }
+
+    /// Returns the configuration of a node that connects to [`LISTENER`] as this client does to
+    /// brokers.
+    fn node_config(&self, protocol: SecurityProtocol) -> Result<BrokerConfig, StartError> {
         let mut originals = self.node_settings();
         if protocol.has_sasl()
             && let Some(module) = self.login_module().map_err(|error| self.locate(error))?
@@ -166,14 +175,9 @@ impl ClientConfig {
             return Err(StartError { problems });
         }
 
-        let listener = unbound_listener(LISTENER.to_owned(), protocol);
         let mut node = BrokerConfig::assemble(originals, self.java.clone())?;
         node.is_client = true;
-
-        node.client_link(listener, NODE_MECHANISM).map_err(|error| {
-            let error = SettingError::new(client_key(&error.key), &error.problem);
-            StartError::new(self.locate(error))
-        })
+        Ok(node)
     }
 
     /// Returns the TLS settings for a service that is not a broker, or `None` if there are none.
@@ -265,21 +269,9 @@ impl ClientConfig {
 
         let mechanism = self.mechanism();
         for (key, entry) in &self.originals {
-            let key = match key.as_str() {
-                MECHANISM => NODE_MECHANISM.into(),
-                // Nodes have no such keys. `login_module` converts the first two, and the CA file
-                // follows below.
-                USERNAME | PASSWORD | CA_LOCATION => continue,
-                // Nodes read these keys only with the listener and the mechanism.
-                JAAS | "sasl.login.callback.handler.class" => {
-                    format!("{LISTENER_PREFIX}{mechanism}.{key}")
-                }
-                key if key.starts_with("ssl.") || key.starts_with("sasl.") => {
-                    format!("{LISTENER_PREFIX}{key}")
-                }
-                _ => continue,
-            };
-            settings.insert(key, entry.clone());
+            if let Some(key) = node_key(key, &mechanism) {
+                settings.insert(key, entry.clone());
+            }
         }
 
         // The CA file of librdkafka is equivalent to a trust store in PEM format.
@@ -305,7 +297,25 @@ fn escape_jaas_value(text: &str) -> String {
         .replace('\r', "\\r")
 }
 
-/// Converts the key of a node back to the key of a client. See [`ClientConfig::node_settings`].
+/// Converts the key of a client to the key of a node. Returns `None` if nodes have no such key, or
+/// if it concerns neither TLS nor SASL.
+fn node_key(key: &str, mechanism: &str) -> Option<String> {
+    match key {
+        MECHANISM => Some(NODE_MECHANISM.into()),
+        // `login_module` converts the first two, and `node_settings` the CA file.
+        USERNAME | PASSWORD | CA_LOCATION => None,
+        // Nodes read these keys only with the listener and the mechanism.
+        JAAS | "sasl.login.callback.handler.class" => {
+            Some(format!("{LISTENER_PREFIX}{mechanism}.{key}"))
+        }
+        _ if key.starts_with("ssl.") || key.starts_with("sasl.") => {
+            Some(format!("{LISTENER_PREFIX}{key}"))
+        }
+        _ => None,
+    }
+}
+
+/// Converts the key of a node back to the key of a client. See [`node_key`].
 fn client_key(node_key: &str) -> &str {
     if node_key == NODE_MECHANISM.name() {
         return MECHANISM;

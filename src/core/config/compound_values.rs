@@ -94,15 +94,15 @@ pub fn java_duration_ms(text: &str) -> Option<i64> {
         return None;
     }
 
-    let (mut date, mut time) = text.split_once('T').unwrap_or((text, ""));
-    let days = take_count(&mut date, 'D')?;
-    if !date.is_empty() {
+    let (date, time) = text.split_once('T').unwrap_or((text, ""));
+    let (days, after_days) = split_count(date, 'D')?;
+    if !after_days.is_empty() {
         return None;
     }
 
-    let hours = take_count(&mut time, 'H')?;
-    let minutes = take_count(&mut time, 'M')?;
-    let seconds_as_nanos = match time {
+    let (hours, after_hours) = split_count(time, 'H')?;
+    let (minutes, after_minutes) = split_count(after_hours, 'M')?;
+    let seconds_as_nanos = match after_minutes {
         "" => 0,
         seconds => seconds_to_nanos(seconds.strip_suffix('S')?)?,
     };
@@ -112,12 +112,15 @@ pub fn java_duration_ms(text: &str) -> Option<i64> {
     i64::try_from(sign * nanos / 1_000_000).ok()
 }
 
-/// Removes a number and its unit from the start of the text. Returns 0 if the text does not have
-/// the unit.
-fn take_count(text: &mut &str, unit: char) -> Option<i128> {
-    let (count, rest) = text.split_once(unit).unwrap_or(("0", *text));
-    *text = rest;
-    count.parse::<i64>().ok().map(i128::from)
+/// Returns the number before `unit` and the text after it. The number is 0 if the text does not
+/// have the unit.
+fn split_count(text: &str, unit: char) -> Option<(i128, &str)> {
+    let Some((count, rest)) = text.split_once(unit) else {
+        return Some((0, text));
+    };
+
+    let count: i64 = count.parse().ok()?;
+    Some((i128::from(count), rest))
 }
 
 /// Parses seconds with up to nine decimal places.

@@ -276,11 +276,11 @@ impl<'a> Reader<'a> {
             keys::OTTLA_CONSOLE_URL.name(),
             config.get(keys::OTTLA_CONSOLE_URL),
         );
-        let login_listeners = self.login_listeners();
+        let login_candidates = self.login_candidates();
         let metrics_allowlist = self.metrics_allowlist();
         let tls_listener = self.tls_listener();
         let trusted_proxies = self.trusted_proxies();
-        let oidc = self.oidc(&login_listeners);
+        let oidc = self.oidc(&login_candidates);
 
         let schema_registry = self.service(
             "ottla.console.schema.registry.",
@@ -306,7 +306,7 @@ impl<'a> Reader<'a> {
             is_principal_configured,
             principal,
             oidc,
-            login_listeners: self.password_listeners(login_listeners),
+            login_listeners: self.login_listeners(login_candidates),
             is_read_only: config.get(keys::OTTLA_CONSOLE_READ_ONLY),
             allows_anonymous_changes: config.get(keys::OTTLA_CONSOLE_ANONYMOUS_CHANGES_ENABLE),
             memory_bytes: usize::try_from(memory_bytes).unwrap_or(usize::MAX),
@@ -347,9 +347,9 @@ impl<'a> Reader<'a> {
         None
     }
 
-    /// Returns the names of the configured login listeners, or by default those of all broker
-    /// listeners.
-    fn login_listeners(&mut self) -> Vec<String> {
+    /// Returns the names in `ottla.console.login.listeners`, or by default those of all broker
+    /// listeners. [`Self::login_listeners`] narrows the default for password logins.
+    fn login_candidates(&mut self) -> Vec<String> {
         let config = self.config;
         let names = config.get(keys::OTTLA_CONSOLE_LOGIN_LISTENERS);
         if names.is_empty() {
@@ -371,20 +371,20 @@ impl<'a> Reader<'a> {
         names
     }
 
-    /// Removes the listeners that also require a client certificate, unless the login listeners are
-    /// configured explicitly. The console would otherwise admit their users with the password
-    /// alone.
-    fn password_listeners(&self, mut names: Vec<String>) -> Vec<String> {
+    /// Returns the candidates whose passwords are accepted. Unless they are configured explicitly,
+    /// those that also require a client certificate are left out. The console would otherwise admit
+    /// their users with the password alone.
+    fn login_listeners(&self, mut candidates: Vec<String>) -> Vec<String> {
         let config = self.config;
         if !config.get(keys::OTTLA_CONSOLE_LOGIN_LISTENERS).is_empty() {
-            return names;
+            return candidates;
         }
 
-        names.retain(|name| match config.listeners.by_name(name) {
+        candidates.retain(|name| match config.listeners.by_name(name) {
             Some(listener) => !tls::requires_certificates(config, listener),
             None => true,
         });
-        names
+        candidates
     }
 
     /// Parses the trusted proxies. Each entry is an IP address or a range of addresses.
@@ -428,7 +428,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Returns the settings of the login with OpenID Connect, if it has an issuer and a client id.
-    fn oidc(&mut self, login_listeners: &[String]) -> Option<OidcSettings> {
+    fn oidc(&mut self, login_candidates: &[String]) -> Option<OidcSettings> {
         let config = self.config;
         let provider = self.service(
             "ottla.console.oidc.",
@@ -446,7 +446,7 @@ impl<'a> Reader<'a> {
 
         // The audience of an ID token is the client id.
         let client_id = provider.username.clone()?;
-        let subject_claim = self.subject_claim(login_listeners);
+        let subject_claim = self.subject_claim(login_candidates);
         let rules = SignedRules {
             audiences: Some(vec![client_id]),
             issuer: Some(provider.location.url.clone()),
@@ -462,12 +462,12 @@ impl<'a> Reader<'a> {
         })
     }
 
-    /// Returns the claim of an ID token that contains the user name. The first login listener that
+    /// Returns the claim of an ID token that contains the user name. The first candidate that
     /// validates signed tokens determines the claim. Without such a listener,
     /// `sasl.oauthbearer.sub.claim.name` applies.
-    fn subject_claim(&mut self, login_listeners: &[String]) -> String {
+    fn subject_claim(&mut self, login_candidates: &[String]) -> String {
         let config = self.config;
-        let token_rules = login_listeners
+        let token_rules = login_candidates
             .iter()
             .filter_map(|name| config.listeners.by_name(name))
             .filter_map(|listener| config.sasl(listener).tokens);

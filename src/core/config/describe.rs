@@ -40,38 +40,17 @@ pub struct Synonym {
 
 /// Describes a topic with these overrides.
 pub fn topic(effective: &EffectiveConfig, overrides: &BTreeMap<&str, &str>) -> Vec<Entry> {
-    let default = |def: &ConfigDef| topic_default(effective, def);
-    let inherited = |def: &ConfigDef| match synonyms::topic_default(def.name) {
-        Some(broker_key) => broker_synonyms(effective, broker_key, def.is_sensitive()),
-        None => Vec::new(),
-    };
-
-    resource(Scope::Topic, Origin::Topic, overrides, default, inherited)
+    Resource::Topic(effective).describe(overrides)
 }
 
 /// Describes a group with these overrides. A group without configuration has the defaults.
 pub fn group(effective: &EffectiveConfig, overrides: &BTreeMap<&str, &str>) -> Vec<Entry> {
-    let default = |def: &ConfigDef| group_default(effective, def);
-    let inherited = |def: &ConfigDef| match synonyms::group_default(def.name) {
-        Some(broker_key) => broker_synonyms(effective, &broker_key, def.is_sensitive()),
-        None => default_synonyms(def),
-    };
-
-    resource(Scope::Group, Origin::Group, overrides, default, inherited)
+    Resource::Group(effective).describe(overrides)
 }
 
 /// Describes a client-metrics subscription with these values.
 pub fn client_metrics(values: &BTreeMap<&str, &str>) -> Vec<Entry> {
-    let default = |def: &ConfigDef| value_or_default(def, None);
-    let inherited = |_: &ConfigDef| Vec::new();
-
-    resource(
-        Scope::ClientMetrics,
-        Origin::ClientMetrics,
-        values,
-        default,
-        inherited,
-    )
+    Resource::ClientMetrics.describe(values)
 }
 
 /// Describes this broker: all keys with their effective values, and all other keys that are set.
@@ -142,64 +121,105 @@ fn balancer_entry(name: &str, value: &str, origin: Origin) -> Entry {
     }
 }
 
-/// Describes a topic, group or subscription: first the known keys, then unknown keys that have a
-/// value. Internal keys are included only if the resource or the broker sets them.
-///
-/// `default` returns the value of a key that the resource does not override, and `inherited`
-/// returns the synonyms below the override.
-fn resource(
-    scope: Scope,
-    override_origin: Origin,
-    overrides: &BTreeMap<&str, &str>,
-    default: impl Fn(&ConfigDef) -> Option<Value>,
-    inherited: impl Fn(&ConfigDef) -> Vec<Synonym>,
-) -> Vec<Entry> {
-    let mut entries = Vec::new();
-    for def in defs::all(scope) {
+/// A type of resource other than a broker, with the broker configuration from which it inherits.
+#[derive(Clone, Copy)]
+enum Resource<'a> {
+    Topic(&'a EffectiveConfig),
+    Group(&'a EffectiveConfig),
+    ClientMetrics,
+}
+
+impl Resource<'_> {
+    /// Describes first the known keys, then unknown keys that have a value. Internal keys are
+    /// included only if the resource or the broker sets them.
+    fn describe(self, overrides: &BTreeMap<&str, &str>) -> Vec<Entry> {
+        let mut entries = Vec::new();
+        for def in defs::all(self.scope()) {
+            let entry = self.entry(def, overrides.get(def.name).copied());
+            if !def.internal || entry.origin != Origin::Default {
+                entries.push(entry);
+            }
+        }
+
+        for name in overrides.keys() {
+            if defs::find(self.scope(), name).is_none() {
+                entries.push(unknown_entry(name, self.override_origin()));
+            }
+        }
+
+        entries
+    }
+
+    fn entry(self, def: &ConfigDef, override_text: Option<&str>) -> Entry {
         // An invalid override has no effect, so it is not shown.
-        let valid_override = overrides
-            .get(def.name)
-            .and_then(|text| parse_value(def, text).ok());
+        let valid_override = override_text.and_then(|text| parse_value(def, text).ok());
         let is_overridden = valid_override.is_some();
         let value = valid_override
-            .or_else(|| default(def))
+            .or_else(|| self.default_value(def))
             .map(|value| value.to_text());
         let value = if def.is_sensitive() { None } else { value };
 
-        let mut synonyms = inherited(def);
+        let mut synonyms = self.inherited_synonyms(def);
         if is_overridden {
             let synonym = Synonym {
                 name: def.name.to_owned(),
                 value: value.clone(),
-                origin: override_origin,
+                origin: self.override_origin(),
             };
             synonyms.insert(0, synonym);
         }
 
-        let origin = first_origin(&synonyms);
-        if def.internal && origin == Origin::Default {
-            continue;
-        }
-
-        entries.push(Entry {
+        Entry {
             name: def.name.to_owned(),
             value,
-            origin,
+            origin: first_origin(&synonyms),
             is_sensitive: def.is_sensitive(),
             is_read_only: false,
             synonyms,
             kind: Some(def.kind),
             doc: Some(def.doc),
-        });
-    }
-
-    for name in overrides.keys() {
-        if defs::find(scope, name).is_none() {
-            entries.push(unknown_entry(name, override_origin));
         }
     }
 
-    entries
+    /// Returns the value of a key that the resource does not override.
+    fn default_value(self, def: &ConfigDef) -> Option<Value> {
+        match self {
+            Self::Topic(broker) => topic_default(broker, def),
+            Self::Group(broker) => group_default(broker, def),
+            Self::ClientMetrics => value_or_default(def, None),
+        }
+    }
+
+    /// Returns the synonyms that have a lower precedence than an override.
+    fn inherited_synonyms(self, def: &ConfigDef) -> Vec<Synonym> {
+        match self {
+            Self::Topic(broker) => match synonyms::topic_default(def.name) {
+                Some(broker_key) => broker_synonyms(broker, broker_key, def.is_sensitive()),
+                None => Vec::new(),
+            },
+            Self::Group(broker) => match synonyms::group_default(def.name) {
+                Some(broker_key) => broker_synonyms(broker, &broker_key, def.is_sensitive()),
+                None => default_synonyms(def),
+            },
+            Self::ClientMetrics => Vec::new(),
+        }
+    }
+
+    fn scope(self) -> Scope {
+        match self {
+            Self::Topic(_) => Scope::Topic,
+            Self::Group(_) => Scope::Group,
+            Self::ClientMetrics => Scope::ClientMetrics,
+        }
+    }
+
+    fn override_origin(self) -> Origin {
+        match self {
+            Self::Topic(_) => Origin::Topic,
+            Self::Group(_) => Origin::Group,
+            Self::ClientMetrics => Origin::ClientMetrics,
+        }
+    }
 }
 
 /// Describes an unknown key of a resource. Its value is hidden, because it may be a secret.

@@ -44,6 +44,14 @@ enum Layer {
     Broker,
 }
 
+/// One dynamic key and its value.
+#[derive(Clone, Copy)]
+struct DynamicValue<'a> {
+    layer: Layer,
+    key: &'a str,
+    text: &'a str,
+}
+
 /// Omits the values, because some are passwords.
 impl fmt::Debug for EffectiveConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -90,45 +98,58 @@ impl EffectiveConfig {
     /// Kafka, it keeps the valid ones: falling back to the configuration file could shorten the
     /// retention and delete data.
     fn without_invalid_values(&self) -> Self {
-        let cluster = self.cluster_pairs().map(|pair| (Layer::Cluster, pair));
-        let broker = self.broker_pairs().map(|pair| (Layer::Broker, pair));
-        let mut pending: Vec<_> = cluster.chain(broker).collect();
+        let mut valid = Self::of_file(self.node.clone());
+        let mut pending = self.dynamic_values();
 
         // A value may become valid only after a later one was added. For example, a longer
         // heartbeat interval is rejected until its raised maximum is in place. Retry the rejected
         // values until a pass accepts none of them.
-        let mut valid = Self::of_file(self.node.clone());
         loop {
-            let mut rejected = Vec::new();
-            for &(layer, pair) in &pending {
-                let candidate = valid.with_value(layer, pair);
-                if candidate.is_valid() {
-                    valid = candidate;
-                } else {
-                    rejected.push((layer, pair));
-                }
-            }
-
+            let rejected = valid.add_valid_values(&pending);
             if rejected.len() == pending.len() {
-                break;
+                valid.ignored = rejected.iter().map(|value| value.key.to_owned()).collect();
+                return valid;
             }
             pending = rejected;
         }
-
-        valid.ignored = pending
-            .into_iter()
-            .map(|(_, (key, _))| key.to_owned())
-            .collect();
-        valid
     }
 
-    /// Returns a copy with one more dynamic key and value, without cross-key validation.
-    fn with_value(&self, layer: Layer, pair: (&str, &str)) -> Self {
+    /// Returns the values of both layers, starting with the cluster-wide ones.
+    fn dynamic_values(&self) -> Vec<DynamicValue<'_>> {
+        let mut values = Vec::new();
+        for (layer, texts) in [
+            (Layer::Cluster, &self.cluster),
+            (Layer::Broker, &self.broker),
+        ] {
+            for (key, text) in texts {
+                values.push(DynamicValue { layer, key, text });
+            }
+        }
+        values
+    }
+
+    /// Adds each value with which the configuration stays valid, and returns the others.
+    fn add_valid_values<'a>(&mut self, values: &[DynamicValue<'a>]) -> Vec<DynamicValue<'a>> {
+        let mut rejected = Vec::new();
+        for &value in values {
+            let candidate = self.with_value(value);
+            if candidate.is_valid() {
+                *self = candidate;
+            } else {
+                rejected.push(value);
+            }
+        }
+        rejected
+    }
+
+    /// Returns a copy with one more dynamic value, without cross-key validation.
+    fn with_value(&self, value: DynamicValue<'_>) -> Self {
         let node = self.node.clone();
         let cluster = self.cluster_pairs();
         let broker = self.broker_pairs();
+        let pair = (value.key, value.text);
 
-        match layer {
+        match value.layer {
             Layer::Cluster => Self::unchecked(node, cluster.chain([pair]), broker),
             Layer::Broker => Self::unchecked(node, cluster, broker.chain([pair])),
         }
@@ -240,13 +261,7 @@ impl EffectiveConfig {
             Origin::Default,
         ] {
             for name in &names {
-                let value = match origin {
-                    Origin::DynamicBroker => self.broker.get(name).map(String::as_str),
-                    Origin::DynamicDefaultBroker => self.cluster.get(name).map(String::as_str),
-                    Origin::StaticBroker => self.node.raw_value(name),
-                    _ => file_default(name),
-                };
-                if let Some(value) = value {
+                if let Some(value) = self.text_from(origin, name) {
                     synonyms.push(Synonym {
                         name: name.clone(),
                         value: Some(value.to_owned()),
@@ -262,6 +277,17 @@ impl EffectiveConfig {
             .into_iter()
             .skip_while(|synonym| synonym.name != name)
             .collect()
+    }
+
+    /// Returns the unparsed value that one source has for a broker key.
+    fn text_from(&self, origin: Origin, name: &str) -> Option<&str> {
+        match origin {
+            Origin::DynamicBroker => self.broker.get(name).map(String::as_str),
+            Origin::DynamicDefaultBroker => self.cluster.get(name).map(String::as_str),
+            Origin::StaticBroker => self.node.raw_value(name),
+            Origin::Default => file_default(name),
+            Origin::Topic | Origin::Group | Origin::ClientMetrics => None,
+        }
     }
 }
 

@@ -59,6 +59,22 @@ const RANGES: &[[Key<i32>; 3]] = &[
     ],
 ];
 
+/// Keys that are bounded on one side only. The first key of a pair must be at least the second.
+const ORDERED_PAIRS: &[(Key<i32>, Key<i32>)] = &[
+    (
+        keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
+        keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS,
+    ),
+    (
+        keys::GROUP_STREAMS_MAX_WARMUP_REPLICAS,
+        keys::GROUP_STREAMS_NUM_WARMUP_REPLICAS,
+    ),
+    (
+        keys::GROUP_STREAMS_TASK_OFFSET_INTERVAL_MS,
+        keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS,
+    ),
+];
+
 /// The heartbeat interval and the session timeout of each type of group.
 const HEARTBEATS: &[(Key<i32>, Key<i32>)] = &[
     (
@@ -100,30 +116,15 @@ const STREAMS_ASSIGNORS: &[Assignor] = &[Assignor {
 /// shorter than its session timeout.
 pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
     let mut problems = Vec::new();
-    let mut at_least = |key: Key<i32>, least: Key<i32>| {
-        if config.get(key) < config.get(least) {
-            let why = format!("{key} must be greater than or equal to {least}");
-            problems.push(SettingError::new(key, why));
-        }
-    };
 
     for &[key, min, max] in RANGES {
-        at_least(max, min);
-        at_least(key, min);
-        at_least(max, key);
+        problems.extend(order_problem(config, max, min));
+        problems.extend(order_problem(config, key, min));
+        problems.extend(order_problem(config, max, key));
     }
-    at_least(
-        keys::GROUP_STREAMS_MAX_STANDBY_REPLICAS,
-        keys::GROUP_STREAMS_NUM_STANDBY_REPLICAS,
-    );
-    at_least(
-        keys::GROUP_STREAMS_MAX_WARMUP_REPLICAS,
-        keys::GROUP_STREAMS_NUM_WARMUP_REPLICAS,
-    );
-    at_least(
-        keys::GROUP_STREAMS_TASK_OFFSET_INTERVAL_MS,
-        keys::GROUP_STREAMS_MIN_TASK_OFFSET_INTERVAL_MS,
-    );
+    for &(upper, lower) in ORDERED_PAIRS {
+        problems.extend(order_problem(config, upper, lower));
+    }
 
     for &(heartbeat, session) in HEARTBEATS {
         if config.get(heartbeat) >= config.get(session) {
@@ -133,6 +134,16 @@ pub(super) fn problems(config: &impl Settings) -> Vec<SettingError> {
     }
 
     problems
+}
+
+/// Checks that the value of `upper` is at least that of `lower`.
+fn order_problem(config: &impl Settings, upper: Key<i32>, lower: Key<i32>) -> Option<SettingError> {
+    if config.get(upper) >= config.get(lower) {
+        return None;
+    }
+
+    let why = format!("{upper} must be greater than or equal to {lower}");
+    Some(SettingError::new(upper, why))
 }
 
 /// Rejects duplicates in the broker's list of required client tags.
@@ -145,9 +156,9 @@ pub(super) fn tags_problem(config: &BrokerConfig) -> Option<SettingError> {
 /// Returns an error message if a list of client tags has duplicates. Takes the unparsed value,
 /// because parsing a list removes duplicates.
 pub(super) fn duplicate_tags(key: &str, text: &str) -> Option<String> {
-    let mut seen = HashSet::new();
-    let is_distinct = split_list(text).into_iter().all(|tag| seen.insert(tag));
-    (!is_distinct).then(|| format!("{key} must not contain duplicate tag keys."))
+    let tags = split_list(text);
+    let distinct: HashSet<&String> = tags.iter().collect();
+    (distinct.len() < tags.len()).then(|| format!("{key} must not contain duplicate tag keys."))
 }
 
 /// Rejects assignors that Ottla does not have, and assignors that are listed both by name and by
@@ -160,24 +171,31 @@ pub(super) fn assignor_problems(config: &impl Settings) -> Vec<SettingError> {
     ] {
         let mut seen = HashSet::new();
         for entry in config.get(key) {
-            let why = match assignor_name(assignors, &entry) {
-                Some(name) if seen.insert(name) => continue,
-                Some(name) => {
-                    format!("the assignor {name} is listed twice; remove one of the entries")
-                }
-                None => {
-                    let names: Vec<&str> = assignors.iter().map(|assignor| assignor.name).collect();
-                    format!(
-                        "unsupported assignor {entry}; Ottla supports {}",
-                        names.join(" and ")
-                    )
-                }
+            let Some(name) = assignor_name(assignors, &entry) else {
+                problems.push(SettingError::new(
+                    key,
+                    unsupported_assignor(assignors, &entry),
+                ));
+                continue;
             };
-            problems.push(SettingError::new(key, why));
+
+            let is_new = seen.insert(name);
+            if !is_new {
+                let why = format!("the assignor {name} is listed twice; remove one of the entries");
+                problems.push(SettingError::new(key, why));
+            }
         }
     }
 
     problems
+}
+
+fn unsupported_assignor(supported: &[Assignor], entry: &str) -> String {
+    let names: Vec<&str> = supported.iter().map(|assignor| assignor.name).collect();
+    format!(
+        "unsupported assignor {entry}; Ottla supports {}",
+        names.join(" and ")
+    )
 }
 
 /// Returns an error message if the values of a group select a task assignor that the broker does

@@ -80,6 +80,9 @@ const NOT_APPLIED: &str = "Ottla cannot apply this restriction. Set ssl.enabled.
                            ssl.cipher.suites, sasl.enabled.mechanisms or ottla.ssl.crl.location \
                            instead and remove the option, or keep this node on Apache Kafka";
 
+const OPTION_FILE_NOT_READ: &str = "Ottla does not read files of options, which may restrict \
+                                    access. Put their -D options into KAFKA_OPTS instead";
+
 /// Returns an error for each option that Ottla cannot apply. Without TLS and SASL, no option
 /// concerns clients.
 pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
@@ -97,16 +100,9 @@ pub(super) fn problems(config: &BrokerConfig) -> Vec<SettingError> {
 
 fn option_problem(config: &BrokerConfig, option: &JavaOption) -> Option<SettingError> {
     let why = match option.property() {
-        // Of several definitions, only the last one applies.
-        Some((name, value)) if config.java.property(name) == Some(value) => {
-            property_problem(config, name, value)?
-        }
-        None if starts_with_any(&option.text, &OPTION_FILES) => {
-            "Ottla does not read files of options, which may restrict access. Put their -D \
-             options into KAFKA_OPTS instead"
-                .to_owned()
-        }
-        _ => return None,
+        Some((name, value)) => property_problem(config, name, value)?,
+        None if starts_with_any(&option.text, &OPTION_FILES) => OPTION_FILE_NOT_READ.to_owned(),
+        None => return None,
     };
 
     let name = option.text.split('=').next().unwrap_or_default();
@@ -130,6 +126,11 @@ fn protocols(config: &BrokerConfig) -> impl Iterator<Item = SecurityProtocol> {
 
 /// Returns why Ottla cannot run with a system property.
 fn property_problem(config: &BrokerConfig, name: &str, value: &str) -> Option<String> {
+    // Of several definitions, only the last one applies.
+    if config.java.property(name) != Some(value) {
+        return None;
+    }
+
     match name {
         SECURITY_FILE => security_file_problem(config, value),
         ALLOWED_MODULES => module_problem(config, value, ModuleList::Allowed),

@@ -29,8 +29,8 @@ pub fn latin1(bytes: &[u8]) -> String {
 /// takes effect.
 pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
     let mut entries = Vec::new();
-    for (line, logical) in logical_lines(text) {
-        let (key, value) = split_entry(&logical);
+    for LogicalLine { line, content } in logical_lines(text) {
+        let (key, value) = split_entry(&content);
         entries.push(Property {
             key: unescape(key).ok_or(PropertiesError { line })?,
             value: unescape(value).ok_or(PropertiesError { line })?,
@@ -40,55 +40,57 @@ pub fn parse(text: &str) -> Result<Vec<Property>, PropertiesError> {
     Ok(entries)
 }
 
-/// Joins continuation lines and removes comments, blank lines and leading white space. Returns each
-/// line with its number.
-fn logical_lines(text: &str) -> Vec<(usize, String)> {
-    let mut lines = Vec::new();
-    // A logical line whose last part ended with a backslash.
-    let mut unfinished: Option<(usize, String)> = None;
+/// The text of one entry, which can span several lines of the file.
+struct LogicalLine {
+    /// Number of its first line.
+    line: usize,
+    content: String,
+}
 
-    for (index, natural) in natural_lines(text).enumerate() {
-        let content = natural.trim_start_matches(is_space);
-        let is_blank_or_comment = content.is_empty() || content.starts_with(['#', '!']);
-        if is_blank_or_comment && unfinished.is_none() {
+/// Joins continuation lines and removes comments, blank lines and leading white space.
+fn logical_lines(text: &str) -> Vec<LogicalLine> {
+    let mut lines = Vec::new();
+    let mut natural = natural_lines(text)
+        .map(|line| line.trim_start_matches(is_space))
+        .enumerate();
+
+    while let Some((index, first)) = natural.next() {
+        if first.is_empty() || first.starts_with(['#', '!']) {
             continue;
         }
 
-        let (line_number, mut joined) = unfinished.take().unwrap_or((index + 1, String::new()));
-
-        // Two backslashes are an escaped backslash, so only an odd number continues the line.
-        let backslashes = content.bytes().rev().take_while(|b| *b == b'\\').count();
-        if backslashes % 2 == 1 {
-            joined.push_str(content.strip_suffix('\\').unwrap_or(content));
-            unfinished = Some((line_number, joined));
-        } else {
-            joined.push_str(content);
-            lines.push((line_number, joined));
+        let mut content = String::new();
+        let mut part = first;
+        while let Some(continued) = strip_continuation(part) {
+            content.push_str(continued);
+            // The end of the file also ends the entry.
+            part = natural.next().map_or("", |(_, next)| next);
         }
+        content.push_str(part);
+
+        lines.push(LogicalLine {
+            line: index + 1,
+            content,
+        });
     }
 
-    lines.extend(unfinished);
     lines
+}
+
+/// Returns the line without its last backslash if it continues on the next line.
+fn strip_continuation(line: &str) -> Option<&str> {
+    // Two backslashes are an escaped backslash, so only an odd number continues the line.
+    let backslashes = line.bytes().rev().take_while(|b| *b == b'\\').count();
+    if backslashes % 2 == 1 {
+        line.strip_suffix('\\')
+    } else {
+        None
+    }
 }
 
 /// Splits text at `\n`, `\r` or `\r\n`.
 fn natural_lines(text: &str) -> impl Iterator<Item = &str> {
-    let mut rest = Some(text);
-    std::iter::from_fn(move || {
-        let current = rest?;
-        let Some(end) = current.find(['\n', '\r']) else {
-            rest = None;
-            return Some(current);
-        };
-
-        let (line, after) = current.split_at(end);
-        let after = after
-            .strip_prefix("\r\n")
-            .or_else(|| after.get(1..))
-            .unwrap_or_default();
-        rest = Some(after);
-        Some(line)
-    })
+    text.split("\r\n").flat_map(|part| part.split(['\n', '\r']))
 }
 
 fn is_space(c: char) -> bool {
@@ -131,25 +133,30 @@ fn unescape(text: &str) -> Option<String> {
     let mut buffer = [0u16; 2];
 
     while let Some(c) = chars.next() {
-        let c = match c {
-            '\\' => match chars.next() {
-                Some('t') => '\t',
-                Some('n') => '\n',
-                Some('r') => '\r',
-                Some('f') => '\x0c',
-                Some('u') => {
-                    units.push(take_utf16_unit(&mut chars)?);
-                    continue;
-                }
-                Some(other) => other,
-                None => break,
-            },
-            other => other,
-        };
-        units.extend_from_slice(c.encode_utf16(&mut buffer));
+        if c != '\\' {
+            units.extend_from_slice(c.encode_utf16(&mut buffer));
+            continue;
+        }
+
+        match chars.next() {
+            Some('u') => units.push(take_utf16_unit(&mut chars)?),
+            Some(letter) => units.extend_from_slice(escaped_char(letter).encode_utf16(&mut buffer)),
+            None => break,
+        }
     }
 
     Some(String::from_utf16_lossy(&units))
+}
+
+/// Returns the character that a backslash followed by `letter` stands for.
+fn escaped_char(letter: char) -> char {
+    match letter {
+        't' => '\t',
+        'n' => '\n',
+        'r' => '\r',
+        'f' => '\x0c',
+        other => other,
+    }
 }
 
 /// Reads the four hexadecimal digits of a `\u` escape.

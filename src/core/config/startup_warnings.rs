@@ -18,86 +18,106 @@ const REPORTERS: [&str; 2] = ["metric.reporters", "kafka.metrics.reporters"];
 #[derive(Clone, Debug, Default)]
 pub(super) struct StartupWarnings {
     /// Settings whose missing effect can matter to the operator, one line each.
-    pub warnings: Vec<String>,
-    /// Settings that are irrelevant in Ottla, in one line.
-    pub remark: Option<String>,
-    /// The `warnings` about authentication and encryption.
+    pub all: Vec<String>,
+    /// The subset of `all` about authentication and encryption.
     pub security: Vec<String>,
-    /// The unknown settings, each with its location. The `warnings` list them in one line.
+    /// The unknown settings, each with its location. `all` lists them in one line.
     pub unknown: Vec<String>,
+    /// Settings that are irrelevant in Ottla, in one line.
+    pub ignored_settings_note: Option<String>,
 }
 
 impl StartupWarnings {
     pub fn add_security(&mut self, warnings: Vec<String>) {
-        self.warnings.extend_from_slice(&warnings);
+        self.all.extend_from_slice(&warnings);
         self.security.extend(warnings);
     }
 }
 
+/// A way to report one setting.
+enum Report {
+    /// The setting gets a line of its own.
+    Warning(String),
+    /// The setting is listed with the other unknown ones.
+    Unknown,
+    /// The setting is listed with the others that concern only parts of Apache Kafka.
+    NotApplicable,
+}
+
 /// Collects the warnings about all settings that the user has set.
 pub(super) fn of(originals: &Originals) -> StartupWarnings {
-    let mut warnings = Vec::new();
-    let mut unknown = Vec::new();
+    let mut warnings = StartupWarnings::default();
     let mut not_applicable = Vec::new();
 
     for (key, entry) in originals {
-        let OriginalValue { value, location } = entry;
-        if *location == ValueLocation::BuiltIn {
-            continue;
-        }
-
-        let is_reporter = REPORTERS.contains(&key.as_str());
-        if let Some(warning) = balancer_warning(key, value) {
-            warnings.push(format!("{location}: {warning}"));
-            // A list of reporters can also need the general warning below.
-            if !is_reporter {
-                continue;
+        for report in reports(key, entry, originals) {
+            match report {
+                Report::Warning(line) => warnings.all.push(line),
+                Report::Unknown => warnings.unknown.push(describe_unknown(key, entry)),
+                Report::NotApplicable => not_applicable.push(describe(key, entry)),
             }
-        }
-        if let Some(warning) = removal_warning(key, value, |key| originals.contains_key(key)) {
-            warnings.push(format!("{location}: {warning}"));
-            continue;
-        }
-
-        let Some(def) = definition(key) else {
-            if !is_undefined_but_read(key, originals) {
-                unknown.push(describe_unknown(key, entry));
-            }
-            continue;
-        };
-        // A setting that only repeats the default is not worth a warning.
-        if is_default(def, value) {
-            continue;
-        }
-
-        match def.support {
-            Support::Used => {}
-            Support::NotApplicable => not_applicable.push(describe(key, entry)),
-            Support::Accepted if is_reporter => {
-                warnings.extend(reporter_warning(key, entry, originals))
-            }
-            Support::Accepted => warnings.push(without_effect(def, key, entry)),
         }
     }
 
-    if !unknown.is_empty() {
-        warnings.push(format!(
-            "unknown settings are ignored: {}",
-            unknown.join(", ")
+    if !warnings.unknown.is_empty() {
+        let list = warnings.unknown.join(", ");
+        warnings
+            .all
+            .push(format!("unknown settings are ignored: {list}"));
+    }
+    if !not_applicable.is_empty() {
+        let list = not_applicable.join(", ");
+        warnings.ignored_settings_note = Some(format!(
+            "settings without effect, because Ottla has no JVM and no thread pools: {list}"
         ));
     }
-    let remark = (!not_applicable.is_empty()).then(|| {
-        format!(
-            "settings without effect, because Ottla has no JVM and no thread pools: {}",
-            not_applicable.join(", ")
-        )
-    });
 
-    StartupWarnings {
-        warnings,
-        remark,
-        security: Vec::new(),
-        unknown,
+    warnings
+}
+
+/// Returns how to report a setting. Most settings need no report.
+fn reports(key: &str, entry: &OriginalValue, originals: &Originals) -> Vec<Report> {
+    let OriginalValue { value, location } = entry;
+    if *location == ValueLocation::BuiltIn {
+        return Vec::new();
+    }
+
+    let Some(warning) = balancer_warning(key, value) else {
+        return support_report(key, entry, originals).into_iter().collect();
+    };
+
+    let mut reports = vec![Report::Warning(format!("{location}: {warning}"))];
+    // A list of metrics reporters can also need the warning about reporters in general.
+    if REPORTERS.contains(&key) {
+        reports.extend(support_report(key, entry, originals));
+    }
+    reports
+}
+
+/// Reports a setting that is removed, unknown, or without effect in Ottla.
+fn support_report(key: &str, entry: &OriginalValue, originals: &Originals) -> Option<Report> {
+    let OriginalValue { value, location } = entry;
+    if let Some(warning) = removal_warning(key, value, |key| originals.contains_key(key)) {
+        return Some(Report::Warning(format!("{location}: {warning}")));
+    }
+
+    let def = match definition(key) {
+        Some(def) => def,
+        None if is_undefined_but_read(key, originals) => return None,
+        None => return Some(Report::Unknown),
+    };
+    // A setting that only repeats the default is not worth a warning.
+    if is_default(def, value) {
+        return None;
+    }
+
+    match def.support {
+        Support::Used => None,
+        Support::NotApplicable => Some(Report::NotApplicable),
+        Support::Accepted if REPORTERS.contains(&key) => {
+            reporter_warning(key, entry, originals).map(Report::Warning)
+        }
+        Support::Accepted => Some(Report::Warning(without_effect(def, key, entry))),
     }
 }
 

@@ -354,43 +354,62 @@ fn backend_of_url(
         return Err(storage.error("storage.backend.class", why));
     }
 
+    let malformed = || {
+        invalid(
+            "must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or file:///path",
+        )
+    };
+
+    // `file:///path` has no host. Its whole path is the root, so it has no key prefix.
     let (scheme, rest) = url.split_once("://").unwrap_or_default();
-    let (name, path) = rest.split_once('/').unwrap_or((rest, ""));
-    let name = name.to_owned();
-    let path = path.trim_end_matches('/');
+    if scheme == "file" {
+        let backend = directory_backend(rest).ok_or_else(malformed)?;
+        return Ok((backend, String::new()));
+    }
 
     // Credentials or a query would become part of the bucket name or of each object key, and these
     // appear in messages.
-    let has_credentials_or_query = name.contains(['@', ':']) || rest.contains('?');
-    if scheme != "file" && has_credentials_or_query {
+    let (bucket, path) = rest.split_once('/').unwrap_or((rest, ""));
+    if bucket.contains(['@', ':']) || rest.contains('?') {
         return Err(invalid(
             "must be a URL without credentials or a query. Put them into the rsm.config.storage \
              settings",
         ));
     }
 
-    // `file:///path` has no host. Its whole path is the root, so it has no key prefix.
-    let backend = match (scheme, name.is_empty()) {
-        ("file", true) if !path.is_empty() => {
-            let backend = Backend::FileSystem {
-                root: PathBuf::from(rest),
-                creates_root: true,
-            };
-            return Ok((backend, String::new()));
-        }
-        ("s3", false) => Backend::S3 { bucket: name },
-        ("gs", false) => Backend::Gcs { bucket: name },
-        ("az", false) => Backend::Azure { container: name },
-        _ => {
-            return Err(invalid(
-                "must be s3://bucket/prefix, gs://bucket/prefix, az://container/prefix or \
-                 file:///path",
-            ));
-        }
+    let backend = bucket_backend(scheme, bucket).ok_or_else(malformed)?;
+    let key_prefix = match path.trim_end_matches('/') {
+        "" => String::new(),
+        path => format!("{path}/"),
     };
+    Ok((backend, key_prefix))
+}
 
-    let separator = if path.is_empty() { "" } else { "/" };
-    Ok((backend, format!("{path}{separator}")))
+/// Returns `None` unless the path is absolute and names a directory below `/`.
+fn directory_backend(path: &str) -> Option<Backend> {
+    if !path.starts_with('/') || path.trim_matches('/').is_empty() {
+        return None;
+    }
+
+    Some(Backend::FileSystem {
+        root: PathBuf::from(path),
+        creates_root: true,
+    })
+}
+
+/// Returns `None` if the URL scheme is unknown or the name of the bucket is empty.
+fn bucket_backend(scheme: &str, bucket: &str) -> Option<Backend> {
+    if bucket.is_empty() {
+        return None;
+    }
+
+    let bucket = bucket.to_owned();
+    match scheme {
+        "s3" => Some(Backend::S3 { bucket }),
+        "gs" => Some(Backend::Gcs { bucket }),
+        "az" => Some(Backend::Azure { container: bucket }),
+        _ => None,
+    }
 }
 
 /// Returns the backend that the settings of Aiven's plugin select.
@@ -484,13 +503,15 @@ fn metadata_topic(config: &BrokerConfig) -> Result<MetadataTopicSettings, Settin
     const DEFAULT_PARTITIONS: i64 = 50;
     const DEFAULT_REPLICATION_FACTOR: i16 = 3;
     const DEFAULT_MIN_ISR: i16 = 2;
+
+    const PARTITIONS_MAX: i64 = 100_000;
     const UNLIMITED: i64 = -1;
 
     let metadata = PluginSettings::of_metadata(config);
-    let positive = |key, max: i32| metadata.number(key, 1..=max.into());
-    let replication_factor = positive("topic.replication.factor", i16::MAX.into())?;
-    let partitions = positive("topic.num.partitions", 100_000)?;
-    let min_isr = positive("topic.min.isr", i32::MAX)?;
+    let replication_factor =
+        metadata.number("topic.replication.factor", 1..=i64::from(i16::MAX))?;
+    let partitions = metadata.number("topic.num.partitions", 1..=PARTITIONS_MAX)?;
+    let min_isr = metadata.number("topic.min.isr", 1..=i64::from(i32::MAX))?;
     let retention_ms = metadata.number("topic.retention.ms", UNLIMITED..=i64::MAX)?;
 
     let replication_factor = match replication_factor {

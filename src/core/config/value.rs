@@ -5,9 +5,10 @@
 //! removed.
 
 use std::collections::HashSet;
+use std::fmt::Display;
 use std::str::FromStr;
 
-use super::compound_values;
+use super::compound_values::{self, ShareOffsetReset};
 use super::def::{ConfigDef, Kind, Valid};
 use super::error::ConfigError;
 
@@ -34,14 +35,6 @@ impl Value {
             Self::Double(value) => java_double(*value),
             Self::Text(value) => value.clone(),
             Self::List(values) => values.join(","),
-        }
-    }
-
-    /// Formats the value for error messages.
-    fn for_message(&self) -> String {
-        match self {
-            Self::List(values) => format!("[{}]", values.join(", ")),
-            other => other.to_text(),
         }
     }
 }
@@ -126,130 +119,134 @@ fn parse_kind(name: &str, kind: Kind, text: &str) -> Result<Value, ConfigError> 
 
 /// Checks the constraint of a key.
 fn check(def: &ConfigDef, value: &Value) -> Result<(), ConfigError> {
-    let fail = |why: &str| {
-        Err(ConfigError::invalid_value(
-            def.name,
-            &value.for_message(),
-            why,
-        ))
+    let violation = match value {
+        Value::Boolean(_) => None,
+        Value::Short(number) => integer_violation(def.valid, i64::from(*number)),
+        Value::Int(number) => integer_violation(def.valid, i64::from(*number)),
+        Value::Long(number) => integer_violation(def.valid, *number),
+        Value::Double(number) => double_violation(def.valid, *number),
+        Value::Text(text) => text_violation(def, text),
+        // Most errors about a list quote one item, not the whole value.
+        Value::List(items) => return check_list(def, items),
     };
 
-    match (def.valid, value) {
-        (Valid::AtLeast(low), _) => check_range(def, value, low, i64::MAX),
-        (Valid::Between(low, high), _) => check_range(def, value, low, high),
-        (Valid::BetweenDouble(low, high), Value::Double(number)) => {
-            if *number < low {
-                return fail(&format!("Value must be at least {low}"));
-            }
-            if *number > high {
-                return fail(&format!("Value must be no more than {high}"));
-            }
-            Ok(())
-        }
+    match violation {
+        Some(why) => Err(ConfigError::invalid_value(def.name, &value.to_text(), &why)),
+        None => Ok(()),
+    }
+}
 
-        (Valid::OneOf(names), Value::Text(text)) if !names.contains(&text.as_str()) => {
-            fail(&format!("String must be one of: {}", names.join(", ")))
-        }
-        (Valid::OneOfIgnoringCase(names), Value::Text(text)) => {
-            if names.iter().any(|name| name.eq_ignore_ascii_case(text)) {
-                return Ok(());
-            }
-            fail(&format!(
-                "String must be one of (case insensitive): {}",
-                names.join(", ")
-            ))
-        }
+fn integer_violation(valid: Valid, number: i64) -> Option<String> {
+    const DEFAULT_GZIP_LEVEL: i64 = -1;
 
-        (Valid::Distinct, Value::List(items)) => check_list(def.name, items, &[], true),
-        (Valid::DistinctSome, Value::List(items)) => check_list(def.name, items, &[], false),
-        (Valid::ListOf(names), Value::List(items)) => check_list(def.name, items, names, true),
-        (Valid::SomeOf(names), Value::List(items)) => check_list(def.name, items, names, false),
+    match valid {
+        Valid::AtLeast(low) => range_violation(number, low, i64::MAX),
+        Valid::Between(low, high) => range_violation(number, low, high),
+        Valid::GzipLevel if number != DEFAULT_GZIP_LEVEL && !(1..=9).contains(&number) => {
+            Some("Value must be between 1 and 9 or equal to -1".to_owned())
+        }
+        _ => None,
+    }
+}
 
-        (Valid::NonEmpty, Value::Text(text)) if text.is_empty() => fail("String must be non-empty"),
-        // -1 selects the default level.
-        (Valid::GzipLevel, Value::Int(level)) if *level != -1 && !(1..=9).contains(level) => {
-            fail("Value must be between 1 and 9 or equal to -1")
+fn double_violation(valid: Valid, number: f64) -> Option<String> {
+    match valid {
+        Valid::BetweenDouble(low, high) => range_violation(number, low, high),
+        _ => None,
+    }
+}
+
+fn range_violation<T: PartialOrd + Display>(number: T, low: T, high: T) -> Option<String> {
+    if number < low {
+        Some(format!("Value must be at least {low}"))
+    } else if number > high {
+        Some(format!("Value must be no more than {high}"))
+    } else {
+        None
+    }
+}
+
+fn text_violation(def: &ConfigDef, text: &str) -> Option<String> {
+    let equals_ignoring_case = |name: &&str| name.eq_ignore_ascii_case(text);
+
+    match def.valid {
+        Valid::OneOf(names) if !names.contains(&text) => Some(must_be_one_of(names)),
+        Valid::OneOfIgnoringCase(names) if !names.iter().any(equals_ignoring_case) => {
+            let names = names.join(", ");
+            Some(format!("String must be one of (case insensitive): {names}"))
         }
-        (Valid::ThrottledReplicas, Value::List(items))
-            if !compound_values::is_throttled_replicas(items) =>
-        {
-            fail(&format!(
-                "{} must be the literal '*' or a list of replicas in the following format: {}",
-                def.name,
-                Valid::ThrottledReplicas
-            ))
+        Valid::NonEmpty if text.is_empty() => Some("String must be non-empty".to_owned()),
+        Valid::ShareOffsetReset if ShareOffsetReset::parse(text).is_none() => Some(format!(
+            "Invalid value `{text}` for configuration {}. The value must be either 'earliest', \
+             'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",
+            def.name
+        )),
+        _ => None,
+    }
+}
+
+fn must_be_one_of(names: &[&str]) -> String {
+    format!("String must be one of: {}", names.join(", "))
+}
+
+fn check_list(def: &ConfigDef, items: &[String]) -> Result<(), ConfigError> {
+    let name = def.name;
+
+    match def.valid {
+        Valid::DistinctSome if items.is_empty() => {
+            Err(empty_list_error(name, "any non-empty value"))
         }
-        (Valid::ShareOffsetReset, Value::Text(text))
-            if compound_values::ShareOffsetReset::parse(text).is_none() =>
-        {
-            fail(&format!(
-                "Invalid value `{text}` for configuration {}. The value must be either \
-                 'earliest', 'latest' or of the format 'by_duration:<PnDTnHnMn.nS>'.",
-                def.name
-            ))
+        Valid::SomeOf(allowed) if items.is_empty() => {
+            Err(empty_list_error(name, &format!("[{}]", allowed.join(", "))))
         }
-        (Valid::Voters, Value::List(items)) => compound_values::check_voters(def.name, items),
-        (Valid::HostPorts, Value::List(items)) => {
-            compound_values::check_host_ports(def.name, items)
-        }
-        // The key has no constraint, or the value satisfies one of the guarded arms above.
+        Valid::Distinct | Valid::DistinctSome => check_items(name, items, None),
+        Valid::ListOf(allowed) | Valid::SomeOf(allowed) => check_items(name, items, Some(allowed)),
+        Valid::ThrottledReplicas => check_throttled_replicas(name, items),
+        Valid::Voters => compound_values::check_voters(name, items),
+        Valid::HostPorts => compound_values::check_host_ports(name, items),
         _ => Ok(()),
     }
 }
 
-fn check_range(def: &ConfigDef, value: &Value, low: i64, high: i64) -> Result<(), ConfigError> {
-    let number = match value {
-        Value::Int(number) => i64::from(*number),
-        Value::Short(number) => i64::from(*number),
-        Value::Long(number) => *number,
-        _ => return Ok(()),
-    };
-
-    let why = if number < low {
-        format!("Value must be at least {low}")
-    } else if number > high {
-        format!("Value must be no more than {high}")
-    } else {
-        return Ok(());
-    };
-    Err(ConfigError::invalid_value(
-        def.name,
-        &value.for_message(),
-        &why,
+fn empty_list_error(name: &str, valid: &str) -> ConfigError {
+    ConfigError::invalid(format!(
+        "Configuration '{name}' must not be empty. Valid values include: {valid}"
     ))
 }
 
-/// Checks the items of a list. If `allowed` is empty, all non-empty items are allowed.
-fn check_list(
-    name: &str,
-    items: &[String],
-    allowed: &[&str],
-    may_be_empty: bool,
-) -> Result<(), ConfigError> {
-    if items.is_empty() && !may_be_empty {
-        let valid = if allowed.is_empty() {
-            "any non-empty value".to_owned()
-        } else {
-            format!("[{}]", allowed.join(", "))
-        };
-        return Err(ConfigError::invalid(format!(
-            "Configuration '{name}' must not be empty. Valid values include: {valid}"
-        )));
-    }
-
+/// Checks that no item is empty, and that each one is in `allowed` if there is such a list.
+fn check_items(name: &str, items: &[String], allowed: Option<&[&str]>) -> Result<(), ConfigError> {
     for item in items {
         if item.is_empty() {
             return Err(ConfigError::invalid(format!(
                 "Configuration '{name}' values must not be empty."
             )));
         }
-        if !allowed.is_empty() && !allowed.contains(&item.as_str()) {
-            let why = format!("String must be one of: {}", allowed.join(", "));
-            return Err(ConfigError::invalid_value(name, item, &why));
+        if let Some(allowed) = allowed
+            && !allowed.contains(&item.as_str())
+        {
+            return Err(ConfigError::invalid_value(
+                name,
+                item,
+                &must_be_one_of(allowed),
+            ));
         }
     }
 
     Ok(())
+}
+
+fn check_throttled_replicas(name: &str, items: &[String]) -> Result<(), ConfigError> {
+    if compound_values::is_throttled_replicas(items) {
+        return Ok(());
+    }
+
+    let list = format!("[{}]", items.join(", "));
+    let why = format!(
+        "{name} must be the literal '*' or a list of replicas in the following format: {}",
+        Valid::ThrottledReplicas
+    );
+    Err(ConfigError::invalid_value(name, &list, &why))
 }
 
 /// Java's `String.trim`: removes all characters up to and including the space character (U+0020).

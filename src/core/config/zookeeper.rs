@@ -6,7 +6,8 @@
 
 use super::client::ClientConfig;
 use super::compound_values::split_host_port;
-use super::jaas::LoginModule;
+use super::jaas::{LoginModule, Options};
+use super::java_options::JavaOptions;
 use super::{Address, PeerConnectionSettings, SettingError, StartError};
 
 const CONNECT: &str = "zookeeper.connect";
@@ -46,17 +47,7 @@ impl ZooKeeperSettings {
             return Err(invalid("expected HOST:PORT").into());
         }
 
-        let mut client = ClientConfig::default();
-        client.java = broker.java.clone();
-        let has_login = set_login(&mut client)?;
-        let has_tls = set_tls(broker, &mut client)?;
-        let protocol = match (has_login, has_tls) {
-            (true, true) => "SASL_SSL",
-            (true, false) => "SASL_PLAINTEXT",
-            (false, true) => "SSL",
-            (false, false) => "PLAINTEXT",
-        };
-        client.set("security.protocol", protocol);
+        let client = client_config(broker)?;
 
         Ok(Self {
             servers,
@@ -64,6 +55,34 @@ impl ZooKeeperSettings {
             connection: client.connection()?,
         })
     }
+}
+
+/// Translates the broker's login and TLS settings for ZooKeeper to the configuration of a Kafka
+/// client.
+fn client_config(broker: &ClientConfig) -> Result<ClientConfig, SettingError> {
+    let java = &broker.java;
+    let mut client = ClientConfig::default();
+    client.java = java.clone();
+
+    let login = login_module(java)?;
+    match login {
+        Some((LoginModule::Kerberos, options)) => set_kerberos_login(&mut client, options, java),
+        Some((_, options)) => set_password_login(&mut client, options),
+        None => {}
+    }
+    set_tls(&mut client, broker);
+
+    let is_secure = java.property("zookeeper.client.secure") == Some("true");
+    let has_tls = broker.flag("zookeeper.ssl.client.enable", is_secure)?;
+    let protocol = match (login.is_some(), has_tls) {
+        (true, true) => "SASL_SSL",
+        (true, false) => "SASL_PLAINTEXT",
+        (false, true) => "SSL",
+        (false, false) => "PLAINTEXT",
+    };
+    client.set("security.protocol", protocol);
+
+    Ok(client)
 }
 
 /// Parses a list of `HOST[:PORT]` entries.
@@ -80,8 +99,7 @@ fn parse_servers(list: &str) -> Vec<Address> {
 }
 
 /// Translates the TLS settings (KIP-515), or else the system properties of ZooKeeper's client.
-/// Returns whether TLS is enabled.
-fn set_tls(broker: &ClientConfig, client: &mut ClientConfig) -> Result<bool, SettingError> {
+fn set_tls(client: &mut ClientConfig, broker: &ClientConfig) {
     let java = &broker.java;
     for store in ["key", "trust"] {
         for part in ["location", "password", "type"] {
@@ -105,49 +123,43 @@ fn set_tls(broker: &ClientConfig, client: &mut ClientConfig) -> Result<bool, Set
         // An empty algorithm disables the verification.
         client.set("ssl.endpoint.identification.algorithm", "");
     }
-
-    let is_secure = java.property("zookeeper.client.secure") == Some("true");
-    broker.flag("zookeeper.ssl.client.enable", is_secure)
 }
 
-/// Translates the section `Client` of the JAAS file. Returns whether there is one.
-fn set_login(client: &mut ClientConfig) -> Result<bool, SettingError> {
-    let java = client.java.clone();
+/// Returns the module in the section `Client` of the JAAS file, unless SASL is disabled.
+fn login_module(java: &JavaOptions) -> Result<Option<&(LoginModule, Options)>, SettingError> {
     if java.property("zookeeper.sasl.client") == Some("false") {
-        return Ok(false);
+        return Ok(None);
     }
 
     let section = java
         .property("zookeeper.sasl.clientconfig")
         .unwrap_or("Client");
-    let Some((module, options)) = java.first_login_module(section)? else {
-        return Ok(false);
-    };
+    java.first_login_module(section)
+}
 
-    if *module == LoginModule::Kerberos {
-        // The service name is that of ZooKeeper, not the one in the login module.
-        let options: String = options
-            .with_prefix("")
-            .map(|(name, value)| format!(" {name}={value:?}"))
-            .filter(|option| !option.starts_with(" serviceName="))
-            .collect();
-        let jaas_config =
-            format!("com.sun.security.auth.module.Krb5LoginModule required{options};");
-        let service_name = java
-            .property("zookeeper.sasl.client.username")
-            .unwrap_or("zookeeper");
-        client.set("sasl.jaas.config", &jaas_config);
-        client.set("sasl.kerberos.service.name", service_name);
-    } else {
-        // PLAIN only carries the credentials, which the caller uses with DIGEST-MD5.
-        client.set("sasl.mechanism", "PLAIN");
-        for name in ["username", "password"] {
-            let value = options.exact(name).unwrap_or_default();
-            client.set(&format!("sasl.{name}"), value);
-        }
+fn set_kerberos_login(client: &mut ClientConfig, options: &Options, java: &JavaOptions) {
+    // The service name is that of ZooKeeper, not the one in the login module.
+    let options: String = options
+        .with_prefix("")
+        .map(|(name, value)| format!(" {name}={value:?}"))
+        .filter(|option| !option.starts_with(" serviceName="))
+        .collect();
+    let jaas_config = format!("com.sun.security.auth.module.Krb5LoginModule required{options};");
+    let service_name = java
+        .property("zookeeper.sasl.client.username")
+        .unwrap_or("zookeeper");
+
+    client.set("sasl.jaas.config", &jaas_config);
+    client.set("sasl.kerberos.service.name", service_name);
+}
+
+/// PLAIN only carries the credentials, which the connection to ZooKeeper uses with DIGEST-MD5.
+fn set_password_login(client: &mut ClientConfig, options: &Options) {
+    client.set("sasl.mechanism", "PLAIN");
+    for name in ["username", "password"] {
+        let value = options.exact(name).unwrap_or_default();
+        client.set(&format!("sasl.{name}"), value);
     }
-
-    Ok(true)
 }
 
 #[cfg(test)]

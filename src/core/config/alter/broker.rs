@@ -121,41 +121,59 @@ pub fn validate_broker(
         EffectiveConfig::unchecked(file, pairs, before.broker_pairs())
     };
 
-    // The rules that also apply at startup.
-    let mut startup_problems = check::value_rules(&after);
-    startup_problems.extend(check::cordoned(before.node(), &after));
-    if let Some(error) = startup_problems.first() {
+    check_startup_rules(&after)?;
+    check_kafka_change_rules(before, &after)?;
+    check_ottla_change_rules(before, &after)?;
+
+    Ok(after)
+}
+
+/// Checks the rules that also apply at startup.
+fn check_startup_rules(after: &EffectiveConfig) -> Result<(), ConfigError> {
+    let mut problems = check::value_rules(after);
+    problems.extend(check::cordoned(after.node(), after));
+    if let Some(error) = problems.first() {
         let why = &error.problem;
         return Err(ConfigError::bad_request(format!(
             "requirement failed: {why}"
         )));
     }
-    if let Some(error) = group_rules::problems(&after).into_iter().next() {
-        return Err(ConfigError::bad_request(error.problem));
-    }
 
-    // Kafka's rules for dynamic changes.
-    let kafka_problem = check_threads(before, &after)
-        .or_else(|| check_local_retention(&after))
-        .or_else(|| check_remote_copy_lag(&after))
-        .or_else(|| check_connections(before, &after))
-        .or_else(|| check_reporters(before, &after));
-    if let Some(why) = kafka_problem {
-        // Kafka's message contains the name of a Java exception. Ottla returns the same text,
-        // because scripts may search for it.
-        return Err(ConfigError::bad_request(format!(
-            "Invalid value org.apache.kafka.common.config.ConfigException: {why} for \
-             configuration {INVALID}"
-        )));
+    match group_rules::problems(after).into_iter().next() {
+        Some(error) => Err(ConfigError::bad_request(error.problem)),
+        None => Ok(()),
     }
+}
 
-    // Ottla's own rules.
-    let ottla_problem = check_listeners(before, &after).or_else(|| check_logins(before, &after));
-    if let Some(why) = ottla_problem {
-        return Err(ConfigError::bad_request(format!("{INVALID}: {why}")));
+/// Checks Kafka's rules for dynamic changes.
+fn check_kafka_change_rules(
+    before: &EffectiveConfig,
+    after: &EffectiveConfig,
+) -> Result<(), ConfigError> {
+    let problem = check_threads(before, after)
+        .or_else(|| check_local_retention(after))
+        .or_else(|| check_remote_copy_lag(after))
+        .or_else(|| check_connections(before, after))
+        .or_else(|| check_reporters(before, after));
+    let Some(why) = problem else { return Ok(()) };
+
+    // Kafka's message contains the name of a Java exception. Ottla returns the same text,
+    // because scripts may search for it.
+    Err(ConfigError::bad_request(format!(
+        "Invalid value org.apache.kafka.common.config.ConfigException: {why} for configuration \
+         {INVALID}"
+    )))
+}
+
+/// Checks the rules for dynamic changes that only Ottla has.
+fn check_ottla_change_rules(
+    before: &EffectiveConfig,
+    after: &EffectiveConfig,
+) -> Result<(), ConfigError> {
+    match check_listeners(before, after).or_else(|| check_logins(before, after)) {
+        Some(why) => Err(ConfigError::bad_request(format!("{INVALID}: {why}"))),
+        None => Ok(()),
     }
-
-    Ok(after)
 }
 
 /// Returns an error that lists all forbidden keys, if there are any.
@@ -245,34 +263,68 @@ fn check_threads(before: &EffectiveConfig, after: &EffectiveConfig) -> Option<St
 }
 
 fn check_thread_count(key: Key<i32>, old: i32, new: i32) -> Option<String> {
-    if new == old {
-        return None;
-    }
+    let violation = ResizeViolation::of(old, new)?;
 
     // Kafka words the errors of the log cleaner differently.
-    let is_cleaner = key.name() == keys::LOG_CLEANER_THREADS.name();
-    let is_less_than_half = new < old / 2;
-    let is_more_than_double = new > old.saturating_mul(2);
+    if key.name() == keys::LOG_CLEANER_THREADS.name() {
+        return Some(format!(
+            "Log cleaner threads {}",
+            violation.cleaner_rule(old)
+        ));
+    }
 
-    let rule = if new < 1 {
-        "should be at least 1".to_owned()
-    } else if is_less_than_half && is_cleaner {
-        format!("cannot be reduced to less than half the current value {old}")
-    } else if is_less_than_half {
-        format!("should be at least half the current value {old}")
-    } else if is_more_than_double && is_cleaner {
-        format!("cannot be increased to more than double the current value {old}")
-    } else if is_more_than_double {
-        format!("should not be greater than double the current value {old}")
-    } else {
-        return None;
-    };
+    let rule = violation.rule(old);
+    Some(format!(
+        "Dynamic thread count update validation failed for {key}={new}, value {rule}"
+    ))
+}
 
-    Some(if is_cleaner {
-        format!("Log cleaner threads {rule}")
-    } else {
-        format!("Dynamic thread count update validation failed for {key}={new}, value {rule}")
-    })
+/// Reason why a thread pool cannot be resized.
+#[derive(Clone, Copy)]
+enum ResizeViolation {
+    NoThreads,
+    LessThanHalf,
+    MoreThanDouble,
+}
+
+impl ResizeViolation {
+    fn of(old: i32, new: i32) -> Option<Self> {
+        if new == old {
+            return None;
+        }
+
+        if new < 1 {
+            Some(Self::NoThreads)
+        } else if new < old / 2 {
+            Some(Self::LessThanHalf)
+        } else if new > old.saturating_mul(2) {
+            Some(Self::MoreThanDouble)
+        } else {
+            None
+        }
+    }
+
+    fn rule(self, old: i32) -> String {
+        match self {
+            Self::NoThreads => "should be at least 1".to_owned(),
+            Self::LessThanHalf => format!("should be at least half the current value {old}"),
+            Self::MoreThanDouble => {
+                format!("should not be greater than double the current value {old}")
+            }
+        }
+    }
+
+    fn cleaner_rule(self, old: i32) -> String {
+        match self {
+            Self::NoThreads => self.rule(old),
+            Self::LessThanHalf => {
+                format!("cannot be reduced to less than half the current value {old}")
+            }
+            Self::MoreThanDouble => {
+                format!("cannot be increased to more than double the current value {old}")
+            }
+        }
+    }
 }
 
 /// Local retention must not exceed total retention.

@@ -119,26 +119,33 @@ fn list_items<'a>(
 /// Adds the items of `value` that the list does not contain yet.
 fn append<'a>(mut items: Vec<&'a str>, value: &'a str) -> String {
     let mut seen: HashSet<&str> = items.iter().copied().collect();
-    items.extend(value.split(',').filter(|item| seen.insert(item)));
+    for item in value.split(',') {
+        let is_new = seen.insert(item);
+        if is_new {
+            items.push(item);
+        }
+    }
+
     items.join(",")
 }
 
 /// Removes the first occurrence of each item of `value`. An item that `value` contains twice is
 /// removed twice.
-fn subtract(mut items: Vec<&str>, value: &str) -> String {
+fn subtract(items: Vec<&str>, value: &str) -> String {
     let mut removals: HashMap<&str, usize> = HashMap::new();
     for item in value.split(',') {
         *removals.entry(item).or_default() += 1;
     }
 
-    items.retain(|item| match removals.get_mut(*item) {
-        Some(left @ 1..) => {
-            *left -= 1;
-            false
+    let mut remaining = Vec::new();
+    for item in items {
+        match removals.get_mut(item) {
+            Some(count) if *count > 0 => *count -= 1,
+            _ => remaining.push(item),
         }
-        _ => true,
-    });
-    items.join(",")
+    }
+
+    remaining.join(",")
 }
 
 #[cfg(test)]

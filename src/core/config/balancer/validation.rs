@@ -16,12 +16,7 @@ use crate::error::ConfigError;
 pub fn validate(name: &str, value: &str, is_per_broker: bool) -> Result<(), ConfigError> {
     let directive = Directive::parse(name);
     let checked = match &directive {
-        Some(Directive::Maintenance(_)) if Maintenance::parse(value).is_some() => Ok(()),
-        Some(Directive::Maintenance(_)) => {
-            Err("expected the expiry time in milliseconds since 1970".to_owned())
-        }
-        Some(_) if value == Directive::VALUE => Ok(()),
-        Some(_) => Err("expected true; delete the key to remove its effect".to_owned()),
+        Some(directive) => check_directive_value(directive, value),
         None => check_setting(name, value),
     };
     checked.map_err(|why| ConfigError::invalid_value(name, value, &why))?;
@@ -32,14 +27,30 @@ pub fn validate(name: &str, value: &str, is_per_broker: bool) -> Result<(), Conf
         directive,
         Some(Directive::OwnsRate(..) | Directive::OwnsCordon(_))
     );
-    let resource = match (belongs_to_broker, is_per_broker) {
-        (true, false) => "for a single broker",
-        (false, true) => "as the default of all brokers",
-        _ => return Ok(()),
+    if belongs_to_broker == is_per_broker {
+        return Ok(());
+    }
+
+    let resource = if belongs_to_broker {
+        "for a single broker"
+    } else {
+        "as the default of all brokers"
     };
     Err(ConfigError::invalid(format!(
         "{name} can only be set {resource}."
     )))
+}
+
+fn check_directive_value(directive: &Directive, value: &str) -> Result<(), String> {
+    if matches!(directive, Directive::Maintenance(_)) {
+        if Maintenance::parse(value).is_none() {
+            return Err("expected the expiry time in milliseconds since 1970".to_owned());
+        }
+    } else if value != Directive::VALUE {
+        return Err("expected true; delete the key to remove its effect".to_owned());
+    }
+
+    Ok(())
 }
 
 fn check_setting(name: &str, value: &str) -> Result<(), String> {

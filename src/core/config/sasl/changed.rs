@@ -30,12 +30,12 @@ impl EffectiveConfig {
     /// clients can log in.
     pub fn of_logins(&self) -> Result<Arc<BrokerConfig>, SettingError> {
         let mechanism = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL.name();
-        let first_error = match validated(self.at_start()) {
+        let first_error = match validated(self.start_config()) {
             Ok(config) => return Ok(config),
             Err(error) => error,
         };
 
-        match validated(self.at_start_without(Some(mechanism))) {
+        match validated(self.start_config_without(Some(mechanism))) {
             Ok(config) => Ok(config),
             // The first error blames the mechanism, which on its own would not be fatal. Report the
             // problem that remains without the mechanism.
@@ -47,17 +47,17 @@ impl EffectiveConfig {
     /// Returns why [`Self::of_logins`] ignores the dynamic `sasl.mechanism.inter.broker.protocol`,
     /// if it does.
     pub fn ignored_inter_broker_mechanism(&self) -> Option<SettingError> {
-        let error = validated(self.at_start()).err()?;
+        let error = validated(self.start_config()).err()?;
         self.of_logins().is_ok().then_some(error)
     }
 
     /// Like [`Self::of_logins`], without validation.
-    pub(crate) fn at_start(&self) -> Arc<BrokerConfig> {
-        self.at_start_without(None)
+    pub(crate) fn start_config(&self) -> Arc<BrokerConfig> {
+        self.start_config_without(None)
     }
 
     /// Builds the start configuration, without the dynamic value of the key `ignored`.
-    fn at_start_without(&self, ignored: Option<&str>) -> Arc<BrokerConfig> {
+    fn start_config_without(&self, ignored: Option<&str>) -> Arc<BrokerConfig> {
         let applies = |key: &str| {
             let is_security = key.starts_with("ssl.")
                 || key.starts_with("sasl.")

@@ -243,50 +243,14 @@ impl Krb5Conf {
     /// Extracts the top-level keys of `[libdefaults]`, and the `kdc` lines of `[realms]`. There,
     /// each realm is a block that starts with `EXAMPLE.COM = {`.
     fn parse(text: &str) -> Self {
-        let mut defaults = BTreeMap::new();
-        let mut kdcs = Vec::new();
-
-        let mut section = String::new();
-        let mut realm = "";
-        // Whether the line is within braces.
-        let mut is_nested = false;
-
-        for line in text.lines().map(str::trim) {
-            if line.starts_with(['#', ';']) {
-                continue;
-            }
-
-            if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
-                section = name.trim().to_lowercase();
-                is_nested = false;
-            }
-            if line.ends_with(['{', '}']) {
-                is_nested = line.ends_with('{');
-            }
-
-            let Some((key, value)) = line.split_once('=') else {
-                continue;
-            };
-            let key = key.trim();
-            let value = value.trim();
-
-            match (section.as_str(), key) {
-                // As in Java, the first value of a key applies.
-                ("libdefaults", _) if !is_nested => {
-                    defaults
-                        .entry(key)
-                        .or_insert(value.trim_matches(['"', '\'']));
-                }
-                ("realms", _) if value.starts_with('{') => realm = key,
-                ("realms", "kdc") => {
-                    if let Some(address) = parse_kdc(value) {
-                        kdcs.push((realm.to_owned(), address));
-                    }
-                }
-                _ => {}
-            }
+        let mut parser = Krb5Parser::default();
+        for line in text.lines() {
+            parser.add_line(line.trim());
         }
 
+        let Krb5Parser {
+            mut defaults, kdcs, ..
+        } = parser;
         Self {
             default_realm: defaults.remove("default_realm").map(str::to_owned),
             clock_skew_s: defaults
@@ -294,6 +258,64 @@ impl Krb5Conf {
                 .and_then(|value| value.parse().ok()),
             permitted_ciphers: defaults.remove("permitted_enctypes").map(cipher_numbers),
             kdcs,
+        }
+    }
+}
+
+/// Position in the text of `krb5.conf`, and the values that precede it.
+#[derive(Default)]
+struct Krb5Parser<'a> {
+    /// Name of the current section in lower case.
+    section: String,
+    /// The realm whose block was opened last.
+    realm: &'a str,
+    is_within_braces: bool,
+
+    /// The top-level keys of `[libdefaults]`.
+    defaults: BTreeMap<&'a str, &'a str>,
+    kdcs: Vec<(String, Address)>,
+}
+
+impl<'a> Krb5Parser<'a> {
+    fn add_line(&mut self, line: &'a str) {
+        if line.starts_with(['#', ';']) {
+            return;
+        }
+
+        if let Some((name, _)) = line.strip_prefix('[').and_then(|rest| rest.split_once(']')) {
+            self.section = name.trim().to_lowercase();
+            self.is_within_braces = false;
+        }
+        if line.ends_with('{') {
+            self.is_within_braces = true;
+        } else if line.ends_with('}') {
+            self.is_within_braces = false;
+        }
+
+        if let Some((key, value)) = line.split_once('=') {
+            match self.section.as_str() {
+                "libdefaults" if !self.is_within_braces => {
+                    self.add_default(key.trim(), value.trim())
+                }
+                "realms" => self.add_realm_entry(key.trim(), value.trim()),
+                _ => {}
+            }
+        }
+    }
+
+    /// As in Java, the first value of a key applies.
+    fn add_default(&mut self, key: &'a str, value: &'a str) {
+        let unquoted = value.trim_matches(['"', '\'']);
+        self.defaults.entry(key).or_insert(unquoted);
+    }
+
+    fn add_realm_entry(&mut self, key: &'a str, value: &str) {
+        if value.starts_with('{') {
+            self.realm = key;
+        } else if key == "kdc"
+            && let Some(address) = parse_kdc(value)
+        {
+            self.kdcs.push((self.realm.to_owned(), address));
         }
     }
 }
@@ -311,7 +333,8 @@ struct Krb5Files {
 impl Krb5Files {
     fn add_file(&mut self, path: &Path) -> Result<(), SettingError> {
         // Reading each file only once also ends a cycle of includes.
-        if !self.visited.insert(path.to_owned()) {
+        let is_new = self.visited.insert(path.to_owned());
+        if !is_new {
             self.is_invalid = true;
             return Ok(());
         }
@@ -322,27 +345,31 @@ impl Krb5Files {
         let text = String::from_utf8_lossy(&bytes);
         let mut section_header = "";
         for line in text.lines().map(str::trim) {
-            // The current section continues after an included file, so its header is repeated.
-            let next_line = match line.split_once(' ') {
+            match line.split_once(' ') {
                 Some(("include", file)) => {
                     self.add_file(Path::new(file.trim()))?;
-                    section_header
+                    // The current section continues after the included text, so its header is
+                    // repeated.
+                    self.add_line(section_header);
                 }
                 Some(("includedir", directory)) => {
                     self.add_directory(Path::new(directory.trim()))?;
-                    section_header
+                    self.add_line(section_header);
                 }
-                _ => line,
-            };
-
-            if next_line.starts_with('[') {
-                section_header = next_line;
+                _ => self.add_line(line),
             }
-            self.text.push_str(next_line);
-            self.text.push('\n');
+
+            if line.starts_with('[') {
+                section_header = line;
+            }
         }
 
         Ok(())
+    }
+
+    fn add_line(&mut self, line: &str) {
+        self.text.push_str(line);
+        self.text.push('\n');
     }
 
     /// Adds the files of an `includedir` in the order of their names.

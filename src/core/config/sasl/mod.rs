@@ -156,6 +156,7 @@ impl Reader<'_> {
         let mut tokens = None;
         let mut kerberos = None;
         for mechanism in &mechanisms {
+            findings.problems.extend(self.handler_problem(*mechanism));
             let options = self.login_module(*mechanism, findings);
             match mechanism {
                 SaslMechanism::Plain => plain_users = self.plain_users(options, findings),
@@ -214,7 +215,7 @@ impl Reader<'_> {
         let listener = &self.listener.name;
         let key = self.source_key(None, keys::SASL_ENABLED_MECHANISMS);
         let names = self.get(None, keys::SASL_ENABLED_MECHANISMS);
-        self.check_inter_broker(&names, findings);
+        findings.problems.extend(self.inter_broker_problem(&names));
 
         let mut mechanisms = Vec::new();
         let mut unknown = Vec::new();
@@ -253,34 +254,42 @@ impl Reader<'_> {
 
     /// Checks that the inter-broker mechanism is enabled, as Kafka does. A single-node cluster does
     /// not use it, but the same file must remain valid for Apache Kafka.
-    fn check_inter_broker(&self, enabled: &[String], findings: &mut Findings) {
+    fn inter_broker_problem(&self, enabled: &[String]) -> Option<SettingError> {
         const KEY: Key<String> = keys::SASL_MECHANISM_INTER_BROKER_PROTOCOL;
 
         let mechanism = self.config.get(KEY);
         let is_inter_broker = self.listener.name == self.config.listeners.inter_broker;
-        if is_inter_broker && !enabled.contains(&mechanism) {
-            let why = format!(
-                "{KEY} must be included in sasl.enabled.mechanisms when SASL is used for \
-                 inter-broker communication"
-            );
-            findings.problems.push(SettingError::new(KEY, why));
+        if !is_inter_broker || enabled.contains(&mechanism) {
+            return None;
         }
+
+        let why = format!(
+            "{KEY} must be included in sasl.enabled.mechanisms when SASL is used for inter-broker \
+             communication"
+        );
+        Some(SettingError::new(KEY, why))
+    }
+
+    /// Rejects a custom server callback handler.
+    fn handler_problem(&self, mechanism: SaslMechanism) -> Option<SettingError> {
+        // The handler of OAUTHBEARER selects the token validation, and is checked with it.
+        if mechanism == SaslMechanism::OAuthBearer {
+            return None;
+        }
+
+        let key = self.key(Some(mechanism), HANDLER);
+        let class = java_trim(self.config.raw_value(&key)?);
+        if is_default_handler(mechanism, class) {
+            return None;
+        }
+
+        let replacement = "SCRAM credentials or the users of sasl.jaas.config";
+        Some(classes::unsupported(key, class, replacement))
     }
 
     /// Returns the options of the mechanism's login module. The module is optional for SCRAM,
     /// because servers use none of its options.
     fn login_module(&self, mechanism: SaslMechanism, findings: &mut Findings) -> Option<Options> {
-        // The handler of OAUTHBEARER selects the token validation, and is checked with it.
-        let handler = self.key(Some(mechanism), HANDLER);
-        if let Some(class) = self.config.raw_value(&handler).map(java_trim)
-            && mechanism != SaslMechanism::OAuthBearer
-            && !is_default_handler(mechanism, class)
-        {
-            let replacement = "SCRAM credentials or the users of sasl.jaas.config";
-            let problem = classes::unsupported(handler, class, replacement);
-            findings.problems.push(problem);
-        }
-
         match self.config.login_module(self.listener, mechanism) {
             Ok(None) if mechanism == SaslMechanism::Plain => {
                 let why = format!(

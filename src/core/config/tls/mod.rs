@@ -152,29 +152,40 @@ pub(super) fn check(config: &BrokerConfig) -> Findings {
             lookup: &|key| config.for_listener(listener).raw_value(key),
             listener,
         };
-        let settings = match reader.settings() {
-            Ok(settings) => settings,
-            Err(error) => {
-                findings.problems.push(reader.with_effective_key(error));
-                continue;
+
+        match reader.settings() {
+            Ok(settings) => {
+                let mut notices = reader.notices();
+                notices.extend(verification_warnings(config, listener, &settings));
+                for notice in notices {
+                    findings.notices.push(reader.with_effective_key(notice));
+                }
             }
-        };
-
-        let mut notices = reader.notices();
-        let has_truststore = settings.truststore.is_some() || config.java.truststore().is_some();
-        if settings.client_auth != ClientAuth::None && !has_truststore {
-            notices.push(missing_truststore_warning(listener));
-        }
-        if let Some(path) = &settings.revocation_lists {
-            notices.extend(unused_lists_warning(config, listener, path));
-        }
-
-        for notice in notices {
-            findings.notices.push(reader.with_effective_key(notice));
+            Err(error) => findings.problems.push(reader.with_effective_key(error)),
         }
     }
 
     findings
+}
+
+/// Warns if a listener verifies client certificates without a trust store, or has revocation lists
+/// that nothing applies.
+fn verification_warnings(
+    config: &BrokerConfig,
+    listener: &Listener,
+    settings: &TlsSettings,
+) -> Vec<SettingError> {
+    let mut warnings = Vec::new();
+
+    let has_truststore = settings.truststore.is_some() || config.java.truststore().is_some();
+    if settings.client_auth != ClientAuth::None && !has_truststore {
+        warnings.push(missing_truststore_warning(listener));
+    }
+    if let Some(path) = &settings.revocation_lists {
+        warnings.extend(unused_lists_warning(config, listener, path));
+    }
+
+    warnings
 }
 
 fn tls_listeners(config: &BrokerConfig) -> impl Iterator<Item = &Listener> {
@@ -189,13 +200,17 @@ fn tls_listeners(config: &BrokerConfig) -> impl Iterator<Item = &Listener> {
 pub(super) fn listener_without_revocation(config: &BrokerConfig) -> Option<String> {
     verifying_listeners(config)
         .into_iter()
-        .find(|(_, lists)| lists.is_none())
-        .map(|(name, _)| name)
+        .find(|listener| listener.revocation_lists.is_none())
+        .map(|listener| listener.name)
 }
 
-/// Returns the names and revocation lists of the listeners that verify certificates of clients or
-/// other nodes.
-fn verifying_listeners(config: &BrokerConfig) -> Vec<(String, Option<PathBuf>)> {
+/// A listener that verifies certificates of clients or other nodes.
+struct VerifyingListener {
+    name: String,
+    revocation_lists: Option<PathBuf>,
+}
+
+fn verifying_listeners(config: &BrokerConfig) -> Vec<VerifyingListener> {
     // A broker verifies the certificates of controllers without having their listener.
     let to_controllers = config.controller_link().ok().map(|link| link.listener);
 
@@ -211,7 +226,10 @@ fn verifying_listeners(config: &BrokerConfig) -> Vec<(String, Option<PathBuf>)> 
         let is_between_nodes =
             listener.is_controller || listener.name == config.listeners.inter_broker;
         if is_between_nodes || reader.client_auth() != ClientAuth::None {
-            verifying.push((listener.name.clone(), reader.revocation_lists()));
+            verifying.push(VerifyingListener {
+                name: listener.name.clone(),
+                revocation_lists: reader.revocation_lists(),
+            });
         }
     }
 
@@ -226,7 +244,7 @@ fn unused_lists_warning(
 ) -> Option<SettingError> {
     let is_used = verifying_listeners(config)
         .iter()
-        .any(|(_, lists)| lists.as_deref() == Some(path));
+        .any(|other| other.revocation_lists.as_deref() == Some(path));
     if is_used {
         return None;
     }
@@ -286,8 +304,9 @@ impl EffectiveConfig {
     /// Returns the TLS settings with which a listener starts. Blocks if they refer to a config
     /// provider.
     pub fn tls(&self, listener: &Listener) -> Result<TlsSettings, SettingError> {
-        // `at_start` is the file with the dynamic values that take effect only at a restart.
-        self.tls_of(self.at_start().for_listener(listener), listener)
+        // The start configuration is the file with the dynamic values that take effect only at a
+        // restart.
+        self.tls_of(self.start_config().for_listener(listener), listener)
     }
 
     /// Returns the settings of a running listener with the current stores. As in Kafka, nothing

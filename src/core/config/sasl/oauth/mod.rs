@@ -350,55 +350,66 @@ impl Reader<'_> {
             return Ok(KeyLocation::File(PathBuf::from(path)));
         }
 
-        let tls = self.trust_of(&|key| options?.get(key))?;
-        // A timeout that is 0 or negative counts as not set.
-        let limit = |key: Key<Option<i32>>| {
-            u64::try_from(self.get(OAUTH, key)?)
-                .ok()
-                .filter(|ms| *ms > 0)
-        };
-        Ok(KeyLocation::Web(WebLocation {
+        let location = self.web_location(url, options)?;
+        Ok(KeyLocation::Web(location))
+    }
+
+    /// Adds the TLS settings and the timeouts to an HTTP or HTTPS URL.
+    fn web_location(
+        &self,
+        url: String,
+        options: Option<&Options>,
+    ) -> Result<WebLocation, SettingError> {
+        let tls = self.identity_provider_tls(&|key| options?.get(key))?;
+
+        Ok(WebLocation {
             url,
             tls: tls.map(Box::new),
-            connect_ms_max: limit(keys::SASL_LOGIN_CONNECT_TIMEOUT_MS),
-            read_ms_max: limit(keys::SASL_LOGIN_READ_TIMEOUT_MS),
-        }))
+            connect_ms_max: self.timeout_ms(keys::SASL_LOGIN_CONNECT_TIMEOUT_MS),
+            read_ms_max: self.timeout_ms(keys::SASL_LOGIN_READ_TIMEOUT_MS),
+        })
+    }
+
+    /// A timeout that is 0 or negative counts as not set.
+    fn timeout_ms(&self, key: Key<Option<i32>>) -> Option<u64> {
+        let timeout_ms = self.get(OAUTH, key)?;
+        u64::try_from(timeout_ms).ok().filter(|ms| *ms > 0)
     }
 
     /// Returns the TLS settings for connections to the identity provider, or `None` if there is no
     /// trust store. `option` returns an option of the login module. As in Java, the module's trust
     /// store takes precedence over the JVM-wide one.
-    fn trust_of<'a>(
+    fn identity_provider_tls<'a>(
         &'a self,
         option: &dyn Fn(&str) -> Option<&'a str>,
     ) -> Result<Option<TlsClientSettings>, SettingError> {
-        let of_jvm = |key: &str| match key {
-            "ssl.truststore.location" => self.config.java.property("javax.net.ssl.trustStore"),
-            "ssl.truststore.password" => self
-                .config
-                .java
-                .property("javax.net.ssl.trustStorePassword"),
-            _ => None,
-        };
-
         let module_has_store = option("ssl.truststore.location").is_some()
             || option("ssl.truststore.certificates").is_some();
-        if !module_has_store && of_jvm("ssl.truststore.location").is_none() {
+        let jvm_has_store = self
+            .jvm_truststore_value("ssl.truststore.location")
+            .is_some();
+        if !module_has_store && !jvm_has_store {
             return Ok(None);
         }
 
         // The path and password of the JVM's store must not be mixed with a store of the module.
         let lookup = |key: &str| match option(key) {
-            None if !module_has_store => of_jvm(key),
+            None if !module_has_store => self.jvm_truststore_value(key),
             value => value,
         };
-        match client::settings(&lookup, self.listener) {
-            Ok(settings) => Ok(Some(settings)),
-            Err(error) => Err(SettingError::new(
-                self.key(OAUTH, keys::SASL_JAAS_CONFIG),
-                error,
-            )),
-        }
+        client::settings(&lookup, self.listener)
+            .map(Some)
+            .map_err(|error| SettingError::new(self.key(OAUTH, keys::SASL_JAAS_CONFIG), error))
+    }
+
+    /// Returns the system property that corresponds to a key of a trust store.
+    fn jvm_truststore_value(&self, key: &str) -> Option<&str> {
+        let property = match key {
+            "ssl.truststore.location" => "javax.net.ssl.trustStore",
+            "ssl.truststore.password" => "javax.net.ssl.trustStorePassword",
+            _ => return None,
+        };
+        self.config.java.property(property)
     }
 }
 

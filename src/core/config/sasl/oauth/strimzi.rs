@@ -9,6 +9,7 @@ use crate::error::SettingError;
 use crate::jaas::Options;
 use crate::keys;
 use crate::sasl::Reader;
+use crate::tls::client::TlsClientSettings;
 use crate::value::java_trim;
 
 pub(super) const HANDLER: &str =
@@ -249,17 +250,7 @@ impl OptionReader<'_> {
             return Err(self.error(EXPIRY, "must be greater than oauth.jwks.refresh.seconds"));
         }
 
-        // The library reads certificates in the options as PEM, whichever store and type are set.
-        // Ottla's TLS settings reject such text with a location, and PEM with a password, so the
-        // lookup hides those options.
-        let has_text = self.get("oauth.ssl.truststore.certificates").is_some();
-        let is_pem = self.get("oauth.ssl.truststore.type") == Some("PEM");
-        let tls = self.reader.trust_of(&|key| match key {
-            "ssl.truststore.type" if has_text => Some("PEM"),
-            "ssl.truststore.location" if has_text => None,
-            "ssl.truststore.password" if has_text || is_pem => None,
-            _ => self.get(&format!("oauth.{key}")),
-        })?;
+        let tls = self.tls()?;
 
         let credentials = match (self.get("oauth.client.id"), self.get("oauth.client.secret")) {
             (Some(id), Some(secret)) => Some(format!("{id}:{secret}")),
@@ -279,6 +270,22 @@ impl OptionReader<'_> {
             expiry_ms: Some(expiry_ms),
             retry_ms: 1000,
             retry_ms_max: 10_000,
+        })
+    }
+
+    /// Returns the TLS settings for connections to the JWKS endpoint.
+    fn tls(&self) -> Result<Option<TlsClientSettings>, SettingError> {
+        // The library reads certificates in the options as PEM, whichever store and type are set.
+        // Ottla's TLS settings reject such text with a location, and PEM with a password, so the
+        // lookup hides those options.
+        let has_text = self.get("oauth.ssl.truststore.certificates").is_some();
+        let is_pem = self.get("oauth.ssl.truststore.type") == Some("PEM");
+
+        self.reader.identity_provider_tls(&|key| match key {
+            "ssl.truststore.type" if has_text => Some("PEM"),
+            "ssl.truststore.location" if has_text => None,
+            "ssl.truststore.password" if has_text || is_pem => None,
+            _ => self.get(&format!("oauth.{key}")),
         })
     }
 }
