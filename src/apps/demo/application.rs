@@ -212,29 +212,46 @@ impl Instance {
                 producer.begin()?;
             }
 
-            // Each round of the outer loop is one transaction. Without transactions, the deadline
-            // only starts the next round.
-            let deadline = Instant::now() + TRANSACTION_DURATION;
-            while let Ok(event) = timeout_at(deadline, consumer.next()).await {
-                let ConsumerEvent::Record(consumed) = event? else {
-                    continue;
-                };
-                let is_done = self.process(processor, &outputs, &consumed).await;
-                if is_done {
-                    continue;
-                }
-
-                // The consumer is stuck: it retries the record until the user presses Enter.
-                consumer.seek(consumed.partition, consumed.record.offset);
-                if is_pressed_within(enter_key, RETRY_DELAY).await {
-                    return self.stop(&client, consumer, enter_key).await;
-                }
+            match self
+                .consume_round(processor, &outputs, &mut consumer, enter_key)
+                .await?
+            {
+                RoundEnd::Deadline => {}
+                RoundEnd::EnterPressed => return self.stop(&client, consumer, enter_key).await,
             }
 
             if let Some(producer) = transactional_producer {
                 producer.commit().await?;
             }
         }
+    }
+
+    /// Processes records for the duration of one transaction. Without transactions, the deadline
+    /// only starts the next round.
+    async fn consume_round(
+        &self,
+        processor: &Processor,
+        outputs: &Outputs,
+        consumer: &mut GroupConsumer,
+        enter_key: &Notify,
+    ) -> Result<RoundEnd> {
+        let deadline = Instant::now() + TRANSACTION_DURATION;
+        while let Ok(event) = timeout_at(deadline, consumer.next()).await {
+            let ConsumerEvent::Record(consumed) = event? else {
+                continue;
+            };
+
+            let outcome = self.process(processor, outputs, &consumed).await;
+            if outcome == Outcome::Stuck {
+                // The consumer retries the record until the user presses Enter.
+                consumer.seek(consumed.partition, consumed.record.offset);
+                let is_pressed = wait_for_key(enter_key, RETRY_DELAY).await;
+                if is_pressed {
+                    return Ok(RoundEnd::EnterPressed);
+                }
+            }
+        }
+        Ok(RoundEnd::Deadline)
     }
 
     /// Leaves the group, because only the offsets of an empty group can be changed. Then waits
@@ -258,7 +275,8 @@ impl Instance {
         );
 
         while client.group_offsets(group).await? == committed {
-            if is_pressed_within(enter_key, RETRY_DELAY).await {
+            let is_pressed = wait_for_key(enter_key, RETRY_DELAY).await;
+            if is_pressed {
                 break;
             }
         }
@@ -267,14 +285,13 @@ impl Instance {
         Ok(())
     }
 
-    /// Processes a record, and writes the result or a dead letter. Returns false if the record must
-    /// be retried.
+    /// Processes a record, and writes the result or a dead letter.
     async fn process(
         &self,
         processor: &Processor,
         outputs: &Outputs,
         consumed: &ConsumedRecord,
-    ) -> bool {
+    ) -> Outcome {
         let record = &consumed.record;
         if !processor.delay.is_zero() {
             sleep(processor.delay).await;
@@ -285,11 +302,11 @@ impl Instance {
             Ok(result) => result,
             Err(error) => {
                 let Some(topic) = &outputs.dead_letters else {
-                    return false;
+                    return Outcome::Stuck;
                 };
                 self.send_dead_letter(topic, consumed, &format!("{error:#}"))
                     .await;
-                return true;
+                return Outcome::Done;
             }
         };
 
@@ -303,7 +320,7 @@ impl Instance {
             // thereby fill the whole pipeline.
             self.send(topic, &event, record.timestamp, trace_id).await;
         }
-        true
+        Outcome::Done
     }
 
     /// Sends an event. Without a `trace_id`, the record starts a new trace.
@@ -426,7 +443,23 @@ struct Outputs {
     dead_letters: Option<TopicWriter<()>>,
 }
 
-async fn is_pressed_within(key: &Notify, duration: Duration) -> bool {
+/// Result of processing one record.
+#[derive(PartialEq, Eq)]
+enum Outcome {
+    Done,
+    /// The record has failed and there is no dead letter topic, so it must be retried.
+    Stuck,
+}
+
+/// Why a round of consuming has ended.
+enum RoundEnd {
+    Deadline,
+    /// The user has stopped a stuck consumer.
+    EnterPressed,
+}
+
+/// Waits for a key press for at most `duration`, and returns whether there was one.
+async fn wait_for_key(key: &Notify, duration: Duration) -> bool {
     timeout(duration, key.notified()).await.is_ok()
 }
 

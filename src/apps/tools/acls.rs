@@ -157,7 +157,8 @@ async fn remove(options: &Options) -> Result<(), Stop> {
             (question, filters.collect())
         };
 
-        if options.has("force") || confirm(&question)? {
+        let is_confirmed = options.has("force") || confirm(&question)?;
+        if is_confirmed {
             client.delete_acls(&filters).await?;
         }
     }
@@ -225,18 +226,16 @@ fn indented_lines(entries: impl IntoIterator<Item = impl Display>) -> String {
 /// Returns the ACL entries that the options describe, by resource. The entries are empty if no
 /// principal is given.
 fn requested_acls(options: &Options) -> Result<AclsByResource, Stop> {
-    let is_producer = options.has("producer");
-    let is_consumer = options.has("consumer");
-    // The operations of a role depend on the type of the resource, so the loop below adds them.
-    let operations = if is_producer || is_consumer {
+    let has_role = options.has("producer") || options.has("consumer");
+    let explicit_operations = if has_role {
         Vec::new()
     } else {
         operations(options)?
     };
 
-    // Called only for validation, so that an invalid principal is reported before an invalid
-    // resource.
-    entries(options, &operations)?;
+    // An invalid principal is reported before an invalid resource.
+    principals(options, "allow-principal")?;
+    principals(options, "deny-principal")?;
     let resources = resources(options)?;
     if resources.is_empty() {
         return Err(options.usage(
@@ -247,29 +246,38 @@ fn requested_acls(options: &Options) -> Result<AclsByResource, Stop> {
 
     let mut acls = AclsByResource::new();
     for resource in resources {
-        let mut operations = operations.clone();
         let resource_type = resource.resource_type;
-        // On the cluster, the producer role grants only IdempotentWrite, which needs
-        // `--idempotent`.
-        let needs_producer_operations =
-            is_producer && (resource_type != ResourceType::Cluster || options.has("idempotent"));
-        if needs_producer_operations {
-            operations.extend_from_slice(resource_type.producer_operations());
-        }
-        if is_consumer {
-            operations.extend_from_slice(resource_type.consumer_operations());
+        let operations = if has_role {
+            role_operations(options, resource_type)
+        } else {
+            explicit_operations.clone()
+        };
+        // The roles imply no operations for some resource types.
+        if operations.is_empty() {
+            continue;
         }
 
-        // `--producer` and `--consumer` imply no operations for some resource types. Skip those
-        // resources.
-        if !operations.is_empty() {
-            let entries = entries(options, &operations)?;
-            check_operations(options, resource_type, &entries)?;
-            acls.insert(resource, entries);
-        }
+        let entries = entries(options, &operations)?;
+        check_operations(options, resource_type, &entries)?;
+        acls.insert(resource, entries);
     }
 
     Ok(acls)
+}
+
+/// Returns the operations that `--producer` and `--consumer` imply for a type of resource.
+fn role_operations(options: &Options, resource_type: ResourceType) -> Vec<Operation> {
+    // On the cluster, the producer role grants only IdempotentWrite, which needs `--idempotent`.
+    let applies_to_producer = resource_type != ResourceType::Cluster || options.has("idempotent");
+
+    let mut operations = Vec::new();
+    if options.has("producer") && applies_to_producer {
+        operations.extend_from_slice(resource_type.producer_operations());
+    }
+    if options.has("consumer") {
+        operations.extend_from_slice(resource_type.consumer_operations());
+    }
+    operations
 }
 
 /// Fails if an entry has an operation that does not exist for this type of resource.

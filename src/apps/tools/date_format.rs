@@ -1,6 +1,7 @@
 //! Dates in the patterns of Java's `SimpleDateFormat`.
 
 use jiff::Timestamp;
+use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
 /// Formats a timestamp in the local time zone. Supports the letters for numbers: `y`, `M`, `d`,
@@ -20,11 +21,9 @@ fn format_in_zone(pattern: &str, timestamp_ms: i64, zone: &TimeZone) -> String {
     let mut text = String::new();
     let mut rest = pattern;
     while let Some(letter) = rest.chars().next() {
-        if letter == '\'' {
-            // Quoted text; two quotes stand for one.
-            let quoted = rest.get(1..).unwrap_or_default();
-            let (literal, tail) = quoted.split_once('\'').unwrap_or((quoted, ""));
-            text.push_str(if literal.is_empty() { "'" } else { literal });
+        if let Some(quoted) = rest.strip_prefix('\'') {
+            let (literal, tail) = split_quoted(quoted);
+            text.push_str(literal);
             rest = tail;
             continue;
         }
@@ -32,27 +31,38 @@ fn format_in_zone(pattern: &str, timestamp_ms: i64, zone: &TimeZone) -> String {
         // The number of repetitions of a letter is the minimum width of its field.
         let tail = rest.trim_start_matches(letter);
         let width = (rest.len() - tail.len()) / letter.len_utf8();
-        rest = tail;
-
-        let value = match letter {
-            // `yy` is the year without its century.
-            'y' if width == 2 => time.year() % 100,
-            'y' => time.year(),
-            'M' => time.month().into(),
-            'd' => time.day().into(),
-            'H' => time.hour().into(),
-            'm' => time.minute().into(),
-            's' => time.second().into(),
-            'S' => time.millisecond(),
+        match field(time, letter, width) {
+            Some(value) => text.push_str(&format!("{value:0width$}")),
             // Separators and unsupported letters are copied unchanged.
-            other => {
-                text.extend(std::iter::repeat_n(other, width));
-                continue;
-            }
-        };
-        text.push_str(&format!("{value:0width$}"));
+            None => text.extend(std::iter::repeat_n(letter, width)),
+        }
+        rest = tail;
     }
     text
+}
+
+/// Splits the text after an opening quote into the literal and the rest of the pattern. Two quotes
+/// stand for one.
+fn split_quoted(quoted: &str) -> (&str, &str) {
+    let (literal, tail) = quoted.split_once('\'').unwrap_or((quoted, ""));
+    let literal = if literal.is_empty() { "'" } else { literal };
+    (literal, tail)
+}
+
+/// Returns the part of `time` that `width` repetitions of `letter` select, if any.
+fn field(time: DateTime, letter: char, width: usize) -> Option<i16> {
+    Some(match letter {
+        // `yy` is the year without its century.
+        'y' if width == 2 => time.year() % 100,
+        'y' => time.year(),
+        'M' => time.month().into(),
+        'd' => time.day().into(),
+        'H' => time.hour().into(),
+        'm' => time.minute().into(),
+        's' => time.second().into(),
+        'S' => time.millisecond(),
+        _ => return None,
+    })
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@
 //! implies a default level for all other features, which `--release-version` selects.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 
 use ottla_client::features::FeatureChange;
 use ottla_metadata::MetadataVersion;
@@ -104,9 +105,10 @@ fn requested_levels(command: &str, options: &Options) -> Result<BTreeMap<String,
         } else {
             parse_level(feature)?
         };
-        if levels.insert(name.to_owned(), level).is_some() {
+        if levels.contains_key(name) {
             bail!("Feature {name} was specified more than once.");
         }
+        levels.insert(name.to_owned(), level);
     }
     Ok(levels)
 }
@@ -142,33 +144,36 @@ async fn update(command: &str, options: &Options) -> Result<(), Stop> {
     let client = connect(options).await?;
     let results = client.update_features(&levels, change, dry_run).await?;
 
-    let mut failures = 0;
     for (name, result) in &results {
         let level = levels.get(name).copied().unwrap_or(0);
         match result {
-            Ok(()) => {
-                let verb = if dry_run { "can be" } else { "was" };
-                match command {
-                    "disable" => println!("{name} {verb} disabled."),
-                    // The `d` turns the command into "upgraded" or "downgraded".
-                    _ => println!("{name} {verb} {command}d to {level}."),
-                }
-            }
-            Err(error) => {
-                failures += 1;
-                let verb = if dry_run { "Can not" } else { "Could not" };
-                match command {
-                    "disable" => println!("{verb} disable {name}. {error}"),
-                    _ => println!("{verb} {command} {name} to {level}. {error}"),
-                }
-            }
+            Ok(()) => print_success(command, name, level, dry_run),
+            Err(error) => print_failure(command, name, level, dry_run, error),
         }
     }
 
+    let failures = results.iter().filter(|(_, result)| result.is_err()).count();
     if failures > 0 {
         bail!("{failures} out of {} operation(s) failed.", levels.len());
     }
     Ok(())
+}
+
+fn print_success(command: &str, name: &str, level: i16, dry_run: bool) {
+    let verb = if dry_run { "can be" } else { "was" };
+    match command {
+        "upgrade" => println!("{name} {verb} upgraded to {level}."),
+        "downgrade" => println!("{name} {verb} downgraded to {level}."),
+        _ => println!("{name} {verb} disabled."),
+    }
+}
+
+fn print_failure(command: &str, name: &str, level: i16, dry_run: bool, error: impl Display) {
+    let verb = if dry_run { "Can not" } else { "Could not" };
+    match command {
+        "disable" => println!("{verb} disable {name}. {error}"),
+        _ => println!("{verb} {command} {name} to {level}. {error}"),
+    }
 }
 
 fn print_release(options: &Options) -> Result<(), Stop> {

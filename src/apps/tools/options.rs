@@ -15,6 +15,8 @@
 //! both names, so that the tool can print a warning.
 
 use std::fmt::Write as _;
+use std::iter::Peekable;
+use std::slice;
 
 use ottla_client::join;
 
@@ -31,8 +33,8 @@ struct Entry {
     /// The first column, such as `--topic <TOPIC>`.
     usage: &'static str,
     name: &'static str,
-    /// The second name, or an empty string.
-    alias: &'static str,
+    /// The second name, such as `i` in `--id|-i`.
+    alias: Option<&'static str>,
     argument: Argument,
     /// Name of the option that replaces a deprecated one.
     replacement: Option<&'static str>,
@@ -64,7 +66,10 @@ impl Entry {
 
     fn new(usage: &'static str, help: &'static str) -> Self {
         let (names, argument) = usage.split_once(' ').unwrap_or((usage, ""));
-        let (name, alias) = names.split_once('|').unwrap_or((names, ""));
+        let (name, alias) = match names.split_once('|') {
+            Some((name, alias)) => (name, Some(alias.trim_start_matches('-'))),
+            None => (names, None),
+        };
         let argument = match argument.chars().next() {
             None => Argument::None,
             Some('[') => Argument::Optional,
@@ -77,7 +82,7 @@ impl Entry {
         Self {
             usage,
             name: name.trim_start_matches('-'),
-            alias: alias.trim_start_matches('-'),
+            alias,
             argument,
             replacement,
             help: help.to_owned(),
@@ -98,7 +103,7 @@ pub struct Options {
     /// Options in the order of the command line. An option without an argument has no value.
     given: Vec<(&'static str, Option<String>)>,
     /// Deprecated names in the command line.
-    deprecated: Vec<&'static str>,
+    deprecated_names: Vec<&'static str>,
     /// Arguments that are neither options nor their values.
     pub rest: Vec<String>,
 }
@@ -230,7 +235,7 @@ impl Options {
             description: description.to_owned(),
             definitions,
             given: Vec::new(),
-            deprecated: Vec::new(),
+            deprecated_names: Vec::new(),
             rest: Vec::new(),
         }
     }
@@ -244,44 +249,58 @@ impl Options {
                 break;
             }
 
-            let Some(name) = option_name(argument) else {
-                self.rest.push(argument.clone());
-                continue;
-            };
-
-            let (name, inline_value) = match name.split_once('=') {
-                Some((name, value)) => (name, Some(value.to_owned())),
-                None => (name, None),
-            };
-            let option = self.definition(name)?;
-            let name = option.replacement.unwrap_or(option.name);
-            let deprecated_name = option.replacement.map(|_| option.name);
-
-            let value = match option.argument {
-                Argument::None => None,
-                Argument::Required | Argument::Optional if inline_value.is_some() => inline_value,
-                Argument::Required => match arguments.next() {
-                    Some(value) => Some(value.clone()),
-                    None => return Err(self.usage(format!("Option {name} requires an argument"))),
-                },
-                // The next argument is the value, unless it looks like an option.
-                Argument::Optional => arguments
-                    .next_if(|next| option_name(next).is_none())
-                    .cloned(),
-            };
-
-            // The old and the new name cannot be used together.
-            // Repeating the same name is allowed.
-            let is_deprecated_name = deprecated_name.is_some();
-            let had_deprecated_name = self.deprecated().any(|(_, new)| new == name);
-            if self.has(name) && is_deprecated_name != had_deprecated_name {
-                return Err(self.usage(format!(
-                    "--{name} and its deprecated name exclude each other."
-                )));
+            match option_name(argument) {
+                Some(option) => self.read_option(option, &mut arguments)?,
+                None => self.rest.push(argument.clone()),
             }
+        }
+        Ok(())
+    }
 
-            self.given.push((name, value));
-            self.deprecated.extend(deprecated_name);
+    /// Reads an option of the form `name` or `name=value`. The first form can take its value from
+    /// the `following` arguments.
+    fn read_option(
+        &mut self,
+        text: &str,
+        following: &mut Peekable<slice::Iter<'_, String>>,
+    ) -> Result<(), Stop> {
+        let (given_name, inline_value) = match text.split_once('=') {
+            Some((name, value)) => (name, Some(value.to_owned())),
+            None => (text, None),
+        };
+        let option = self.definition(given_name)?;
+        let name = option.replacement.unwrap_or(option.name);
+
+        let value = match option.argument {
+            Argument::None => None,
+            Argument::Required | Argument::Optional if inline_value.is_some() => inline_value,
+            Argument::Required => match following.next() {
+                Some(value) => Some(value.clone()),
+                None => return Err(self.usage(format!("Option {name} requires an argument"))),
+            },
+            // The next argument is the value, unless it looks like an option.
+            Argument::Optional => following
+                .next_if(|next| option_name(next).is_none())
+                .cloned(),
+        };
+
+        let is_deprecated = option.replacement.is_some();
+        self.check_same_spelling(name, is_deprecated)?;
+        if is_deprecated {
+            self.deprecated_names.push(option.name);
+        }
+        self.given.push((name, value));
+        Ok(())
+    }
+
+    /// Fails if the option `name` is given under both its current and its deprecated name.
+    /// Repeating the same name is allowed.
+    fn check_same_spelling(&self, name: &str, is_deprecated: bool) -> Result<(), Stop> {
+        let was_deprecated = self.deprecated().any(|(_, new)| new == name);
+        if self.has(name) && is_deprecated != was_deprecated {
+            return Err(self.usage(format!(
+                "--{name} and its deprecated name exclude each other."
+            )));
         }
         Ok(())
     }
@@ -290,7 +309,7 @@ impl Options {
     fn definition(&self, name: &str) -> Result<&Entry, Stop> {
         self.definitions
             .iter()
-            .find(|option| option.name == name || option.alias == name)
+            .find(|option| option.name == name || option.alias == Some(name))
             .ok_or_else(|| self.usage(format!("{name} is not a recognized option")))
     }
 
@@ -299,7 +318,7 @@ impl Options {
     pub fn deprecated(&self) -> impl Iterator<Item = (&'static str, &'static str)> {
         self.definitions
             .iter()
-            .filter(|option| self.deprecated.contains(&option.name))
+            .filter(|option| self.deprecated_names.contains(&option.name))
             .filter_map(|option| Some((option.name, option.replacement?)))
     }
 

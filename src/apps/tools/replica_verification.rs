@@ -34,6 +34,10 @@ const OPTIONS: &str = "\
 /// Pause after a fetch in which a partition has failed and no other partition has records.
 const PAUSE: Duration = Duration::from_secs(1);
 
+/// Stands in for the high watermark of a partition whose replicas have not responded. It makes the
+/// lag negative, so that the partition is reported only if no other one has a higher lag.
+const UNKNOWN_HIGH_WATERMARK: i64 = -1;
+
 /// The records that each replica of one partition has returned, by broker id.
 type Replicas = BTreeMap<i32, ReplicaRecords>;
 
@@ -191,7 +195,8 @@ fn compare_partitions(
         let high_watermark = replicas
             .values()
             .map(|records| records.high_watermark)
-            .max();
+            .max()
+            .unwrap_or(UNKNOWN_HIGH_WATERMARK);
 
         let offset = offsets.entry(partition.clone()).or_default();
         // A comparison needs all replicas. If one has not responded, the offset stays, and the next
@@ -200,9 +205,7 @@ fn compare_partitions(
             *offset = compare_replicas(&partition, replicas, *offset)?;
         }
 
-        // If no replica has responded, the high watermark is unknown (-1) and the lag is negative.
-        // Such a partition is reported only if no other one has a higher lag.
-        let lag = high_watermark.unwrap_or(-1) - *offset;
+        let lag = high_watermark - *offset;
         max_lag = max_lag.max(Some((lag, partition)));
     }
     Ok(max_lag)
@@ -210,59 +213,77 @@ fn compare_partitions(
 
 /// Compares the fetched batches, which start at `offset`, until a replica has no more batches below
 /// its high watermark. Returns the offset at which the next round continues.
-///
-/// A different checksum is only reported. A different last offset ends the tool, because the
-/// following batches of the replicas no longer line up.
 fn compare_replicas(
     partition: &TopicPartition,
     mut replicas: Replicas,
     mut offset: i64,
 ) -> Result<i64, Stop> {
-    loop {
-        // The batch of the first replica is the reference for the others.
-        let mut reference: Option<(i32, Batch)> = None;
-        for (broker, records) in &mut replicas {
-            let Some(batch) = take_batch(records) else {
-                return Ok(offset);
-            };
-
-            let Some((reference_broker, expected)) = &reference else {
-                reference = Some((*broker, batch));
-                continue;
-            };
-
-            if expected.last_offset != batch.last_offset {
-                println!(
-                    "{}: partition {partition}: replica {reference_broker}'s offset {} doesn't \
-                     match replica {broker}'s offset {}",
-                    now(),
-                    expected.last_offset,
-                    batch.last_offset
-                );
-                return Err(Stop::Code(1));
-            }
-            if expected.checksum != batch.checksum {
-                println!(
-                    "{}: partition {partition} has unmatched checksum at offset {}; replica \
-                     {reference_broker}'s checksum {}; replica {broker}'s checksum {}",
-                    now(),
-                    batch.last_offset,
-                    expected.checksum,
-                    batch.checksum
-                );
-            }
-        }
-
-        match reference {
-            Some((_, batch)) => offset = batch.last_offset + 1,
-            // There are no replicas to compare.
-            None => return Ok(offset),
-        }
+    while let Some(last_offset) = compare_next_batch(partition, &mut replicas)? {
+        offset = last_offset + 1;
     }
+    Ok(offset)
 }
 
-/// The fields of a record batch that must be equal on all replicas.
+/// Takes the next batch of each replica, and compares it with that of the first replica. Returns
+/// its last offset, or `None` if a replica has no batch left to compare.
+fn compare_next_batch(
+    partition: &TopicPartition,
+    replicas: &mut Replicas,
+) -> Result<Option<i64>, Stop> {
+    let mut replicas = replicas.iter_mut();
+    let Some((first_broker, records)) = replicas.next() else {
+        return Ok(None);
+    };
+    let Some(reference) = take_batch(*first_broker, records) else {
+        return Ok(None);
+    };
+
+    for (broker, records) in replicas {
+        let Some(batch) = take_batch(*broker, records) else {
+            return Ok(None);
+        };
+        report_differences(partition, &reference, &batch)?;
+    }
+    Ok(Some(reference.last_offset))
+}
+
+/// A different checksum is only reported. A different last offset ends the tool, because the
+/// following batches of the replicas no longer line up.
+fn report_differences(
+    partition: &TopicPartition,
+    reference: &Batch,
+    batch: &Batch,
+) -> Result<(), Stop> {
+    let reference_broker = reference.broker;
+    let broker = batch.broker;
+
+    if reference.last_offset != batch.last_offset {
+        println!(
+            "{}: partition {partition}: replica {reference_broker}'s offset {} doesn't match \
+             replica {broker}'s offset {}",
+            now(),
+            reference.last_offset,
+            batch.last_offset
+        );
+        return Err(Stop::Code(1));
+    }
+
+    if reference.checksum != batch.checksum {
+        println!(
+            "{}: partition {partition} has unmatched checksum at offset {}; replica \
+             {reference_broker}'s checksum {}; replica {broker}'s checksum {}",
+            now(),
+            batch.last_offset,
+            reference.checksum,
+            batch.checksum
+        );
+    }
+    Ok(())
+}
+
+/// A record batch on one broker. The last offset and the checksum must be equal on all replicas.
 struct Batch {
+    broker: i32,
     last_offset: i64,
     checksum: u32,
 }
@@ -272,7 +293,7 @@ struct Batch {
 /// - There is no batch with a readable header.
 /// - The size limit of the fetch has cut the batch off.
 /// - The batch is not yet below the high watermark, so the replica may still truncate it.
-fn take_batch(records: &mut ReplicaRecords) -> Option<Batch> {
+fn take_batch(broker: i32, records: &mut ReplicaRecords) -> Option<Batch> {
     let header = AnyBatch::parse(&records.batches).ok()?;
     let is_incomplete = header.size_bytes() > records.batches.len();
     if is_incomplete || header.last_offset() >= records.high_watermark {
@@ -288,6 +309,7 @@ fn take_batch(records: &mut ReplicaRecords) -> Option<Batch> {
     };
 
     Some(Batch {
+        broker,
         last_offset: header.last_offset(),
         checksum,
     })

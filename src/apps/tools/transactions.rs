@@ -151,33 +151,44 @@ async fn producers(
     )))
 }
 
+/// How the command line identifies the transaction to abort.
+enum Selector {
+    StartOffset(i64),
+    ProducerId(i64),
+}
+
 /// Aborts a transaction in one partition. With `--start-offset`, the tool looks up the producer id
 /// and the epochs. Brokers before Kafka 3.0 lack the DescribeProducers API for that, so the user
 /// can also specify these values.
 async fn abort(options: &Options) -> Result<(), Stop> {
     let partition = partition(options)?;
-    let start: Option<i64> = options.number("start-offset")?;
+    let start_offset = options.number("start-offset")?;
     let producer_id = options.number("producer-id")?;
-    if start.is_none() && producer_id.is_none() {
-        bail!(
-            "Specify the transaction with --start-offset, or before Kafka 3.0 with --producer-id, \
-             --producer-epoch and --coordinator-epoch."
-        );
-    }
+    let selector = match (start_offset, producer_id) {
+        (Some(offset), _) => Selector::StartOffset(offset),
+        (None, Some(id)) => Selector::ProducerId(id),
+        (None, None) => {
+            bail!(
+                "Specify the transaction with --start-offset, or before Kafka 3.0 with \
+                 --producer-id, --producer-epoch and --coordinator-epoch."
+            );
+        }
+    };
 
     let client = connect(options).await?;
-    let target = if let Some(start) = start {
-        let transaction = open_transaction_at(&client, partition, start).await?;
-        AbortTarget::from(&transaction)
-    } else {
-        // The check above guarantees a producer id here. The coordinator epoch of a producer is -1
-        // until its first marker is written; 0, the lowest valid epoch, is sent instead.
-        AbortTarget {
-            partition,
-            producer_id: producer_id.unwrap_or(-1),
-            producer_epoch: options.required_number("producer-epoch")?,
-            coordinator_epoch: options.required_number::<i32>("coordinator-epoch")?.max(0),
+    let target = match selector {
+        Selector::StartOffset(offset) => {
+            let transaction = open_transaction_at(&client, partition, offset).await?;
+            AbortTarget::from(&transaction)
         }
+        Selector::ProducerId(producer_id) => AbortTarget {
+            partition,
+            producer_id,
+            producer_epoch: options.required_number("producer-epoch")?,
+            // The coordinator epoch of a producer is -1 until its first marker is written. 0, the
+            // lowest valid epoch, is sent instead.
+            coordinator_epoch: options.required_number::<i32>("coordinator-epoch")?.max(0),
+        },
     };
 
     let result = client.abort_transaction(&target).await;

@@ -5,8 +5,8 @@
 //! have SCRAM credentials. The command line presents all three as configs, but each has its own
 //! API.
 //!
-//! The empty name selects the *default entity*, whose values apply to all entities of its type
-//! that have none of their own.
+//! The values of the *default entity* apply to all entities of its type that have none of their
+//! own.
 
 use ottla_client::Client;
 use ottla_client::configs::{ConfigResource, ResourceKind};
@@ -15,7 +15,7 @@ use ottla_security::scram::{ITERATIONS_MIN, Mechanism};
 
 use super::changes::Changes;
 use super::describe::quotas;
-use super::entities::{Entities, EntityType};
+use super::entities::{Entities, EntityName, EntityType};
 use crate::{Stop, bail};
 
 const CLIENT_QUOTAS: [&str; 4] = [
@@ -38,20 +38,25 @@ pub async fn alter(client: &Client, entities: &Entities, changes: &Changes) -> R
     };
 
     if let Some(resource_kind) = kind.resource_kind() {
-        alter_resource(client, &ConfigResource::new(resource_kind, name), changes).await?;
-    } else if are_scram_changes(entities, changes)? {
-        alter_credentials(client, name, changes).await?;
+        let resource = ConfigResource::new(resource_kind, name.resource_name());
+        alter_resource(client, &resource, changes).await?;
     } else {
-        alter_quotas(client, entities, changes).await?;
+        match classify(entities, changes)? {
+            ChangeKind::Quotas => alter_quotas(client, entities, changes).await?,
+            ChangeKind::Credentials => {
+                alter_credentials(client, name.resource_name(), changes).await?
+            }
+        }
     }
 
-    if name.is_empty() {
-        println!(
+    match name {
+        EntityName::Default => println!(
             "Completed updating default config for {} in the cluster.",
             kind.plural()
-        );
-    } else {
-        println!("Completed updating config for {} {name}.", kind.singular());
+        ),
+        EntityName::Named(name) => {
+            println!("Completed updating config for {} {name}.", kind.singular())
+        }
     }
     Ok(())
 }
@@ -80,9 +85,14 @@ async fn alter_resource(
     Ok(client.alter_configs(resource, &changes, false).await?)
 }
 
-/// Returns whether the changes are SCRAM credentials. Fails if the entities cannot have one of the
-/// configs, or if credentials and quotas are mixed.
-fn are_scram_changes(entities: &Entities, changes: &Changes) -> Result<bool, Stop> {
+/// What a command changes for a user, a client id or an IP address.
+enum ChangeKind {
+    Quotas,
+    Credentials,
+}
+
+/// Fails if the entities cannot have one of the configs, or if credentials and quotas are mixed.
+fn classify(entities: &Entities, changes: &Changes) -> Result<ChangeKind, Stop> {
     let quotas: &[&str] = if entities.has_type(EntityType::Ip) {
         &[IP_QUOTA]
     } else {
@@ -91,7 +101,7 @@ fn are_scram_changes(entities: &Entities, changes: &Changes) -> Result<bool, Sto
     let (quota_keys, other_keys): (Vec<&str>, Vec<&str>) =
         changes.keys().partition(|key| quotas.contains(key));
     if other_keys.is_empty() {
-        return Ok(false);
+        return Ok(ChangeKind::Quotas);
     }
 
     let is_user = entities.types == [EntityType::User];
@@ -115,7 +125,7 @@ fn are_scram_changes(entities: &Entities, changes: &Changes) -> Result<bool, Sto
     if entities.has_default() {
         bail!("There are no default SCRAM credentials. Specify a user.");
     }
-    Ok(true)
+    Ok(ChangeKind::Credentials)
 }
 
 async fn alter_credentials(client: &Client, user: &str, changes: &Changes) -> Result<(), Stop> {
@@ -169,8 +179,35 @@ fn parse_credential(mechanism: Mechanism, text: &str) -> Result<ScramChange, Sto
 }
 
 async fn alter_quotas(client: &Client, entities: &Entities, changes: &Changes) -> Result<(), Stop> {
-    // Only quotas that are set can be deleted. Each type has a name here, so at most one entry
-    // matches.
+    check_deleted_quotas(client, entities, changes).await?;
+
+    let mut limits: Vec<(String, Option<f64>)> = changes
+        .deleted
+        .iter()
+        .map(|key| (key.clone(), None))
+        .collect();
+    for (key, value) in &changes.set {
+        let Ok(limit) = value.parse() else {
+            bail!("Cannot parse quota configuration value for {key}: {value}");
+        };
+        limits.push((key.clone(), Some(limit)));
+    }
+
+    // The default entity has no name in the request.
+    let parts = entities.types.iter().zip(&entities.names);
+    let entity = parts
+        .filter_map(|(kind, name)| Some((kind.quota_kind()?, name.as_named().map(str::to_owned))))
+        .collect();
+    Ok(client.alter_quotas(&entity, &limits, false).await?)
+}
+
+/// Fails if a quota to delete is not set.
+async fn check_deleted_quotas(
+    client: &Client,
+    entities: &Entities,
+    changes: &Changes,
+) -> Result<(), Stop> {
+    // Each type has a name here, so at most one entry matches.
     let current = quotas(client, entities).await?;
     let is_set = |key: &String| {
         current
@@ -186,30 +223,5 @@ async fn alter_quotas(client: &Client, entities: &Entities, changes: &Changes) -
     if !missing.is_empty() {
         bail!("Invalid config(s): {}", missing.join(","));
     }
-
-    let mut limits: Vec<(String, Option<f64>)> = changes
-        .deleted
-        .iter()
-        .map(|key| (key.clone(), None))
-        .collect();
-    for (key, value) in &changes.set {
-        let Ok(limit) = value.parse() else {
-            bail!("Cannot parse quota configuration value for {key}: {value}");
-        };
-        limits.push((key.clone(), Some(limit)));
-    }
-
-    let parts = entities.types.iter().zip(&entities.names);
-    let entity = parts
-        .filter_map(|(kind, name)| {
-            // The default entity has no name in the request.
-            let name = if name.is_empty() {
-                None
-            } else {
-                Some(name.clone())
-            };
-            Some((kind.quota_kind()?, name))
-        })
-        .collect();
-    Ok(client.alter_quotas(&entity, &limits, false).await?)
+    Ok(())
 }

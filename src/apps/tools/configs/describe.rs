@@ -4,8 +4,9 @@
 //! and client metrics are *resources*, which have configs. Users, client ids and IP addresses have
 //! quotas instead, and users also have SCRAM credentials.
 //!
-//! The empty name selects the *default entity*, whose values apply to all entities of its type
-//! that have none of their own. Without any name, all entities of the type are selected.
+//! The values of the *default entity* apply to all entities of its type that have none of their
+//! own. As a resource, it has the empty name. Without any name, all entities of the type are
+//! selected.
 
 use std::collections::BTreeSet;
 
@@ -16,7 +17,7 @@ use ottla_client::terminal;
 use ottla_client::{Client, join};
 use ottla_config::Value;
 
-use super::entities::{Entities, EntityType};
+use super::entities::{Entities, EntityName, EntityType};
 use crate::{Stop, bail};
 
 /// Prints the configs of the entities, or their quotas and SCRAM credentials. With `all`, configs
@@ -26,7 +27,7 @@ pub async fn describe(client: &Client, entities: &Entities, all: bool) -> Result
         return Ok(());
     };
     if let Some(resource_kind) = kind.resource_kind() {
-        let name = entities.names.first().map(String::as_str);
+        let name = entities.names.first().map(EntityName::resource_name);
         return describe_resources(client, kind, resource_kind, name, all).await;
     }
 
@@ -49,16 +50,18 @@ pub async fn quotas(client: &Client, entities: &Entities) -> Result<Vec<Quota>, 
     }
 
     // Names belong to types by position. A type without a name matches all of its entities.
-    let mut names = entities.names.iter();
-    let filter = entities.types.iter().filter_map(|kind| {
-        let condition = match names.next() {
-            Some(name) if name.is_empty() => QuotaMatch::Default,
-            Some(name) => QuotaMatch::Name(name.clone()),
+    let mut filter = Vec::new();
+    for (index, kind) in entities.types.iter().enumerate() {
+        let condition = match entities.names.get(index) {
+            Some(EntityName::Default) => QuotaMatch::Default,
+            Some(EntityName::Named(name)) => QuotaMatch::Name(name.clone()),
             None => QuotaMatch::Any,
         };
-        Some((kind.quota_kind()?, condition))
-    });
-    Ok(client.quotas(&filter.collect::<Vec<_>>()).await?)
+        if let Some(quota_kind) = kind.quota_kind() {
+            filter.push((quota_kind, condition));
+        }
+    }
+    Ok(client.quotas(&filter).await?)
 }
 
 /// Prints the configs of the resource `name`, or of all resources of this kind.
@@ -75,16 +78,20 @@ async fn describe_resources(
         return Err(Stop::Failed(problem));
     }
 
-    let names = match name {
-        // With `--all`, the broker decides: it returns either default values or an error for a
-        // missing resource.
-        Some(name) if !all && !exists(client, resource_kind, name).await? => {
+    // With `--all`, the broker decides: it returns either default values or an error for a missing
+    // resource.
+    if !all && let Some(name) = name {
+        let is_known = exists(client, resource_kind, name).await?;
+        if !is_known {
             println!(
                 "The {} '{name}' doesn't exist and doesn't have dynamic config.",
                 kind.singular()
             );
             return Ok(());
         }
+    }
+
+    let names = match name {
         Some(name) => vec![name.to_owned()],
         None => resource_names(client, resource_kind).await?,
     };
@@ -252,7 +259,7 @@ fn print_quota(quota: &Quota) {
 
 /// Prints the SCRAM mechanisms of the named user, or of all users.
 async fn print_credentials(client: &Client, entities: &Entities) -> Result<(), Stop> {
-    let names: Vec<&str> = entities.names.iter().map(String::as_str).collect();
+    let names: Vec<&str> = entities.explicit_names().collect();
     for (user, credentials) in client.scram_users(&names).await? {
         match credentials {
             Ok(credentials) => {

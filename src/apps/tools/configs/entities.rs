@@ -4,7 +4,7 @@
 //! name. A quota can also belong to a pair of user and client id, which has two of each.
 //!
 //! Users, clients, brokers and IP addresses have a *default entity*, whose values apply to all
-//! entities of the type that have none of their own. It is represented by the empty name.
+//! entities of the type that have none of their own.
 
 use std::net::ToSocketAddrs as _;
 
@@ -72,7 +72,37 @@ const TYPES: [Syntax; 8] = [
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entities {
     pub types: Vec<EntityType>,
-    pub names: Vec<String>,
+    pub names: Vec<EntityName>,
+}
+
+/// Selects one entity of a type.
+#[derive(Debug, PartialEq, Eq)]
+pub enum EntityName {
+    Default,
+    Named(String),
+}
+
+impl EntityName {
+    /// The empty name on the command line also selects the default entity.
+    fn parse(name: &str) -> Self {
+        match name {
+            "" => Self::Default,
+            name => Self::Named(name.to_owned()),
+        }
+    }
+
+    /// Returns the name, or `None` for the default entity.
+    pub fn as_named(&self) -> Option<&str> {
+        match self {
+            Self::Default => None,
+            Self::Named(name) => Some(name),
+        }
+    }
+
+    /// Returns the name for the config APIs, in which the default entity has the empty name.
+    pub fn resource_name(&self) -> &str {
+        self.as_named().unwrap_or_default()
+    }
 }
 
 impl EntityType {
@@ -147,11 +177,10 @@ impl Entities {
         let names = options
             .given()
             .filter_map(|(option, value)| match option {
-                "entity-name" => value,
-                "entity-default" => Some(""),
+                "entity-name" => value.map(EntityName::parse),
+                "entity-default" => Some(EntityName::Default),
                 _ => None,
             })
-            .map(str::to_owned)
             .collect();
         Ok(Self { types, names })
     }
@@ -164,7 +193,7 @@ impl Entities {
         for syntax in TYPES {
             if let Some(name) = options.value(syntax.option) {
                 types.push(syntax.kind);
-                names.push(name.to_owned());
+                names.push(EntityName::parse(name));
             }
         }
 
@@ -173,7 +202,7 @@ impl Entities {
                 && options.has(option)
             {
                 types.push(syntax.kind);
-                names.push(String::new());
+                names.push(EntityName::Default);
             }
         }
         Self { types, names }
@@ -190,12 +219,12 @@ impl Entities {
         }
 
         let is_broker = self.has_type(Broker) || self.has_type(BrokerLogger);
-        for name in self.names.iter().filter(|name| !name.is_empty()) {
+        for name in self.explicit_names() {
             if is_broker && name.parse::<i32>().is_err() {
                 bail!("The id of a broker must be a number: {name}");
             }
             // The port 0 is a placeholder: the call only checks that the name resolves.
-            if self.has_type(Ip) && (name.as_str(), 0).to_socket_addrs().is_err() {
+            if self.has_type(Ip) && (name, 0).to_socket_addrs().is_err() {
                 bail!("{name} is not an IP address or the name of a host");
             }
         }
@@ -230,11 +259,16 @@ impl Entities {
 
     /// Returns whether one of the entities is the default entity of its type.
     pub fn has_default(&self) -> bool {
-        self.names.iter().any(String::is_empty)
+        self.names.contains(&EntityName::Default)
+    }
+
+    /// Returns the names of the entities other than default entities.
+    pub fn explicit_names(&self) -> impl Iterator<Item = &str> {
+        self.names.iter().filter_map(EntityName::as_named)
     }
 
     fn has_name(&self) -> bool {
-        self.names.iter().any(|name| !name.is_empty())
+        self.explicit_names().next().is_some()
     }
 
     fn can_have_default(&self) -> bool {

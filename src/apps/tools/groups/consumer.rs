@@ -16,7 +16,7 @@ use crate::groups::{
     self, Deletions, check_describe, connect, delete, describe, execution_exception, number,
     parse_list, parse_states, print_deleted, print_error, print_ids, report, requires,
 };
-use crate::table::{Table, or_dash};
+use crate::table::Table;
 use crate::{Options, Stop};
 
 const ACTIONS: [&str; 6] = [
@@ -265,12 +265,12 @@ pub async fn delete_topic_offsets(
         }
     }
 
-    print_deleted_offsets(client, group, &partitions, results).await
+    delete_partition_offsets(client, group, &partitions, results).await
 }
 
 /// Deletes offsets and prints the result for each partition. `results` contains earlier topic-level
 /// errors, under [`WHOLE_TOPIC`].
-pub async fn print_deleted_offsets(
+pub async fn delete_partition_offsets(
     client: &Client,
     group: &str,
     partitions: &[TopicPartition],
@@ -292,7 +292,13 @@ pub async fn print_deleted_offsets(
         Err(error) => return Err(error.into()),
     };
 
-    match first_error.map(|error| error.code) {
+    print_deletion_summary(group, first_error.map(|error| error.code));
+    print_deletion_table(results);
+    Ok(())
+}
+
+fn print_deletion_summary(group: &str, first_error: Option<ErrorCode>) {
+    match first_error {
         None => println!("Request succeeded for deleting offsets from group {group}."),
         Some(
             code @ (ErrorCode::InvalidGroupId
@@ -307,18 +313,21 @@ pub async fn print_deleted_offsets(
         ) => print_error("Encountered some partition-level error, see the follow-up details."),
         Some(code) => print_error(&format!("Encountered some unknown error: {}", code.name())),
     }
+}
 
+fn print_deletion_table(results: PartitionResults<()>) {
     let rows: Vec<_> = results.into_iter().collect();
     let mut table = Table::new(&rows);
     table.column("TOPIC", 15, |(partition, _)| &partition.topic);
     table.fixed("PARTITION", 10, |(partition, _)| {
-        // `WHOLE_TOPIC` is printed as a dash.
-        or_dash(Some(partition.partition).filter(|index| *index >= 0))
+        match partition.partition {
+            ..=WHOLE_TOPIC => "-".to_owned(),
+            index => index.to_string(),
+        }
     });
     table.fixed("STATUS", 15, |(_, result)| match result {
         Ok(()) => "Successful".to_owned(),
         Err(error) => format!("Error: {}", error.java_text()),
     });
     println!("\n{table}");
-    Ok(())
 }

@@ -36,7 +36,8 @@ pub async fn describe(client: &Client, options: &Options, ids: &[&str]) -> Resul
         }
     } else if options.has("state") {
         for group in &groups {
-            if explain_state(group) {
+            explain_state(group);
+            if exists(group) {
                 println!("\n{}", state_table(group, is_verbose));
             }
         }
@@ -46,9 +47,13 @@ pub async fn describe(client: &Client, options: &Options, ids: &[&str]) -> Resul
     Ok(())
 }
 
-/// Prints a notice if the group is empty, rebalancing or does not exist. Returns whether the group
-/// exists.
-pub fn explain_state(group: &Group) -> bool {
+/// Returns whether the group exists. A coordinator can describe an unknown group as dead.
+pub fn exists(group: &Group) -> bool {
+    group.state != GroupState::Dead
+}
+
+/// Prints a notice if the group is empty, rebalancing or does not exist.
+pub fn explain_state(group: &Group) {
     // The messages call a classic group a consumer group.
     let kind = match group.kind {
         GroupKind::Classic => GroupKind::Consumer,
@@ -66,8 +71,6 @@ pub fn explain_state(group: &Group) -> bool {
         GroupState::Stable => {}
         _ => eprintln!("\nWarning: {name} is rebalancing."),
     }
-
-    group.state != GroupState::Dead
 }
 
 /// Formats the state of a group of any type.
@@ -142,7 +145,8 @@ async fn print_offsets(client: &Client, groups: &[Group], is_verbose: bool) -> R
     for group in groups {
         let committed = committed.get(&group.id).unwrap_or(&no_offsets);
         let rows = offset_rows(group, committed, &ends);
-        if explain_state(group) && !rows.is_empty() {
+        explain_state(group);
+        if exists(group) && !rows.is_empty() {
             println!("\n{}", offset_table(&group.id, &rows, is_verbose));
         }
     }
@@ -213,7 +217,8 @@ fn offset_table(group: &str, rows: &[OffsetRow<'_>], is_verbose: bool) -> String
 
 /// Prints the table of members. For a group that does not exist, it has only the heading.
 fn print_members(group: &Group, is_verbose: bool) {
-    let members = if explain_state(group) {
+    explain_state(group);
+    let members = if exists(group) {
         &group.members[..]
     } else {
         &[]
@@ -241,14 +246,7 @@ fn print_members(group: &Group, is_verbose: bool) {
             assignment(member.target.as_deref().unwrap_or_default())
         });
 
-        // Only groups that are being migrated to the consumer protocol have both kinds of members.
-        let has_upgraded = members
-            .iter()
-            .any(|member| member.is_upgraded == Some(true));
-        let has_classic = members
-            .iter()
-            .any(|member| member.is_upgraded == Some(false));
-        if has_upgraded && has_classic {
+        if is_migrating(members) {
             table.fixed("UPGRADED", 0, |member| or_dash(member.is_upgraded));
         }
     } else {
@@ -256,6 +254,17 @@ fn print_members(group: &Group, is_verbose: bool) {
         table.fixed("", 0, |_| "");
     }
     println!("\n{table}");
+}
+
+/// Returns whether the members use both protocols, as during a migration to the consumer protocol.
+fn is_migrating(members: &[GroupMember]) -> bool {
+    let has_upgraded = members
+        .iter()
+        .any(|member| member.is_upgraded == Some(true));
+    let has_classic = members
+        .iter()
+        .any(|member| member.is_upgraded == Some(false));
+    has_upgraded && has_classic
 }
 
 /// Formats partitions by topic, such as `orders:0,1;parts:0`.

@@ -13,7 +13,7 @@ use ottla_client::{
 };
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
-use crate::groups::describe::{assignment, explain_state, state_table};
+use crate::groups::describe::{assignment, exists, explain_state, state_table};
 use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan};
 use crate::groups::{
     self, check_describe, connect, delete, exception, exit_with, list, print_deleted, print_error,
@@ -163,7 +163,8 @@ async fn print_offsets(client: &Client, group: &str, is_verbose: bool) -> Result
 }
 
 fn print_members(group: &Group, is_verbose: bool) {
-    if !explain_state(group) || group.members.is_empty() {
+    explain_state(group);
+    if !exists(group) || group.members.is_empty() {
         return;
     }
 
@@ -189,16 +190,7 @@ fn print_members(group: &Group, is_verbose: bool) {
 /// Computes and prints the new start offsets of an empty group. With `--execute`, sets them.
 async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
     let id = options.required("group")?;
-    match client.describe_share_groups(&[id]).await?.remove(id) {
-        Some(Ok(group)) if !group.state.is_inactive() => {
-            return Err(exit_with(&format!("Share group '{id}' is not empty.")));
-        }
-        // A missing group is not an error, because setting the offsets creates it.
-        Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => {
-            return Err(exit_with(&error.message));
-        }
-        _ => {}
-    }
+    check_inactive(client, id).await?;
 
     let partitions: Vec<TopicPartition> = if options.has("topic") {
         let topics: Vec<&str> = options.values("topic").collect();
@@ -232,6 +224,21 @@ async fn reset(client: &Client, options: &Options) -> Result<(), Stop> {
     }
     reset::print_plan(&plan, options, GroupKind::Share);
     Ok(())
+}
+
+/// Ends the tool if the group has members or cannot be described.
+async fn check_inactive(client: &Client, id: &str) -> Result<(), Stop> {
+    let mut groups = client.describe_share_groups(&[id]).await?;
+    match groups.remove(id) {
+        Some(Ok(group)) if !group.state.is_inactive() => {
+            Err(exit_with(&format!("Share group '{id}' is not empty.")))
+        }
+        Some(Err(error)) if error.code != ErrorCode::GroupIdNotFound => {
+            Err(exit_with(&error.message))
+        }
+        // A missing group is not an error, because setting the offsets creates it.
+        _ => Ok(()),
+    }
 }
 
 /// Returns the start offsets of the partitions that have one. Fails if the state of a partition

@@ -56,15 +56,15 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
                  Reset Tool----"
             );
         }
-        let all_topics_exist = reset_offsets(&client, &options, application, &topics).await?;
+        let selection = select_topics(&options, &topics);
+        reset_offsets(&client, &options, application, &selection).await?;
         delete_internal_topics(&client, &options, application, &topics).await?;
 
         // A missing topic does not stop the reset of the others. It only changes the exit code.
-        if all_topics_exist {
-            Ok(())
-        } else {
-            Err(Stop::Code(1))
+        if selection.has_missing_topics() {
+            return Err(Stop::Code(1));
         }
+        Ok(())
     })
 }
 
@@ -102,14 +102,42 @@ async fn remove_members(client: &Client, group: &str, is_forced: bool) -> Result
     Ok(client.remove_members(group, &members).await?)
 }
 
-/// Resets the offsets of the input topics and of the intermediate topics. Returns whether all of
-/// them exist.
-async fn reset_offsets(
-    client: &Client,
-    options: &Options,
-    group: &str,
-    topics: &[Topic],
-) -> Result<bool, Stop> {
+/// The topics whose offsets are reset.
+#[derive(Default)]
+struct Selection<'a> {
+    input: Lookup<'a>,
+    intermediate: Lookup<'a>,
+}
+
+impl Selection<'_> {
+    fn has_missing_topics(&self) -> bool {
+        !self.input.missing.is_empty() || !self.intermediate.missing.is_empty()
+    }
+}
+
+/// The partitions of the named topics that exist, and the names of the others.
+#[derive(Default)]
+struct Lookup<'a> {
+    partitions: Vec<TopicPartition>,
+    missing: Vec<&'a str>,
+}
+
+impl<'a> Lookup<'a> {
+    fn new(topics: &[Topic], names: &[&'a str]) -> Self {
+        let mut lookup = Self::default();
+        for name in names {
+            match topics.iter().find(|topic| topic.name == *name) {
+                Some(topic) => lookup.partitions.extend(topic.topic_partitions()),
+                None => lookup.missing.push(*name),
+            }
+        }
+        lookup
+    }
+}
+
+/// Looks up the input topics and the intermediate topics, and prints which are requested and which
+/// are missing.
+fn select_topics<'a>(options: &'a Options, topics: &[Topic]) -> Selection<'a> {
     let input = topic_list(options, "input-topics");
     let intermediate = topic_list(options, "intermediate-topics");
     if !intermediate.is_empty() {
@@ -119,7 +147,7 @@ async fn reset_offsets(
     }
     if input.is_empty() && intermediate.is_empty() {
         println!("No input or intermediate topics specified. Skipping seek.");
-        return Ok(true);
+        return Selection::default();
     }
 
     if !input.is_empty() {
@@ -132,20 +160,48 @@ async fn reset_offsets(
         );
     }
 
-    // Kafka's tool prints a space after `Topic:` for missing input topics, but not for intermediate
-    // ones.
-    let (input, inputs_exist) = find_partitions(topics, &input, "input", " ");
-    let (intermediate, intermediates_exist) =
-        find_partitions(topics, &intermediate, "intermediate", "");
+    let selection = Selection {
+        input: Lookup::new(topics, &input),
+        intermediate: Lookup::new(topics, &intermediate),
+    };
+    print_missing_topics(&selection);
+    selection
+}
+
+fn print_missing_topics(selection: &Selection<'_>) {
+    if !selection.input.missing.is_empty() {
+        println!("Following input topics are not found, skipping them");
+        for name in &selection.input.missing {
+            println!("Topic: {name}");
+        }
+    }
+
+    if !selection.intermediate.missing.is_empty() {
+        println!("Following intermediate topics are not found, skipping them");
+        for name in &selection.intermediate.missing {
+            // Kafka's tool prints no space here.
+            println!("Topic:{name}");
+        }
+    }
+}
+
+/// Resets the offsets of the selected topics that exist.
+async fn reset_offsets(
+    client: &Client,
+    options: &Options,
+    group: &str,
+    selection: &Selection<'_>,
+) -> Result<(), Stop> {
+    let input = &selection.input.partitions;
+    let intermediate = &selection.intermediate.partitions;
     if input.is_empty() && intermediate.is_empty() {
-        // None of the named topics exists.
-        return Ok(false);
+        return Ok(());
     }
 
     let mut offsets = BTreeMap::new();
     if !input.is_empty() {
         println!("Following input topics offsets will be reset to (for consumer group {group})");
-        offsets = input_offsets(client, options, group, &input).await?;
+        offsets = input_offsets(client, options, group, input).await?;
         for (partition, offset) in &offsets {
             println!(
                 "Topic: {} Partition: {} Offset: {offset}",
@@ -153,17 +209,18 @@ async fn reset_offsets(
             );
         }
     }
+
     if !intermediate.is_empty() {
         println!(
             "Following intermediate topics offsets will be reset to end (for consumer group \
              {group})"
         );
-        for partition in &intermediate {
+        for partition in intermediate {
             println!("Topic: {}", partition.topic);
         }
         let no_offsets = CommittedOffsets::new();
         let ends = client
-            .group_position(GroupPosition::Latest, &intermediate, &no_offsets)
+            .group_position(GroupPosition::Latest, intermediate, &no_offsets)
             .await?;
         offsets.extend(without_adjustments(ends));
     }
@@ -172,33 +229,7 @@ async fn reset_offsets(
         client.commit_offsets(group, &offsets).await?;
     }
     println!("Done.");
-    Ok(inputs_exist && intermediates_exist)
-}
-
-/// Returns the partitions of the named topics, and whether all of these topics exist. Prints the
-/// missing topics, with `separator` after the label.
-fn find_partitions(
-    topics: &[Topic],
-    names: &[&str],
-    kind: &str,
-    separator: &str,
-) -> (Vec<TopicPartition>, bool) {
-    let mut partitions = Vec::new();
-    let mut missing = Vec::new();
-    for name in names {
-        match topics.iter().find(|topic| topic.name == *name) {
-            Some(topic) => partitions.extend(topic.topic_partitions()),
-            None => missing.push(*name),
-        }
-    }
-
-    if !missing.is_empty() {
-        println!("Following {kind} topics are not found, skipping them");
-        for name in &missing {
-            println!("Topic:{separator}{name}");
-        }
-    }
-    (partitions, missing.is_empty())
+    Ok(())
 }
 
 /// Finds the new offsets of the input topics.

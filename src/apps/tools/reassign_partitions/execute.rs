@@ -232,22 +232,7 @@ async fn start_moves(
     let start = Instant::now();
 
     while !moves.is_empty() {
-        for (replica, result) in client.move_replicas(&moves).await? {
-            let Replica { broker, partition } = &replica;
-            match result {
-                Err(error) if error.code == ErrorCode::ReplicaNotAvailable => continue,
-                Err(error) => {
-                    bail!("Failed to move {partition} on broker {broker}: {error}");
-                }
-                Ok(()) => {
-                    let dir = moves.remove(&replica).unwrap_or_default();
-                    println!(
-                        "Successfully started moving log directory to {dir} for replica \
-                         {partition} with broker {broker} "
-                    );
-                }
-            }
-        }
+        request_moves(client, &mut moves).await?;
         if moves.is_empty() {
             break;
         }
@@ -260,6 +245,32 @@ async fn start_moves(
             )));
         }
         sleep(PAUSE).await;
+    }
+    Ok(())
+}
+
+/// Requests all `pending` moves once, and removes those that have started.
+async fn request_moves(
+    client: &Client,
+    pending: &mut BTreeMap<Replica, String>,
+) -> Result<(), Stop> {
+    let results = client.move_replicas(pending).await?;
+    for (replica, result) in results {
+        let Replica { broker, partition } = &replica;
+        match result {
+            Ok(()) => {
+                let dir = pending.remove(&replica).unwrap_or_default();
+                println!(
+                    "Successfully started moving log directory to {dir} for replica {partition} \
+                     with broker {broker} "
+                );
+            }
+            // The move stays pending.
+            Err(error) if error.code == ErrorCode::ReplicaNotAvailable => {}
+            Err(error) => {
+                bail!("Failed to move {partition} on broker {broker}: {error}");
+            }
+        }
     }
     Ok(())
 }

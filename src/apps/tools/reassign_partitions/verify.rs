@@ -7,8 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_base::{ErrorCode, TopicPartition};
+use ottla_client::partitions::log_dirs::ReplicaDirs;
 use ottla_client::partitions::reassignment_plan::Replica;
-use ottla_client::{Client, join, topic_names};
+use ottla_client::{Client, Reassignment, join, topic_names};
 
 use super::{Options, Stop, read_plan};
 
@@ -17,22 +18,27 @@ pub async fn run(client: &Client, options: &Options) -> Result<(), Stop> {
     let plan = read_plan(options)?;
     let targets = plan.replicas();
 
-    let is_moving_partitions = print_partitions(client, &targets).await?;
-    let is_moving_replicas = print_log_dirs(client, &plan.log_dirs()).await?;
-    if !is_moving_partitions && !is_moving_replicas && !options.has("preserve-throttles") {
+    println!("Status of partition reassignment:");
+    let in_progress = client.reassignments().await?;
+    print_partitions(client, &targets, &in_progress).await?;
+
+    let moves = describe_moves(client, plan.log_dirs()).await?;
+    println!("{}", join(moves.iter().map(Move::status), "\n"));
+
+    // All reassignments share the throttles of a broker, so even one outside the plan keeps them.
+    let is_complete = in_progress.is_empty() && !moves.iter().any(Move::is_unfinished);
+    if is_complete && !options.has("preserve-throttles") {
         clear_throttles(client, &targets).await?;
     }
     Ok(())
 }
 
-/// Prints the state of each partition. Returns whether any reassignment is in progress, even one
-/// that is not in `targets`, because all reassignments share the throttles of a broker.
+/// Prints the state of each partition in `targets`.
 async fn print_partitions(
     client: &Client,
     targets: &BTreeMap<TopicPartition, Vec<i32>>,
-) -> Result<bool, Stop> {
-    println!("Status of partition reassignment:");
-    let in_progress = client.reassignments().await?;
+    in_progress: &BTreeMap<TopicPartition, Reassignment>,
+) -> Result<(), Stop> {
     let names = topic_names(targets.keys());
     let topics = client.retry(|| client.topics(&names)).await?;
     let topics: BTreeMap<_, _> = topics.into_iter().collect();
@@ -63,53 +69,68 @@ async fn print_partitions(
             );
         }
     }
-    Ok(!in_progress.is_empty())
+    Ok(())
 }
 
-/// Prints the state of each move between log directories. Returns whether one of them is in
-/// progress.
-async fn print_log_dirs(
+/// A move between log directories in the plan, and where its replica is now.
+struct Move {
+    replica: Replica,
+    target: String,
+    dirs: ReplicaDirs,
+}
+
+async fn describe_moves(
     client: &Client,
-    targets: &BTreeMap<Replica, String>,
-) -> Result<bool, Stop> {
+    targets: BTreeMap<Replica, String>,
+) -> Result<Vec<Move>, Stop> {
     let brokers = targets.keys().map(|replica| replica.broker).collect();
-    let mut dirs = client.replica_dirs(&brokers).await?;
+    let mut dirs_by_replica = client.replica_dirs(&brokers).await?;
 
-    let mut lines = Vec::new();
-    let mut is_moving = false;
+    let mut moves = Vec::new();
     for (replica, target) in targets {
-        let Replica { broker, partition } = replica;
-        let name = replica_name(replica);
-        let dirs = dirs.remove(replica).unwrap_or_default();
+        let dirs = dirs_by_replica.remove(&replica).unwrap_or_default();
+        moves.push(Move {
+            replica,
+            target,
+            dirs,
+        });
+    }
+    Ok(moves)
+}
 
-        // `future` is the destination of a move in progress. A replica that is in no live directory
-        // also counts as moving, so the throttles stay in place.
-        is_moving |= dirs.current.is_none() || dirs.future.is_some();
+impl Move {
+    /// `future` is the destination of a move in progress. A replica that is in no live directory
+    /// also counts as moving, so the throttles stay in place.
+    fn is_unfinished(&self) -> bool {
+        self.dirs.current.is_none() || self.dirs.future.is_some()
+    }
 
-        lines.push(match (dirs.current, dirs.future) {
+    fn status(&self) -> String {
+        let Replica { broker, partition } = &self.replica;
+        let name = replica_name(&self.replica);
+        let target = &self.target;
+
+        match (&self.dirs.current, &self.dirs.future) {
             (None, _) => format!(
                 "Partition {partition} is not found in any live log dir on broker {broker}. There \
                  is likely an offline log directory on the broker."
             ),
-            (Some(_), Some(future)) if future == *target => {
+            (Some(_), Some(future)) if future == target => {
                 format!("Reassignment of replica {name} is still in progress.")
             }
             (Some(_), Some(future)) => format!(
                 "Partition {partition} on broker {broker} is being moved to log dir {future} \
                  instead of {target}."
             ),
-            (Some(current), None) if current == *target => {
+            (Some(current), None) if current == target => {
                 format!("Reassignment of replica {name} completed successfully.")
             }
             (Some(current), None) => format!(
                 "Partition {partition} on broker {broker} is not being moved from log dir \
                  {current} to {target}."
             ),
-        });
+        }
     }
-
-    println!("{}", lines.join("\n"));
-    Ok(is_moving)
 }
 
 /// Formats a replica as `TOPIC-PARTITION-BROKER`.

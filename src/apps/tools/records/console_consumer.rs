@@ -73,7 +73,8 @@ pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let result = block_on(async {
         let mut source = Source::open(&options, &config, group.as_deref(), start).await?;
         let result = printer.print(&mut source).await;
-        let is_written = printer.flush();
+        printer.flush();
+        let is_written = !printer.is_closed;
         source.close(is_written).await;
         result
     });
@@ -309,12 +310,16 @@ struct Printer {
 }
 
 impl Printer {
-    /// Flushes the output. Returns false if this flush or an earlier write has failed.
-    fn flush(&mut self) -> bool {
-        if !self.is_closed && self.out.flush().is_err() {
+    /// Flushes the output, unless an earlier write has failed. A failure sets `is_closed`.
+    fn flush(&mut self) {
+        if self.is_closed {
+            return;
+        }
+
+        let flushed = self.out.flush();
+        if flushed.is_err() {
             self.mark_closed();
         }
-        !self.is_closed
     }
 
     fn mark_closed(&mut self) {
@@ -326,19 +331,8 @@ impl Printer {
     async fn print(&mut self, source: &mut Source) -> Result<(), Stop> {
         let mut interrupted = tokio::spawn(interrupted());
         while self.limit.is_none_or(|limit| self.count < limit) {
-            // Check for a signal first, so that a backlog of fetched records does not delay the
-            // exit.
-            let ready = if interrupted.is_finished() {
-                None
-            } else {
-                source.next_ready()?
-            };
-            let record = match ready {
-                Some(record) => record,
-                None => match self.wait_for_record(source, &mut interrupted).await? {
-                    Some(record) => record,
-                    None => return Ok(()),
-                },
+            let Some(record) = self.next_record(source, &mut interrupted).await? else {
+                return Ok(());
             };
 
             self.count += 1;
@@ -357,17 +351,26 @@ impl Printer {
         Ok(())
     }
 
-    /// Flushes the output and waits for a record. Returns `None` if the output is closed or the
-    /// timeout expires.
-    async fn wait_for_record(
+    /// Returns a fetched record, or else flushes the output and waits for one. Returns `None` if
+    /// the output is closed or the timeout expires.
+    async fn next_record(
         &mut self,
         source: &mut Source,
         interrupted: &mut JoinHandle<u8>,
     ) -> Result<Option<ConsumedRecord>, Stop> {
+        // Check for a signal first, so that a backlog of fetched records does not delay the exit.
+        if !interrupted.is_finished() {
+            let ready = source.next_ready()?;
+            if ready.is_some() {
+                return Ok(ready);
+            }
+        }
+
         // `source.next()` may commit the offsets of all records returned so far. If some of those
         // records were still in the output buffer and the write failed later, the group would skip
         // records that were never printed. So the buffer is flushed first.
-        if !self.flush() {
+        self.flush();
+        if self.is_closed {
             return Ok(None);
         }
 

@@ -133,11 +133,7 @@ fn producer_config(options: &Options) -> Result<ClientConfig, Stop> {
 
 /// Sends a record for each line. A record that cannot be written is reported, but ends the tool
 /// only with `--sync`.
-async fn produce(
-    options: &Options,
-    config: &ClientConfig,
-    mut reader: LineReader,
-) -> Result<(), Stop> {
+async fn produce(options: &Options, config: &ClientConfig, reader: LineReader) -> Result<(), Stop> {
     let client = connect_with(options, config).await?;
     let has_failed = Arc::new(AtomicBool::new(false));
     let callback_has_failed = has_failed.clone();
@@ -153,43 +149,68 @@ async fn produce(
     let producer = Arc::new(producer);
     let interrupted = tokio::spawn(flush_on_signal(producer.clone()));
 
-    let topic = options.required("topic")?;
-    let is_sync = options.has("sync");
-    let mut writer = None;
-    let result = for_each_line(async |text| {
-        let line = reader.read(text).map_err(Stop::failed)?;
+    let mut sender = LineSender {
+        reader,
+        producer: &producer,
+        topic: options.required("topic")?,
+        writer: None,
+        is_sync: options.has("sync"),
+        has_failed,
+    };
+    let result = for_each_line(async |text| sender.send_line(text).await).await;
+
+    producer.flush().await;
+    interrupted.abort();
+    result
+}
+
+/// Turns lines into records of one topic.
+struct LineSender<'a> {
+    reader: LineReader,
+    producer: &'a Producer<Sizes>,
+    topic: &'a str,
+    /// `None` until the lookup of the topic has succeeded.
+    writer: Option<TopicWriter<Sizes>>,
+    is_sync: bool,
+    /// Set by the producer's callback when a record fails.
+    has_failed: Arc<AtomicBool>,
+}
+
+impl LineSender<'_> {
+    async fn send_line(&mut self, text: &str) -> Result<(), Stop> {
+        let line = self.reader.read(text).map_err(Stop::failed)?;
         let sizes = Sizes {
             key: line.key.map(str::len),
             value: line.value.map(str::len),
         };
 
-        // Retry the topic lookup for each line until it succeeds, because the topic may be
-        // created in the meantime.
-        if writer.is_none() {
-            match producer.topic(topic).await {
-                Ok(topic_writer) => writer = Some(topic_writer),
-                Err(error) => report(topic, sizes, &error),
+        // Retry the topic lookup for each line until it succeeds, because the topic may be created
+        // in the meantime.
+        if self.writer.is_none() {
+            match self.producer.topic(self.topic).await {
+                Ok(writer) => self.writer = Some(writer),
+                Err(error) => report(self.topic, sizes, &error),
             }
         }
-        if let Some(writer) = &writer {
+        if let Some(writer) = &self.writer {
             send(writer, &line, sizes).await;
         }
 
-        if is_sync {
-            producer.flush().await;
-            // Either the record was rejected or the topic lookup has failed. Both errors are
-            // already printed.
-            if has_failed.load(Ordering::Relaxed) || writer.is_none() {
-                return Err(Stop::Code(1));
-            }
+        if self.is_sync {
+            self.wait_until_written().await?;
         }
         Ok(())
-    })
-    .await;
+    }
 
-    producer.flush().await;
-    interrupted.abort();
-    result
+    /// Fails if the record was rejected or the topic lookup has failed. Both errors are already
+    /// printed.
+    async fn wait_until_written(&self) -> Result<(), Stop> {
+        self.producer.flush().await;
+        if self.has_failed.load(Ordering::Relaxed) || self.writer.is_none() {
+            return Err(Stop::Code(1));
+        }
+        Ok(())
+    }
 }
 
 async fn send(writer: &TopicWriter<Sizes>, line: &Line<'_>, sizes: Sizes) {

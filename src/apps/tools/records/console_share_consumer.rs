@@ -2,10 +2,11 @@
 //! them.
 
 use std::io::Write;
+use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt as _;
-use ottla_client::consumer::share::{Acknowledgement, ShareConsumer};
+use ottla_client::consumer::share::{Acknowledgement, ShareConsumer, SharedRecord};
 use ottla_client::terminal;
 
 use crate::connect::{
@@ -120,38 +121,12 @@ impl Printer {
         out: &mut impl Write,
         consumer: &mut ShareConsumer,
     ) -> Result<(), Stop> {
-        let mut interrupted = std::pin::pin!(interrupted());
+        let mut interrupted = pin!(interrupted());
         let mut idle_since = Instant::now();
         while self.limit.is_none_or(|limit| self.count < limit) {
-            // If no fetched record is left, `poll` sends a request, which acknowledges all records
-            // returned so far. Flush first, so that no record is acknowledged without being
-            // printed.
-            if !consumer.is_ready() && out.flush().is_err() {
-                self.is_closed = true;
+            let next = self.next_record(out, consumer, interrupted.as_mut(), idle_since);
+            let Some(record) = next.await? else {
                 return Ok(());
-            }
-            // `poll` is not cancel safe, so signals are checked between the calls instead of in a
-            // `select!`.
-            if let Some(code) = interrupted.as_mut().now_or_never() {
-                return Err(Stop::Code(code));
-            }
-
-            let time_left = self
-                .timeout
-                .map(|timeout| timeout.saturating_sub(idle_since.elapsed()));
-            // Wait for at most `POLL`, or less if `--timeout-ms` expires earlier.
-            let record = consumer.poll(time_left.unwrap_or(POLL).min(POLL)).await?;
-            for (partition, error) in consumer.take_acknowledgement_errors() {
-                eprintln!("Failed to acknowledge records of partition {partition}: {error}");
-            }
-            let Some(record) = record else {
-                // `time_left` is from before the poll, so the tool polls once more after the
-                // timeout has expired.
-                if time_left == Some(Duration::ZERO) {
-                    eprintln!("No record arrived in time.");
-                    break;
-                }
-                continue;
             };
 
             idle_since = Instant::now();
@@ -171,5 +146,52 @@ impl Printer {
             }
         }
         Ok(())
+    }
+
+    /// Polls until a record arrives. Returns `None` if the output is closed or the timeout, counted
+    /// from `idle_since`, expires.
+    async fn next_record(
+        &mut self,
+        out: &mut impl Write,
+        consumer: &mut ShareConsumer,
+        mut interrupted: Pin<&mut impl Future<Output = u8>>,
+        idle_since: Instant,
+    ) -> Result<Option<SharedRecord>, Stop> {
+        loop {
+            // If no fetched record is left, `poll` sends a request, which acknowledges all records
+            // returned so far. Flush first, so that no record is acknowledged without being
+            // printed.
+            if !consumer.is_ready() {
+                let flushed = out.flush();
+                if flushed.is_err() {
+                    self.is_closed = true;
+                    return Ok(None);
+                }
+            }
+            // `poll` is not cancel safe, so signals are checked between the calls instead of in a
+            // `select!`.
+            if let Some(code) = interrupted.as_mut().now_or_never() {
+                return Err(Stop::Code(code));
+            }
+
+            let time_left = self
+                .timeout
+                .map(|timeout| timeout.saturating_sub(idle_since.elapsed()));
+            // Wait for at most `POLL`, or less if `--timeout-ms` expires earlier.
+            let record = consumer.poll(time_left.unwrap_or(POLL).min(POLL)).await?;
+            for (partition, error) in consumer.take_acknowledgement_errors() {
+                eprintln!("Failed to acknowledge records of partition {partition}: {error}");
+            }
+            if record.is_some() {
+                return Ok(record);
+            }
+
+            // `time_left` is from before the poll, so the tool polls once more after the timeout
+            // has expired.
+            if time_left == Some(Duration::ZERO) {
+                eprintln!("No record arrived in time.");
+                return Ok(None);
+            }
+        }
     }
 }

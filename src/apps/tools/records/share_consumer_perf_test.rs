@@ -35,6 +35,14 @@ struct Total {
     megabytes: f64,
 }
 
+/// The counters at one moment of the test. The default is its start.
+#[derive(Clone, Copy, Default)]
+struct Checkpoint {
+    total: Total,
+    /// Time since the start of the test.
+    at: Duration,
+}
+
 struct Member {
     client_id: String,
     consumer: ShareConsumer,
@@ -124,10 +132,12 @@ impl PerfTest {
     /// no record within the timeout.
     async fn consume(&self, consumer: &mut ShareConsumer, number: usize) -> Result<Total, Stop> {
         let mut total = Total::default();
-        let mut reported = Total::default();
         // All times in this function are durations since the start of the test.
-        let mut last_record = self.start.elapsed();
-        let mut reported_at = last_record;
+        let mut last_record_at = self.start.elapsed();
+        let mut last_report = Checkpoint {
+            total,
+            at: last_record_at,
+        };
 
         // `is_ready` means that fetched records are left. They are all counted and acknowledged,
         // even if they exceed the limit.
@@ -139,25 +149,25 @@ impl PerfTest {
 
             let now = self.start.elapsed();
             let Some(record) = record else {
-                if now.saturating_sub(last_record) > self.settings.timeout {
+                if now.saturating_sub(last_record_at) > self.settings.timeout {
                     break;
                 }
                 continue;
             };
 
-            last_record = now;
+            last_record_at = now;
             consumer.acknowledge(&record, Acknowledgement::Accept);
             total.records += 1;
             total.megabytes += megabytes(&record.record);
             self.records.set(self.records.get() + 1);
 
             if let Some(interval) = self.settings.interval
-                && now.saturating_sub(reported_at) >= interval
+                && now.saturating_sub(last_report.at) >= interval
             {
-                let line = self.line(total, reported, reported_at, now);
+                let report = Checkpoint { total, at: now };
+                let line = self.line(last_report, report);
                 println!("{line} for share consumer {number}");
-                reported = total;
-                reported_at = now;
+                last_report = report;
             }
         }
         Ok(total)
@@ -166,7 +176,7 @@ impl PerfTest {
     /// Prints the result of the whole test. With `per_member`, a line for each member precedes it.
     fn print_summary(&self, members: &[Member], totals: &[Total], per_member: bool) {
         let end = self.start.elapsed();
-        let summary = |total| self.line(total, Total::default(), Duration::ZERO, end);
+        let summary = |total| self.line(Checkpoint::default(), Checkpoint { total, at: end });
 
         if per_member {
             for ((member, total), number) in members.iter().zip(totals).zip(1..) {
@@ -188,19 +198,22 @@ impl PerfTest {
         println!("{}", summary(total));
     }
 
-    /// Formats a report line for the period between `from` and `to`, which count from the start of
-    /// the test. `before` and `total` are the counters at these two times.
-    fn line(&self, total: Total, before: Total, from: Duration, to: Duration) -> String {
+    /// Formats a report line. The rates cover the period between the checkpoints, and the totals
+    /// the whole test up to `to`.
+    fn line(&self, from: Checkpoint, to: Checkpoint) -> String {
         let date = |at: Duration| self.settings.date(self.start_ms + at.as_millis() as i64);
-        let elapsed = to.saturating_sub(from);
+        let elapsed = to.at.saturating_sub(from.at);
+        let megabytes = to.total.megabytes - from.total.megabytes;
+        let records = to.total.records - from.total.records;
+
         format!(
             "{}, {}, {:.4}, {:.4}, {:.4}, {}, {}",
-            date(from),
-            date(to),
-            total.megabytes,
-            per_second(total.megabytes - before.megabytes, elapsed),
-            per_second((total.records - before.records) as f64, elapsed),
-            total.records,
+            date(from.at),
+            date(to.at),
+            to.total.megabytes,
+            per_second(megabytes, elapsed),
+            per_second(records as f64, elapsed),
+            to.total.records,
             elapsed.as_millis(),
         )
     }

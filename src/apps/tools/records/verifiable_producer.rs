@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
-use ottla_client::producer::{Completed, Record};
+use ottla_client::producer::{Completed, Record, TopicWriter};
 use ottla_client::time::now_ms;
 use ottla_client::{ClientError, Producer, ProducerSettings};
 use ottla_config::ClientConfig;
@@ -31,6 +31,7 @@ const OPTIONS: &str = "\
 --producer.config <FILE>    Deprecated name of --command-config.";
 
 /// Key and value of a record in flight, for the event that reports its result.
+#[derive(Clone)]
 struct Texts {
     key: Option<String>,
     value: String,
@@ -76,6 +77,17 @@ impl Plan {
             keys: options.number("repeating-keys")?,
         })
     }
+
+    /// Returns the key and the value of the record with this number.
+    fn texts(&self, number: u64) -> Texts {
+        // `--repeating-keys 0` is treated as 1, to avoid a division by zero.
+        let key = self.keys.map(|keys| (number % keys.max(1)).to_string());
+        let value = match self.prefix {
+            Some(prefix) => format!("{prefix}.{number}"),
+            None => number.to_string(),
+        };
+        Texts { key, value }
+    }
 }
 
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
@@ -111,7 +123,7 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
     let topic = producer.topic(&plan.topic).await?;
 
     let target = plan.throughput;
-    let interrupted = tokio::spawn({
+    let signal_task = tokio::spawn({
         let producer = producer.clone();
         let progress = progress.clone();
         async move {
@@ -121,6 +133,20 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
         }
     });
 
+    send_records(&topic, &plan, &progress, start).await;
+
+    signal_task.abort();
+    shut_down(&producer, &progress, start, target).await;
+    Ok(())
+}
+
+/// Sends the records of the plan at its rate. Never returns if a signal stops it.
+async fn send_records(
+    topic: &TopicWriter<Texts>,
+    plan: &Plan,
+    progress: &Progress,
+    start: Instant,
+) {
     let mut throttle = Throttle::new(plan.throughput as f64);
     let mut create_time = plan.create_time;
     for number in 0..plan.count {
@@ -129,25 +155,15 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
             std::future::pending::<()>().await;
         }
 
-        // `--repeating-keys 0` is treated as 1, to avoid a division by zero.
-        let key = plan.keys.map(|keys| (number % keys.max(1)).to_string());
-        let value = match plan.prefix {
-            Some(prefix) => format!("{prefix}.{number}"),
-            None => number.to_string(),
-        };
+        let texts = plan.texts(number);
         let record = Record {
             timestamp: create_time,
-            key: key.as_deref().map(str::as_bytes),
-            value: Some(value.as_bytes()),
+            key: texts.key.as_deref().map(str::as_bytes),
+            value: Some(texts.value.as_bytes()),
             ..Record::default()
         };
-
-        let texts = Texts {
-            key: key.clone(),
-            value: value.clone(),
-        };
         progress.sent.fetch_add(1, Ordering::Relaxed);
-        topic.send(record, texts).await;
+        topic.send(record, texts.clone()).await;
 
         // Like Kafka's tool, add the whole time since the start after each record, not the time
         // since the previous record. The timestamps therefore advance faster than the clock.
@@ -156,10 +172,6 @@ async fn produce(options: &Options, config: &ClientConfig, plan: Plan) -> Result
         }
         throttle.wait(number).await;
     }
-
-    interrupted.abort();
-    shut_down(&producer, &progress, start, target).await;
-    Ok(())
 }
 
 /// Stops the sending loop, waits for the records in flight, and prints the final events.
@@ -172,8 +184,8 @@ async fn shut_down(producer: &Producer<Texts>, progress: &Progress, start: Insta
     let acked = progress.acked.load(Ordering::Relaxed);
     let rate = acked as f64 / start.elapsed().as_secs_f64();
     print(&format!(
-        "{},\"sent\":{sent},\"acked\":{acked},\"target_throughput\":{target},\
-         \"avg_throughput\":{rate}",
+        "{},\"sent\":{sent},\"acked\":{acked},\"target_throughput\":{target},\"avg_throughput\":\
+         {rate}",
         event("tool_data")
     ));
 }
@@ -185,31 +197,22 @@ fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
     for (index, texts) in batch.contexts.iter().enumerate() {
         let key = Value::from(texts.key.as_deref());
         let value = Value::from(texts.value.as_str());
+        let fields = format_args!("\"key\":{key},\"value\":{value}");
         lines += &match batch.result {
             Ok(base_offset) => {
-                // With `acks=0`, the broker returns no offset, and each record is reported with -1.
-                let offset = if base_offset < 0 {
-                    -1
-                } else {
-                    base_offset + index as i64
-                };
+                let offset = record_offset(base_offset, index);
                 let partition = batch.partition;
                 format!(
-                    "{},\"key\":{key},\"value\":{value},\"offset\":{offset},\"topic\":{topic},\
-                     \"partition\":{partition}}}\n",
+                    "{},{fields},\"offset\":{offset},\"topic\":{topic},\"partition\":\
+                     {partition}}}\n",
                     event("producer_send_success")
                 )
             }
             Err(error) => {
-                let name = match error {
-                    ClientError::Api(error) => error.exception(),
-                    // The event needs a Java class, so all errors without an error code are
-                    // reported as timeouts.
-                    _ => "TimeoutException".to_owned(),
-                };
+                let name = exception_name(error);
                 let message = Value::from(error.to_string());
                 format!(
-                    "{},\"key\":{key},\"value\":{value},\"topic\":{topic},\"exception\":\"class \
+                    "{},{fields},\"topic\":{topic},\"exception\":\"class \
                      org.apache.kafka.common.errors.{name}\",\"message\":{message}}}\n",
                     event("producer_send_error")
                 )
@@ -223,6 +226,24 @@ fn print_batch(batch: &Completed<'_, Texts>, progress: &Progress) {
             .fetch_add(batch.contexts.len() as u64, Ordering::Relaxed);
     }
     let _ = stdout().lock().write_all(lines.as_bytes());
+}
+
+/// Returns the offset of the record at `index` in its batch. With `acks=0`, the broker returns no
+/// offset, and each record is reported with -1.
+fn record_offset(base_offset: i64, index: usize) -> i64 {
+    if base_offset < 0 {
+        -1
+    } else {
+        base_offset + index as i64
+    }
+}
+
+/// The event needs a Java class, so all errors without an error code are reported as timeouts.
+fn exception_name(error: &ClientError) -> String {
+    match error {
+        ClientError::Api(error) => error.exception(),
+        _ => "TimeoutException".to_owned(),
+    }
 }
 
 /// Returns the start of a JSON event. The caller appends further fields and the closing brace.

@@ -67,7 +67,8 @@ const ACTIONS_OF: &[(&str, &[&str])] = &[
 pub fn run(arguments: &[String]) -> Result<(), Stop> {
     let about = "Creates, deletes, describes and changes topics.";
     let options = Options::parse(about, &[SERVER, OPTIONS], arguments)?;
-    let action = check_options(&options)?;
+    let action = action(&options)?;
+    check_options(action, &options)?;
 
     block_on(execute(action, &options)).map_err(|stop| {
         stop.without_usage()
@@ -93,8 +94,8 @@ async fn execute(action: &str, options: &Options) -> Result<(), Stop> {
     }
 }
 
-/// Checks the combination of options, and returns the action.
-fn check_options(options: &Options) -> Result<&'static str, Stop> {
+/// Returns the one action on the command line.
+fn action(options: &Options) -> Result<&'static str, Stop> {
     let given: Vec<_> = ACTIONS
         .iter()
         .filter(|action| options.has(action))
@@ -104,40 +105,53 @@ fn check_options(options: &Options) -> Result<&'static str, Stop> {
             "Exactly one action is required: --list, --describe, --create, --alter or --delete.",
         ));
     };
+    Ok(action)
+}
 
+/// Checks that the other options fit the action.
+fn check_options(action: &str, options: &Options) -> Result<(), Stop> {
     options.required(BOOTSTRAP_SERVER)?;
-    if matches!(*action, "create" | "alter" | "delete") {
-        options.required("topic")?;
-    }
-    if *action == "alter" {
-        // Configs are changed with `kafka-configs`. This check rejects `--config` although
-        // `ACTIONS_OF` allows it.
-        options.exclude("alter", &["config"])?;
-        options.required("partitions")?;
-    }
-    if *action == "describe" && options.has("if-exists") {
-        match (options.has("topic"), options.has("topic-id")) {
-            (false, false) => {
-                return Err(options.usage("--if-exists requires --topic or --topic-id."));
-            }
-            (true, true) => println!(
-                "Only topic id will be used when both --topic and --topic-id are specified and \
-                 topicId is not Uuid.ZERO_UUID"
-            ),
-            _ => {}
+    match action {
+        "create" | "delete" => {
+            options.required("topic")?;
         }
+        "alter" => {
+            options.required("topic")?;
+            // Configs are changed with `kafka-configs`. This check rejects `--config` although
+            // `ACTIONS_OF` allows it.
+            options.exclude("alter", &["config"])?;
+            options.required("partitions")?;
+        }
+        "describe" if options.has("if-exists") => check_describe_if_exists(options)?,
+        _ => {}
     }
 
     for (option, allowed) in ACTIONS_OF {
-        if !allowed.contains(action) {
+        if !allowed.contains(&action) {
             options.exclude(option, &[action])?;
         }
     }
-    if *action == "create" {
+    if action == "create" {
         options.exclude("replica-assignment", &["partitions", "replication-factor"])?;
     }
-    options.exclude("topics-with-overrides", HEALTH)?;
-    Ok(action)
+    options.exclude("topics-with-overrides", HEALTH)
+}
+
+/// Fails if no topic is selected, and prints a notice if it is selected by both name and id.
+fn check_describe_if_exists(options: &Options) -> Result<(), Stop> {
+    let has_name = options.has("topic");
+    let has_id = options.has("topic-id");
+    if !has_name && !has_id {
+        return Err(options.usage("--if-exists requires --topic or --topic-id."));
+    }
+
+    if has_name && has_id {
+        println!(
+            "Only topic id will be used when both --topic and --topic-id are specified and \
+             topicId is not Uuid.ZERO_UUID"
+        );
+    }
+    Ok(())
 }
 
 /// Returns the topics that match `--topic`, or all topics without it. Fails if a non-empty pattern

@@ -12,10 +12,10 @@ use std::collections::BTreeMap;
 
 use ottla_base::{ErrorCode, TopicPartition};
 use ottla_client::groups::streams::StreamsGroup;
-use ottla_client::{Client, CommittedOffsets, GroupKind, GroupState};
+use ottla_client::{ApiError, Client, CommittedOffsets, GroupKind, GroupState};
 
 use crate::connect::{BOOTSTRAP_SERVER, SERVER, block_on};
-use crate::groups::consumer::{delete_topic_offsets, print_deleted_offsets};
+use crate::groups::consumer::{delete_partition_offsets, delete_topic_offsets};
 use crate::groups::reset::{self, CURRENT_AND_EXPORT, POSITIONS, Plan, RELATIVE_POSITIONS};
 use crate::groups::{
     self, check_describe, connect, delete, exception, execution_exception, list, number,
@@ -208,7 +208,9 @@ async fn reset(client: &Client, options: &Options, groups: &[&str]) -> Result<()
                 .map_err(|error| reset::alter_failed(error, &offsets))?;
 
             let topics = match &group {
-                Some(group) if options.has("delete-all-internal-topics") => internal_topics(group),
+                Some(group) if options.has("delete-all-internal-topics") => {
+                    select_internal_topics(group)
+                }
                 _ => options
                     .values("delete-internal-topic")
                     .map(str::to_owned)
@@ -254,12 +256,12 @@ async fn partitions_to_reset(
     }
 }
 
-/// Returns the internal topics of the group that are safe to delete.
+/// Selects the internal topics of the group that are safe to delete.
 ///
 /// A topic that the topology also lists as an input is left out. So is a topic whose name does not
 /// follow the naming scheme of Kafka Streams, because it may not belong to this application. An
 /// error is printed for the latter.
-fn internal_topics(group: &StreamsGroup) -> Vec<String> {
+fn select_internal_topics(group: &StreamsGroup) -> Vec<String> {
     let id = &group.description.group_id;
     let sources = group.source_topics();
     let topics = group
@@ -332,66 +334,78 @@ async fn delete_internal_topics(
     Ok(())
 }
 
+/// Names of internal topics, by the id of their group.
+type TopicsByGroup<'a> = BTreeMap<&'a str, Vec<String>>;
+
 /// Deletes empty groups, and with `--delete-all-internal-topics` also their internal topics.
 async fn delete_groups(client: &Client, options: &Options, groups: &[&str]) -> Result<(), Stop> {
     let undeletable = undeletable(client, GroupKind::Streams, groups).await?;
 
     // Look up the internal topics first, because a deleted group can no longer be described.
-    let mut internal = BTreeMap::new();
+    let mut topics = TopicsByGroup::new();
     if options.has("delete-all-internal-topics") {
         let deletable = groups
             .iter()
             .filter(|group| !undeletable.contains_key(**group));
         for group in deletable {
             let described = client.describe_streams_group(group).await?;
-            let topics = internal_topics(&described);
-            if !topics.is_empty() {
-                internal.insert(*group, topics);
-            }
+            topics.insert(*group, select_internal_topics(&described));
         }
+        topics.retain(|_, names| !names.is_empty());
     }
 
     let results = delete(client, groups, undeletable).await?;
 
     // A group that could not be deleted keeps its topics.
-    internal.retain(|group, _| results.get(*group).is_some_and(Result::is_ok));
-    let mut failures = Vec::new();
-    for (group, topics) in &internal {
-        let names: Vec<&str> = topics.iter().map(String::as_str).collect();
+    topics.retain(|group, _| results.get(*group).is_some_and(Result::is_ok));
+    let first_errors = delete_topics_of_groups(client, &topics).await?;
+
+    print_deleted("streams", &results);
+    print_topic_deletions(&topics, first_errors);
+    Ok(())
+}
+
+/// Deletes the topics, and prints those that fail. Returns the first error of each group.
+async fn delete_topics_of_groups<'a>(
+    client: &Client,
+    topics: &TopicsByGroup<'a>,
+) -> Result<BTreeMap<&'a str, ApiError>, Stop> {
+    let mut first_errors = BTreeMap::new();
+    for (group, names) in topics {
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
         for (topic, result) in client.delete_topics(&names).await? {
             if let Err(error) = result {
                 println!("Failed to delete internal topic: {topic}");
-                failures.push((*group, error));
+                first_errors.entry(*group).or_insert(error);
             }
         }
     }
+    Ok(first_errors)
+}
 
-    print_deleted("streams", &results);
-    if !failures.is_empty() {
+fn print_topic_deletions(topics: &TopicsByGroup<'_>, first_errors: BTreeMap<&str, ApiError>) {
+    if !first_errors.is_empty() {
         println!("Deletion of some associated internal topics failed:");
-        // Print only the first error of each group.
-        failures.dedup_by_key(|(group, _)| *group);
-        for (group, error) in failures {
+        for (group, error) in first_errors {
             println!(
                 "* Internal topics of the streams group '{group}' could not be deleted due to: {}",
                 exception(error)
             );
         }
-    } else if !internal.is_empty() {
-        let groups: Vec<&str> = internal.into_keys().collect();
+    } else if !topics.is_empty() {
+        let groups: Vec<&str> = topics.keys().copied().collect();
         println!(
             "Deletion of associated internal topics of the streams groups ('{}') was successful.",
             groups.join("', '")
         );
     }
-    Ok(())
 }
 
 async fn delete_offsets(client: &Client, options: &Options) -> Result<(), Stop> {
     let group = options.required("group")?;
     if options.has("all-input-topics") {
         let partitions = input_partitions(client, group).await?;
-        return print_deleted_offsets(client, group, &partitions, BTreeMap::new()).await;
+        return delete_partition_offsets(client, group, &partitions, BTreeMap::new()).await;
     }
 
     let topics: Vec<&str> = options.values("input-topic").collect();

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use ottla_base::Uuid;
 use ottla_base::ids::uuid_to_string;
-use ottla_client::producer::{Completed, Record};
+use ottla_client::producer::{Completed, Record, TopicWriter};
 use ottla_client::{Client, ClientSettings, Producer, ProducerSettings};
 use ottla_config::ClientConfig;
 
@@ -174,15 +174,33 @@ async fn measure(
         plan.warmup,
         plan.reporting_ms,
     ));
-    let measured = measurements.clone();
+    let callback_measurements = measurements.clone();
     let on_completed = move |batch: Completed<'_, Sent>| match batch.result {
-        Ok(_) => measured.record(&batch.contexts),
-        Err(error) => measured.fail(batch.contexts.len(), error),
+        Ok(_) => callback_measurements.record(&batch.contexts),
+        Err(error) => callback_measurements.fail(batch.contexts.len(), error),
     };
     let producer = Producer::open(client, ProducerSettings::new(config)?, on_completed).await?;
     let topic = producer.topic(topic).await?;
 
     measurements.start();
+    send_records(&producer, &topic, plan, &mut payload, &measurements).await?;
+    producer.flush().await;
+
+    measurements.print_total();
+    if plan.prints_metrics {
+        measurements.print_metrics(config.get("client.id").unwrap_or(CLIENT_ID));
+    }
+    Ok(())
+}
+
+/// Sends the records of the plan at its rate, in transactions if it has a transaction duration.
+async fn send_records(
+    producer: &Producer<Sent>,
+    topic: &TopicWriter<Sent>,
+    plan: &Plan,
+    payload: &mut Payload,
+    measurements: &Measurements,
+) -> Result<(), Stop> {
     let mut throttle = Throttle::new(plan.throughput);
     let mut transaction_start: Option<Instant> = None;
     for number in 0..plan.records {
@@ -191,15 +209,15 @@ async fn measure(
             transaction_start = Some(Instant::now());
         }
 
-        let key = payload.key(number);
-        let value = payload.value(number);
+        let key = payload.next_key(number);
+        let value = payload.next_value(number);
         let record = Record {
             key: key.as_deref().map(str::as_bytes),
             value: Some(value),
             ..Record::default()
         };
         let is_steady = number >= plan.warmup;
-        let sent = measurements.sent(value.len(), is_steady);
+        let sent = measurements.note_send(value.len(), is_steady);
         topic.send(record, sent).await;
 
         if let Some(start) = transaction_start
@@ -214,12 +232,6 @@ async fn measure(
 
     if transaction_start.is_some() {
         producer.commit().await?;
-    }
-    producer.flush().await;
-
-    measurements.print_total();
-    if plan.prints_metrics {
-        measurements.print_metrics(config.get("client.id").unwrap_or(CLIENT_ID));
     }
     Ok(())
 }

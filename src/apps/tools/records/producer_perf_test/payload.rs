@@ -78,7 +78,7 @@ impl Payload {
         })
     }
 
-    pub fn key(&mut self, number: u64) -> Option<String> {
+    pub fn next_key(&mut self, number: u64) -> Option<String> {
         let (number, count) = match self.keys {
             Keys::None => return None,
             Keys::InTurn(count) => (number, count),
@@ -87,7 +87,7 @@ impl Payload {
         Some((number % u64::from(count.get())).to_string())
     }
 
-    pub fn value(&mut self, number: u64) -> &[u8] {
+    pub fn next_value(&mut self, number: u64) -> &[u8] {
         match &self.kind {
             Kind::Values(values) => {
                 let index = next_random(&mut self.random) as usize % values.len().max(1);

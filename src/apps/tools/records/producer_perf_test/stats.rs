@@ -38,11 +38,9 @@ pub struct Measurements {
 
 impl Measurements {
     pub fn new(records: u64, warmup: u64, reporting_ms: u64) -> Self {
-        let all = Stats::new(records, reporting_ms);
-        let steady = (warmup > 0).then(|| Stats {
-            is_steady: true,
-            ..Stats::new(records - warmup, reporting_ms)
-        });
+        let all = Stats::new(Phase::AllReporting, records, reporting_ms);
+        let steady =
+            (warmup > 0).then(|| Stats::new(Phase::SteadyWaiting, records - warmup, reporting_ms));
 
         Self {
             start: OnceLock::new(),
@@ -64,13 +62,13 @@ impl Measurements {
 
     /// Notes the send time of a record. The first record after the warmup starts the steady-state
     /// statistics, which then print the progress lines.
-    pub fn sent(&self, bytes: usize, is_steady: bool) -> Sent {
+    pub fn note_send(&self, bytes: usize, is_steady: bool) -> Sent {
         let at_ms = self.now_ms();
         if is_steady && let Some(steady) = &self.steady {
             let mut steady = steady.lock();
-            if !steady.has_started {
-                steady.start(at_ms);
-                self.all.lock().is_silent = true;
+            if steady.phase == Phase::SteadyWaiting {
+                steady.start_steady_state(at_ms);
+                self.all.lock().phase = Phase::AllSilent;
             }
         }
 
@@ -178,6 +176,20 @@ struct Rates {
     average_latency_ms: f64,
 }
 
+/// Which records a [`Stats`] covers, and whether it prints the progress lines. The first record
+/// after the warmup advances both statistics to their second phase.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// All records, during the warmup or in a test without one.
+    AllReporting,
+    /// All records, while the steady-state statistics print the progress.
+    AllSilent,
+    /// The steady state, before its first record.
+    SteadyWaiting,
+    /// The steady state, from its first record on.
+    SteadyReporting,
+}
+
 /// Statistics of all records, or of those after the warmup.
 struct Stats {
     total: Sums,
@@ -187,16 +199,11 @@ struct Stats {
     latencies: Vec<u32>,
     records_per_sample: u64,
     reporting_ms: u64,
-    /// Whether these are the steady-state statistics.
-    is_steady: bool,
-    /// Whether the first record after the warmup was sent. Only used for the steady state.
-    has_started: bool,
-    /// Whether progress lines are suppressed, because the steady-state statistics print them.
-    is_silent: bool,
+    phase: Phase,
 }
 
 impl Stats {
-    fn new(records: u64, reporting_ms: u64) -> Self {
+    fn new(phase: Phase, records: u64, reporting_ms: u64) -> Self {
         Self {
             total: Sums::default(),
             window: Sums::default(),
@@ -206,14 +213,12 @@ impl Stats {
             // avoids a division by zero.
             records_per_sample: records / records.clamp(1, SAMPLES_MAX),
             reporting_ms,
-            is_steady: false,
-            has_started: false,
-            is_silent: false,
+            phase,
         }
     }
 
-    fn start(&mut self, now_ms: u64) {
-        self.has_started = true;
+    fn start_steady_state(&mut self, now_ms: u64) {
+        self.phase = Phase::SteadyReporting;
         self.total.start_ms = now_ms;
         self.window.start_ms = now_ms;
     }
@@ -233,18 +238,24 @@ impl Stats {
 
         // Another thread may have started the window after `now_ms` was read.
         if now_ms.saturating_sub(self.window.start_ms) >= self.reporting_ms {
-            let is_first_window = self.total.count == self.window.count;
-            if self.is_steady && is_first_window {
-                println!("In steady state.");
-            }
-            if !self.is_silent {
-                self.print_window(now_ms);
-            }
-            self.window = Sums {
-                start_ms: now_ms,
-                ..Sums::default()
-            };
+            self.end_window(now_ms);
         }
+    }
+
+    /// Prints the progress line, if these statistics report, and starts the next window.
+    fn end_window(&mut self, now_ms: u64) {
+        let is_first_window = self.total.count == self.window.count;
+        if self.phase == Phase::SteadyReporting && is_first_window {
+            println!("In steady state.");
+        }
+        if self.phase != Phase::AllSilent {
+            self.print_window(now_ms);
+        }
+
+        self.window = Sums {
+            start_ms: now_ms,
+            ..Sums::default()
+        };
     }
 
     fn print_window(&self, now_ms: u64) {
@@ -268,12 +279,16 @@ impl Stats {
             samples.get(index).copied().unwrap_or(0)
         };
 
+        let label = match self.phase {
+            Phase::AllReporting | Phase::AllSilent => "",
+            Phase::SteadyWaiting | Phase::SteadyReporting => " steady state",
+        };
         let rates = self.total.rates(now_ms);
         println!(
             "{}{} records sent, {:.6} records/sec ({:.2} MB/sec), {:.2} ms avg latency, {:.2} ms \
              max latency, {} ms 50th, {} ms 95th, {} ms 99th, {} ms 99.9th.",
             self.total.count,
-            if self.is_steady { " steady state" } else { "" },
+            label,
             rates.records_per_second,
             rates.mib_per_second,
             rates.average_latency_ms,
