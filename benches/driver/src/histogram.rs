@@ -52,15 +52,23 @@ impl Histogram {
         // The position of the wanted value among the sorted values, counted from 1.
         let rank = ((self.count as f64 * share).ceil() as u64).max(1);
 
-        let mut seen = 0;
-        let bucket = self.counts.iter().position(|count| {
-            seen += count;
-            seen >= rank
-        })?;
+        let bucket = self.bucket_at_rank(rank)?;
 
         // The upper end of the last bucket may exceed every recorded value.
         let percentile_ns = highest_of(bucket).min(self.max_ns);
         Some(percentile_ns as f64 / 1e6)
+    }
+
+    /// Returns the bucket of the `rank`-th smallest value, or `None` if there are fewer values.
+    fn bucket_at_rank(&self, rank: u64) -> Option<usize> {
+        let mut seen = 0;
+        for (bucket, count) in self.counts.iter().enumerate() {
+            seen += count;
+            if seen >= rank {
+                return Some(bucket);
+            }
+        }
+        None
     }
 }
 

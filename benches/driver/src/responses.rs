@@ -56,30 +56,7 @@ pub async fn run(options: Options) -> Result<()> {
     drop(latency_sender);
 
     let started_at = Instant::now();
-    let mut latencies = Histogram::default();
-    let mut sent = 0;
-    while sent < options.requests {
-        // The number of requests that should have been sent by now.
-        let due = match options.rate {
-            Some(rate) => (started_at.elapsed().as_secs_f64() * rate) as usize,
-            None => sent + connections,
-        };
-        let due = due.min(options.requests);
-        for number in sent..due {
-            let client = clients
-                .get(number % connections)
-                .context("no connections")?;
-            client.send(Instant::now())?;
-        }
-        sent = due;
-
-        match options.rate {
-            Some(_) => tokio::time::sleep(Duration::from_millis(1)).await,
-            None => gather(&mut latency_receiver, &mut latencies, sent).await?,
-        }
-    }
-    gather(&mut latency_receiver, &mut latencies, options.requests).await?;
-
+    let latencies = send_requests(&options, started_at, &clients, &mut latency_receiver).await?;
     let elapsed = started_at.elapsed();
 
     // Wait until the client tasks have ended, which closes their connections and ends the server.
@@ -89,6 +66,40 @@ pub async fn run(options: Options) -> Result<()> {
         .join()
         .map_err(|_| anyhow!("the server panicked"))??;
     Work::timed(latencies).print("floor-responses", elapsed, cpu, None)
+}
+
+/// Makes the clients send all requests in turn, and returns the latencies when all have responses.
+async fn send_requests(
+    options: &Options,
+    started_at: Instant,
+    clients: &[mpsc::UnboundedSender<Instant>],
+    latency_receiver: &mut mpsc::UnboundedReceiver<Result<Duration>>,
+) -> Result<Histogram> {
+    let mut latencies = Histogram::default();
+    let mut sent = 0;
+    while sent < options.requests {
+        // The number of requests that should have been sent by now.
+        let due_count = match options.rate {
+            Some(rate) => (started_at.elapsed().as_secs_f64() * rate) as usize,
+            None => sent + clients.len(),
+        };
+        let due_count = due_count.min(options.requests);
+        for number in sent..due_count {
+            let client = clients
+                .get(number % clients.len())
+                .context("no connections")?;
+            client.send(Instant::now())?;
+        }
+        sent = due_count;
+
+        match options.rate {
+            Some(_) => tokio::time::sleep(Duration::from_millis(1)).await,
+            None => gather(latency_receiver, &mut latencies, sent).await?,
+        }
+    }
+
+    gather(latency_receiver, &mut latencies, options.requests).await?;
+    Ok(latencies)
 }
 
 /// Records latencies until there are `count` in total.

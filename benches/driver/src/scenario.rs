@@ -251,18 +251,18 @@ async fn leave_and_return(options: &GroupOptions, groups: &[Group]) -> Result<()
         let member = group.members.get(leaver).context("no members")?;
 
         meter.pause(pause).await?;
-        let epoch = group.board.newest_epoch();
+        let epoch_before_leave = group.board.newest_epoch();
         let started_at = Instant::now();
         let (done, left) = oneshot::channel();
         member.commands.send(Command::Leave(done))?;
         left.await?;
-        drive_rebalance(group, options.members - 1, epoch, Some(leaver)).await;
+        drive_rebalance(group, options.members - 1, epoch_before_leave, Some(leaver)).await;
         latencies.record(started_at.elapsed());
 
         meter.pause(pause).await?;
-        let epoch = group.board.newest_epoch();
+        let epoch_before_return = group.board.newest_epoch();
         member.commands.send(Command::Join)?;
-        drive_rebalance(group, options.members, epoch, None).await;
+        drive_rebalance(group, options.members, epoch_before_return, None).await;
     }
 
     let work = Work {
@@ -274,29 +274,41 @@ async fn leave_and_return(options: &GroupOptions, groups: &[Group]) -> Result<()
     meter.end("rebalance", work)
 }
 
-/// Triggers heartbeats of members with an old epoch until `members` members are stable in an epoch
-/// after `epoch`. `absent` is the member that has left.
-async fn drive_rebalance(group: &Group, members: usize, epoch: i32, absent: Option<usize>) {
-    let board = &group.board;
-    let interval = REBALANCE_INTERVAL_PER_MEMBER * u32::try_from(members).unwrap_or(0);
+/// Triggers heartbeats until `member_count` members are stable in an epoch after `old_epoch`.
+/// `absent` is the member that has left.
+async fn drive_rebalance(
+    group: &Group,
+    member_count: usize,
+    old_epoch: i32,
+    absent: Option<usize>,
+) {
+    let interval = REBALANCE_INTERVAL_PER_MEMBER * u32::try_from(member_count).unwrap_or(0);
     let interval = interval.max(REBALANCE_INTERVAL_MIN);
 
     loop {
-        // Usually, only the members with an old epoch need a heartbeat. In two cases, the epochs do
-        // not show which members are behind, so all are triggered: no member has learned of the
-        // rebalance yet, or all have the new epoch while partitions are still unassigned.
-        let none_has_new_epoch = board.newest_epoch() <= epoch;
-        let trigger_all = none_has_new_epoch || board.members_at_newest() == members;
-        for (member_index, member) in group.members.iter().enumerate() {
-            let is_present = Some(member_index) != absent;
-            if is_present && (trigger_all || !board.is_current(member_index)) {
-                member.heartbeat_now.notify_one();
-            }
-        }
+        trigger_heartbeats(group, member_count, old_epoch, absent);
 
-        let stable = board.wait_until_stable(members, epoch);
+        let stable = group.board.wait_until_stable(member_count, old_epoch);
         if tokio::time::timeout(interval, stable).await.is_ok() {
             return;
+        }
+    }
+}
+
+/// Makes the members that may be behind in a rebalance send a heartbeat.
+///
+/// Usually, these are the members with an old epoch. In two cases, the epochs do
+/// not show which members are behind, so all are triggered: no member has learned of the
+/// rebalance yet, or all have the new epoch while partitions are still unassigned.
+fn trigger_heartbeats(group: &Group, member_count: usize, old_epoch: i32, absent: Option<usize>) {
+    let board = &group.board;
+    let none_has_new_epoch = board.newest_epoch() <= old_epoch;
+    let trigger_all = none_has_new_epoch || board.members_at_newest() == member_count;
+
+    for (member_index, member) in group.members.iter().enumerate() {
+        let is_present = Some(member_index) != absent;
+        if is_present && (trigger_all || !board.is_current(member_index)) {
+            member.heartbeat_now.notify_one();
         }
     }
 }

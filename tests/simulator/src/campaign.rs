@@ -82,6 +82,29 @@ struct Totals {
     examples: BTreeMap<String, u64>,
 }
 
+/// Hands out the consecutive seeds of a campaign to its jobs.
+struct SeedQueue<'a> {
+    campaign: &'a Campaign,
+    first_seed: u64,
+    started_at: Instant,
+    /// Number of calls of [`Self::claim`] so far.
+    claims: AtomicU64,
+    is_stopped: &'a AtomicBool,
+}
+
+impl SeedQueue<'_> {
+    /// Takes the next seed, unless a limit or a signal has stopped the campaign.
+    fn claim(&self) -> Option<u64> {
+        let index = self.claims.fetch_add(1, Relaxed);
+        let Campaign { minutes, seeds, .. } = self.campaign;
+
+        let has_time = minutes.is_none_or(|limit| self.started_at.elapsed().as_secs() / 60 < limit);
+        let has_seeds = seeds.is_none_or(|limit| index < limit);
+        let continues = has_time && has_seeds && !self.is_stopped.load(Relaxed);
+        continues.then_some(self.first_seed.wrapping_add(index))
+    }
+}
+
 impl Campaign {
     /// Runs seeds until a limit or a signal stops the campaign, and prints the results.
     pub fn run(&self) -> Result<ExitCode> {
@@ -99,11 +122,12 @@ impl Campaign {
 
         let totals = self.run_seeds(&is_stopped)?;
 
-        let has_all_actions = totals.print_actions();
+        totals.print_actions();
         totals.print_statements(self.unreached.as_deref())?;
         println!("{}", totals.summary());
 
-        let lacks_actions = !has_all_actions && totals.seeds >= SEEDS_FOR_ALL_ACTIONS;
+        let lacks_actions =
+            totals.seeds >= SEEDS_FOR_ALL_ACTIONS && !totals.missing_actions().is_empty();
         if totals.findings > 0 || lacks_actions {
             Ok(ExitCode::FAILURE)
         } else {
@@ -116,16 +140,12 @@ impl Campaign {
         let first_seed = self
             .from
             .unwrap_or_else(|| fastrand::u64(..RANDOM_SEED_BOUND));
-        let start = Instant::now();
-        let started_seeds = AtomicU64::new(0);
-        let next_seed = || {
-            let index = started_seeds.fetch_add(1, Relaxed);
-            let has_time = self
-                .minutes
-                .is_none_or(|minutes| start.elapsed().as_secs() / 60 < minutes);
-            let has_seeds = self.seeds.is_none_or(|seeds| index < seeds);
-            let continues = has_time && has_seeds && !is_stopped.load(Relaxed);
-            continues.then_some(first_seed.wrapping_add(index))
+        let queue = SeedQueue {
+            campaign: self,
+            first_seed,
+            started_at: Instant::now(),
+            claims: AtomicU64::new(0),
+            is_stopped,
         };
 
         let jobs = match self.jobs {
@@ -134,33 +154,54 @@ impl Campaign {
         };
         println!("running seeds from {first_seed}; `just simulate SEED` repeats one");
 
-        let mut totals = Totals::default();
-        thread::scope(|scope| {
+        let totals = thread::scope(|scope| {
             // The jobs own all senders, so the channel closes when the last job ends.
             let (sender, reports) = mpsc::channel();
             for (job, sender) in std::iter::repeat_n(sender, jobs.get()).enumerate() {
-                scope.spawn(move || {
-                    std::iter::from_fn(next_seed)
-                        .try_for_each(|seed| sender.send((seed, self.check(seed, job))))
-                });
+                let queue = &queue;
+                scope.spawn(move || self.run_job(job, queue, sender));
             }
 
-            let mut last_progress = start;
-            for (seed, report) in reports {
-                if let Some(finding) = &report.finding {
-                    println!("seed {seed}: {finding}");
-                    is_stopped.fetch_or(self.fail_fast, Relaxed);
-                }
-                totals.add(seed, report);
-
-                if last_progress.elapsed() >= PROGRESS_INTERVAL {
-                    println!("{}", totals.summary());
-                    last_progress = Instant::now();
-                }
-            }
+            self.collect_reports(reports, &queue)
         });
-
         Ok(totals)
+    }
+
+    /// Runs one seed after the other, and sends each with its report.
+    fn run_job(&self, job: usize, queue: &SeedQueue<'_>, reports: mpsc::Sender<(u64, Report)>) {
+        while let Some(seed) = queue.claim() {
+            let report = self.check(seed, job);
+            let sent = reports.send((seed, report));
+            if sent.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Adds up the reports until all jobs have ended. Prints findings and progress meanwhile.
+    fn collect_reports(
+        &self,
+        reports: mpsc::Receiver<(u64, Report)>,
+        queue: &SeedQueue<'_>,
+    ) -> Totals {
+        let mut totals = Totals::default();
+        let mut last_progress = queue.started_at;
+
+        for (seed, report) in reports {
+            if let Some(finding) = &report.finding {
+                println!("seed {seed}: {finding}");
+                if self.fail_fast {
+                    queue.is_stopped.store(true, Relaxed);
+                }
+            }
+            totals.add(seed, report);
+
+            if last_progress.elapsed() >= PROGRESS_INTERVAL {
+                println!("{}", totals.summary());
+                last_progress = Instant::now();
+            }
+        }
+        totals
     }
 
     /// Runs a seed once or twice. A run without a report is a finding, and so are different runs.
@@ -236,8 +277,18 @@ impl Totals {
         )
     }
 
-    /// Prints how often each action has completed, and returns whether all have.
-    fn print_actions(&self) -> bool {
+    /// Returns the names of the actions that have never completed.
+    fn missing_actions(&self) -> Vec<&'static str> {
+        [FAULTS, LOSSES, OPERATIONS, PROCEDURES]
+            .into_iter()
+            .flatten()
+            .map(|action| action.name)
+            .filter(|name| self.count(name) == 0)
+            .collect()
+    }
+
+    /// Prints how often each action has completed.
+    fn print_actions(&self) {
         let kinds = [
             ("faults", FAULTS),
             ("losses", LOSSES),
@@ -245,7 +296,6 @@ impl Totals {
             ("procedures", PROCEDURES),
         ];
 
-        let mut missing = Vec::new();
         for (kind, actions) in kinds {
             let mut counts = Vec::new();
             for action in actions {
@@ -253,17 +303,14 @@ impl Totals {
                 if let Some(seed) = self.examples.get(action.name) {
                     counts.push(format!("{} {count} (seed {seed})", action.name));
                 }
-                if count == 0 {
-                    missing.push(action.name);
-                }
             }
             println!("{kind}: {}", counts.join(", "));
         }
 
+        let missing = self.missing_actions();
         if !missing.is_empty() {
             println!("never completed: {}", missing.join(", "));
         }
-        missing.is_empty()
     }
 
     /// Prints the number of log statements that no seed has executed, and lists them in the file.

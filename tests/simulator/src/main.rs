@@ -99,14 +99,14 @@ fn parse_levels(text: &str) -> anyhow::Result<Targets> {
 
 /// Runs one seed, and ends the process.
 ///
-/// `core` is the number of the campaign's job or of the test, which selects a CPU core. It is
-/// `None` if a user repeats the seed.
-fn simulate(output: report::Output, until: Option<Duration>, core: Option<usize>) -> ! {
+/// `job` is the number of the campaign's job or of the parallel test, and also selects a CPU core.
+/// It is `None` if a user repeats the seed.
+fn simulate(output: report::Output, until: Option<Duration>, job: Option<usize>) -> ! {
     // A seed must not outlive its campaign.
-    if core.is_some() {
+    if job.is_some() {
         let _ = nix::sys::prctl::set_pdeathsig(nix::sys::signal::SIGKILL);
     }
-    c_library::stay_on_core(core);
+    c_library::stay_on_core(job);
 
     let seed = output.seed;
     report::start(output);

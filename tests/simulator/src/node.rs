@@ -214,11 +214,7 @@ impl Node {
         loop {
             interval.tick().await;
 
-            // The hold is dropped at once, so the node starts again in this iteration.
-            if self.take_restart_request() {
-                self.signals.borrow().is_ready.store(false, Relaxed);
-                drop(self.crash(Crash::Kill));
-            }
+            self.kill_if_restart_requested();
 
             if let Some(error) = self.error() {
                 self.handle_exit(&error);
@@ -232,13 +228,22 @@ impl Node {
         }
     }
 
-    /// Returns and clears the restart request of the latest process. It is set if a lack of disk
-    /// space or file descriptors has taken a log directory offline until the next start.
-    fn take_restart_request(&self) -> bool {
+    /// Kills the latest process if it has requested a restart, and clears the request. A process
+    /// does so if a lack of disk space or file descriptors has taken a log directory offline until
+    /// the next start.
+    fn kill_if_restart_requested(&self) {
         let Some(process) = self.process.get() else {
-            return false;
+            return;
         };
-        kernel::with(|kernel| std::mem::take(&mut kernel.processes[process].needs_restart))
+        let needs_restart =
+            kernel::with(|kernel| std::mem::take(&mut kernel.processes[process].needs_restart));
+
+        if needs_restart {
+            self.signals.borrow().is_ready.store(false, Relaxed);
+            // The hold is dropped at once, so the supervisor starts the node again in the same
+            // poll.
+            drop(self.crash(Crash::Kill));
+        }
     }
 
     /// Reacts to the error with which the process has exited. A node that was ready may exit only
@@ -249,9 +254,10 @@ impl Node {
             fail(format!("{} has exited: {error}", self.name));
         }
 
-        if !self.is_held()
-            && let Err(why) = Self::follow_advice(error)
-        {
+        if self.is_held() {
+            return;
+        }
+        if let Err(why) = Self::follow_advice(error) {
             info!("the operator has failed: {why:#}");
         }
     }

@@ -17,6 +17,7 @@ use std::fs::{self, File};
 use std::hint::black_box;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -206,12 +207,12 @@ pub fn consume(options: ConsumeOptions) -> Result<()> {
     let (listener, address) = options.config.listen(0)?;
     let frame = fetch_frame(i32::try_from(options.max_bytes)?)?;
 
-    let send = if options.config.tls {
+    let send_file = if options.config.tls {
         send_encrypted
     } else {
         send_all
     };
-    let serve = |stream| send(stream, &log.file, frame.len(), options.max_bytes);
+    let serve = |stream| send_file(stream, &log.file, frame.len(), options.max_bytes);
 
     let started_at = Instant::now();
     let mut cpu = Cpu::default();
@@ -527,6 +528,22 @@ impl<'a> Appender<'a> {
     /// Receives once, appends the requests that are now complete, and returns them. Returns `None`
     /// if the connection is closed.
     fn receive(&mut self, stream: &mut TcpStream) -> Result<Option<&[u8]>> {
+        let received_bytes = self.fill_buffer(stream)?;
+        if received_bytes == 0 {
+            return Ok(None);
+        }
+
+        let complete_frames = (self.received - self.appended) / self.frame_bytes;
+        let frames = self.appended..self.appended + complete_frames * self.frame_bytes;
+        self.appended = frames.end;
+
+        self.append(frames.clone())?;
+        Ok(Some(self.buffer.get(frames).unwrap_or_default()))
+    }
+
+    /// Reads once into the free part of the buffer. Returns the number of bytes, which is 0 if the
+    /// connection is closed.
+    fn fill_buffer(&mut self, stream: &mut TcpStream) -> Result<usize> {
         // The buffer is full and all its requests are appended, so it is reused from the start.
         if self.appended == self.buffer.len() {
             self.appended = 0;
@@ -535,20 +552,13 @@ impl<'a> Appender<'a> {
 
         let free = self.buffer.get_mut(self.received..).unwrap_or_default();
         let count = stream.read(free)?;
-        if count == 0 {
-            return Ok(None);
-        }
-
         self.received += count;
+        Ok(count)
+    }
 
-        let start = self.appended;
-        let complete_frames = (self.received - start) / self.frame_bytes;
-        self.appended += complete_frames * self.frame_bytes;
-
-        let frames = self
-            .buffer
-            .get_mut(start..self.appended)
-            .unwrap_or_default();
+    /// Writes the requests in this range of the buffer to the file, and prepares their responses.
+    fn append(&mut self, range: Range<usize>) -> Result<()> {
+        let frames = self.buffer.get_mut(range).unwrap_or_default();
         for frame in frames.chunks_exact_mut(self.frame_bytes) {
             let (head, body) = frame
                 .split_at_mut_checked(FRAME_HEAD_BYTES)
@@ -567,7 +577,7 @@ impl<'a> Appender<'a> {
             self.responses.extend_from_slice(correlation_id);
             self.responses.extend_from_slice(&[0; 4]);
         }
-        Ok(Some(frames))
+        Ok(())
     }
 
     /// Acknowledges the requests appended since the last call.

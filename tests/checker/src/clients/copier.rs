@@ -32,6 +32,14 @@ struct Batch {
     sources: Vec<Value>,
 }
 
+/// How a transaction has ended for its copier.
+enum TxnEnd {
+    Committed,
+    Aborted,
+    /// The transaction may still be open, so only a new incarnation can continue.
+    Abandoned,
+}
+
 /// A consume-transform-produce worker with its own transactional id.
 pub struct Copier {
     shared: Shared,
@@ -69,19 +77,12 @@ impl Copier {
 
     /// Copies records until the run is over, as a series of incarnations.
     pub async fn copy(mut self) -> Result<()> {
-        while !self.shared.is_over() {
-            let Some(mut position) = self.start_incarnation().await else {
+        while !self.shared.poll_stop() {
+            let Some(position) = self.start_incarnation().await else {
                 continue;
             };
             self.run_zombie().await?;
-
-            while !self.shared.is_over() && !self.shared.one_in(60) {
-                let Some(next) = self.transaction(position).await? else {
-                    break;
-                };
-                position = next;
-                sleep(self.shared.pause()).await;
-            }
+            self.run_incarnation(position).await?;
         }
 
         // Ends the open transaction and reads the final committed offset.
@@ -155,31 +156,56 @@ impl Copier {
             .await
     }
 
-    /// Copies some records in one transaction and returns the next position, or `None` if only a
-    /// new incarnation can continue.
-    async fn transaction(&mut self, position: i64) -> Result<Option<i64>> {
+    /// Copies the input from `position` on, until the incarnation abandons a transaction, ends at
+    /// random, or the run is over.
+    async fn run_incarnation(&mut self, mut position: i64) -> Result<()> {
+        while !self.shared.poll_stop() && !self.shared.one_in(60) {
+            let Fetched {
+                records,
+                next_offset,
+            } = self.read_input(position).await?;
+
+            if records.is_empty() {
+                position = next_offset;
+            } else {
+                match self.run_transaction(records, next_offset).await? {
+                    TxnEnd::Committed => position = next_offset,
+                    // The next transaction copies the same records again.
+                    TxnEnd::Aborted => {}
+                    TxnEnd::Abandoned => break,
+                }
+            }
+            sleep(self.shared.pause()).await;
+        }
+        Ok(())
+    }
+
+    /// Reads the records for one transaction. There are none if the poll fails.
+    async fn read_input(&mut self, position: i64) -> Result<Fetched> {
         let polled = self
             .reader
             .poll(self.input, Isolation::Committed, position)
             .await?;
-        let Some(Fetched {
-            mut records,
-            mut next_offset,
-        }) = polled
-        else {
-            return Ok(Some(position));
-        };
+        let mut fetched = polled.unwrap_or(Fetched {
+            records: Vec::new(),
+            next_offset: position,
+        });
 
         // If there are too many records, the next transaction starts at the first one that is left
         // out.
-        if let Some((offset, _)) = records.get(RECORDS_PER_TXN_MAX) {
-            next_offset = *offset;
-            records.truncate(RECORDS_PER_TXN_MAX);
+        if let Some(&(offset, _)) = fetched.records.get(RECORDS_PER_TXN_MAX) {
+            fetched.next_offset = offset;
+            fetched.records.truncate(RECORDS_PER_TXN_MAX);
         }
-        if records.is_empty() {
-            return Ok(Some(next_offset));
-        }
+        Ok(fetched)
+    }
 
+    /// Writes copies of the records and commits `next_offset` for the input, in one transaction.
+    async fn run_transaction(
+        &mut self,
+        records: Vec<(i64, Value)>,
+        next_offset: i64,
+    ) -> Result<TxnEnd> {
         let txn = self.shared.number();
         for (partition, batch) in self.distribute(records) {
             let outcome = self
@@ -187,11 +213,15 @@ impl Copier {
                 .send(Some(txn), partition, batch.values, batch.sources)
                 .await?;
             if outcome != Outcome::Ok {
-                return Ok(None);
+                return Ok(TxnEnd::Abandoned);
             }
         }
-        if self.shared.one_in(4) && self.copy_output(txn).await? != Outcome::Ok {
-            return Ok(None);
+
+        if self.shared.one_in(4) {
+            let outcome = self.copy_output(txn).await?;
+            if outcome != Outcome::Ok {
+                return Ok(TxnEnd::Abandoned);
+            }
         }
 
         let outcome = self
@@ -199,19 +229,20 @@ impl Copier {
             .commit_offset(txn, self.input, next_offset)
             .await;
         if outcome != Outcome::Ok {
-            return Ok(None);
+            return Ok(TxnEnd::Abandoned);
         }
 
         // Leave the transaction open, so that the next incarnation has to abort it.
         if self.shared.one_in(30) {
-            return Ok(None);
+            return Ok(TxnEnd::Abandoned);
         }
 
         let commit = !self.shared.one_in(5);
-        if self.producer.end(txn, commit).await != Outcome::Ok {
-            return Ok(None);
-        }
-        Ok(Some(if commit { next_offset } else { position }))
+        Ok(match self.producer.end(txn, commit).await {
+            Outcome::Ok if commit => TxnEnd::Committed,
+            Outcome::Ok => TxnEnd::Aborted,
+            Outcome::Failed | Outcome::Unknown => TxnEnd::Abandoned,
+        })
     }
 
     /// Creates a copy of each record, for a random output partition.

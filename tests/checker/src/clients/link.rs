@@ -45,7 +45,7 @@ const READ_ONLY_APIS: [i16; 5] = [
 ];
 
 pub const NONE: i16 = 0;
-/// Also stands for a missing response, and for a response without the requested entry.
+/// Also stands for a response without the requested entry.
 pub const UNKNOWN_SERVER_ERROR: i16 = ResponseError::UnknownServerError.code();
 const DUPLICATE_SEQUENCE_NUMBER: i16 = ResponseError::DuplicateSequenceNumber.code();
 
@@ -125,11 +125,70 @@ impl Resend {
 }
 
 /// Why an attempt has no response.
-#[derive(PartialEq, Eq)]
 enum NoResponse {
     NotSent,
     /// The request may have arrived.
     Lost,
+}
+
+/// What one attempt shows about its request.
+#[derive(Clone, Copy)]
+enum Verdict {
+    /// The response is a success or a permanent error.
+    Final,
+    /// The request was not sent, or has a retriable error.
+    NoEffect,
+    /// The error of the response leaves the outcome open.
+    Indefinite,
+    /// The request may have arrived, but has no response.
+    Lost,
+}
+
+/// The result of sending a request once.
+struct Attempt<R> {
+    verdict: Verdict,
+    response: Option<R>,
+    /// Error code of the response.
+    error: Option<i16>,
+    leader_epoch: i32,
+}
+
+impl<R> Attempt<R> {
+    fn without_response(reason: NoResponse, leader_epoch: i32) -> Self {
+        let verdict = match reason {
+            NoResponse::NotSent => Verdict::NoEffect,
+            NoResponse::Lost => Verdict::Lost,
+        };
+        Self {
+            verdict,
+            response: None,
+            error: None,
+            leader_epoch,
+        }
+    }
+
+    /// Returns whether the leader or coordinator may have changed.
+    fn has_stale_route(&self) -> bool {
+        self.error.is_none_or(|error| STALE_ROUTE.contains(&error))
+    }
+
+    fn is_unknown(&self) -> bool {
+        matches!(self.verdict, Verdict::Indefinite | Verdict::Lost)
+    }
+
+    /// Returns whether another attempt may follow this one.
+    ///
+    /// Unlike a lost response, the first indefinite error is followed by one more attempt even with
+    /// `Resend::Forbidden`.
+    fn permits_retry(&self, resend: Resend, follows_unknown_attempt: bool) -> bool {
+        match self.verdict {
+            Verdict::Final => false,
+            Verdict::Lost => resend == Resend::Allowed,
+            Verdict::NoEffect | Verdict::Indefinite => {
+                resend == Resend::Allowed || !follows_unknown_attempt
+            }
+        }
+    }
 }
 
 /// Result of a request, including its retries.
@@ -139,8 +198,8 @@ pub struct CallResult<R> {
     pub has_unknown_attempt: bool,
     /// The last response, even if it contains an error.
     pub response: Option<R>,
-    /// Error code of the last response.
-    pub error: i16,
+    /// Error code of the last attempt, or `None` if it had no response.
+    pub error: Option<i16>,
     /// Epoch of the leader that responded; -1 if the request was not sent to a partition leader.
     pub leader_epoch: i32,
 }
@@ -197,51 +256,59 @@ impl Link {
         let mut has_unknown_attempt = false;
 
         loop {
-            let route = self.route(to).await;
-            let leader_epoch = route.as_ref().map_or(-1, |route| route.leader_epoch);
-            let attempt = match route {
-                Some(route) => {
-                    let request = build_request(leader_epoch);
-                    self.send_once(&route.address, version, &request).await
-                }
-                None => Err(NoResponse::NotSent),
-            };
-
-            let error = match &attempt {
-                Ok(response) => {
-                    let error = error_of(response);
-                    self.shared.count_error(Q::KEY, error);
-                    error
-                }
-                Err(reason) => {
-                    has_unknown_attempt |= *reason == NoResponse::Lost;
-                    UNKNOWN_SERVER_ERROR
-                }
-            };
-            if attempt.is_err() || STALE_ROUTE.contains(&error) {
+            let attempt = self.attempt(to, version, &build_request, error_of).await;
+            if attempt.has_stale_route() {
                 self.invalidate_route(to);
             }
 
-            // An indefinite error of this attempt is not counted yet. Unlike a lost response, it is
-            // followed by one more attempt even with `Resend::Forbidden`.
-            let must_not_resend = has_unknown_attempt && resend == Resend::Forbidden;
-            let is_last_attempt = Instant::now() >= deadline || must_not_resend;
+            let may_retry = attempt.permits_retry(resend, has_unknown_attempt);
+            has_unknown_attempt |= attempt.is_unknown();
 
-            let is_indefinite = attempt.is_ok() && self.is_indefinite(error);
-            has_unknown_attempt |= is_indefinite;
-
-            let is_retriable = attempt.is_err() || is_indefinite || RETRIABLE.contains(&error);
-            if !is_retriable || is_last_attempt {
+            let has_time = Instant::now() < deadline;
+            if !(may_retry && has_time) {
                 return CallResult {
-                    outcome: outcome(error, has_unknown_attempt),
-                    response: attempt.ok(),
+                    outcome: outcome(attempt.error, has_unknown_attempt),
                     has_unknown_attempt,
-                    error,
-                    leader_epoch,
+                    response: attempt.response,
+                    error: attempt.error,
+                    leader_epoch: attempt.leader_epoch,
                 };
             }
 
             sleep(self.shared.pause().clamp(BACKOFF_MIN, BACKOFF_MAX)).await;
+        }
+    }
+
+    /// Looks up the destination, sends the request once, and counts the error of its response.
+    async fn attempt<Q: Request>(
+        &mut self,
+        to: &Destination,
+        version: i16,
+        build_request: impl Fn(i32) -> Q,
+        error_of: fn(&Q::Response) -> i16,
+    ) -> Attempt<Q::Response> {
+        let Some(Route {
+            address,
+            leader_epoch,
+        }) = self.route(to).await
+        else {
+            let leader_epoch = -1;
+            return Attempt::without_response(NoResponse::NotSent, leader_epoch);
+        };
+
+        let request = build_request(leader_epoch);
+        let response = match self.send_once(&address, version, &request).await {
+            Ok(response) => response,
+            Err(reason) => return Attempt::without_response(reason, leader_epoch),
+        };
+
+        let error = error_of(&response);
+        self.shared.count_error(Q::KEY, error);
+        Attempt {
+            verdict: self.verdict(error),
+            response: Some(response),
+            error: Some(error),
+            leader_epoch,
         }
     }
 
@@ -254,10 +321,18 @@ impl Link {
             .clamp(now + RESPONSE_TIMEOUT, now + RETRY_TIME_MAX)
     }
 
-    fn is_indefinite(&self, error: i16) -> bool {
+    /// Classifies the error code of a response.
+    fn verdict(&self, error: i16) -> Verdict {
         let is_coordinator_error =
             self.shared.is_cluster() && INDEFINITE_IN_CLUSTER.contains(&error);
-        is_coordinator_error || INDEFINITE.contains(&error)
+
+        if is_coordinator_error || INDEFINITE.contains(&error) {
+            Verdict::Indefinite
+        } else if RETRIABLE.contains(&error) {
+            Verdict::NoEffect
+        } else {
+            Verdict::Final
+        }
     }
 
     fn invalidate_route(&mut self, to: &Destination) {
@@ -293,12 +368,16 @@ impl Link {
             .ok()?;
         let leader = routes::leader(&self.shared, partition, &response)?;
 
-        // The final reads refuse a leader whose epoch is outdated, because it may lack the newest
-        // records.
-        let is_usable = self
+        // While the workers run, any leader may be used. Afterwards, a leader is refused if any
+        // worker has seen a newer epoch. It may lack the newest records, and a final read from it
+        // would make them appear lost.
+        let newest_epoch = self
             .shared
-            .observe_leader_epoch(partition, leader.leader_epoch);
-        is_usable.then_some(leader)
+            .record_leader_epoch(partition, leader.leader_epoch);
+        if leader.leader_epoch < newest_epoch && self.shared.poll_stop() {
+            return None;
+        }
+        Some(leader)
     }
 
     async fn find_coordinator(&mut self, address: &str, to: &Destination) -> Option<Route> {
@@ -330,7 +409,11 @@ impl Link {
         let Ok(Ok(response)) = result else {
             return Err(NoResponse::Lost);
         };
-        if !READ_ONLY_APIS.contains(&Q::KEY) && self.drops_response().await {
+
+        // For the broker, a discarded response is the same as one that the network has lost.
+        let is_discarded = !READ_ONLY_APIS.contains(&Q::KEY) && self.shared.one_in(DROP_ONE_IN);
+        if is_discarded {
+            self.delay_after_discard().await;
             return Err(NoResponse::Lost);
         }
 
@@ -348,16 +431,13 @@ impl Link {
         }
     }
 
-    /// Discards some responses, so that the request is sent again, at once or after a delay in
-    /// which the broker may have been killed and restarted. For the broker, this is the same as a
-    /// response lost by the network.
-    async fn drops_response(&self) -> bool {
-        let is_lost = self.shared.one_in(DROP_ONE_IN);
-        if is_lost && self.shared.one_in(2) {
+    /// Delays half of the retries after a discarded response, so that the broker may be killed and
+    /// restarted meanwhile.
+    async fn delay_after_discard(&self) {
+        if self.shared.one_in(2) {
             let delay_ms = self.shared.random_below(DROP_DELAY_MAX_MS);
             sleep(Duration::from_millis(delay_ms)).await;
         }
-        is_lost
     }
 }
 
@@ -368,10 +448,10 @@ pub fn is_temporary(error: i16) -> bool {
 
 /// Returns the outcome of a request from the error of its last attempt. A rejection does not show
 /// that the request failed if another attempt may have taken effect.
-fn outcome(error: i16, has_unknown_attempt: bool) -> Outcome {
+fn outcome(error: Option<i16>, has_unknown_attempt: bool) -> Outcome {
     match error {
         // A duplicate sequence number shows that an earlier attempt has written the batch.
-        NONE | DUPLICATE_SEQUENCE_NUMBER => Outcome::Ok,
+        Some(NONE | DUPLICATE_SEQUENCE_NUMBER) => Outcome::Ok,
         _ if has_unknown_attempt => Outcome::Unknown,
         _ => Outcome::Failed,
     }

@@ -25,7 +25,7 @@ pub async fn poll(shared: Shared) -> Result<()> {
     let mut offsets = Offsets::new(&shared);
     let mut offset = 0;
 
-    while !shared.is_over() {
+    while !shared.poll_stop() {
         let partition = shared.random_partition();
 
         // This worker commits offsets only for the output partitions, because the copiers commit

@@ -75,10 +75,11 @@ impl Offsets {
             .min(Instant::now() + STABLE_WAIT);
 
         while Instant::now() < deadline {
-            if let FetchedOffset::Stable(offset) = self.fetch(partition).await?
-                && self.confirm().await
-            {
-                return Some(offset);
+            if let FetchedOffset::Stable(offset) = self.fetch(partition).await? {
+                let is_confirmed = self.confirm().await;
+                if is_confirmed {
+                    return Some(offset);
+                }
             }
             sleep(self.shared.pause()).await;
         }
@@ -128,8 +129,8 @@ impl Offsets {
         Some(FetchedOffset::Stable(offset))
     }
 
-    /// Returns whether the reads since the last call came from the active coordinator. Only then
-    /// are they added to the history.
+    /// Commits the witness offset, and returns whether the reads since the last call came from the
+    /// active coordinator. Only then are they added to the history.
     pub async fn confirm(&mut self) -> bool {
         // A single node cannot be replaced, and `fetch` has already added its reads.
         if !self.shared.is_cluster() {

@@ -41,6 +41,30 @@ const ACKS_LEADER: i16 = 1;
 const ADD_PARTITIONS_TO_TXN_VERSION: i16 = 3;
 const ADD_OFFSETS_TO_TXN_VERSION: i16 = 3;
 
+const INIT_PRODUCER_ID_VERSIONS: Versions = Versions {
+    before_890: 4,
+    since_890: 5,
+};
+const PRODUCE_VERSIONS: Versions = Versions {
+    before_890: 11,
+    since_890: 12,
+};
+const TXN_OFFSET_COMMIT_VERSIONS: Versions = Versions {
+    before_890: 3,
+    since_890: 5,
+};
+const END_TXN_VERSIONS: Versions = Versions {
+    before_890: 4,
+    since_890: 5,
+};
+
+/// The version of a request in each [`TxnProtocol`].
+#[derive(Clone, Copy)]
+struct Versions {
+    before_890: i16,
+    since_890: i16,
+}
+
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum TxnProtocol {
     Before890,
@@ -122,7 +146,7 @@ impl Producer {
             .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS)
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1);
-        let version = self.version(4, 5);
+        let version = self.version(INIT_PRODUCER_ID_VERSIONS);
 
         let called = self.shared.tick();
         let result = self
@@ -173,7 +197,10 @@ impl Producer {
         sources: Vec<Value>,
     ) -> Result<Outcome> {
         let called = self.shared.tick();
-        let may_produce = txn.is_none() || self.add_partition(partition).await;
+        let may_produce = match txn {
+            Some(_) => self.add_partition(partition).await,
+            None => true,
+        };
         let (outcome, offset) = if may_produce {
             self.produce(partition, &values).await?
         } else {
@@ -206,7 +233,7 @@ impl Producer {
     ) -> Result<(Outcome, Option<i64>)> {
         let request = self.produce_request(partition, values)?;
         let leader = Destination::Leader(partition);
-        let version = self.version(11, 12);
+        let version = self.version(PRODUCE_VERSIONS);
         let resend = Resend::allowed_if(self.chooses_to_retry());
 
         let result = self
@@ -361,7 +388,7 @@ impl Producer {
             .with_generation_id(-1)
             .with_topics(vec![topic]);
 
-        let version = self.version(3, 5);
+        let version = self.version(TXN_OFFSET_COMMIT_VERSIONS);
         let resend = Resend::allowed_if(self.may_repeat());
         let result = self
             .link
@@ -383,7 +410,7 @@ impl Producer {
             .with_producer_id(ProducerId(self.producer_id))
             .with_producer_epoch(self.epoch)
             .with_committed(commit);
-        let version = self.version(4, 5);
+        let version = self.version(END_TXN_VERSIONS);
         let resend = Resend::allowed_if(self.chooses_to_retry() && self.may_repeat());
 
         let called = self.shared.tick();
@@ -451,10 +478,10 @@ impl Producer {
     }
 
     /// Selects the request version for this producer's protocol.
-    fn version(&self, before_890: i16, since_890: i16) -> i16 {
+    fn version(&self, versions: Versions) -> i16 {
         match self.protocol {
-            TxnProtocol::Before890 => before_890,
-            TxnProtocol::Since890 => since_890,
+            TxnProtocol::Before890 => versions.before_890,
+            TxnProtocol::Since890 => versions.since_890,
         }
     }
 }

@@ -62,7 +62,7 @@ impl Reader {
     /// Follows all partitions, and sometimes restarts one from its beginning.
     pub async fn watch(mut self, isolation: Isolation) -> Result<()> {
         let mut positions: BTreeMap<Partition, i64> = BTreeMap::new();
-        while !self.shared.is_over() {
+        while !self.shared.poll_stop() {
             let partition = self.shared.random_partition();
             let position = positions.entry(partition).or_default();
             if self.shared.one_in(50) {
@@ -208,8 +208,9 @@ impl Reader {
             )
             .await;
         let Some(response) = result.success() else {
-            self.check_fetch_error(partition, from, result.error)
-                .await?;
+            if let Some(error) = result.error {
+                self.handle_fetch_error(partition, from, error).await?;
+            }
             return Ok(None);
         };
         let Some(data) = fetched_partition(response) else {
@@ -236,13 +237,13 @@ impl Reader {
 
     /// Fails unless the error of a Fetch request is expected in this run. Backs off at a damaged
     /// batch.
-    async fn check_fetch_error(&self, partition: Partition, from: i64, error: i16) -> Result<()> {
+    async fn handle_fetch_error(&self, partition: Partition, from: i64, error: i16) -> Result<()> {
         if error == CORRUPT_MESSAGE && self.shared.expects_damage() {
             sleep(BACKOFF).await;
             return Ok(());
         }
 
-        // The only negative code is UNKNOWN_SERVER_ERROR, which also stands for a missing response.
+        // The only negative code is UNKNOWN_SERVER_ERROR, which is temporary.
         // After OFFSET_OUT_OF_RANGE, the judge decides from the history whether records were lost.
         if error > 0 && error != OFFSET_OUT_OF_RANGE && !is_temporary(error) {
             bail!("Fetch of partition {partition} from {from}: error {error}");

@@ -33,7 +33,7 @@ struct Reassignment {
 /// Reassigns one partition after another until the run is over.
 pub async fn reassign(shared: Shared) -> Result<()> {
     let mut link = Link::new(shared.clone());
-    while !shared.is_over() {
+    while !shared.poll_stop() {
         random_pause(&shared).await;
         let Some(reassignment) = choose(&shared, &mut link).await else {
             continue;

@@ -65,20 +65,58 @@ pub fn encode(sender: Sender, first_sequence: i32, values: &[Value], now_ms: i64
     Ok(batch.freeze())
 }
 
-/// Returns the records from offset `from` on that are visible at this isolation level.
+/// Tracks the aborted transactions of a Fetch response while its records are read in order.
 ///
 /// As in Kafka's consumer, a producer's records are aborted from the first offset of an entry in
 /// the response's list of aborted transactions up to the producer's next abort marker.
+struct AbortedTxns {
+    /// First offset and producer id of the transactions that begin later, with the earliest at the
+    /// end.
+    upcoming: Vec<(i64, i64)>,
+    /// The producers that are in an aborted transaction at the current record.
+    producer_ids: BTreeSet<i64>,
+}
+
+impl AbortedTxns {
+    fn new(data: &PartitionData) -> Self {
+        let mut upcoming: Vec<(i64, i64)> = data
+            .aborted_transactions
+            .iter()
+            .flatten()
+            .map(|txn| (txn.first_offset, txn.producer_id.0))
+            .collect();
+        upcoming.sort_unstable_by(|first, second| second.cmp(first));
+
+        Self {
+            upcoming,
+            producer_ids: BTreeSet::new(),
+        }
+    }
+
+    /// Makes this record the current one.
+    fn advance_to(&mut self, record: &Record) {
+        while let Some(&(first_offset, producer_id)) = self.upcoming.last()
+            && first_offset <= record.offset
+        {
+            self.upcoming.pop();
+            self.producer_ids.insert(producer_id);
+        }
+
+        let is_abort_marker = record.control && record.key.as_deref() == Some(&ABORT_MARKER_KEY);
+        if is_abort_marker {
+            self.producer_ids.remove(&record.producer_id);
+        }
+    }
+
+    /// Returns whether the current record belongs to an aborted transaction.
+    fn contains(&self, record: &Record) -> bool {
+        record.transactional && self.producer_ids.contains(&record.producer_id)
+    }
+}
+
+/// Returns the records from offset `from` on that are visible at this isolation level.
 pub fn decode(data: &PartitionData, isolation: Isolation, from: i64) -> Result<Fetched> {
-    let mut aborted_txns: Vec<(i64, i64)> = data
-        .aborted_transactions
-        .iter()
-        .flatten()
-        .map(|txn| (txn.first_offset, txn.producer_id.0))
-        .collect();
-    aborted_txns.sort_unstable();
-    let mut aborted_txns = aborted_txns.into_iter().peekable();
-    let mut aborted_producers = BTreeSet::new();
+    let mut aborted = AbortedTxns::new(data);
 
     let mut bytes = complete_batches(data.records.clone().unwrap_or_default());
     let batches = RecordBatchDecoder::decode_all(&mut bytes)?;
@@ -86,24 +124,11 @@ pub fn decode(data: &PartitionData, isolation: Isolation, from: i64) -> Result<F
     let mut records = Vec::new();
     let mut next_offset = from;
     for record in batches.into_iter().flat_map(|batch| batch.records) {
-        while let Some((_, producer_id)) =
-            aborted_txns.next_if(|(first_offset, _)| *first_offset <= record.offset)
-        {
-            aborted_producers.insert(producer_id);
-        }
+        aborted.advance_to(&record);
         next_offset = next_offset.max(record.offset + 1);
 
-        if record.control {
-            if record.key.as_deref() == Some(&ABORT_MARKER_KEY) {
-                aborted_producers.remove(&record.producer_id);
-            }
-            continue;
-        }
-
-        let is_hidden = isolation == Isolation::Committed
-            && record.transactional
-            && aborted_producers.contains(&record.producer_id);
-        if is_hidden || record.offset < from {
+        let is_hidden = isolation == Isolation::Committed && aborted.contains(&record);
+        if record.control || is_hidden || record.offset < from {
             continue;
         }
 

@@ -240,10 +240,14 @@ async fn call_until_ok<Q: Request + Clone>(
             return Ok(());
         }
 
-        // `is_over` also looks for the stop file, which moves the final deadline earlier.
-        let is_out_of_time = || shared.is_over() && Instant::now() >= shared.final_deadline();
-        if !is_temporary(result.error) || is_out_of_time() {
-            bail!("error {}", result.error);
+        let error = result.error.unwrap_or(UNKNOWN_SERVER_ERROR);
+        if !is_temporary(error) {
+            bail!("error {error}");
+        }
+
+        let has_stopped = shared.poll_stop();
+        if has_stopped && Instant::now() >= shared.final_deadline() {
+            bail!("error {error}");
         }
     }
 }

@@ -110,17 +110,13 @@ impl Shared {
         self.0.pause
     }
 
-    /// Records a leader epoch and returns whether its leader may be used.
-    ///
-    /// While the workers run, any leader may be used, even an outdated one. Once the run is over, a
-    /// leader is refused if any worker has seen a newer epoch. A replaced leader may lack the
-    /// newest records, and a final read from it would make them appear lost.
-    pub fn observe_leader_epoch(&self, partition: Partition, leader_epoch: i32) -> bool {
+    /// Records a leader epoch, and returns the newest one that any worker has seen for the
+    /// partition.
+    pub fn record_leader_epoch(&self, partition: Partition, leader_epoch: i32) -> i32 {
         let mut epochs = self.0.epochs.borrow_mut();
         let newest = epochs.entry(partition).or_insert(leader_epoch);
         *newest = leader_epoch.max(*newest);
-
-        leader_epoch == *newest || !self.is_over()
+        *newest
     }
 
     pub fn count_error(&self, api_key: i16, error: i16) {
@@ -130,8 +126,9 @@ impl Shared {
         }
     }
 
-    /// Returns whether the time is up; workers then start nothing new.
-    pub fn is_over(&self) -> bool {
+    /// Looks for the stop file, which ends the time of the workers and so moves the final deadline
+    /// earlier. Returns whether that time is up; workers then start nothing new.
+    pub fn poll_stop(&self) -> bool {
         let now = Instant::now();
         if now < self.0.stop_at.get() && self.stop_file_exists() {
             self.0.stop_at.set(now);

@@ -171,35 +171,44 @@ fn end_offsets_only_rise(index: &Index, findings: &mut Findings) {
     for (partition, mut ends) in by_partition {
         let mut lower_bounds = high_watermarks(index, partition);
         lower_bounds.extend(&ends);
-        lower_bounds.sort_by_key(|bound| bound.operation.done);
-        let mut lower_bounds = lower_bounds.into_iter().peekable();
-
-        // The requests are visited in the order of their starts. For each of them,
-        // `largest_by_epoch` first takes in the offsets that were reported before the request
-        // began.
         ends.sort_by_key(|end| end.operation.called);
-        let mut largest_by_epoch: BTreeMap<i32, i64> = BTreeMap::new();
-        for end in ends {
-            let called = end.operation.called;
-            while let Some(bound) = lower_bounds.next_if(|bound| bound.operation.done < called) {
-                let largest = largest_by_epoch
-                    .entry(bound.leader_epoch)
-                    .or_insert(bound.offset);
-                *largest = bound.offset.max(*largest);
-            }
 
-            let up_to_epoch = largest_by_epoch.range(..=end.leader_epoch);
-            let before = up_to_epoch.map(|(_, offset)| *offset).max();
+        for (end, before) in ends.iter().zip(largest_bounds_before(&ends, lower_bounds)) {
             if before.is_some_and(|before| before > end.offset) {
                 let text = format!(
                     "partition {partition}: it ends at {} in epoch {}, but {before:?} was \
-                     reported earlier",
+     reported earlier",
                     end.offset, end.leader_epoch
                 );
                 findings.add(Rule::WatermarkBack, text);
             }
         }
     }
+}
+
+/// Returns for each of `ends` the largest bound that was reported before its request began, in the
+/// same or an earlier leader epoch. `ends` must be in the order of their starts.
+fn largest_bounds_before(ends: &[EndOffset], mut bounds: Vec<EndOffset>) -> Vec<Option<i64>> {
+    bounds.sort_by_key(|bound| bound.operation.done);
+    let mut bounds = bounds.into_iter().peekable();
+
+    // Each request first takes in the bounds that were reported before it began, which also precede
+    // all later requests.
+    let mut largest_by_epoch: BTreeMap<i32, i64> = BTreeMap::new();
+    let mut result = Vec::with_capacity(ends.len());
+    for end in ends {
+        let called = end.operation.called;
+        while let Some(bound) = bounds.next_if(|bound| bound.operation.done < called) {
+            let largest = largest_by_epoch
+                .entry(bound.leader_epoch)
+                .or_insert(bound.offset);
+            *largest = bound.offset.max(*largest);
+        }
+
+        let up_to_epoch = largest_by_epoch.range(..=end.leader_epoch);
+        result.push(up_to_epoch.map(|(_, offset)| *offset).max());
+    }
+    result
 }
 
 /// Returns the high watermarks of the polls of a partition that have a leader epoch.

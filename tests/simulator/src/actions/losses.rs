@@ -30,7 +30,11 @@ use crate::node::{Hold, Node, path};
 /// start them in any order.
 async fn take_down(cluster: &Cluster, node: &'static Node) -> Hold<'static> {
     let stops_all = cluster.is_disturbed.get() && fastrand::bool();
-    let others = cluster.nodes_where(|other| stops_all && other.is_broker && other.id != node.id);
+    let others = if stops_all {
+        cluster.nodes_where(|other| other.is_broker && other.id != node.id)
+    } else {
+        Vec::new()
+    };
     let stop_others = join_all(others.into_iter().map(async |other| {
         wait_up_to(5).await;
         other.stop().await
@@ -119,8 +123,15 @@ fn sync(node: &Node) {
 /// Cuts the power of a broker, at its file calls or at once.
 pub async fn power_loss(cluster: &Cluster) -> Result<()> {
     let node = cluster.victim(|node| node.is_broker)?;
+    let fails_at_once = fastrand::bool();
+    let has_crashed = if fails_at_once {
+        false
+    } else {
+        crash_repeatedly(node, Crash::PowerLoss).await
+    };
+
     // The power also fails at once if the broker has reached no crash point in time.
-    if fastrand::bool() || !crash_repeatedly(node, Crash::PowerLoss).await {
+    if !has_crashed {
         let _down = node.crash(Crash::PowerLoss);
         wait_up_to(DURATION_MAX_S).await;
     }
@@ -168,6 +179,36 @@ pub async fn damaged_files(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Damage to a file of a node that is down.
+enum FileDamage {
+    FlippedBit,
+    ZeroedSector,
+    RandomSector,
+    /// The sector gets the content of a random sector of the same file.
+    MisdirectedSector,
+    Truncation,
+}
+
+impl FileDamage {
+    /// Damages the byte at `position`, its sector, or the rest of the file.
+    fn apply(self, bytes: &mut Vec<u8>, position: usize) {
+        let sector_start = position / SECTOR_BYTES * SECTOR_BYTES;
+        let sector = sector_start..(sector_start + SECTOR_BYTES).min(bytes.len());
+
+        match self {
+            Self::FlippedBit => bytes[position] ^= 1 << fastrand::u8(..8),
+            Self::ZeroedSector => bytes[sector].fill(0),
+            Self::RandomSector => fastrand::fill(&mut bytes[sector]),
+            Self::MisdirectedSector => {
+                let last_sector = (bytes.len() - sector.len()) / SECTOR_BYTES;
+                let source = SECTOR_BYTES * fastrand::usize(..=last_sector);
+                bytes.copy_within(source..source + sector.len(), sector.start);
+            }
+            Self::Truncation => bytes.truncate(position),
+        }
+    }
+}
+
 /// Damages a file at a random position before the zeros at its end.
 fn damage_file(path: &str) -> Result<()> {
     let mut bytes = fs::read(path)?;
@@ -178,29 +219,15 @@ fn damage_file(path: &str) -> Result<()> {
     };
 
     let position = fastrand::usize(..=last_nonzero);
-    let sector_start = position / SECTOR_BYTES * SECTOR_BYTES;
-    let sector = sector_start..(sector_start + SECTOR_BYTES).min(bytes.len());
-    let damage = any([
-        "flipped bit",
-        "zeroed sector",
-        "random sector",
-        "misdirected sector",
-        "truncation",
+    let (damage, name) = any([
+        (FileDamage::FlippedBit, "flipped bit"),
+        (FileDamage::ZeroedSector, "zeroed sector"),
+        (FileDamage::RandomSector, "random sector"),
+        (FileDamage::MisdirectedSector, "misdirected sector"),
+        (FileDamage::Truncation, "truncation"),
     ])?;
-    info!("{damage} at byte {position} of {} in {path}", bytes.len());
-
-    match damage {
-        "flipped bit" => bytes[position] ^= 1 << fastrand::u8(..8),
-        "zeroed sector" => bytes[sector].fill(0),
-        "random sector" => fastrand::fill(&mut bytes[sector]),
-        "misdirected sector" => {
-            // The sector gets the content of a random sector of the same file.
-            let last_sector = (bytes.len() - sector.len()) / SECTOR_BYTES;
-            let source = SECTOR_BYTES * fastrand::usize(..=last_sector);
-            bytes.copy_within(source..source + sector.len(), sector.start);
-        }
-        _ => bytes.truncate(position),
-    }
+    info!("{name} at byte {position} of {} in {path}", bytes.len());
+    damage.apply(&mut bytes, position);
 
     fs::write(path, bytes)?;
     fs::File::open(path)?.set_modified(modified)?;
@@ -236,22 +263,36 @@ pub async fn failing_segments(cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Damage to a segment of a running broker.
+enum SegmentDamage {
+    ZeroedSector,
+    /// Reads of the sector fail with EIO.
+    BadSector,
+    Removal,
+}
+
 /// Damages one whole sector of a segment, or removes the segment.
 fn damage_segment(path: &str) -> Result<()> {
     let sector_bytes = SECTOR_BYTES as u64;
     let sectors = fs::metadata(path)?.len() / sector_bytes;
     let position = sector_bytes * any(0..sectors)?;
-    let damage = any(["zeroed sector", "bad sector", "removal"])?;
-    info!("{damage} at byte {position} in {path}");
+    let (damage, name) = any([
+        (SegmentDamage::ZeroedSector, "zeroed sector"),
+        (SegmentDamage::BadSector, "bad sector"),
+        (SegmentDamage::Removal, "removal"),
+    ])?;
+    info!("{name} at byte {position} in {path}");
 
     match damage {
-        "zeroed sector" => {
+        SegmentDamage::ZeroedSector => {
             let mut file = fs::File::options().write(true).open(path)?;
             file.seek(SeekFrom::Start(position))?;
             file.write_all(&[0; SECTOR_BYTES])?;
         }
-        "bad sector" => kernel::with(|kernel| kernel.break_sector(path, position as usize))?,
-        _ => fs::remove_file(path)?,
+        SegmentDamage::BadSector => {
+            kernel::with(|kernel| kernel.break_sector(path, position as usize))?
+        }
+        SegmentDamage::Removal => fs::remove_file(path)?,
     }
     Ok(())
 }

@@ -280,21 +280,23 @@ pub async fn change_features(cluster: &Cluster) -> Result<()> {
     let mut levels: BTreeMap<_, _> = features
         .supported
         .into_iter()
-        .map(|(name, levels)| (name, *levels.end()))
+        .map(|(name, supported)| (name, *supported.end()))
         .collect();
-    levels.retain(|name, level| {
-        // Upgrading `kraft.version` makes a static quorum dynamic for the rest of the run, so it is
-        // done less often.
-        let is_wanted = name != "kraft.version" || one_in(3);
-        is_wanted && features.finalized.get(name) != Some(level)
-    });
 
-    let mut change = FeatureChange::Upgrade;
-    if levels.is_empty() {
+    // Upgrading `kraft.version` makes a static quorum dynamic for the rest of the run, so it is
+    // done less often.
+    if levels.contains_key("kraft.version") && !one_in(3) {
+        levels.remove("kraft.version");
+    }
+    levels.retain(|name, level| features.finalized.get(name) != Some(level));
+
+    let change = if levels.is_empty() {
         ensure!(!cluster.has_loss.get(), "the cluster needs ELR");
         levels.insert("eligible.leader.replicas.version".to_owned(), 0);
-        change = FeatureChange::SafeDowngrade;
-    }
+        FeatureChange::SafeDowngrade
+    } else {
+        FeatureChange::Upgrade
+    };
 
     info!("setting {levels:?}");
     let dry_run = false;

@@ -83,7 +83,7 @@ pub async fn outage(cluster: &'static Cluster) -> Result<()> {
 /// Waits until TCP has retransmitted all packets that earlier faults have dropped, so that the next
 /// fault is the only one.
 async fn settle() {
-    while kernel::with(|kernel| kernel.now < kernel.network.last_drop + RETRANSMISSION_MAX) {
+    while kernel::with(|kernel| kernel.now < kernel.network.last_fault + RETRANSMISSION_MAX) {
         sleep(RETRY_INTERVAL).await;
     }
     sleep(2 * RETRY_INTERVAL).await;
@@ -161,11 +161,16 @@ pub async fn failover(cluster: &'static Cluster) -> Result<()> {
 pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
     let node = any(cluster.nodes_where(|node| is_dispensable(cluster, node)))?;
     let process = node.process().context("the node is down")?;
-    // Without a full volume, the node lacks file descriptors instead.
-    let full_volume = (!one_in(4)).then_some(*any(&node.volumes)?);
+    let lacks_descriptors = one_in(4);
+    let volume = *any(&node.volumes)?;
+    let resource = if lacks_descriptors {
+        Resource::Descriptors(process)
+    } else {
+        Resource::DiskSpace(volume)
+    };
 
     info!("exhausting {}", node.name);
-    set_exhausted(process, full_volume, Resource::Exhausted);
+    resource.set_exhausted(true);
     wait_up_to(DURATION_MAX_S).await;
 
     must("write without a node", async || {
@@ -177,31 +182,32 @@ pub async fn exhaustion(cluster: &'static Cluster) -> Result<()> {
     })
     .await;
 
-    set_exhausted(process, full_volume, Resource::Available);
+    resource.set_exhausted(false);
     Ok(())
 }
 
-/// The state of the disk space or the file descriptors of a node.
-#[derive(PartialEq, Eq)]
+/// A resource that a node can run out of.
+#[derive(Clone, Copy)]
 enum Resource {
-    Exhausted,
-    Available,
+    DiskSpace(VolumeId),
+    Descriptors(ProcessId),
 }
 
-/// Exhausts or restores the space on `volume`, or without a volume the file descriptors of
-/// `process`.
-fn set_exhausted(process: ProcessId, volume: Option<VolumeId>, resource: Resource) {
-    let is_exhausted = resource == Resource::Exhausted;
-    let Some(volume) = volume else {
-        kernel::with(|kernel| kernel.processes[process].is_out_of_descriptors = is_exhausted);
-        return;
-    };
-
-    let faults = Faults {
-        limit_bytes: is_exhausted.then_some(0),
-        ..Faults::default()
-    };
-    set_faults(volume, faults);
+impl Resource {
+    fn set_exhausted(self, is_exhausted: bool) {
+        match self {
+            Self::DiskSpace(volume) => {
+                let faults = Faults {
+                    limit_bytes: is_exhausted.then_some(0),
+                    ..Faults::default()
+                };
+                set_faults(volume, faults);
+            }
+            Self::Descriptors(process) => kernel::with(|kernel| {
+                kernel.processes[process].is_out_of_descriptors = is_exhausted;
+            }),
+        }
+    }
 }
 
 /// Some brokers refuse connections for less than a session timeout. No partition may fall below its
@@ -354,8 +360,8 @@ pub async fn replace_controllers(cluster: &'static Cluster) -> Result<()> {
         new.format(&cluster.plan, &[])?;
 
         with_faults(cluster, async {
-            must("add a voter", async || set_voter(new, true).await).await;
-            must("remove a voter", async || set_voter(old, false).await).await;
+            must("add a voter", async || add_voter(new).await).await;
+            must("remove a voter", async || remove_voter(old).await).await;
         })
         .await;
         recovery::await_recovery(cluster).await;
@@ -363,7 +369,7 @@ pub async fn replace_controllers(cluster: &'static Cluster) -> Result<()> {
         // The removal counts as done as soon as a leader no longer lists the voter. That leader may
         // have failed before it committed the change, so the removal is repeated in the recovered
         // cluster.
-        must("remove a voter", async || set_voter(old, false).await).await;
+        must("remove a voter", async || remove_voter(old).await).await;
         if !old.is_broker {
             cluster.retire(old).await;
         }
@@ -371,37 +377,51 @@ pub async fn replace_controllers(cluster: &'static Cluster) -> Result<()> {
     Ok(())
 }
 
-/// Adds a node to the voters or removes it, unless it already has that role.
-async fn set_voter(node: &Node, is_voter: bool) -> Result<()> {
+/// Makes an observer a voter, unless it already is one.
+async fn add_voter(node: &Node) -> Result<()> {
     let client = connect().await?;
     let quorum = client.describe_quorum().await?;
 
-    match quorum.voters.iter().find(|voter| voter.id == node.id) {
-        None if is_voter => {
-            let observer = quorum
-                .observers
-                .iter()
-                .find(|observer| observer.id == node.id)
-                .context("it is no observer")?;
-            let address = Address {
-                host: node.name.clone(),
-                port: CONTROLLER_PORT,
-            };
-            let endpoint = Endpoint {
-                listener: CONTROLLER_LISTENER.to_owned(),
-                address,
-            };
-            client
-                .add_voter(node.id, observer.directory, &[endpoint])
-                .await?;
-        }
-        Some(voter) if !is_voter => client.remove_voter(node.id, voter.directory).await?,
-        _ => {}
+    let is_voter = quorum.voters.iter().any(|voter| voter.id == node.id);
+    if !is_voter {
+        let observer = quorum
+            .observers
+            .iter()
+            .find(|observer| observer.id == node.id)
+            .context("it is no observer")?;
+        let address = Address {
+            host: node.name.clone(),
+            port: CONTROLLER_PORT,
+        };
+        let endpoint = Endpoint {
+            listener: CONTROLLER_LISTENER.to_owned(),
+            address,
+        };
+        client
+            .add_voter(node.id, observer.directory, &[endpoint])
+            .await?;
     }
 
+    set_is_voter(node, true);
+    Ok(())
+}
+
+/// Removes a node from the voters, if it still is one.
+async fn remove_voter(node: &Node) -> Result<()> {
+    let client = connect().await?;
+    let quorum = client.describe_quorum().await?;
+
+    if let Some(voter) = quorum.voters.iter().find(|voter| voter.id == node.id) {
+        client.remove_voter(node.id, voter.directory).await?;
+    }
+
+    set_is_voter(node, false);
+    Ok(())
+}
+
+fn set_is_voter(node: &Node, is_voter: bool) {
     info!(is_voter, "changed the role of {}", node.name);
     node.is_voter.set(is_voter);
-    Ok(())
 }
 
 /// Adds a broker, and lets the balancer move replicas to it during faults.

@@ -150,8 +150,8 @@ replace! {
         block(Wait::Epoll(epoll), timeout);
 
         let ready = with(|kernel| kernel.take_ready(epoll, limit as usize))?;
-        for (index, registration) in ready.iter().enumerate() {
-            let event = epoll_event { events: registration.interest, u64: registration.token };
+        for (index, readiness) in ready.iter().enumerate() {
+            let event = epoll_event { events: readiness.events, u64: readiness.token };
             events.add(index).write(event);
         }
         Ok(ready.len() as i32)

@@ -52,22 +52,28 @@ pub async fn watch(cluster: &Cluster) {
             continue;
         }
 
-        let mut starts = Starts::new();
-        for node in cluster.brokers() {
-            for &id in &node.log_dirs {
-                if let Err(finding) = kernel::with(|kernel| check_volume(&kernel.volumes[id])) {
-                    fail(finding);
-                }
-                for (partition, start) in kernel::with(|kernel| log_starts(&kernel.volumes[id])) {
-                    starts.insert((node.id, partition), start);
-                }
-            }
-        }
-
-        starts.retain(|(_, partition), _| is_lossless_stream(cluster, partition));
+        let starts = inspect_brokers(cluster);
         check_deletions(&previous, &starts);
         previous = starts;
     }
+}
+
+/// Checks each log directory of each broker, and returns the log starts of the lossless streams.
+fn inspect_brokers(cluster: &Cluster) -> Starts {
+    let mut starts = Starts::new();
+    for node in cluster.brokers() {
+        for &id in &node.log_dirs {
+            if let Err(finding) = kernel::with(|kernel| check_volume(&kernel.volumes[id])) {
+                fail(finding);
+            }
+            for (partition, start) in kernel::with(|kernel| log_starts(&kernel.volumes[id])) {
+                starts.insert((node.id, partition), start);
+            }
+        }
+    }
+
+    starts.retain(|(_, partition), _| is_lossless_stream(cluster, partition));
+    starts
 }
 
 /// Returns whether a partition belongs to a stream that must keep its acknowledged records.
@@ -150,6 +156,32 @@ fn first_batch(volume: &Volume, log: &Inode) -> Option<BatchHeader> {
         .find_map(|(_, id)| batch_at(&volume.inode(*id).file, 0))
 }
 
+/// The part of a log that a file in the log directory declares as synced.
+struct Promise {
+    file_name: &'static str,
+    /// All batches before this offset are synced.
+    offset: i64,
+    /// Whether the indexes of the segments that end before the offset are synced too.
+    covers_indexes: bool,
+}
+
+impl Promise {
+    /// The marker of a clean shutdown promises that the whole log is synced.
+    const WHOLE_LOG: Self = Self {
+        file_name: CLEAN_SHUTDOWN,
+        offset: i64::MAX,
+        covers_indexes: true,
+    };
+
+    fn of_checkpoint(file_name: &'static str, offset: i64) -> Self {
+        Self {
+            file_name,
+            offset,
+            covers_indexes: file_name == RECOVERY_POINTS,
+        }
+    }
+}
+
 /// Checks that each log is synced up to its recovery point and its cleaner offset.
 fn check_volume(volume: &Volume) -> Result<()> {
     let has_clean_shutdown = entry(volume, CLEAN_SHUTDOWN).is_some();
@@ -160,17 +192,15 @@ fn check_volume(volume: &Volume) -> Result<()> {
                 continue;
             };
 
-            // The marker of a clean shutdown promises that the whole log is synced.
-            let (promise, offset) = if has_clean_shutdown {
-                (CLEAN_SHUTDOWN, i64::MAX)
+            let promise = if has_clean_shutdown {
+                Promise::WHOLE_LOG
             } else {
-                (checkpoint, offset)
+                Promise::of_checkpoint(checkpoint, offset)
             };
-            let covers_indexes = promise != CLEANER_OFFSETS;
-            check_log(volume, log, offset, covers_indexes).with_context(|| {
+            check_log(volume, log, &promise).with_context(|| {
                 format!(
-                    "{promise} of {} covers {partition} up to offset {offset}",
-                    volume.name
+                    "{} of {} covers {partition} up to offset {}",
+                    promise.file_name, volume.name, promise.offset
                 )
             })?;
         }
@@ -178,9 +208,10 @@ fn check_volume(volume: &Volume) -> Result<()> {
     Ok(())
 }
 
-/// All batches before `offset` must be synced. With `covers_indexes`, so must the indexes of the
-/// segments that end before it.
-fn check_log(volume: &Volume, log: &Inode, offset: i64, covers_indexes: bool) -> Result<()> {
+/// Checks that the files of a log are synced as far as promised.
+fn check_log(volume: &Volume, log: &Inode, promise: &Promise) -> Result<()> {
+    let offset = promise.offset;
+
     // Recovery starts with the segment that contains the offset. Base offsets in file names have a
     // fixed width, so they can be compared as text.
     let first_recovered = log
@@ -200,7 +231,7 @@ fn check_log(volume: &Volume, log: &Inode, offset: i64, covers_indexes: bool) ->
                 let batch = batch_at(file, position).filter(|batch| batch.base_offset < offset);
                 ensure!(batch.is_none(), "{name} has the unsynced {batch:?}");
             }
-            Some((base, "index" | "timeindex" | "txnindex")) if covers_indexes => {
+            Some((base, "index" | "timeindex" | "txnindex")) if promise.covers_indexes => {
                 let is_recovered = first_recovered.is_none_or(|first| base >= first);
                 ensure!(is_recovered, "{name} is not synced");
             }

@@ -14,7 +14,7 @@ use std::sync::mpsc;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use futures::future::join_all;
-use ottla_client::producer::Record;
+use ottla_client::producer::{Record, TopicWriter};
 use ottla_client::{Client, NewTopic, Producer, ProducerSettings};
 use ottla_client_operations::balancer::{Directive, read_directives};
 use ottla_client_operations::health::{Health, State};
@@ -59,7 +59,7 @@ pub async fn await_recovery(cluster: &Cluster) {
         let health = Health::of(&state);
         ensure!(passes(&health), "the health check reports {health:?}");
 
-        check_quorum(cluster, &client).await
+        check_metadata_and_update_voters(cluster, &client).await
     })
     .await;
 
@@ -72,7 +72,7 @@ fn passes(health: &Health) -> bool {
 }
 
 /// Checks that each node has all committed metadata, and updates [`Node::is_voter`].
-async fn check_quorum(cluster: &Cluster, client: &Client) -> Result<()> {
+async fn check_metadata_and_update_voters(cluster: &Cluster, client: &Client) -> Result<()> {
     let quorum = client.describe_quorum().await?;
 
     for node in cluster.nodes() {
@@ -322,29 +322,32 @@ pub async fn write_to_all_partitions(transactional_id: Option<&str>) -> Result<(
     .await?;
     let writer = producer.topic(PROBE_TOPIC).await?;
 
-    let is_transactional = transactional_id.is_some();
-    let rounds = if is_transactional { 2 } else { 1 };
-    for _ in 0..rounds {
-        if is_transactional {
+    if transactional_id.is_some() {
+        for _ in 0..2 {
             producer.begin()?;
-        }
-
-        for partition in client.topic(PROBE_TOPIC).await?.partitions {
-            let record = Record {
-                partition: Some(partition.index),
-                ..Record::default()
-            };
-            writer.send(record, ()).await;
-        }
-        producer.flush().await;
-
-        if is_transactional {
+            send_probes(&client, &writer).await?;
+            producer.flush().await;
             producer.commit().await?;
         }
+    } else {
+        send_probes(&client, &writer).await?;
+        producer.flush().await;
     }
 
     match errors.try_recv() {
         Ok(error) => Err(anyhow!(error).context("failed to write")),
         Err(_) => Ok(()),
     }
+}
+
+/// Sends an empty record to each partition of the probe topic.
+async fn send_probes(client: &Client, writer: &TopicWriter<()>) -> Result<()> {
+    for partition in client.topic(PROBE_TOPIC).await?.partitions {
+        let record = Record {
+            partition: Some(partition.index),
+            ..Record::default()
+        };
+        writer.send(record, ()).await;
+    }
+    Ok(())
 }

@@ -119,21 +119,30 @@ impl Connection {
             self.interface.poll(now, &mut link, &mut self.sockets);
         }
 
-        // smoltcp does not report why a socket has closed, so the transition determines the error.
-        match (old_state, self.socket().state()) {
-            // The socket was already closed, or completes an orderly close.
-            (State::Closed | State::LastAck | State::TimeWait, _) => {}
-            (_, State::Closed) if !has_packet => self.error = Some(Errno::ETIMEDOUT),
-            (State::SynSent, State::Closed) => self.error = Some(Errno::ECONNREFUSED),
-            (_, State::Closed) => self.error = Some(Errno::ECONNRESET),
-            // As in Linux without keepalives, an open connection may be idle for any time.
-            (_, State::Established | State::CloseWait) => self.socket().set_timeout(None),
-            _ => {}
-        }
+        self.handle_transition(old_state, has_packet);
 
         let next_poll = self.interface.poll_at(now, &self.sockets);
         let next_poll = next_poll.map(|at| Duration::from_micros(at.total_micros().unsigned_abs()));
         (link.sent, next_poll)
+    }
+
+    /// Sets the error or the timeout of the socket after a poll, which may have changed its state.
+    ///
+    /// smoltcp does not report why a socket has closed, so the transition determines the error.
+    fn handle_transition(&mut self, old_state: State, has_packet: bool) {
+        // The socket was already closed, or completes an orderly close.
+        if matches!(old_state, State::Closed | State::LastAck | State::TimeWait) {
+            return;
+        }
+
+        match self.socket().state() {
+            State::Closed if !has_packet => self.error = Some(Errno::ETIMEDOUT),
+            State::Closed if old_state == State::SynSent => self.error = Some(Errno::ECONNREFUSED),
+            State::Closed => self.error = Some(Errno::ECONNRESET),
+            // As in Linux without keepalives, an open connection may be idle for any time.
+            State::Established | State::CloseWait => self.socket().set_timeout(None),
+            _ => {}
+        }
     }
 
     /// Returns the epoll events that are ready.

@@ -46,6 +46,14 @@ pub struct Registration {
     pub token: u64,
 }
 
+/// The events of a registered descriptor that are ready.
+pub struct Readiness {
+    epoll: Fd,
+    /// The mask of epoll events, which is not empty.
+    pub events: u32,
+    pub token: u64,
+}
+
 struct Descriptor {
     process: ProcessId,
     object: Object,
@@ -154,18 +162,21 @@ impl Kernel {
 
     /// Reports a change of a descriptor to its epoll instance.
     pub fn notify(&mut self, fd: Fd) {
-        if let Some(ready) = self.ready(fd)
-            && let Ok(Object::Epoll(changed)) = self.object(ready.epoll)
-            && !changed.contains(&fd)
-        {
+        let Some(Readiness { epoll, .. }) = self.readiness(fd) else {
+            return;
+        };
+        let Ok(Object::Epoll(changed)) = self.object(epoll) else {
+            return;
+        };
+
+        if !changed.contains(&fd) {
             changed.push(fd);
-            self.wake(Wait::Epoll(ready.epoll), 1);
+            self.wake(Wait::Epoll(epoll), 1);
         }
     }
 
-    /// Returns the registration of a descriptor with only the events that are ready, if there are
-    /// any.
-    fn ready(&self, fd: Fd) -> Option<Registration> {
+    /// Returns the events that epoll reports for a descriptor, if there are any.
+    fn readiness(&self, fd: Fd) -> Option<Readiness> {
         let descriptor = self.descriptors.open.get(&fd)?;
         let registration = descriptor.registration?;
         let events = match &descriptor.object {
@@ -177,21 +188,25 @@ impl Kernel {
 
         // epoll reports errors and hangups even without an interest in them.
         let reported = registration.interest | (EPOLLERR | EPOLLHUP) as u32;
-        let interest = events as u32 & reported;
-        (interest != 0).then_some(Registration {
-            interest,
-            ..registration
+        let events = events as u32 & reported;
+        (events != 0).then_some(Readiness {
+            epoll: registration.epoll,
+            events,
+            token: registration.token,
         })
     }
 
     /// Removes up to `limit` changes from an epoll instance, and returns those that still have
     /// ready events.
-    pub fn take_ready(&mut self, epoll: Fd, limit: usize) -> Result<Vec<Registration>> {
+    pub fn take_ready(&mut self, epoll: Fd, limit: usize) -> Result<Vec<Readiness>> {
         let Object::Epoll(changed) = self.object(epoll)? else {
             return Err(Errno::EINVAL);
         };
 
         let taken: Vec<Fd> = changed.drain(..limit.min(changed.len())).collect();
-        Ok(taken.into_iter().filter_map(|fd| self.ready(fd)).collect())
+        Ok(taken
+            .into_iter()
+            .filter_map(|fd| self.readiness(fd))
+            .collect())
     }
 }

@@ -130,7 +130,10 @@ fn volume_name(volume: VolumeId) -> String {
 /// point.
 fn crash_if_due(call: FileCall, location: &Location<'_>) {
     let crash = with(|kernel| {
-        if kernel.is_crash_point(call, location) {
+        // The n-th occurrence of a pair of calls is a crash point with a probability of 1 / (4 n).
+        let occurrences = kernel.count_call_pair(call, location);
+        let is_crash_point = kernel.random.u32(..4 * occurrences) == 0;
+        if is_crash_point {
             kernel.caller().pending_crash
         } else {
             None
@@ -175,19 +178,19 @@ impl Kernel {
         self.up_to(usual_max + self.volumes[volume].faults.delay_max)
     }
 
-    /// Decides at random whether a pending crash occurs at this call.
+    /// Counts the pair of `signature`s of the thread's previous call and this one, and returns how
+    /// often it has occurred.
     ///
-    /// Nearly all calls are appends, so a uniform choice would hardly ever interrupt a rare step,
-    /// such as the renames at the end of a compaction. The kernel therefore counts each pair of
-    /// `signature`s of a thread's previous call and its current one. The n-th occurrence of a pair
-    /// is a crash point with a probability of 1 / (4 n).
-    fn is_crash_point(&mut self, call: FileCall, location: &Location<'_>) -> bool {
+    /// Nearly all calls are appends, so a uniform choice of crash points would hardly ever
+    /// interrupt a rare step, such as the renames at the end of a compaction. With these counts,
+    /// crashes prefer rare pairs.
+    fn count_call_pair(&mut self, call: FileCall, location: &Location<'_>) -> u32 {
         let current = signature(call, location);
         let previous = std::mem::replace(&mut self.thread().last_file_call, current);
 
         let count = self.file_calls.entry((previous, current)).or_default();
         *count += 1;
-        self.random.u32(..4 * *count) == 0
+        *count
     }
 
     /// Locates an absolute path, or one that is relative to a descriptor.
@@ -294,7 +297,9 @@ impl Kernel {
         self.check_descriptor_limit()?;
 
         // With O_EXCL, `create` fails for an existing file.
-        if flags & O_CREAT != 0 && (flags & O_EXCL != 0 || self.find(location).is_err()) {
+        let may_create = flags & O_CREAT != 0;
+        let is_exclusive = flags & O_EXCL != 0;
+        if may_create && (is_exclusive || self.find(location).is_err()) {
             let is_directory = false;
             self.create(location, is_directory)?;
         }

@@ -54,7 +54,7 @@ pub struct Network {
     pub names: BTreeMap<String, Ipv4Addr>,
     pub rules: Vec<Rule>,
     /// The time at which a rule last applied to a packet, which it may have dropped or delayed.
-    pub last_drop: Duration,
+    pub last_fault: Duration,
 
     powered_off: BTreeSet<Ipv4Addr>,
     listeners: BTreeMap<SocketAddrV4, Fd>,
@@ -302,15 +302,7 @@ impl Kernel {
         let owner = connection.owner;
         let state = connection.socket().state();
 
-        // Timer events are never cancelled. A new one is needed only if it is the earliest.
-        // It is at least one tick away, so that a timer that is due at once cannot stop the clock.
-        connection.timer.take_if(|timer| *timer <= now);
-        if let Some(next_poll) = next_poll.map(|at| at.max(now + TICK))
-            && connection.timer.is_none_or(|timer| next_poll < timer)
-        {
-            connection.timer = Some(next_poll);
-            self.add_event(next_poll, Event::TcpTimer(endpoints));
-        }
+        self.update_timer(endpoints, next_poll);
 
         for packet in sent {
             self.transmit(endpoints, packet);
@@ -324,6 +316,26 @@ impl Kernel {
             }
             (Owner::Listener, State::Established | State::CloseWait) => self.enqueue(endpoints),
             _ => {}
+        }
+    }
+
+    /// Forgets the timer of a connection if it has expired, and schedules the next poll.
+    fn update_timer(&mut self, endpoints: Endpoints, next_poll: Option<Duration>) {
+        let now = self.now;
+        let Ok(connection) = self.connection(endpoints) else {
+            return;
+        };
+        connection.timer.take_if(|timer| *timer <= now);
+
+        // The poll is at least one tick away, so that a timer that is due at once cannot stop the
+        // clock.
+        let Some(next_poll) = next_poll else { return };
+        let at = next_poll.max(now + TICK);
+
+        // Timer events are never cancelled. A new one is needed only if it is the earliest.
+        if connection.timer.is_none_or(|timer| at < timer) {
+            connection.timer = Some(at);
+            self.add_event(at, Event::TcpTimer(endpoints));
         }
     }
 
@@ -346,16 +358,10 @@ impl Kernel {
     fn transmit(&mut self, sender: Endpoints, packet: Vec<u8>) {
         self.trace.write(&packet);
 
-        let mut arrival = self.now + self.up_to(self.hardware.latency_max);
-        for effect in self.network.effects(sender.local, sender.remote) {
-            self.network.last_drop = self.now;
-            match effect {
-                Effect::Drop { percent } if self.random.u8(..100) < percent => return,
-                Effect::Delay(max) => arrival += self.up_to(max),
-                // The packet has escaped the drop, or `deliver` rejects it when it arrives.
-                Effect::Drop { .. } | Effect::Reject => {}
-            }
-        }
+        let Some(travel_time) = self.choose_travel_time(sender) else {
+            return;
+        };
+        let mut arrival = self.now + travel_time;
 
         // The packets of a connection never overtake each other.
         if let Ok(connection) = self.connection(sender) {
@@ -368,5 +374,25 @@ impl Kernel {
             remote: sender.local,
         };
         self.add_event(arrival, Event::Packet(receiver, packet));
+    }
+
+    /// Applies the rules to a packet. Returns its time on the network, or `None` if it is dropped.
+    fn choose_travel_time(&mut self, sender: Endpoints) -> Option<Duration> {
+        let mut travel_time = self.up_to(self.hardware.latency_max);
+        for effect in self.network.effects(sender.local, sender.remote) {
+            self.network.last_fault = self.now;
+            match effect {
+                Effect::Drop { percent } => {
+                    let is_dropped = self.random.u8(..100) < percent;
+                    if is_dropped {
+                        return None;
+                    }
+                }
+                Effect::Delay(max) => travel_time += self.up_to(max),
+                // `deliver` rejects the packet when it arrives.
+                Effect::Reject => {}
+            }
+        }
+        Some(travel_time)
     }
 }

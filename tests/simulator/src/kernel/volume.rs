@@ -249,7 +249,21 @@ impl Volume {
     /// A selected change also commits all earlier changes of the same entries. For example, a file
     /// is created as `a` and renamed to `b`. If only the rename were committed, a later commit of
     /// the creation would bring `a` back.
-    fn commit(&mut self, mut is_selected: impl FnMut(usize, &Change) -> bool) {
+    fn commit(&mut self, is_selected: impl FnMut(usize, &Change) -> bool) {
+        let committed = self.take_from_journal(is_selected);
+        for ((directory, name), inode) in committed {
+            self.update(directory, |directory| {
+                set_entry(&mut directory.synced_entries, &name, inode)
+            });
+        }
+    }
+
+    /// Removes the changes that [`Self::commit`] covers from the journal, and returns the resulting
+    /// value of each of their entries.
+    fn take_from_journal(
+        &mut self,
+        mut is_selected: impl FnMut(usize, &Change) -> bool,
+    ) -> BTreeMap<Entry, Option<InodeId>> {
         // The journal is read from the newest change, so each entry keeps its last committed value.
         let mut committed: BTreeMap<Entry, Option<InodeId>> = BTreeMap::new();
         let journal = std::mem::take(&mut self.journal);
@@ -266,13 +280,9 @@ impl Volume {
                 self.journal.push(change);
             }
         }
-        self.journal.reverse();
 
-        for ((directory, name), inode) in committed {
-            self.update(directory, |directory| {
-                set_entry(&mut directory.synced_entries, &name, inode)
-            });
-        }
+        self.journal.reverse();
+        committed
     }
 
     /// Drops a random part of the unsynced changes. No process may use the volume afterwards
@@ -281,13 +291,11 @@ impl Volume {
         // Either the oldest changes survive, or any selection of them.
         let kept_changes = random.usize(..=self.journal.len());
         let is_ordered = self.has_ordered_journal || random.bool();
-        self.commit(|index, _| {
-            if is_ordered {
-                index < kept_changes
-            } else {
-                random.bool()
-            }
-        });
+        if is_ordered {
+            self.commit(|index, _| index < kept_changes);
+        } else {
+            self.commit(|_, _| random.bool());
+        }
         self.journal.clear();
 
         self.mount_id += 1;

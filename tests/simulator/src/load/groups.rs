@@ -36,7 +36,7 @@ struct Group {
     /// The number in each received record, or `None` if the value is not a number.
     received: RefCell<BTreeMap<Position, Option<u64>>>,
     /// The records of a share group whose acceptance the broker has confirmed.
-    accepted: RefCell<BTreeSet<Position>>,
+    confirmed: RefCell<BTreeSet<Position>>,
 }
 
 /// Runs the groups until the load has ended and each of them has received all records.
@@ -184,7 +184,7 @@ impl Group {
     /// Kafka does. A member is therefore compared only with those that had closed before it
     /// started.
     async fn consume_shared(&self, end: Instant) -> Result<()> {
-        let confirmed_before_start = self.accepted.borrow().clone();
+        let confirmed_before_start = self.confirmed.borrow().clone();
         let client = connect().await?;
         let mut consumer = ShareConsumer::new(client, self.name, TOPIC);
 
@@ -208,7 +208,7 @@ impl Group {
         // Some members crash, so their acceptances are never confirmed.
         ensure!(!one_in(4), "the member has crashed");
         consumer.close().await?;
-        self.accepted.borrow_mut().extend(&accepted);
+        self.confirmed.borrow_mut().extend(&accepted);
 
         let repeated = accepted
             .iter()

@@ -12,7 +12,7 @@ use std::sync::mpsc;
 
 use anyhow::{Context as _, Result, ensure};
 use ottla_base::TopicPartition;
-use ottla_client::producer::Record;
+use ottla_client::producer::{Record, TopicWriter};
 use ottla_client::{Producer, ProducerSettings};
 use tokio::task::{JoinHandle, spawn_local};
 
@@ -114,17 +114,7 @@ impl Stream {
 
         while self.continues(cluster) && !one_in(200) {
             for _ in 0..fastrand::u8(1..5) {
-                let value = self.next_value.get();
-                self.next_value.set(value + 1);
-
-                let key = value.to_be_bytes();
-                let encoded = encode(value);
-                let record = Record {
-                    key: Some(&key),
-                    value: Some(&encoded),
-                    ..Record::default()
-                };
-                writer.send(record, value).await;
+                self.send_next(&writer).await;
             }
 
             cluster.pace().await;
@@ -138,6 +128,21 @@ impl Stream {
             .try_iter()
             .for_each(|batch| self.acknowledge(batch));
         Ok(())
+    }
+
+    /// Sends a record with the next unique number.
+    async fn send_next(&self, writer: &TopicWriter<u64>) {
+        let value = self.next_value.get();
+        self.next_value.set(value + 1);
+
+        let key = value.to_be_bytes();
+        let encoded = encode(value);
+        let record = Record {
+            key: Some(&key),
+            value: Some(&encoded),
+            ..Record::default()
+        };
+        writer.send(record, value).await;
     }
 
     fn acknowledge(&self, batch: AcknowledgedBatch) {
@@ -184,18 +189,7 @@ impl Stream {
             let partition = replica.partition.partition;
             let place = format!("{} on broker {}", replica.partition, replica.broker);
 
-            // Only retention or a permitted trim may advance the log start. The expected results of
-            // timestamp lookups hold only if neither has deleted a record.
-            let trimmed = self.trimmed.borrow().get(&partition).copied().unwrap_or(0);
-            ensure!(
-                self.expires || replica.start <= trimmed,
-                "{place} has lost the records before offset {}",
-                replica.start
-            );
-            if !self.expires && trimmed == 0 {
-                replica.check_timestamps().await.context(place.clone())?;
-            }
-
+            self.check_start_and_timestamps(&replica, &place).await?;
             check_sent_once(&replica, &place)?;
             check_acknowledged(&replica, &acknowledged, &place)?;
 
@@ -206,6 +200,28 @@ impl Stream {
 
         report::count("verified records", all.len());
         Ok(all)
+    }
+
+    /// Checks that only retention or a permitted trim has advanced the log start. Also checks
+    /// lookups by timestamp if neither can have deleted a record, because the expected results hold
+    /// only then.
+    async fn check_start_and_timestamps(&self, replica: &Content, place: &str) -> Result<()> {
+        if self.expires {
+            return Ok(());
+        }
+
+        let partition = replica.partition.partition;
+        let trimmed = self.trimmed.borrow().get(&partition).copied().unwrap_or(0);
+        ensure!(
+            replica.start <= trimmed,
+            "{place} has lost the records before offset {}",
+            replica.start
+        );
+
+        if trimmed == 0 {
+            replica.check_timestamps().await.context(place.to_owned())?;
+        }
+        Ok(())
     }
 }
 

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::mpsc;
 
 use anyhow::{Result, ensure};
-use ottla_client::producer::Record;
+use ottla_client::producer::{Record, TopicWriter};
 use ottla_client::{NewTopic, Producer, ProducerSettings};
 
 use super::{create, decode, encode, new_topic, run_sessions};
@@ -52,7 +52,7 @@ pub async fn run(cluster: &Cluster, name: &str, mode: Mode) -> Result<()> {
     run_sessions(
         name,
         || cluster.has_load.get(),
-        async || table.write(cluster, name, mode).await,
+        async || table.run_producer(cluster, name, mode).await,
     )
     .await;
 
@@ -102,13 +102,12 @@ impl Table {
 
     /// Runs a producer for a random number of rounds. In a transactional mode, each round is a
     /// transaction.
-    async fn write(&mut self, cluster: &Cluster, name: &str, mode: Mode) -> Result<()> {
-        let is_transactional = mode != Mode::Idempotent;
+    async fn run_producer(&mut self, cluster: &Cluster, name: &str, mode: Mode) -> Result<()> {
         let mut config = client_config(&[
             ("compression.type", any(["none", "none", "lz4"])?),
             ("transaction.timeout.ms", "20000"),
         ])?;
-        if is_transactional {
+        if mode != Mode::Idempotent {
             config.set("transactional.id", name);
         }
 
@@ -125,43 +124,43 @@ impl Table {
 
         while cluster.has_load.get() && !one_in(50) {
             let writes: Vec<_> = (0..fastrand::u8(1..5)).map(|_| self.next_write()).collect();
-            if is_transactional {
-                producer.begin()?;
-            }
 
-            for (key, value) in &writes {
-                let key = key.to_string();
-                let value = value.map(encode);
-                let record = Record {
-                    key: Some(key.as_bytes()),
-                    value: value.as_deref(),
-                    ..Record::default()
-                };
-                writer.send(record, ()).await;
-            }
-            producer.flush().await;
-            cluster.pace().await;
+            match mode {
+                Mode::Idempotent => {
+                    send_round(cluster, &producer, &writer, &writes).await;
+                    let has_failed = failures.try_recv().is_ok();
+                    self.record(writes, !has_failed)?;
+                }
+                Mode::Transactional { has_v2 } => {
+                    producer.begin()?;
+                    send_round(cluster, &producer, &writer, &writes).await;
 
-            if !is_transactional {
-                let has_failed = failures.try_recv().is_ok();
-                self.record(writes, !has_failed)?;
-            } else if one_in(100) {
-                // The timeout or the next producer aborts the transaction.
-                wait_up_to(60).await;
-                break;
-            } else if one_in(4) {
-                producer.abort().await?;
-            } else {
-                let is_committed = producer.commit().await.is_ok();
-                self.record(writes, is_committed)?;
-            }
+                    // Rarely, the transaction stays open. The timeout or the next producer aborts
+                    // it.
+                    if one_in(100) {
+                        wait_up_to(60).await;
+                        break;
+                    }
+                    self.end_transaction(&producer, writes).await?;
 
-            // Without version 2, each transaction needs the new epoch of a new producer.
-            if mode == (Mode::Transactional { has_v2: false }) {
-                break;
+                    // Without version 2, each transaction needs the new epoch of a new producer.
+                    if !has_v2 {
+                        break;
+                    }
+                }
             }
         }
         Ok(())
+    }
+
+    /// Commits the open transaction with these writes, or sometimes aborts it.
+    async fn end_transaction(&mut self, producer: &Producer<()>, writes: Vec<Write>) -> Result<()> {
+        if one_in(4) {
+            return Ok(producer.abort().await?);
+        }
+
+        let is_committed = producer.commit().await.is_ok();
+        self.record(writes, is_committed)
     }
 
     /// Records writes as committed or as uncertain. For uncertain writes, it returns an error,
@@ -177,4 +176,26 @@ impl Table {
         ensure!(is_committed, "a write failed");
         Ok(())
     }
+}
+
+/// Sends the writes, waits for their responses, and pauses.
+async fn send_round(
+    cluster: &Cluster,
+    producer: &Producer<()>,
+    writer: &TopicWriter<()>,
+    writes: &[Write],
+) {
+    for (key, value) in writes {
+        let key = key.to_string();
+        let value = value.map(encode);
+        let record = Record {
+            key: Some(key.as_bytes()),
+            value: value.as_deref(),
+            ..Record::default()
+        };
+        writer.send(record, ()).await;
+    }
+
+    producer.flush().await;
+    cluster.pace().await;
 }

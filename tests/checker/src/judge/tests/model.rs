@@ -257,30 +257,33 @@ impl World {
 
     fn update_client(&mut self, client_index: usize, action: &Action, outcome: Outcome) {
         let client = &mut self.clients[client_index];
-        match (action, outcome) {
-            // The batch of a zombie does not affect the current incarnation.
-            (Action::Send(send), _)
-                if client.input.is_some() && send.producer != client.producer => {}
+        let Some(input) = client.input else {
+            // A writer that does not know the outcome of a batch continues with a new producer id.
+            if outcome != Outcome::Ok {
+                self.last_producer_id += 1;
+                client.producer.id = self.last_producer_id;
+            }
+            return;
+        };
 
+        // The batch of a zombie does not affect the current incarnation.
+        if matches!(action, Action::Send(send) if send.producer != client.producer) {
+            return;
+        }
+
+        match (action, outcome) {
+            (_, Outcome::Failed | Outcome::Unknown) => {
+                client.must_init = true;
+                client.plan.clear();
+            }
             (Action::Init { .. }, Outcome::Ok) => {
                 client.must_init = false;
                 client.plan.clear();
             }
             (Action::End { commit: true, .. }, Outcome::Ok) => {
-                let input = client.input.unwrap_or_default();
                 client.position = self.broker.committed(input).max(0);
             }
             (_, Outcome::Ok) => {}
-
-            (_, Outcome::Failed | Outcome::Unknown) if client.input.is_some() => {
-                client.must_init = true;
-                client.plan.clear();
-            }
-            // A client that does not know the outcome of a batch continues with a new producer id.
-            (_, Outcome::Failed | Outcome::Unknown) => {
-                self.last_producer_id += 1;
-                client.producer.id = self.last_producer_id;
-            }
         }
     }
 
