@@ -22,25 +22,40 @@ function NotFound() {
   <//>`;
 }
 
+/**
+ * Performs the redirect from `#/`. When another screen opens, it scrolls to the top, and moves the
+ * focus to that screen unless it is the first.
+ * @param {string} screenKey
+ * @param {boolean} isRedirecting A redirect does not count as a screen.
+ */
+function useScreenChange(screenKey, isRedirecting) {
+  const isFirst = useRef(true);
+
+  useLayoutEffect(() => {
+    if (isRedirecting) navigate(href([screens[0].path]), { replace: true });
+  }, [isRedirecting]);
+
+  useEffect(() => {
+    if (!isFirst.current) document.querySelector("main")?.focus({ preventScroll: true });
+    if (!isRedirecting) isFirst.current = false;
+    scrollTo(0, 0);
+  }, [screenKey]);
+}
+
 function Router() {
   const { segments } = useRoute();
   const screen = screens.find(({ path }) => match(path, segments));
   const params = screen && match(screen.path, segments);
-  const isHome = !screen && segments.length === 0;
+
+  // `#/` redirects to the first screen if no screen has the empty path.
+  const isRedirecting = !screen && segments.length === 0;
 
   // A screen keeps its state when only the tab or the query changes.
   const key = JSON.stringify([screen?.path, { ...params, tab: undefined }]);
-  const isFirst = useRef(true);
-  useLayoutEffect(() => {
-    if (isHome) navigate(href([screens[0].path]), { replace: true });
-  }, [isHome]);
-  useEffect(() => {
-    if (!isFirst.current) document.querySelector("main")?.focus({ preventScroll: true });
-    if (!isHome) isFirst.current = false;
-    scrollTo(0, 0);
-  }, [key]);
+  useScreenChange(key, isRedirecting);
 
-  if (!screen) return isHome ? null : html`<${NotFound} />`;
+  if (isRedirecting) return null;
+  if (!screen) return html`<${NotFound} />`;
   return html`<${Lazy} key=${key} load=${screen.load} props=${params} />`;
 }
 

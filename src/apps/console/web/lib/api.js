@@ -111,6 +111,27 @@ export function keepSessionAlive() {
 }
 
 /**
+ * Yields the complete lines of each chunk of a response. Throws when the connection ends, so the
+ * caller must stop at the last line that it expects.
+ * @param {Response} response
+ */
+async function* readLines({ body }) {
+  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+
+  let unfinished = "";
+  for (;;) {
+    const result = await reader?.read().catch(() => null);
+    if (!result || result.done) throw networkError("The connection to the node was lost.");
+
+    // A chunk can end in the middle of a line.
+    const lines = result.value.split("\n");
+    lines[0] = unfinished + lines[0];
+    unfinished = lines.pop() ?? "";
+    yield lines;
+  }
+}
+
+/**
  * Reads a stream of JSON lines and yields the items of each chunk. Throws unless the stream's last
  * line is `end`.
  * @template {Api.StreamPath} P
@@ -119,19 +140,9 @@ export function keepSessionAlive() {
  * @returns {AsyncGenerator<Api.Item<P>[]>}
  */
 export async function* stream(path, options) {
-  const { body } = await send(path, options);
-  const reader = body?.pipeThrough(new TextDecoderStream()).getReader();
+  const response = await send(path, options);
 
-  let unfinished = "";
-  for (;;) {
-    const chunk = (await reader?.read().catch(() => null))?.value;
-    if (chunk === undefined) throw networkError("The connection to the node was lost.");
-
-    // A chunk can end in the middle of a line.
-    const lines = chunk.split("\n");
-    lines[0] = unfinished + lines[0];
-    unfinished = lines.pop() ?? "";
-
+  for await (const lines of readLines(response)) {
     /** @type {Api.Line<Api.StreamPath>[]} */
     const messages = lines.filter(Boolean).map((line) => JSON.parse(line));
     const items = messages.filter((line) => line.type === "item").map(({ item }) => item);

@@ -51,10 +51,10 @@ export function bytes(/** @type {Numeric} */ size) {
 export function duration(/** @type {Numeric} */ durationMs) {
   const ms = Number(durationMs);
   const units = { year: 31536e6, day: 864e5, hour: 36e5, minute: 6e4, second: 1e3 };
-  const [unit, unitMs] = Object.entries(units).find(([, unitMs]) => Math.abs(ms) >= unitMs) ?? [];
-  return unit && unitMs
-    ? plural(Math.round((ms / unitMs) * 10) / 10, unit)
-    : `${rounded.format(ms)} ms`;
+  for (const [unit, unitMs] of Object.entries(units)) {
+    if (Math.abs(ms) >= unitMs) return plural(Math.round((ms / unitMs) * 10) / 10, unit);
+  }
+  return `${rounded.format(ms)} ms`;
 }
 
 const pad = (/** @type {number} */ n, digits = 2) => String(n).padStart(digits, "0");
@@ -107,7 +107,7 @@ const DURATION_UNITS = Object.fromEntries(
   }).flatMap(([names, unitMs]) => names.split(" ").map((name) => [name, unitMs])),
 );
 const SIZE_UNITS = { b: 1n, kb: 10n ** 3n, mb: 10n ** 6n, gb: 10n ** 9n, tb: 10n ** 12n };
-const BINARY_UNITS = { TiB: 1n << 40n, GiB: 1n << 30n, MiB: 1n << 20n, KiB: 1n << 10n };
+const BINARY_UNITS = { kib: 1n << 10n, mib: 1n << 20n, gib: 1n << 30n, tib: 1n << 40n };
 const INT64_MAX = "9223372036854775807";
 
 const isDuration = (/** @type {string} */ name) => name.endsWith(".ms");
@@ -120,7 +120,7 @@ export function settingHint(/** @type {string} */ name) {
 }
 
 /**
- * Returns the factor of each unit that the value of a setting may have.
+ * Returns the factor of each unit that the value of a setting may have, by its name in lower case.
  * @returns {Record<string, bigint>}
  */
 function unitsOf(/** @type {string} */ name) {
@@ -136,15 +136,19 @@ function unitsOf(/** @type {string} */ name) {
  * @param {string} text
  */
 export function parseSetting(name, text) {
-  if (name.startsWith("retention.") && text.trim().toLowerCase() === "unlimited") return "-1";
+  const trimmed = text.trim();
+  const lowerCase = trimmed.toLowerCase();
+  if (name.startsWith("retention.") && lowerCase === "unlimited") return "-1";
 
-  const [, digits, fraction = "", unit] =
-    /^(\d+)(?:\.(\d+))?\s*([a-z]+)$/.exec(text.trim().toLowerCase()) ?? [];
-  const factor = Object.entries(unitsOf(name)).find(([key]) => key.toLowerCase() === unit)?.[1];
-  if (!factor) return text.trim();
+  const match = /^(\d+)(?:\.(\d+))?\s*([a-z]+)$/.exec(lowerCase);
+  if (!match) return trimmed;
+
+  const [, digits, fraction = "", unit] = match;
+  const factors = unitsOf(name);
+  if (!Object.hasOwn(factors, unit)) return trimmed;
 
   // Dividing last keeps the calculation in integers: 1.5h is 15 * 3600000 / 10.
-  return String((BigInt(digits + fraction) * factor) / 10n ** BigInt(fraction.length));
+  return String((BigInt(digits + fraction) * factors[unit]) / 10n ** BigInt(fraction.length));
 }
 
 /**

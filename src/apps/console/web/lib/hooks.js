@@ -35,6 +35,25 @@ const generation = createStore(0);
 export const reloadAll = () => generation.set(generation.get() + 1);
 
 /**
+ * The result of the request for `url`. It is empty before the first response.
+ * @template T
+ * @typedef {{url?: string | null, data?: T, error?: ApiError}} Outcome
+ */
+
+/**
+ * Adds the previous data of the same URL to a transient failure.
+ * @template T
+ * @param {Outcome<T>} outcome
+ * @param {Outcome<T>} previous
+ * @returns {Outcome<T>}
+ */
+function withRetainedData(outcome, previous) {
+  const isTransient = outcome.error && TRANSIENT.includes(outcome.error.code);
+  if (isTransient && outcome.url === previous.url) return { ...outcome, data: previous.data };
+  return outcome;
+}
+
+/**
  * Loads `path`, and again `everyMs` after each response while the tab is visible. A null path loads
  * nothing.
  * @template {Api.GetPath} P
@@ -45,13 +64,11 @@ export const reloadAll = () => generation.set(generation.get() + 1);
  */
 export function useApi(path, query, { everyMs } = {}) {
   const url = path && path + queryString(query ?? {});
-  const [state, setState] = useState(
-    /** @type {{url?: string | null, data?: Api.Output<P>, error?: ApiError}} */ ({}),
-  );
+  const [state, setState] = useState(/** @type {Outcome<Api.Output<P>>} */ ({}));
   const [attempt, setAttempt] = useState(0);
-  const isPaused = !visible.use() && everyMs !== undefined;
-
+  const isVisible = visible.use();
   const reloadCount = generation.use();
+  const isPaused = everyMs !== undefined && !isVisible;
 
   useEffect(() => {
     if (path === null) return setState({});
@@ -61,17 +78,13 @@ export function useApi(path, query, { everyMs } = {}) {
     const abort = new AbortController();
     let timer = 0;
     const load = async () => {
-      const { data, error } = await get(path, query, abort.signal).then(
-        (data) => ({ data, error: undefined }),
-        (error) => ({ data: undefined, error }),
+      const outcome = await get(path, query, abort.signal).then(
+        (data) => ({ url, data }),
+        (error) => ({ url, error }),
       );
       if (abort.signal.aborted) return;
 
-      setState((old) => ({
-        url,
-        error,
-        data: old.url === url && TRANSIENT.includes(error?.code) ? old.data : data,
-      }));
+      setState((previous) => withRetainedData(outcome, previous));
       if (everyMs && !isPaused) timer = setTimeout(load, everyMs);
     };
 
@@ -112,50 +125,63 @@ export function useStream(path, options) {
    */
   const [state, setState] = useState(/** @type {State} */ ({ status: "idle" }));
   const [attempt, setAttempt] = useState(0);
-  // The key of the request that the caller has cancelled. A new request or a restart has another
-  // key, so the cancellation does not apply to it.
-  const [cancelled, setCancelled] = useState("");
+  // A new request or a restart has another key, so an earlier cancellation does not apply to it.
+  const [cancelledKey, setCancelledKey] = useState(/** @type {string | null} */ (null));
+  const isVisible = visible.use();
 
-  const key = JSON.stringify([path, queryString(query ?? {}), body, attempt]);
-  const isPaused = !visible.use() && isLive;
+  const requestKey = JSON.stringify([path, queryString(query ?? {}), body, attempt]);
+  const isCancelled = cancelledKey === requestKey;
+  const isPaused = isLive && !isVisible;
+
+  const cancel = () => setCancelledKey(requestKey);
+  const restart = () => setAttempt((n) => n + 1);
 
   // New callbacks must not restart the stream, so the effect reads them through a ref.
-  const latest = useRef(options);
-  latest.current = options;
+  const callbacks = useRef(options);
+  callbacks.current = options;
 
-  useLayoutEffect(() => {
-    if (cancelled === key) return setState({ status: "cancelled" });
-    setCancelled("");
-    if (path === null || isPaused) return setState({ status: "idle" });
-
+  /** Opens the stream, and returns the function that closes it. */
+  function connect(/** @type {P} */ streamPath) {
     const abort = new AbortController();
-    let timer = 0;
+    const { signal } = abort;
+    let reconnectTimer = 0;
+
+    const fail = (/** @type {ApiError} */ error) => {
+      abort.abort();
+      setState({ status: "failed", error });
+
+      const reconnects = isLive && TRANSIENT.includes(error.code);
+      if (reconnects) reconnectTimer = setTimeout(restart, RECONNECT_MS);
+    };
     const read = async () => {
       setState({ status: "open" });
-      latest.current.onStart?.();
+      callbacks.current.onStart?.();
       try {
-        for await (const items of stream(path, { query, body, signal: abort.signal })) {
-          if (!abort.signal.aborted) latest.current.onItems(items);
+        for await (const items of stream(streamPath, { query, body, signal })) {
+          if (!signal.aborted) callbacks.current.onItems(items);
         }
-        if (!abort.signal.aborted) setState({ status: "ended" });
-      } catch (thrown) {
-        const error = /** @type {ApiError} */ (thrown);
-        if (abort.signal.aborted) return;
-        abort.abort();
-        setState({ status: "failed", error });
-        if (isLive && TRANSIENT.includes(error.code)) timer = setTimeout(restart, RECONNECT_MS);
+        if (!signal.aborted) setState({ status: "ended" });
+      } catch (error) {
+        if (!signal.aborted) fail(/** @type {ApiError} */ (error));
       }
     };
 
     read();
     return () => {
       abort.abort();
-      clearTimeout(timer);
+      clearTimeout(reconnectTimer);
     };
-  }, [key, isPaused, cancelled === key]);
+  }
 
-  const restart = () => setAttempt((n) => n + 1);
-  return { ...state, cancel: () => setCancelled(key), restart };
+  useLayoutEffect(() => {
+    if (isCancelled) return setState({ status: "cancelled" });
+
+    setCancelledKey(null);
+    if (path === null || isPaused) return setState({ status: "idle" });
+    return connect(path);
+  }, [requestKey, isPaused, isCancelled]);
+
+  return { ...state, cancel, restart };
 }
 
 /**

@@ -45,71 +45,127 @@ export const withSymbols = (/** @type {string} */ text) =>
     String.fromCharCode(0x2400 + control.charCodeAt(0)),
   );
 
+/** A recursive descent parser. Each `read` method returns null if the source is invalid. */
+class Parser {
+  position = 0;
+
+  constructor(/** @type {string} */ source) {
+    this.source = source;
+  }
+
+  /** Advances past `pattern`, and returns whether it matches at the position. */
+  skip(/** @type {RegExp} */ pattern) {
+    pattern.lastIndex = this.position;
+    if (!pattern.test(this.source)) return false;
+
+    this.position = pattern.lastIndex;
+    return true;
+  }
+
+  /** Advances past white space, and past `char` if that follows. Returns whether it does. */
+  accept(/** @type {string} */ char) {
+    this.skip(SPACE);
+    if (this.source[this.position] !== char) return false;
+
+    this.position++;
+    return true;
+  }
+
+  /**
+   * Returns the node for the source from `start` to the position.
+   * @param {number} start
+   * @param {JsonNode["kind"]} kind
+   * @param {JsonNode["entries"]} [entries]
+   * @returns {JsonNode}
+   */
+  nodeFrom(start, kind, entries) {
+    return { kind, text: this.source.slice(start, this.position), entries };
+  }
+
+  /** @returns {JsonNode | null} */
+  readValue(/** @type {number} */ depth) {
+    this.skip(SPACE);
+    switch (this.source[this.position]) {
+      case '"':
+        return this.readString();
+      case "{":
+        return this.readContainer("object", depth);
+      case "[":
+        return this.readContainer("array", depth);
+      default:
+        return this.readLiteral();
+    }
+  }
+
+  /** Reads a number, a boolean or null. */
+  readLiteral() {
+    const start = this.position;
+    if (!this.skip(LITERAL)) return null;
+    return this.nodeFrom(start, KINDS[this.source[start]] ?? "number");
+  }
+
+  readString() {
+    if (!this.accept('"')) return null;
+    const start = this.position - 1;
+
+    // One pattern for the whole string would overflow the stack of the regular expression engine
+    // on large values.
+    do {
+      this.skip(UNESCAPED);
+    } while (this.skip(ESCAPE));
+
+    if (this.source[this.position] !== '"') return null;
+    this.position++;
+    return this.nodeFrom(start, "string");
+  }
+
+  /** Reads the key of an object's entry and its colon, and returns the decoded key. */
+  readKey() {
+    const key = this.readString();
+    if (!key || !this.accept(":")) return null;
+    return unquote(key.text);
+  }
+
+  /**
+   * Reads the object or array whose opening bracket is at the position.
+   * @param {"object" | "array"} kind
+   * @param {number} depth
+   * @returns {JsonNode | null}
+   */
+  readContainer(kind, depth) {
+    if (depth >= DEPTH_MAX) return null;
+
+    const start = this.position;
+    const closingBracket = kind === "object" ? "}" : "]";
+    this.position++;
+
+    /** @type {[string | number, JsonNode][]} */
+    const entries = [];
+    while (!this.accept(closingBracket)) {
+      if (entries.length > 0 && !this.accept(",")) return null;
+
+      const key = kind === "object" ? this.readKey() : entries.length;
+      if (key === null) return null;
+
+      const value = this.readValue(depth + 1);
+      if (value === null) return null;
+      entries.push([key, value]);
+    }
+    return this.nodeFrom(start, kind, entries);
+  }
+}
+
 /**
  * Returns null if `source` is not JSON, or is nested more than 128 levels deep.
  * @param {string} source
  * @returns {JsonNode | null}
  */
 export function parseJson(source) {
-  let position = 0;
+  const parser = new Parser(source);
+  const root = parser.readValue(0);
 
-  /** Advances past `pattern`, and returns whether it matches at the position. */
-  function skip(/** @type {RegExp} */ pattern) {
-    pattern.lastIndex = position;
-    if (!pattern.test(source)) return false;
-    position = pattern.lastIndex;
-    return true;
-  }
-
-  /** Advances past white space, and past `char` if that follows. */
-  function accept(/** @type {string} */ char) {
-    skip(SPACE);
-    if (source[position] !== char) return false;
-    position++;
-    return true;
-  }
-
-  /** @returns {JsonNode | null} */
-  function value(/** @type {number} */ depth) {
-    skip(SPACE);
-    const start = position;
-    /** @type {(kind: JsonNode["kind"], entries?: JsonNode["entries"]) => JsonNode} */
-    const node = (kind, entries) => ({ kind, text: source.slice(start, position), entries });
-
-    if (accept('"')) {
-      // One pattern for the whole string would overflow the stack of the regular expression engine
-      // on large values.
-      while (skip(UNESCAPED) && skip(ESCAPE));
-      return source[position++] === '"' ? node("string") : null;
-    }
-
-    if (skip(LITERAL)) return node(KINDS[source[start]] ?? "number");
-
-    const isObject = accept("{");
-    if (depth >= DEPTH_MAX || !(isObject || accept("["))) return null;
-    /** @type {[JsonNode["kind"], string]} */
-    const [kind, close] = isObject ? ["object", "}"] : ["array", "]"];
-    /** @type {[string | number, JsonNode][]} */
-    const entries = [];
-
-    while (!accept(close)) {
-      if (entries.length && !accept(",")) return null;
-
-      // A key must be a string. Passing the maximum depth makes `value` reject an object or an
-      // array at once, instead of parsing it.
-      const key = isObject ? value(DEPTH_MAX) : null;
-      if (isObject && !(key?.kind === "string" && accept(":"))) return null;
-
-      const child = value(depth + 1);
-      if (!child) return null;
-      entries.push([key ? unquote(key.text) : entries.length, child]);
-    }
-    return node(kind, entries);
-  }
-
-  const root = value(0);
-  skip(SPACE);
-  return position === source.length ? root : null;
+  parser.skip(SPACE);
+  return parser.position === source.length ? root : null;
 }
 
 /**

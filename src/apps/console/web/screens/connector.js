@@ -36,41 +36,58 @@ function consequence(/** @type {Api.TraceCause} */ { exception, message }) {
   return html`<li class="clamped">Led to ${text}</li>`;
 }
 
+/** Formats a chain of exceptions, root cause first. */
+function stackTrace(/** @type {Api.TraceCause[]} */ causes) {
+  const traces = causes.map((cause) => `${heading(cause)}\n${cause.frames.replace(/^/gm, "  ")}`);
+  return traces.join("\nLed to: ");
+}
+
 /** @param {{instances: Api.InstanceView[]}} props Instances with the same root cause. */
 function Failure({ instances }) {
   const { causes } = instances[0];
-  const [root, ...outer] = causes;
   const subject = subjectOf(instances);
-  const trace = causes
-    .map((cause) => `${heading(cause)}\n${cause.frames.replace(/^/gm, "  ")}`)
-    .join("\nLed to: ");
+  if (causes.length === 0) {
+    return html`<section class="failure bad">
+      <div class="row spread"><h2>${subject} failed</h2></div>
+      <p>The worker reports no cause. See its log.</p>
+    </section>`;
+  }
 
-  const exception = root?.exception && `: ${simpleName(root.exception)}`;
-  const consequences = outer.map(consequence);
-  const stackTrace = html`<details>
-    <summary>Stack trace, root cause first</summary>
-    <pre>${trace}</pre>
-  </details>`;
+  const [root, ...outer] = causes;
+  const exception = root.exception && `: ${simpleName(root.exception)}`;
+  const trace = stackTrace(causes);
 
   return html`<section class="failure bad">
     <div class="row spread">
       <h2>${subject} failed${exception}</h2>
-      ${root && html`<${CopyButton} text=${trace} label="Copy the stack trace" />`}
+      <${CopyButton} text=${trace} label="Copy the stack trace" />
     </div>
-    ${root?.message && html`<p class="mono">${root.message}</p>`}
-    ${!root && html`<p>The worker reports no cause. See its log.</p>`}
-    ${consequences.length > 0 && html`<ul>${consequences}</ul>`}
-    ${root && stackTrace}
+    ${root.message && html`<p class="mono">${root.message}</p>`}
+    ${outer.length > 0 && html`<ul>${outer.map(consequence)}</ul>`}
+    <details>
+      <summary>Stack trace, root cause first</summary>
+      <pre>${trace}</pre>
+    </details>
   </section>`;
+}
+
+/** Groups instances by their root cause. Those without a cause form one group. */
+function groupByRootCause(/** @type {Api.InstanceView[]} */ instances) {
+  /** @type {Map<string | null, Api.InstanceView[]>} */
+  const groups = new Map();
+  for (const instance of instances) {
+    const [root] = instance.causes;
+    const key = root ? heading(root) : null;
+    const group = groups.get(key) ?? [];
+    group.push(instance);
+    groups.set(key, group);
+  }
+  return [...groups.values()];
 }
 
 /** @param {TabProps} props */
 function Failures({ instances }) {
-  const failed = instances.filter(({ state }) => state === "failed");
-  const cause = (/** @type {Api.InstanceView} */ { causes: [root] }) => root && heading(root);
-  const groups = [...new Set(failed.map(cause))].map((text) =>
-    failed.filter((other) => cause(other) === text),
-  );
+  const groups = groupByRootCause(instances.filter(({ state }) => state === "failed"));
 
   const shown = groups
     .slice(0, FAILURES_MAX)

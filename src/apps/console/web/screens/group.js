@@ -115,39 +115,46 @@ function adviceFor(/** @type {Details} */ details) {
   }
 }
 
+/** @type {(to: string, text: string, icon: IconName) => Children} */
+const buttonLink = (to, text, icon) =>
+  html`<a class="button" href=${to}><${Icon} name=${icon} />${text}</a>`;
+
+/**
+ * The link to the record at which a group is stuck, and the button that skips it.
+ * @param {Details} details
+ * @param {{topic: string, partition: number, offset: string}} record
+ */
+function stuckRecordSteps(details, { topic, partition, offset }) {
+  const open = buttonLink(recordLink(topic, partition, offset), "Open the record", "search");
+
+  // Skipping a later record would also skip the uncommitted records before it.
+  const row = details.partitions.find((row) => row.topic === topic && row.partition === partition);
+  const nextOffset = row?.first_unread ?? row?.offset;
+  if (offset !== nextOffset) return open;
+
+  return html`${open}
+    <${Action} id=${skipAction(topic, partition, offset)} icon="skip" text="Skip the record"
+      denied=${denial(details, "Read")} />`;
+}
+
 /** The links and buttons that lead from a verdict to its cause. */
 function nextSteps(/** @type {Details} */ details) {
   const { diagnosis } = details.group;
-  /** @type {(to: string, text: string, icon: IconName) => Children} */
-  const link = (to, text, icon) =>
-    html`<a class="button" href=${to}><${Icon} name=${icon} />${text}</a>`;
-
   switch (diagnosis.verdict) {
-    case "stuck": {
-      const { topic, partition, offset } = diagnosis;
-      if (!suspectsRecord(diagnosis)) return undefined;
-
-      const row = details.partitions.find(
-        (row) => row.topic === topic && row.partition === partition,
-      );
-      const open = link(recordLink(topic, partition, offset), "Open the record", "search");
-      // Skipping a later record would also skip the uncommitted records before it.
-      if ((row?.first_unread ?? row?.offset) !== offset) return open;
-      return html`${open}
-        <${Action} id=${skipAction(topic, partition, offset)} icon="skip" text="Skip the record"
-          denied=${denial(details, "Read")} />`;
-    }
+    case "stuck":
+      return suspectsRecord(diagnosis) ? stuckRecordSteps(details, diagnosis) : undefined;
     case "waiting":
     case "blocked": {
       const { topic, partition, transaction } = diagnosis;
       const firstRecord = recordLink(topic, partition, transaction.first_offset);
-      return html`${link(href(["cluster", "transactions"]), "Show open transactions", "clock")}
-        ${link(firstRecord, "Open the record", "search")}`;
+      const transactions = href(["cluster", "transactions"]);
+      return html`${buttonLink(transactions, "Show open transactions", "clock")}
+        ${buttonLink(firstRecord, "Open the record", "search")}`;
     }
     case "throttled":
-      return link(href(["access", "quotas"]), "Show quotas", "access");
+      return buttonLink(href(["access", "quotas"]), "Show quotas", "access");
     case "skewed":
-      return link(
+      return buttonLink(
         href(["topics", diagnosis.topic, "partitions"]),
         "Show the topic's partitions",
         "topic",
@@ -155,15 +162,19 @@ function nextSteps(/** @type {Details} */ details) {
   }
 }
 
+/** Names the member that a stuck or skewed partition is assigned to, with a leading space. */
+function assignmentSentence(/** @type {Details} */ { group: { diagnosis }, members }) {
+  if (diagnosis.verdict !== "stuck" && diagnosis.verdict !== "skewed") return undefined;
+
+  const member = members.find(({ id }) => id === diagnosis.member);
+  return member && ` The partition is assigned to ${member.client_id} on ${member.host}.`;
+}
+
 /** @param {Details} details */
 function Explanation(details) {
-  const { group, members } = details;
-  const { verdict, explanation } = group.diagnosis;
-  const id = verdict === "stuck" || verdict === "skewed" ? group.diagnosis.member : null;
-  const { label, tone } = verdictOf(group);
-  const member = members.find((member) => member.id === id);
-  const assignment =
-    member && ` The partition is assigned to ${member.client_id} on ${member.host}.`;
+  const { explanation } = details.group.diagnosis;
+  const { label, tone } = verdictOf(details.group);
+  const assignment = assignmentSentence(details);
   const steps = nextSteps(details);
   const advice = adviceFor(details);
 
@@ -180,28 +191,42 @@ function retentionTone(/** @type {Api.GroupSummary} */ group) {
   return undefined;
 }
 
+/**
+ * Says when retention deletes unread records of the group.
+ * @returns {{value: Children, detail?: string}}
+ */
+function untilRetention(/** @type {Details} */ { group, partitions }) {
+  const { deleted, expires_in_ms: expiresInMs, lag } = group;
+  if (Number(deleted) > 0)
+    return { value: "Passed", detail: `${plural(deleted ?? 0, "unread record")} deleted` };
+  if (expiresInMs === "0") return { value: "Now", detail: "Unread records may be deleted" };
+
+  const time = expiresInMs && html`<${Duration} value=${expiresInMs} />`;
+  if (group.has_size_limit) {
+    const value = time ? html`≤ ${time}` : "By size";
+    return { value, detail: "A size limit also deletes records" };
+  }
+  if (time) return { value: time, detail: "Then unread records are lost" };
+  if (lag === "0") return { value: html`<${Absent} />`, detail: "No unread records" };
+
+  const unknown = partitions.find(hasUnknownExpiry);
+  if (unknown || lag === null) {
+    const reason = unknown?.expiry_error ?? unknown?.time_lag_error;
+    return { value: html`<${Unknown} reason=${reason} />` };
+  }
+  return { value: "Unlimited", detail: "The topics have no time limit" };
+}
+
+/** Returns whether a partition may have unread records whose expiry is unknown. */
+function hasUnknownExpiry(/** @type {Api.PartitionView} */ { offset, lag, expiry }) {
+  return offset !== null && lag !== "0" && expiry === null;
+}
+
 /** @param {Details} details */
-function Retention({ group, partitions }) {
-  const tone = retentionTone(group);
-  /** @type {(value: Children, detail?: string) => Children} */
-  const stat = (value, detail) =>
-    html`<${Stat} label="Until retention" detail=${detail} tone=${tone}>${value}<//>`;
-
-  if (tone === "bad")
-    return stat("Passed", `${plural(group.deleted ?? 0, "unread record")} deleted`);
-  if (group.expires_in_ms === "0") return stat("Now", "Unread records may be deleted");
-
-  const time = group.expires_in_ms && html`<${Duration} value=${group.expires_in_ms} />`;
-  if (group.has_size_limit)
-    return stat(time ? html`≤ ${time}` : "By size", "A size limit also deletes records");
-  if (time) return stat(time, "Then unread records are lost");
-
-  if (group.lag === "0") return stat(html`<${Absent} />`, "No unread records");
-  const unknown = partitions.find(
-    (one) => one.offset !== null && one.lag !== "0" && one.expiry === null,
-  );
-  if (!unknown && group.lag !== null) return stat("Unlimited", "The topics have no time limit");
-  return stat(html`<${Unknown} reason=${unknown?.expiry_error ?? unknown?.time_lag_error} />`);
+function Retention(details) {
+  const { value, detail } = untilRetention(details);
+  const tone = retentionTone(details.group);
+  return html`<${Stat} label="Until retention" detail=${detail} tone=${tone}>${value}<//>`;
 }
 
 /** Says which records the lag counts, or which part of it is known. */

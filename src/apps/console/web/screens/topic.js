@@ -48,13 +48,15 @@ function RetentionField({ value, onValue }) {
     event.preventDefault();
     setQuery({ dialog: "retention" });
   };
+  const discardOnEscape = (/** @type {KeyboardEvent} */ { key }) => {
+    if (key === "Escape") onValue(undefined);
+  };
 
   return html`<form onSubmit=${submit}>
     <input aria-label="Retention" title="Type a retention such as 12h or 3d, and press Enter"
       autocomplete="off" autocapitalize="off" enterkeyhint="go" value=${value}
       onFocus=${(event) => event.currentTarget.select()}
-      onInput=${(event) => onValue(event.currentTarget.value)}
-      onKeyDown=${(event) => event.key === "Escape" && onValue(undefined)} />
+      onInput=${(event) => onValue(event.currentTarget.value)} onKeyDown=${discardOnEscape} />
   </form>`;
 }
 
@@ -76,18 +78,23 @@ function RetentionFigure({ topic, denied }) {
       ? html`<${RetentionField} value=${entered ?? retentionText(topic)} onValue=${setEntered} />`
       : html`<${Retention} topic=${topic} />`;
 
-  const limit = sizeLimit(topic);
-  const limitNote = limit && html`<small>or ${limit}</small>`;
-  const note = entered === undefined ? limitNote : html`<small>Not saved. Press Enter.</small>`;
   const dialog = html`<${EditSetting} topic=${topic.name} name="retention.ms"
     entered=${entered} />`;
   const hint = topic.cleanup_policy && `cleanup.policy=${topic.cleanup_policy}`;
 
   return html`<${Figure} label="Retention" hint=${hint}>
     ${value}
-    ${note}
+    <${RetentionNote} topic=${topic} isEdited=${entered !== undefined} />
     ${isEditable && isOpen && dialog}
   <//>`;
+}
+
+/** @param {{topic: Api.TopicSummary, isEdited: boolean}} props */
+function RetentionNote({ topic, isEdited }) {
+  if (isEdited) return html`<small>Not saved. Press Enter.</small>`;
+
+  const limit = sizeLimit(topic);
+  return limit && html`<small>or ${limit}</small>`;
 }
 
 /** @param {{remote: Api.Remote}} props */
@@ -133,6 +140,25 @@ const ACTIONS = [
 ];
 
 /**
+ * Calls `onOutside` after a click or a key press outside of `element`. It keeps the callback of the
+ * first render.
+ * @param {{current: HTMLElement | null}} element
+ * @param {() => void} onOutside
+ */
+function useOutsideInput(element, onOutside) {
+  useEffect(() => {
+    const abort = new AbortController();
+    const listener = (/** @type {Event} */ { target }) => {
+      if (!element.current?.contains(/** @type {Node} */ (target))) onOutside();
+    };
+
+    for (const type of ["pointerdown", "keyup"])
+      document.addEventListener(type, listener, { signal: abort.signal });
+    return () => abort.abort();
+  }, []);
+}
+
+/**
  * The menu of changes. Their dialogs are outside of it, because it closes first.
  * @param {TabProps} props
  */
@@ -140,37 +166,36 @@ function Actions({ topic, denied }) {
   const [isOpen, setOpen] = useState(false);
   const menu = useRef(/** @type {HTMLElement | null} */ (null));
   const { dialog } = useRoute().query;
-  const { read_only_reason } = useSession();
+  const { read_only_reason: readOnlyReason } = useSession();
+  useOutsideInput(menu, () => setOpen(false));
 
-  const reason = (/** @type {string | undefined} */ needs) =>
-    read_only_reason ?? (needs && denied(needs));
-  const Form = ACTIONS.find(({ id, needs }) => id === dialog && !reason(needs))?.Form;
+  const denialOf = (/** @type {{needs?: string}} */ { needs }) =>
+    readOnlyReason ?? (needs && denied(needs));
+  const openAction = ACTIONS.find((action) => action.id === dialog && !denialOf(action));
+  const Form = openAction?.Form;
 
-  // A click or a key press outside of the menu closes it.
-  useEffect(() => {
-    const abort = new AbortController();
-    const leave = (/** @type {Event} */ { target }) => {
-      if (!menu.current?.contains(/** @type {Node} */ (target))) setOpen(false);
-    };
-    for (const type of ["pointerdown", "keyup"])
-      document.addEventListener(type, leave, { signal: abort.signal });
-    return () => abort.abort();
-  }, []);
-
-  const close = (/** @type {string | null} */ dialog) => {
+  const closeMenu = () => {
     setOpen(false);
     menu.current?.querySelector("button")?.focus();
-    setQuery({ dialog });
   };
+  const choose = (/** @type {string} */ id) => {
+    closeMenu();
+    setQuery({ dialog: id });
+  };
+  const closeOnEscape = (/** @type {KeyboardEvent} */ { key }) => {
+    if (key !== "Escape") return;
+    closeMenu();
+    setQuery({ dialog: null });
+  };
+
   const entries = ACTIONS.map(
-    ({ id, icon, text, needs }) =>
-      html`<${Button} kind="quiet" icon=${icon} aria-haspopup="dialog" denied=${reason(needs)}
-        onClick=${() => close(id)}>${text}<//>`,
+    (action) =>
+      html`<${Button} kind="quiet" icon=${action.icon} aria-haspopup="dialog"
+        denied=${denialOf(action)} onClick=${() => choose(action.id)}>${action.text}<//>`,
   );
 
   return html`
-    <div class="topic-menu" ref=${menu}
-      onKeyDown=${(event) => event.key === "Escape" && close(null)}>
+    <div class="topic-menu" ref=${menu} onKeyDown=${closeOnEscape}>
       <${Button} icon="down" aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>Actions<//>
       ${isOpen && html`<div>${entries}</div>`}
     </div>

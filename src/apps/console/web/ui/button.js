@@ -16,16 +16,22 @@ import { toast } from "./toast.js";
 
 /** @param {ButtonProps & Attributes} props Other props go to the `button` element. */
 export function Button({ kind, icon, label, denied, isBusy, onClick, children, ...rest }) {
+  const isBlocked = Boolean(denied || isBusy);
   const click = (/** @type {ClickEvent} */ event) => {
-    if (!denied && !isBusy) return onClick?.(event);
+    if (!isBlocked) return onClick?.(event);
+
     event.preventDefault();
     if (denied) toast(denied, "info");
   };
 
+  const iconElement = icon && html`<${Icon} name=${icon} />`;
+  const symbol = isBusy ? html`<span class="spinner" />` : iconElement;
+  const ariaDisabled = isBlocked ? "true" : undefined;
+
   return html`<button type="button" class=${classes("button", kind, !children && "square")}
-    aria-label=${label} title=${denied || label}
-    aria-disabled=${denied || isBusy ? "true" : undefined} onClick=${click} ...${rest}>
-    ${isBusy ? html`<span class="spinner" />` : icon && html`<${Icon} name=${icon} />`}${children}
+    aria-label=${label} title=${denied || label} aria-disabled=${ariaDisabled} onClick=${click}
+    ...${rest}>
+    ${symbol}${children}
   </button>`;
 }
 

@@ -15,6 +15,12 @@ import { Field } from "./form.js";
 import { toast } from "./toast.js";
 import { SettingValue } from "./value.js";
 
+/** @typedef {import("../lib/api.js").ApiError} ApiError */
+/**
+ * The state of the last request that applies a change. It is empty before the first one.
+ * @typedef {{draft?: string, isBusy?: boolean, error?: Error}} Outcome
+ */
+
 /** A table with more differences starts folded. */
 const UNFOLDED_ROWS_MAX = 6;
 /** The preview is requested once the input has not changed for this long. */
@@ -150,6 +156,33 @@ function Confirmation({ expected, typed, onType }) {
 }
 
 /**
+ * Shows why the change has failed, until the user edits it.
+ * @param {{outcome: Outcome, draft: string}} props
+ */
+function ApplyError({ outcome, draft }) {
+  if (!outcome.error || outcome.draft !== draft) return null;
+  return html`<${Notice} tone="bad">${outcome.error.message}<//>`;
+}
+
+/**
+ * Returns the change that the form describes as JSON, and the message of an error that `change`
+ * throws. Each is empty if there is none.
+ * @param {HTMLFormElement} form
+ * @param {(fields: Fields, form: FormData) => unknown} change
+ */
+function readForm(form, change) {
+  if (form.querySelector(".fields :invalid")) return { draft: "", error: "" };
+
+  try {
+    const data = new FormData(form);
+    const value = change(/** @type {Fields} */ (Object.fromEntries(data)), data);
+    return { draft: value ? JSON.stringify(value) : "", error: "" };
+  } catch (error) {
+    return { draft: "", error: /** @type {Error} */ (error).message };
+  }
+}
+
+/**
  * The button applies only the change whose preview is on the screen.
  * @template {Api.ChangeName} Name
  * @param {object} props
@@ -183,25 +216,16 @@ export function ChangeDialog({
   const [draft, setDraft] = useState("");
   const [inputError, setInputError] = useState("");
   const [typed, setTyped] = useState("");
-  const [outcome, setOutcome] = useState(
-    /** @type {{draft?: string, isBusy?: boolean, error?: Error}} */ ({}),
-  );
+  const [outcome, setOutcome] = useState(/** @type {Outcome} */ ({}));
   const previewState = usePreview(name, draft, retryKey);
   const { preview, isCurrent, retry } = previewState;
 
   const updateDraft = () => {
     if (!form.current) return;
-    try {
-      const data = new FormData(form.current);
-      const fields = /** @type {Fields} */ (Object.fromEntries(data));
-      const hasInvalidField = form.current.querySelector(".fields :invalid") !== null;
-      const value = hasInvalidField ? null : change(fields, data);
-      setDraft(value ? JSON.stringify(value) : "");
-      setInputError("");
-    } catch (error) {
-      setDraft("");
-      setInputError(/** @type {Error} */ (error).message);
-    }
+
+    const input = readForm(form.current, change);
+    setDraft(input.draft);
+    setInputError(input.error);
   };
   // A render of the parent can add or remove fields.
   useLayoutEffect(updateDraft, [children, change]);
@@ -209,45 +233,45 @@ export function ChangeDialog({
   const isDestructive = preview != null && preview.confirm !== null;
   const isReady = preview != null && isCurrent && (!isDestructive || typed === preview.confirm);
 
-  const apply = async (/** @type {FormEvent} */ event) => {
-    event.preventDefault();
-    if (!isReady || outcome.isBusy) return;
+  // The user may close the dialog while the request is running.
+  const isOpen = () => form.current !== null;
 
-    setOutcome({ draft, isBusy: true });
-    const applied = JSON.parse(draft);
-    let result;
-    try {
-      const confirm = isDestructive ? typed : null;
-      /** @type {`changes/${Api.ChangeName}/apply`} */
-      const path = `changes/${name}/apply`;
-      result = await post(path, { change: applied, confirm, fingerprint: preview.fingerprint });
-    } catch (thrown) {
-      const error = /** @type {import("../lib/api.js").ApiError} */ (thrown);
-      if (error.code === "conflict") retry();
+  const reportFailure = (/** @type {ApiError} */ error) => {
+    if (error.code === "conflict") retry();
 
-      // The user may have closed the dialog while the request was running.
-      if (form.current) setOutcome({ draft, error });
-      else toast(error.message, "bad");
-      return;
-    }
+    if (isOpen()) setOutcome({ draft, error });
+    else toast(error.message, "bad");
+  };
 
+  /** @type {(applied: Api.Change<Name>, result: Api.PreviewBody) => void} */
+  const reportSuccess = (applied, result) => {
     toast(typeof done === "string" ? done : done(applied));
-    if (form.current) {
+    if (isOpen()) {
       onClose();
       onApplied?.(applied, result);
     }
+
     reloadAll();
     setTimeout(reloadAll, PROPAGATION_MS);
+  };
+
+  const apply = (/** @type {FormEvent} */ event) => {
+    event.preventDefault();
+    if (!isReady || outcome.isBusy) return;
+
+    /** @type {`changes/${Api.ChangeName}/apply`} */
+    const path = `changes/${name}/apply`;
+    const confirm = isDestructive ? typed : null;
+    const body = { change: JSON.parse(draft), confirm, fingerprint: preview.fingerprint };
+
+    setOutcome({ draft, isBusy: true });
+    post(path, body).then((result) => reportSuccess(body.change, result), reportFailure);
   };
 
   const confirmation =
     isDestructive &&
     html`<${Confirmation} expected=${preview.confirm} typed=${typed} onType=${setTyped} />`;
   const submitKind = isDestructive ? "danger" : "primary";
-  const failure =
-    outcome.error &&
-    outcome.draft === draft &&
-    html`<${Notice} tone="bad">${outcome.error.message}<//>`;
 
   return html`<${Dialog} label=${title} onClose=${onClose}>
     <form ref=${form} onInput=${updateDraft} onSubmit=${apply}>
@@ -259,7 +283,7 @@ export function ChangeDialog({
         ${confirmation}
       </div>
       <div class="sheet-footer">
-        ${failure}
+        <${ApplyError} outcome=${outcome} draft=${draft} />
         <${Button} onClick=${onClose}>Cancel<//>
         ${action}
         <${Button} type="submit" kind=${submitKind} disabled=${!isReady}

@@ -202,27 +202,22 @@ function plotOptions(uPlot, element, latest, onCursor) {
 }
 
 /**
- * The legend shows the newest values, or those under the pointer. The arrow keys also move through
- * the values.
- * @param {ChartProps} props
+ * Creates a plot in `element`, and replaces it when its colours, zone or number of series change.
+ * @param {{current: HTMLElement | null}} element
+ * @param {Drawn} drawn
  */
-export function TimeChart({
-  title,
-  timesMs,
-  series,
-  format = compact,
-  marks = [],
-  isLoading,
-  onRange,
-}) {
-  const element = useRef(/** @type {HTMLElement | null} */ (null));
+function usePlot(element, drawn) {
   const [plot, setPlot] = useState(/** @type {Plot | null} */ (null));
   const [cursor, setCursor] = useState(/** @type {number | null} */ (null));
   const [isDark, setDark] = useState(darkScheme.matches);
   const [hasFailed, setFailed] = useState(false);
 
-  const latest = useRef(/** @type {Drawn} */ ({}));
-  latest.current = { timesMs, series, format, marks, onRange };
+  const latest = useRef(drawn);
+  latest.current = drawn;
+
+  const { timesMs, series } = drawn;
+  const themeName = theme.use();
+  const zoneChoice = zone.use();
 
   useEffect(() => {
     const target = /** @type {HTMLElement} */ (element.current);
@@ -251,51 +246,91 @@ export function TimeChart({
       created?.destroy();
       setPlot(null);
     };
-  }, [series.length, theme.use(), zone.use(), isDark]);
+  }, [series.length, themeName, zoneChoice, isDark]);
 
   useEffect(() => {
+    // The first series of a plot holds the times.
     if (plot?.series.length !== series.length + 1) return;
     plot.setData([timesMs.map(Number), ...series.map(({ values }) => values)]);
   }, [plot, timesMs, series]);
 
+  const moveCursor = (/** @type {number} */ index) => {
+    plot?.setCursor({ left: plot.valToPos(Number(timesMs[index]), "x"), top: 0 });
+    setCursor(index);
+  };
+  return { cursor, moveCursor, hasFailed };
+}
+
+/**
+ * Covers a chart that has nothing to draw.
+ * @param {{hasFailed: boolean, hasSamples: boolean, isLoading?: boolean}} props
+ */
+function Placeholder({ hasFailed, hasSamples, isLoading }) {
+  if (hasFailed) return html`<div class="chart-empty">Failed to load the chart.</div>`;
+  if (hasSamples) return null;
+  if (isLoading) return html`<div class="chart-empty"><${Loading} lines=${3} /></div>`;
+  return html`<div class="chart-empty">No samples yet.</div>`;
+}
+
+/** @param {{readings: {label: string, text: string | null}[], marks: Drawn["marks"]}} props */
+function Legend({ readings, marks }) {
+  const seriesItems = readings.map(({ label, text }, index) => {
+    const style = { color: `var(--series-${index % 6})` };
+    const value = text ?? html`<${Unknown} />`;
+    return html`<li><i style=${style} />${label}<b>${value}</b></li>`;
+  });
+
+  const markLabels = [...new Set(marks.map((mark) => mark.label))];
+  const markItems = markLabels.map((label) => html`<li><i class="mark" />${label}</li>`);
+
+  return html`<ul class="legend">${seriesItems}${markItems}</ul>`;
+}
+
+/**
+ * The legend shows the newest values, or those under the pointer. The arrow keys also move through
+ * the values.
+ * @param {ChartProps} props
+ */
+export function TimeChart({
+  title,
+  timesMs,
+  series,
+  format = compact,
+  marks = [],
+  isLoading,
+  onRange,
+}) {
+  const element = useRef(/** @type {HTMLElement | null} */ (null));
+  const drawn = { timesMs, series, format, marks, onRange };
+  const { cursor, moveCursor, hasFailed } = usePlot(element, drawn);
+
   const last = timesMs.length - 1;
   const index = Math.min(cursor ?? last, last);
   const time = timeParts(timesMs[index]);
-  const when = time ? `${time.date} ${time.clock} ${time.zone}` : zoneName();
-  const text = (/** @type {ChartProps["series"][number]} */ { values }) =>
-    values[index] == null ? null : format(values[index]);
+  const timeText = time ? `${time.date} ${time.clock} ${time.zone}` : zoneName();
+
+  const readings = series.map(({ label, values }) => {
+    const value = values[index];
+    return { label, text: value == null ? null : format(value) };
+  });
+  const spokenValues = readings.map(({ label, text }) => `${label} ${text ?? "unknown"}`);
+  const valueText = [timeText, ...spokenValues].join(", ");
 
   const keydown = (/** @type {KeyboardEvent} */ event) => {
     const next = { ArrowLeft: index - 1, ArrowRight: index + 1, Home: 0, End: last }[event.key];
     if (next === undefined || timesMs[next] === undefined) return;
+
     event.preventDefault();
-    plot?.setCursor({ left: plot.valToPos(Number(timesMs[next]), "x"), top: 0 });
-    setCursor(next);
+    moveCursor(next);
   };
 
-  const valueText = [when, ...series.map((one) => `${one.label} ${text(one) ?? "unknown"}`)];
-  const noData = isLoading ? html`<${Loading} lines=${3} />` : "No samples yet.";
-  const placeholder =
-    (last < 0 || hasFailed) &&
-    html`<div class="chart-empty">${hasFailed ? "Failed to load the chart." : noData}</div>`;
-
-  const seriesLegend = series.map(
-    (one, number) => html`<li>
-      <i style=${{ color: `var(--series-${number % 6})` }} />
-      ${one.label}<b>${text(one) ?? html`<${Unknown} />`}</b>
-    </li>`,
-  );
-  const markLabels = [...new Set(marks.map((mark) => mark.label))];
-
   return html`<figure class="chart card" aria-busy=${isLoading}>
-    <figcaption><strong>${title}</strong><small>${when}</small></figcaption>
+    <figcaption><strong>${title}</strong><small>${timeText}</small></figcaption>
     <div class="chart-plot" ref=${element} role="slider" tabindex="0" aria-label=${title}
       aria-valuemin="0" aria-valuemax=${Math.max(0, last)} aria-valuenow=${Math.max(0, index)}
-      onKeyDown=${keydown} aria-valuetext=${valueText.join(", ")} />
-    ${placeholder}
-    <ul class="legend">
-      ${seriesLegend}
-      ${markLabels.map((label) => html`<li><i class="mark" />${label}</li>`)}
-    </ul>
+      onKeyDown=${keydown} aria-valuetext=${valueText} />
+    <${Placeholder} hasFailed=${hasFailed} hasSamples=${timesMs.length > 0}
+      isLoading=${isLoading} />
+    <${Legend} readings=${readings} marks=${marks} />
   </figure>`;
 }

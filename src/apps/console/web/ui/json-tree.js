@@ -81,6 +81,15 @@ function fieldActions(field, actions) {
   </div>`;
 }
 
+/** Shows the text of a scalar, or the size of an object or array: "[3 items]", "{}". */
+function nodeValue(/** @type {JsonNode} */ { kind, text, entries }) {
+  if (!entries) return html`<${Text} text=${text} kind=${kind} />`;
+
+  const [open, noun, close] = kind === "array" ? ["[", "item", "]"] : ["{", "field", "}"];
+  const count = entries.length > 0 ? plural(entries.length, noun) : "";
+  return html`<span class="soft">${open + count + close}</span>`;
+}
+
 /** @param {NodeProps} props */
 function Entry({ node, path, tree }) {
   const [isOpen, setOpen] = useState(
@@ -97,19 +106,13 @@ function Entry({ node, path, tree }) {
       aria-expanded=${isOpen} onClick=${() => setOpen(!isOpen)}>
       <${Icon} name=${isOpen ? "down" : "right"} />
     </button>`;
-  const isArray = node.kind === "array";
-  const count = size ? plural(size, isArray ? "item" : "field") : "";
-  const summary = isArray ? `[${count}]` : `{${count}}`;
-  const value = node.entries
-    ? html`<span class="soft">${summary}</span>`
-    : html`<${Text} text=${node.text} kind=${node.kind} />`;
 
   return html`<li>
     <div class="json-line">
       ${toggle}
       <button type="button" class="json-key" aria-expanded=${isSelected}
         onClick=${() => tree.select(isSelected ? null : node)}>${name}</button>
-      ${value}
+      ${nodeValue(node)}
     </div>
     ${isSelected && fieldActions(field, tree.actions)}
     ${size > 0 && isOpen && html`<${Entries} node=${node} path=${path} tree=${tree} />`}

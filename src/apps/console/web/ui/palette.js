@@ -29,35 +29,52 @@ function useSubjects(/** @type {string} */ q) {
   };
 }
 
+/**
+ * Returns the screens whose label contains `text`.
+ * @param {import("../registry.js").Screen[]} entries
+ * @param {string} text
+ */
+function matchingPages(entries, text) {
+  const matches = entries.filter(({ label }) => label?.toLowerCase().includes(text.toLowerCase()));
+  return matches.map(({ label, icon, path }) => {
+    const [screen] = path.split("/");
+    return { name: label, detail: "Page", icon, link: href([screen]) };
+  });
+}
+
+/**
+ * Searches the screens at once, and the cluster once `text` has settled.
+ * @param {string} text
+ * @param {import("../registry.js").Screen[]} entries
+ * @param {string[]} segments The path of the current screen, on which some links depend.
+ */
+function useResults(text, entries, segments) {
+  const settledText = useDebounced(text, SEARCH_DELAY_MS);
+  const { data, error, isLoading } = useApi(settledText ? "search" : null, { q: settledText });
+  const subjects = useSubjects(settledText);
+
+  const matches = settledText && data ? data.items : [];
+  const names = [...matches, ...subjects.items]
+    .filter(({ kind }) => Object.hasOwn(searchKinds, kind))
+    .map(({ kind, name, detail }) => {
+      const link = searchKinds[kind].href(name, segments, detail);
+      return { name, detail, icon: searchKinds[kind].icon, link };
+    });
+  const results = [...matchingPages(entries, text), ...names];
+
+  const isTyping = settledText !== text;
+  const needsSubjects = subjects.isLoading && results.length === 0;
+  const isPending = isTyping || isLoading || needsSubjects;
+  return { results, isPending, error, omissions: data?.omissions };
+}
+
 /** @param {{entries: import("../registry.js").Screen[], onClose: () => void}} props */
 export function Palette({ entries, onClose }) {
   const { segments } = useRoute();
   const [text, setText] = useState("");
   const [position, setPosition] = useState(0);
   const [isSubmitted, setSubmitted] = useState(false);
-
-  const q = useDebounced(text.trim(), SEARCH_DELAY_MS);
-  const { data, error, isLoading } = useApi(q ? "search" : null, { q });
-  const subjects = useSubjects(q);
-
-  const pages = entries
-    .filter(({ label }) => label?.toLowerCase().includes(text.trim().toLowerCase()))
-    .map(({ label, icon, path }) => ({
-      name: label,
-      detail: "Page",
-      icon,
-      link: href([path.split("/")[0]]),
-    }));
-  const matches = q && data ? data.items : [];
-  const names = [...matches, ...subjects.items]
-    .filter(({ kind }) => Object.hasOwn(searchKinds, kind))
-    .map((item) => ({
-      ...item,
-      icon: searchKinds[item.kind].icon,
-      link: searchKinds[item.kind].href(item.name, segments, item.detail),
-    }));
-  const results = [...pages, ...names];
-  const isPending = isLoading || q !== text.trim() || (subjects.isLoading && results.length === 0);
+  const { results, isPending, error, omissions } = useResults(text.trim(), entries, segments);
   const active = Math.min(position, results.length - 1);
 
   const open = (/** @type {{link: string}} */ result) => {
@@ -116,7 +133,7 @@ export function Palette({ entries, onClose }) {
       <${Button} kind="quiet" icon="close" label="Close" onClick=${onClose} />
     </div>
     ${error && html`<${Notice} tone="bad">${error.message}<//>`}
-    <${Omissions} omissions=${data?.omissions} />
+    <${Omissions} omissions=${omissions} />
     <ul id="results" role="listbox" aria-label="Results" hidden=${results.length === 0}>
       ${options}
     </ul>

@@ -108,29 +108,41 @@ export function Bar({ ratio, mark, tone, children }) {
 }
 
 /**
+ * Scales values to the view box of a sparkline. Returns the points of each run between two nulls.
+ * @param {Value[]} values
+ */
+function sparklineRuns(values) {
+  const largest = Math.max(0, ...values.map((value) => Number(value ?? 0))) || 1;
+  const lastIndex = Math.max(1, values.length - 1);
+
+  /** @type {{x: number, y: number}[][]} */
+  const runs = [];
+  for (const [index, value] of values.entries()) {
+    if (value == null) continue;
+
+    const startsRun = values[index - 1] == null;
+    if (startsRun) runs.push([]);
+
+    const x = (index / lastIndex) * 100;
+    const y = 23 - (Number(value) / largest) * 22;
+    runs[runs.length - 1].push({ x, y });
+  }
+  return runs;
+}
+
+const polyline = (/** @type {{x: number, y: number}[]} */ points) =>
+  points.map(({ x, y }) => `${x},${y}`).join("L");
+
+/**
  * A small trend line that starts at zero. A null value interrupts it.
  * @param {{values: Value[], label: string, tone?: Tone}} props
  *   `label` describes the trend to screen readers.
  */
 export function Sparkline({ values, label, tone }) {
-  const top =
-    values.reduce((/** @type {number} */ top, value) => Math.max(top, Number(value ?? 0)), 0) || 1;
-
-  /** @type {number[][][]} */
-  const runs = [[]];
-  values.forEach((value, index) => {
-    if (value == null) {
-      runs.push([]);
-      return;
-    }
-    const x = (index / (values.length - 1 || 1)) * 100;
-    const y = 23 - (Number(value) / top) * 22;
-    runs.at(-1)?.push([x, y]);
-  });
-
-  const drawn = runs.filter((run) => run.length);
-  const line = drawn.map((run) => `M${run.join("L")}h0`).join("");
-  const area = drawn.map((run) => `M${run[0][0]},24L${run.join("L")}V24z`).join("");
+  const runs = sparklineRuns(values);
+  // `h0` makes a run of a single point visible.
+  const line = runs.map((run) => `M${polyline(run)}h0`).join("");
+  const area = runs.map((run) => `M${run[0].x},24L${polyline(run)}V24z`).join("");
 
   return html`<svg class=${classes("sparkline", tone)} viewBox="0 0 100 24"
     preserveAspectRatio="none" role="img" aria-label=${label}>

@@ -94,6 +94,37 @@ function parseLimit(name, text) {
   return value;
 }
 
+/**
+ * Loads the current limits of an entity. The query names a default entity by the empty string.
+ * @param {Entity} entity
+ */
+function useCurrentLimits(entity) {
+  const names = Object.entries(entity).map(([kind, name]) => [kind, name ?? ""]);
+  // The query is a new object in each render, so its JSON text is debounced instead.
+  const queryJson = useDebounced(JSON.stringify(Object.fromEntries(names)), INPUT_DELAY_MS);
+
+  const { data } = useApi("quotas", JSON.parse(queryJson));
+  return data?.items[0]?.limits ?? {};
+}
+
+/**
+ * Returns the offered limits whose edited value differs from the current one. Null removes a limit.
+ * @param {string[]} offered
+ * @param {Record<string, string>} edits
+ * @param {Record<string, number>} current
+ */
+function changedLimits(offered, edits, current) {
+  /** @type {Record<string, number | null>} */
+  const limits = {};
+  for (const name of offered) {
+    if (!(name in edits)) continue;
+
+    const value = parseLimit(name, edits[name]);
+    if (value !== (current[name] ?? null)) limits[name] = value;
+  }
+  return limits;
+}
+
 /** @param {{initial: Entity, isFixed?: boolean}} props */
 function SetQuota({ initial, isFixed }) {
   const [scope, setScope] = useState(Object.keys(initial).join() || "user");
@@ -103,20 +134,11 @@ function SetQuota({ initial, isFixed }) {
 
   const kinds = scope.split(",");
   const entity = Object.fromEntries(kinds.map((kind) => [kind, names[kind] || null]));
-  const query = JSON.stringify(Object.fromEntries(kinds.map((kind) => [kind, names[kind] ?? ""])));
-  const { data } = useApi("quotas", JSON.parse(useDebounced(query, INPUT_DELAY_MS)));
-  const current = data?.items[0]?.limits ?? {};
+  const current = useCurrentLimits(entity);
   const offered = offeredLimits(scope);
 
   const change = () => {
-    /** @type {Record<string, number | null>} */
-    const limits = {};
-    for (const name of offered) {
-      if (!(name in edits)) continue;
-      const value = parseLimit(name, edits[name]);
-      if (value !== (current[name] ?? null)) limits[name] = value;
-    }
-
+    const limits = changedLimits(offered, edits, current);
     if (Object.keys(limits).length === 0) return null;
     return { entity, limits };
   };

@@ -171,33 +171,47 @@ const isAlike = (/** @type {Api.Directory} */ a, /** @type {Api.Directory} */ b)
 const brokerNames = (ids) => (ids.length === 1 ? `broker ${ids[0]}` : `brokers ${ids.join(", ")}`);
 
 /**
+ * Describes a disk that is low on space.
+ * @param {Api.Directory} disk
+ * @param {number[]} nodes The brokers that have this disk or a similar one.
+ * @param {number} otherPaths The number of similar disks.
+ */
+function describeLowDisk(disk, nodes, otherPaths) {
+  const space = `${bytes(disk.free_bytes ?? 0)} of ${bytes(disk.total_bytes ?? 0)}`;
+  const others = otherPaths > 0 ? `, like ${plural(otherPaths, "other path")}` : "";
+  const cause = `${disk.path} has ${space} available${others}.`;
+  const owner = brokerNames(nodes);
+  if (disk.full_in_ms === null) return { title: `Disk space is low on ${owner}`, cause };
+
+  return {
+    title: `Disk space runs out in ${duration(disk.full_in_ms)} on ${owner}`,
+    cause: `${cause} The estimate follows the trend of the last 24 hours.`,
+  };
+}
+
+/**
  * Reports the disks that are low on space. Disks with the same size and usage are one problem.
  * @param {Api.BrokerReport[]} reports
  * @returns {Finding[]}
  */
 function diskFindings(reports) {
-  const remaining = new Set(
-    reports.flatMap(({ broker, disks }) => (disks ?? []).map((disk) => ({ broker, disk }))),
+  const entries = reports.flatMap(({ broker, disks }) =>
+    (disks ?? []).map((disk) => ({ broker, disk })),
   );
+  const reported = new Set();
 
   const findings = [];
-  for (const { broker, disk } of remaining) {
+  for (const entry of entries) {
+    const { broker, disk } = entry;
     const tone = diskTone(disk);
-    if (!tone || disk.free_bytes === null || disk.total_bytes === null) continue;
+    if (!tone || diskUsage(disk) === null || reported.has(entry)) continue;
 
-    // `alike` includes `disk` itself. The loop skips the entries deleted here.
-    const alike = [...remaining].filter((other) => isAlike(disk, other.disk));
-    for (const other of alike) remaining.delete(other);
+    // `alike` includes `entry` itself.
+    const alike = entries.filter((other) => !reported.has(other) && isAlike(disk, other.disk));
+    for (const other of alike) reported.add(other);
+
     const nodes = [...new Set(alike.map((other) => other.broker))];
-
-    const owner = brokerNames(nodes);
-    const state = disk.full_in_ms === null ? "is low" : `runs out in ${duration(disk.full_in_ms)}`;
-    const trend =
-      disk.full_in_ms === null ? "" : " The estimate follows the trend of the last 24 hours.";
-    const others = alike.length > 1 ? `, like ${plural(alike.length - 1, "other path")}` : "";
-    const space = `${bytes(disk.free_bytes)} of ${bytes(disk.total_bytes)}`;
-    const cause = `${disk.path} has ${space} available${others}.${trend}`;
-    const title = `Disk space ${state} on ${owner}`;
+    const { title, cause } = describeLowDisk(disk, nodes, alike.length - 1);
     findings.push({ tone, title, cause, nodes, href: brokerHref(broker), area: "Broker" });
   }
   return findings;

@@ -84,17 +84,10 @@ function SettingField({ definition, value = "", plugins, onValue }) {
     onInput: (/** @type {FieldEvent} */ event) => onValue(event.currentTarget.value),
   };
 
-  const classes = plugins
-    .filter((plugin) => plugin.type === PLUGIN_TYPES[name])
-    .map((plugin) => plugin.class);
-  const choices = type === "BOOLEAN" ? ["true", "false"] : classes;
+  const choices = choicesFor(definition, plugins);
   if (choices.length > 0) {
     const defaultLabel = fallback ? `Default (${fallback})` : "Default";
-    const options = [...new Set(["", ...choices, value])].map((value) => ({
-      value,
-      label: value ? simpleName(value) : defaultLabel,
-    }));
-    return html`<${Select} ...${field} options=${options} />`;
+    return html`<${Select} ...${field} options=${optionsOf(choices, value, defaultLabel)} />`;
   }
 
   // An input element would remove the line breaks.
@@ -104,6 +97,48 @@ function SettingField({ definition, value = "", plugins, onValue }) {
   const isSecret = type === "PASSWORD" && !value.startsWith("${");
   const secret = isSecret && { type: "password", autocomplete: "new-password" };
   return html`<${Field} ...${field} ...${secret} isCode placeholder=${fallback ?? ""} />`;
+}
+
+/**
+ * Returns the values that a setting can have, or none if it is free text.
+ * @param {Definition} definition
+ * @param {Api.Plugin[]} plugins
+ */
+function choicesFor({ name, type }, plugins) {
+  if (type === "BOOLEAN") return ["true", "false"];
+  return plugins
+    .filter((plugin) => plugin.type === PLUGIN_TYPES[name])
+    .map((plugin) => plugin.class);
+}
+
+/**
+ * Returns the options of a menu: the empty value, the choices, and the current value if it is none
+ * of these.
+ * @param {string[]} choices
+ * @param {string} current
+ * @param {string} emptyLabel
+ */
+function optionsOf(choices, current, emptyLabel) {
+  const values = [...new Set(["", ...choices, current])];
+  return values.map((value) => ({ value, label: value ? simpleName(value) : emptyLabel }));
+}
+
+const isImportant = (/** @type {Definition} */ { name, required, importance }) =>
+  (required || importance === "HIGH") && !RARE.includes(name);
+
+/**
+ * Divides the names of the settings into those that have a field and those that the user can add.
+ * @param {Definition[]} definitions
+ * @param {string[]} added
+ */
+function divideNames(definitions, added) {
+  const isEditable = (/** @type {string} */ name) => !FIXED.includes(name);
+  const important = definitions.filter(isImportant).map(({ name }) => name);
+  const shown = new Set([...important, ...added].filter(isEditable));
+
+  const defined = definitions.map(({ name }) => name);
+  const addable = defined.filter((name) => isEditable(name) && !shown.has(name));
+  return { shown: [...shown], addable: addable.sort() };
 }
 
 /**
@@ -120,17 +155,7 @@ function PluginFields({ cluster, settings, plugins, set }) {
 
   /** @type {Definition[]} */
   const definitions = data?.items ?? [];
-  const important = definitions.filter(
-    ({ required, importance }) => required || importance === "HIGH",
-  );
-  const names = new Set([
-    ...important.map(({ name }) => name).filter((name) => !RARE.includes(name)),
-    ...added,
-  ]);
-  const shown = [...names].filter((name) => !FIXED.includes(name));
-  const others = definitions
-    .map(({ name }) => name)
-    .filter((name) => !names.has(name) && !FIXED.includes(name));
+  const { shown, addable } = divideNames(definitions, added);
 
   const add = (/** @type {FieldEvent} */ { currentTarget }) => {
     setAdded([...added, currentTarget.value]);
@@ -138,7 +163,7 @@ function PluginFields({ cluster, settings, plugins, set }) {
   };
   const options = [
     { value: "", label: "Choose…" },
-    ...others.sort().map((value) => ({ value, label: value })),
+    ...addable.map((value) => ({ value, label: value })),
   ];
 
   const warning =
@@ -174,10 +199,7 @@ function NameAndPlugin({ settings, plugins, set }) {
   const classes = plugins
     .filter(({ type }) => type === "source" || type === "sink")
     .map((plugin) => plugin.class);
-  const options = [...new Set(["", ...classes, settings[CLASS] ?? ""])].map((value) => ({
-    value,
-    label: value ? simpleName(value) : "Choose…",
-  }));
+  const options = optionsOf(classes, settings[CLASS] ?? "", "Choose…");
   const bindTo = (/** @type {string} */ name) => ({
     value: settings[name] ?? "",
     onInput: (/** @type {FieldEvent} */ event) => set(name, event.currentTarget.value),
@@ -190,6 +212,33 @@ function NameAndPlugin({ settings, plugins, set }) {
 }
 
 /**
+ * @param {{cluster: string, settings: Settings, isNew: boolean,
+ *   plugins: Resource<Api.Output<"connect/plugins">>,
+ *   onChange: (settings: Settings) => void}} props
+ */
+function SettingsForm({ cluster, settings, isNew, plugins: { data, error }, onChange }) {
+  // An empty field removes its setting.
+  const set = (/** @type {string} */ name, /** @type {string} */ value) => {
+    const changed = { ...settings, [name]: value };
+    if (!value) delete changed[name];
+    onChange(changed);
+  };
+  const shared = { settings, plugins: data?.items ?? [], set };
+  const pluginClass = settings[CLASS];
+
+  return html`
+    ${error && html`<${Notice} tone="bad">${error.message}<//>`}
+    ${isNew && html`<${NameAndPlugin} ...${shared} />`}
+    ${pluginClass && html`<${PluginFields} key=${pluginClass} cluster=${cluster} ...${shared} />`}`;
+}
+
+/** @param {{text: string, onChange: (text: string) => void}} props */
+const SettingsJson = ({ text, onChange }) =>
+  html`<${TextArea} label="Settings" isCode rows="14" value=${text}
+    hint="An object of settings, or the body of a request to POST /connectors."
+    onInput=${(event) => onChange(event.currentTarget.value)} />`;
+
+/**
  * Without a name in `initial`, the dialog creates a connector. Other props go to `ChangeDialog`.
  * @template {"create-connector" | "edit-connector"} Name
  * @param {{name: Name, cluster: string, initial: Settings,
@@ -197,64 +246,49 @@ function NameAndPlugin({ settings, plugins, set }) {
  *   & Omit<Parameters<typeof ChangeDialog<Name>>[0], "name" | "change">} props
  */
 function Editor({ cluster, initial, change, children, ...rest }) {
-  const [settings, setSettings] = useState(initial);
+  const [formSettings, setFormSettings] = useState(initial);
   // The text of the JSON editor, or null while the form is shown.
-  const [text, setText] = useState(/** @type {string | null} */ (null));
-  const [validated, setValidated] = useState("");
-  const { data, error } = useApi("connect/plugins", { cluster });
-  const plugins = data?.items ?? [];
+  const [jsonText, setJsonText] = useState(/** @type {string | null} */ (null));
+  const [validatedInput, setValidatedInput] = useState("");
+  const plugins = useApi("connect/plugins", { cluster });
 
-  const current = text === null ? settings : parseSettings(text);
-  const problem = problemOf(current);
-  const snapshot = JSON.stringify([cluster, current]);
-  const draft = () => {
-    if (!current || problem || validated !== snapshot)
-      throw new Error(problem || "Validate the settings to see what will change.");
-    return change(current);
+  const mode = jsonText === null ? "form" : "json";
+  const settings = jsonText === null ? formSettings : parseSettings(jsonText);
+  const problem = problemOf(settings);
+  const input = JSON.stringify([cluster, settings]);
+
+  const validatedChange = () => {
+    if (problem) throw new Error(problem);
+    if (input !== validatedInput) throw new Error("Validate the settings to see what will change.");
+    return change(/** @type {Settings} */ (settings));
   };
-
-  const set = (/** @type {string} */ name, /** @type {string} */ value) => {
-    const { [name]: _, ...others } = settings;
-    setSettings(value ? { ...settings, [name]: value } : others);
-  };
-  const setMode = (/** @type {string} */ mode) => {
-    if (!current) return;
-    setSettings(current);
-    setText(mode === "json" ? JSON.stringify(current, null, 2) : null);
-  };
-
-  const nameAndPlugin =
-    !initial.name && html`<${NameAndPlugin} settings=${settings} plugins=${plugins} set=${set} />`;
-  const pluginFields =
-    settings[CLASS] &&
-    html`<${PluginFields} key=${settings[CLASS]} cluster=${cluster} settings=${settings}
-      plugins=${plugins} set=${set} />`;
-  const form = html`
-    ${error && html`<${Notice} tone="bad">${error.message}<//>`}
-    ${nameAndPlugin}
-    ${pluginFields}`;
-  const jsonEditor =
-    text !== null &&
-    html`<${TextArea} label="Settings" isCode rows="14" value=${text}
-      hint="An object of settings, or the body of a request to POST /connectors."
-      onInput=${(event) => setText(event.currentTarget.value)} />`;
-
   const validate = (/** @type {ClickEvent} */ { currentTarget }) => {
-    setValidated(snapshot);
+    setValidatedInput(input);
     currentTarget.form?.querySelector(".preview")?.scrollIntoView();
   };
+  const switchMode = (/** @type {string} */ nextMode) => {
+    // The form cannot show invalid JSON.
+    if (!settings) return;
 
+    setFormSettings(settings);
+    setJsonText(nextMode === "json" ? JSON.stringify(settings, null, 2) : null);
+  };
+
+  const editor =
+    jsonText === null
+      ? html`<${SettingsForm} cluster=${cluster} settings=${formSettings} isNew=${!initial.name}
+          plugins=${plugins} onChange=${setFormSettings} />`
+      : html`<${SettingsJson} text=${jsonText} onChange=${setJsonText} />`;
   const validateButton = html`<${Button} icon="check" denied=${problem} onClick=${validate}>
     Validate
   <//>`;
-  const mode = text === null ? "form" : "json";
 
-  return html`<${ChangeDialog} ...${rest} change=${draft} action=${validateButton}>
+  return html`<${ChangeDialog} ...${rest} change=${validatedChange} action=${validateButton}>
     <div class="long-form">
-      <${Segmented} label="Editor" options=${MODES} value=${mode} onChange=${setMode} />
+      <${Segmented} label="Editor" options=${MODES} value=${mode} onChange=${switchMode} />
     </div>
     ${children}
-    ${jsonEditor || form}
+    ${editor}
   <//>`;
 }
 

@@ -77,17 +77,8 @@ const SkipButton = ({ row, offset, denied }) =>
 const timeLag = (/** @type {Api.PartitionView} */ row) =>
   html`<${TimeLag} ms=${row.time_lag_ms} reason=${row.time_lag_error ?? row.lag_error} />`;
 
-/** @param {Details & {denied: string | false}} props */
-export function Partitions({ group, partitions, members, denied }) {
-  // The order by lag would change with each commit of a current group.
-  const { diagnosis } = group;
-  const isBehind = !keepsUp(group) && diagnosis.verdict !== "unknown";
-  const list = useList({
-    sort: isBehind ? "lag" : "partition",
-    order: isBehind ? "desc" : "asc",
-    limit: ROWS_MAX,
-  });
-
+/** @param {Details & {denied: string | false}} details */
+function partitionColumns({ group: { diagnosis }, partitions, members, denied }) {
   const largest = partitions.map(({ lag }) => big(lag) ?? 0n).reduce((a, b) => (a > b ? a : b), 0n);
   const byId = new Map(members.map((member) => [member.id, member]));
   const memberName = (/** @type {Api.PartitionView} */ row) =>
@@ -131,13 +122,27 @@ export function Partitions({ group, partitions, members, denied }) {
     },
   ];
   if (members.length === 0) columns.push({ label: "Skip", isAction: true, cell: skip });
-  const shown = columns.filter(
-    ({ sort }) => sort !== "member" || partitions.some(({ member }) => member !== null),
-  );
+
+  const hasAssignments = partitions.some(({ member }) => member !== null);
+  return hasAssignments ? columns : columns.filter(({ sort }) => sort !== "member");
+}
+
+/** @param {Details & {denied: string | false}} props */
+export function Partitions(props) {
+  const { group, partitions } = props;
+
+  // The order by lag would change with each commit of a current group.
+  const isBehind = !keepsUp(group) && group.diagnosis.verdict !== "unknown";
+  const list = useList({
+    sort: isBehind ? "lag" : "partition",
+    order: isBehind ? "desc" : "asc",
+    limit: ROWS_MAX,
+  });
+  const columns = partitionColumns(props);
 
   return html`<${Section} title="Partitions">
-    <${Table} caption="Partitions" columns=${shown} rowKey=${keyOf} list=${list}
-      page=${localPage(list, partitions, shown)} />
+    <${Table} caption="Partitions" columns=${columns} rowKey=${keyOf} list=${list}
+      page=${localPage(list, partitions, columns)} />
   <//>`;
 }
 

@@ -19,8 +19,6 @@ await stylesheet(import.meta.resolve("./graph.css"));
 
 /** Height of a node with the space below it. `graph.css` has the same value. */
 const ROW_PX = 58;
-/** The index of the active node while no node has the pointer or the focus. */
-const NO_NODE = -1;
 const STEPS = ["1", "2", "4"].map((value) => ({ value, label: plural(value, "step") }));
 
 /**
@@ -60,10 +58,20 @@ const EVIDENCE = {
   acl: "unused ACL",
 };
 
-const link = (/** @type {Api.PlacedNode} */ node) =>
-  node.column === 0 ? href(["topics", node.name]) : KINDS[node.kind][2](node);
-const describe = (/** @type {Api.PlacedNode} */ { kind, owner }) =>
-  (kind === "application" && owner) || KINDS[kind][1];
+/** The topic in the centre links to its own screen, and any other topic to its graph. */
+function link(/** @type {Api.PlacedNode} */ node) {
+  if (node.column === 0) return href(["topics", node.name]);
+
+  const [, , linkOf] = KINDS[node.kind];
+  return linkOf(node);
+}
+
+function describe(/** @type {Api.PlacedNode} */ { kind, owner }) {
+  if (kind === "application" && owner) return owner;
+
+  const [, description] = KINDS[kind];
+  return description;
+}
 
 function heading(/** @type {number} */ column) {
   if (column === 0) return "Topic";
@@ -123,40 +131,51 @@ function NodeBox({ node, inbound, onEnter, onLeave }) {
   </li>`;
 }
 
-/** @param {{nodes: Api.PlacedNode[], edges: Api.Edge[]}} props */
-function Graph({ nodes, edges }) {
-  const [activeIndex, setActive] = useState(NO_NODE);
-
-  const numbers = [...new Set(nodes.map((node) => node.column))].sort((a, b) => a - b);
+/** Arranges the nodes in columns from left to right, and computes their vertical positions. */
+function layOut(/** @type {Api.PlacedNode[]} */ nodes) {
+  const positions = [...new Set(nodes.map((node) => node.column))].sort((a, b) => a - b);
   const columns = new Map(
-    numbers.map((number) => [number, nodes.filter((node) => node.column === number)]),
+    positions.map((position) => [position, nodes.filter((node) => node.column === position)]),
   );
-  const heightPx = ROW_PX * Math.max(...[...columns.values()].map((column) => column.length));
+  const lengths = [...columns.values()].map((column) => column.length);
+  const heightPx = ROW_PX * Math.max(...lengths);
 
   // Short columns are centred, but stay within the first screen of a tall graph.
+  const firstScreenPx = Math.min(heightPx, 8 * ROW_PX);
   const topOf = (/** @type {Api.PlacedNode[]} */ column) =>
-    Math.max(0, (Math.min(heightPx, 8 * ROW_PX) - column.length * ROW_PX) / 2);
+    Math.max(0, (firstScreenPx - column.length * ROW_PX) / 2);
   const centreOf = (/** @type {Api.PlacedNode} */ node) => {
     const column = columns.get(node.column) ?? [];
     return topOf(column) + (column.indexOf(node) + 0.5) * ROW_PX;
   };
 
+  return { columns, heightPx, topOf, centreOf };
+}
+
+/** @param {{nodes: Api.PlacedNode[], edges: Api.Edge[]}} props */
+function Graph({ nodes, edges }) {
+  // The index of the node that has the pointer or the focus.
+  const [activeIndex, setActiveIndex] = useState(/** @type {number | null} */ (null));
+  const active = activeIndex === null ? undefined : nodes[activeIndex];
+  const { columns, heightPx, topOf, centreOf } = layOut(nodes);
+
   const box = (/** @type {Api.PlacedNode} */ node) => {
     const inbound = edges.filter(({ to }) => nodes[to] === node);
     return html`<${NodeBox} node=${node} inbound=${inbound}
-      onEnter=${() => setActive(nodes.indexOf(node))} onLeave=${() => setActive(NO_NODE)} />`;
+      onEnter=${() => setActiveIndex(nodes.indexOf(node))}
+      onLeave=${() => setActiveIndex(null)} />`;
   };
-  const edgesInto = (/** @type {number} */ number) => {
-    const inbound = edges.filter(({ to }) => nodes[to].column === number);
+  const edgesInto = (/** @type {number} */ position) => {
+    const inbound = edges.filter(({ to }) => nodes[to].column === position);
     return html`<${Edges} edges=${inbound} nodes=${nodes} heightPx=${heightPx}
-      centreOf=${centreOf} active=${nodes[activeIndex]} />`;
+      centreOf=${centreOf} active=${active} />`;
   };
-  const columnsWithEdges = [...columns].map(([number, column], index) => {
+  const columnsWithEdges = [...columns].map(([position, column], index) => {
     const style = { "--top": `${topOf(column)}px` };
     return html`
-      ${index > 0 && edgesInto(number)}
+      ${index > 0 && edgesInto(position)}
       <div>
-        <small>${heading(number)}</small>
+        <small>${heading(position)}</small>
         <ul style=${style}>${column.map(box)}</ul>
       </div>`;
   });

@@ -156,29 +156,40 @@ function refusalCause(/** @type {Api.RefusalRow} */ { client, cause }) {
 const isBrowsing = (/** @type {Api.RefusalRow} */ { cause, client }) =>
   cause.kind === "acl" && client.client_id === "ottla-console";
 
-/**
- * Reports the latest refusal of each client. A quota only delays requests, so it is no problem by
- * itself.
- */
-export function refusalFindings(/** @type {Api.Output<"refusals">} */ { items }) {
-  const current = items
-    .filter((row) => row.cause.kind !== "quota" && !isBrowsing(row))
-    .filter((row) => !row.is_allowed_now && Date.now() - Number(row.last_ms) < REFUSAL_AGE_MAX_MS);
-  const nameOf = (/** @type {Api.RefusalRow} */ { client }) =>
-    client.client_id || client.principal || client.host;
-  const names = [...new Set(current.map(nameOf))].sort();
+/** A quota only delays requests, so it is no problem by itself. */
+function isCurrentProblem(/** @type {Api.RefusalRow} */ row) {
+  if (row.cause.kind === "quota" || row.is_allowed_now || isBrowsing(row)) return false;
+  return Date.now() - Number(row.last_ms) < REFUSAL_AGE_MAX_MS;
+}
 
-  const problems = names.map((name) => {
-    const [row] = current.filter((row) => nameOf(row) === name);
-    return {
-      tone: /** @type {const} */ ("warn"),
-      title:
-        name === row.client.host ? `A client at ${name} is refused` : `Client ${name} is refused`,
-      cause: `${refusalCause(row).replace(/\.$/, "")}. Refused ${plural(row.count, "time")}.`,
-      href: href(["clients", "refusals"], { filter: name }),
-      area: "Refusals",
-    };
-  });
+const clientName = (/** @type {Api.RefusalRow} */ { client }) =>
+  client.client_id || client.principal || client.host;
+
+/** @returns {Problem} */
+function refusalProblem(/** @type {Api.RefusalRow} */ row) {
+  const name = clientName(row);
+  const subject = name === row.client.host ? `A client at ${name}` : `Client ${name}`;
+  const reason = refusalCause(row).replace(/\.$/, "");
+
+  return {
+    tone: "warn",
+    title: `${subject} is refused`,
+    cause: `${reason}. Refused ${plural(row.count, "time")}.`,
+    href: href(["clients", "refusals"], { filter: name }),
+    area: "Refusals",
+  };
+}
+
+/** Reports the latest refusal of each client. `items` has the latest refusals first. */
+export function refusalFindings(/** @type {Api.Output<"refusals">} */ { items }) {
+  const latestByClient = new Map();
+  for (const row of items.filter(isCurrentProblem)) {
+    const name = clientName(row);
+    if (!latestByClient.has(name)) latestByClient.set(name, row);
+  }
+
+  const names = [...latestByClient.keys()].sort();
+  const problems = names.map((name) => refusalProblem(latestByClient.get(name)));
 
   return limited(problems, "More clients are refused", href(["clients", "refusals"]), "Refusals");
 }

@@ -6,15 +6,23 @@ import { ChangeDialog } from "../../ui/change.js";
 import { Field, Select, TextArea } from "../../ui/form.js";
 import { formatted, levelName, LEVELS, TYPES } from "./version.js";
 
-/** Parses lines of `NAME=SUBJECT@VERSION`. */
-function parseReferences(/** @type {string} */ text) {
-  const lines = text.split("\n").filter((line) => line.trim());
-  return lines.map((line) => {
-    const [, name, subject, version] = /^([^=]+)=(.+)@(\d{1,9})$/.exec(line.trim()) ?? [];
-    if (!name) throw new Error(`Write the reference “${line.trim()}” as NAME=SUBJECT@VERSION.`);
-    return { name: name.trim(), subject: subject.trim(), version: Number(version) };
-  });
+/** Parses `NAME=SUBJECT@VERSION`, and throws an error for the user if `line` has another form. */
+function parseReference(/** @type {string} */ line) {
+  const match = /^([^=]+)=(.+)@(\d{1,9})$/.exec(line);
+  if (!match) throw new Error(`Write the reference “${line}” as NAME=SUBJECT@VERSION.`);
+
+  const [, name, subject, version] = match;
+  return { name: name.trim(), subject: subject.trim(), version: Number(version) };
 }
+
+/** Parses one reference per line, and ignores blank lines. */
+function parseReferences(/** @type {string} */ text) {
+  const lines = text.split("\n").map((line) => line.trim());
+  return lines.filter(Boolean).map(parseReference);
+}
+
+/** @param {Api.SubjectDetails["references"][number]} reference */
+const referenceText = ({ name, subject, version }) => `${name}=${subject ?? ""}@${version}`;
 
 /**
  * @param {object} props
@@ -22,15 +30,14 @@ function parseReferences(/** @type {string} */ text) {
  * @param {Api.SubjectDetails} [props.base] The version from which the text starts.
  */
 export function RegisterSchema({ subject = "", base }) {
-  const text = base ? formatted(base.schema) : "";
-  const references = base?.references
-    .map((used) => `${used.name}=${used.subject ?? ""}@${used.version}`)
-    .join("\n");
+  const baseSchema = base ? formatted(base.schema) : "";
+  const baseReferences = base?.references.map(referenceText).join("\n");
 
   const change = (/** @type {Fields} */ fields) => {
     const schema = fields.schema.replaceAll("\r\n", "\n");
-    if (schema === text && fields.references === references)
-      throw new Error("Edit the schema to check it.");
+    const isUnedited = schema === baseSchema && fields.references === baseReferences;
+    if (isUnedited) throw new Error("Edit the schema to check it.");
+
     return {
       subject: base ? subject : fields.subject.trim(),
       type: fields.type,
@@ -44,10 +51,10 @@ export function RegisterSchema({ subject = "", base }) {
     defaultValue=${subject} placeholder="orders-value" />`;
 
   const title = base ? `New version of ${subject}` : "Register a schema";
-  const done = (/** @type {Api.Change<"register-schema">} */ { subject }) =>
-    `Registered a version of ${subject}.`;
-  const showComparison = (/** @type {Api.Change<"register-schema">} */ { subject }) =>
-    navigate(href(["schemas", subject], { compare: base?.version }));
+  const done = (/** @type {Api.Change<"register-schema">} */ applied) =>
+    `Registered a version of ${applied.subject}.`;
+  const showComparison = (/** @type {Api.Change<"register-schema">} */ applied) =>
+    navigate(href(["schemas", applied.subject], { compare: base?.version }));
 
   return html`<${ChangeDialog} name="register-schema" title=${title} submit="Register"
     change=${change} done=${done} onApplied=${showComparison}>
@@ -55,11 +62,13 @@ export function RegisterSchema({ subject = "", base }) {
       ${!base && subjectField}
       <${Select} label="Type" name="type" options=${types} defaultValue=${base?.type} />
     </div>
-    <${TextArea} label="Schema" name="schema" required isCode rows="12" defaultValue=${text} />
-    <details open=${Boolean(references)}>
+    <${TextArea} label="Schema" name="schema" required isCode rows="12"
+      defaultValue=${baseSchema} />
+    <details open=${Boolean(baseReferences)}>
       <summary>References</summary>
-      <${TextArea} label="References" name="references" isCode rows="2" defaultValue=${references}
-        placeholder="com.example.Address=address@1" hint="One NAME=SUBJECT@VERSION per line." />
+      <${TextArea} label="References" name="references" isCode rows="2"
+        defaultValue=${baseReferences} placeholder="com.example.Address=address@1"
+        hint="One NAME=SUBJECT@VERSION per line." />
     </details>
   <//>`;
 }

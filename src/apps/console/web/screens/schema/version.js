@@ -40,21 +40,23 @@ const LINE_CHARS_MAX = 100;
 function indented({ kind, text, entries }, indent = "") {
   if (!entries) return text;
 
-  const [open, close] = kind === "object" ? "{}" : "[]";
-  const key = (/** @type {string | number} */ name) =>
-    kind === "object" ? `${JSON.stringify(name)}: ` : "";
-  const parts = entries.map(([name, node]) => key(name) + indented(node, `${indent}  `));
-  const line = open + parts.join(", ") + close;
+  const [open, close] = kind === "object" ? ["{", "}"] : ["[", "]"];
+  if (entries.length === 0) return open + close;
 
-  const isListOfObjects = entries.length > 0 && entries.every(([, node]) => node.kind === "object");
-  const fits =
-    indent &&
-    !isListOfObjects &&
-    indent.length + line.length <= LINE_CHARS_MAX &&
-    !line.includes("\n");
-  if (fits || parts.length === 0) return line;
+  const innerIndent = `${indent}  `;
+  const parts = entries.map(([key, node]) => {
+    const value = indented(node, innerIndent);
+    return kind === "object" ? `${JSON.stringify(key)}: ${value}` : value;
+  });
 
-  return `${open}\n${parts.map((part) => `${indent}  ${part}`).join(",\n")}\n${indent}${close}`;
+  const oneLine = open + parts.join(", ") + close;
+  const fits = indent.length + oneLine.length <= LINE_CHARS_MAX && !oneLine.includes("\n");
+  const isRoot = indent === "";
+  const hasOnlyObjects = entries.every(([, node]) => node.kind === "object");
+  if (fits && !isRoot && !hasOnlyObjects) return oneLine;
+
+  const body = parts.map((part) => innerIndent + part).join(",\n");
+  return `${open}\n${body}\n${indent}${close}`;
 }
 
 /** Returns the text of a schema for reading. Registries store JSON in one line. */

@@ -11,19 +11,34 @@ import { Doc, SettingValue } from "../../ui/value.js";
 
 /** @typedef {{topic: Api.TopicSummary}} Props */
 
+const CLEANUP_POLICIES = [
+  { value: "", label: "Cluster default" },
+  { value: "delete", label: "Delete" },
+  { value: "compact", label: "Compact" },
+  { value: "compact,delete", label: "Compact and delete" },
+];
+const TRIM_MODES = [
+  { value: "time", label: "Before a time" },
+  { value: "offset", label: "Before an offset" },
+  { value: "end", label: "All records" },
+];
+const BOOLEANS = ["true", "false"].map((value) => ({ value, label: value }));
+
 const optionalNumber = (/** @type {string} */ text) => (text ? Number(text) : null);
 
-/** Parses lines of `key=value`. */
-function parseSettings(/** @type {string} */ text) {
-  const entries = text
-    .split("\n")
-    .filter((line) => line.trim())
-    .map((line) => {
-      const [, name, value] = /^\s*([^=\s]+)\s*=(.*)$/.exec(line) ?? [];
-      if (!name) throw new Error(`Write the setting “${line.trim()}” as key=value.`);
-      return [name, parseSetting(name, value)];
-    });
-  return Object.fromEntries(entries);
+/** Parses a line of `key=value`, and throws an error for the user if it has another form. */
+function parseSettingLine(/** @type {string} */ line) {
+  const match = /^\s*([^=\s]+)\s*=(.*)$/.exec(line);
+  if (!match) throw new Error(`Write the setting “${line.trim()}” as key=value.`);
+
+  const [, name, value] = match;
+  return [name, parseSetting(name, value)];
+}
+
+/** Parses one setting per line, and ignores blank lines. */
+function parseSettingLines(/** @type {string} */ text) {
+  const lines = text.split("\n").filter((line) => line.trim());
+  return Object.fromEntries(lines.map(parseSettingLine));
 }
 
 /** Returns the settings of a new topic. A line under "More settings" overrides the other fields. */
@@ -33,7 +48,7 @@ function initialSettings(/** @type {Fields} */ { retention, cleanup, settings })
   if (retention) fromFields["retention.ms"] = parseSetting("retention.ms", retention);
   if (cleanup) fromFields["cleanup.policy"] = cleanup;
 
-  return { ...fromFields, ...parseSettings(settings) };
+  return { ...fromFields, ...parseSettingLines(settings) };
 }
 
 export function CreateTopic() {
@@ -43,12 +58,6 @@ export function CreateTopic() {
     replication_factor: optionalNumber(fields.replication_factor),
     settings: initialSettings(fields),
   });
-  const policies = [
-    { value: "", label: "Cluster default" },
-    { value: "delete", label: "Delete" },
-    { value: "compact", label: "Compact" },
-    { value: "compact,delete", label: "Compact and delete" },
-  ];
 
   return html`<${ChangeDialog} name="create-topic" title="Create topic" change=${change}
     done=${({ topic }) => `Created topic ${topic}.`}
@@ -61,7 +70,7 @@ export function CreateTopic() {
         max="32767" placeholder="Cluster default" />
       <${Field} label="Retention" name="retention" placeholder="Cluster default"
         hint="For example 12h or 7d." />
-      <${Select} label="Cleanup policy" name="cleanup" options=${policies} />
+      <${Select} label="Cleanup policy" name="cleanup" options=${CLEANUP_POLICIES} />
     </div>
     <details>
       <summary>More settings</summary>
@@ -89,7 +98,7 @@ export const AddPartitions = ({ topic: { name, partitions } }) =>
 
 /**
  * Returns the position before which the records are deleted.
- * @param {string} mode
+ * @param {string} mode A value of `TRIM_MODES`.
  * @param {Fields} fields
  * @returns {Api.Change<"trim-topic">["before"]}
  */
@@ -102,11 +111,7 @@ function trimPosition(mode, { time, offset }) {
 /** @param {Props} props */
 export function TrimTopic({ topic: { name, partitions } }) {
   const [mode, setMode] = useState("time");
-  const modes = [
-    { value: "time", label: "Before a time" },
-    { value: "offset", label: "Before an offset" },
-    { value: "end", label: "All records" },
-  ];
+
   /** @type {(fields: Fields) => Api.Change<"trim-topic">} */
   const change = (fields) => ({
     topic: name,
@@ -119,7 +124,7 @@ export function TrimTopic({ topic: { name, partitions } }) {
   return html`<${ChangeDialog} name="trim-topic" title="Trim topic" submit="Delete records"
     change=${change} done="Trimmed topic ${name}.">
     <div class="pair">
-      <${Select} label="Records to delete" options=${modes} value=${mode}
+      <${Select} label="Records to delete" options=${TRIM_MODES} value=${mode}
         onInput=${(event) => setMode(event.currentTarget.value)} />
       <${Field} label="Partition" name="partition" type="number" min="0" max=${partitions - 1}
         placeholder="All" />
@@ -130,7 +135,41 @@ export function TrimTopic({ topic: { name, partitions } }) {
 }
 
 /**
- * Edits or resets one setting.
+ * The input for the value of a setting. It is a text field if the setting is unknown.
+ * @param {{name: string, setting?: Api.TopicSetting, initial: string, disabled: boolean}} props
+ */
+function ValueField({ name, setting, initial, disabled }) {
+  const field = { label: "Value", name: "value", defaultValue: initial, disabled };
+  if (setting?.type === "boolean") return html`<${Select} ...${field} options=${BOOLEANS} />`;
+
+  const type = setting?.is_sensitive ? "password" : "text";
+  return html`<${Field} ...${field} isCode type=${type} hint=${settingHint(name)}
+    onFocus=${(event) => event.currentTarget.select()} />`;
+}
+
+/**
+ * Offers to remove the topic's own value. Renders nothing if the topic inherits the setting.
+ * @param {{setting?: Api.TopicSetting, isReset: boolean,
+ *   onChange: (isReset: boolean) => void}} props
+ */
+function ResetField({ setting, isReset, onChange }) {
+  if (setting?.source !== "topic") return null;
+
+  const defaultValue = html`<${SettingValue} name=${setting.name} value=${setting.default} />`;
+  const label = html`Reset to the default: ${defaultValue}`;
+  return html`<${Checkbox} label=${label} checked=${isReset}
+    onInput=${(event) => onChange(event.currentTarget.checked)} />`;
+}
+
+/** @param {{error: Error}} props */
+const UnknownValueNotice = ({ error }) =>
+  html`<${Notice} tone="warn" title="The current value is unknown.">${error.message}<//>`;
+
+/** @param {{text: string}} props */
+const Documentation = ({ text }) => html`<p class="soft"><${Doc} text=${text} /></p>`;
+
+/**
+ * Edits or resets one setting. The user can enter a value even if the current one fails to load.
  * @param {object} props
  * @param {string} props.topic
  * @param {string} props.name
@@ -142,39 +181,34 @@ export function EditSetting({ topic, name, entered }) {
   if (!data && !error) return null;
 
   /** @type {Api.TopicSetting | undefined} */
-  const setting = data?.settings.find((setting) => setting.name === name);
+  const setting = data?.settings.find((candidate) => candidate.name === name);
   // A sensitive value is unknown to the page, so an empty field leaves it unchanged.
-  const current = setting?.value ?? "";
-  const change = (/** @type {Fields} */ { value }) => {
-    const next = isReset ? null : parseSetting(name, value);
-    return next === current ? null : { topic, settings: { [name]: next } };
-  };
+  const currentValue = setting?.value ?? "";
 
-  const field = {
-    label: "Value",
-    name: "value",
-    defaultValue: entered ?? current,
-    disabled: isReset,
+  const change = (/** @type {Fields} */ fields) => {
+    if (isReset) return settingChange(topic, name, null);
+
+    const newValue = parseSetting(name, fields.value);
+    if (newValue === currentValue) return null;
+    return settingChange(topic, name, newValue);
   };
-  const booleans = ["true", "false"].map((value) => ({ value, label: value }));
-  const valueField =
-    setting?.type === "boolean"
-      ? html`<${Select} ...${field} options=${booleans} />`
-      : html`<${Field} ...${field} isCode type=${setting?.is_sensitive ? "password" : "text"}
-          hint=${settingHint(name)} onFocus=${(event) => event.currentTarget.select()} />`;
-  const defaultValue = setting && html`<${SettingValue} name=${name} value=${setting.default} />`;
-  const resetLabel = html`Reset to the default: ${defaultValue}`;
-  const resetField = html`<${Checkbox} label=${resetLabel} checked=${isReset}
-    onInput=${(event) => setReset(event.currentTarget.checked)} />`;
-  const warning =
-    error &&
-    html`<${Notice} tone="warn" title="The current value is unknown.">${error.message}<//>`;
 
   return html`<${ChangeDialog} name="edit-topic-settings" title="Edit ${name}" submit="Apply"
     change=${change} done="Changed ${name} of ${topic}.">
-    ${warning}
-    ${setting?.doc && html`<p class="soft"><${Doc} text=${setting.doc} /></p>`}
-    ${valueField}
-    ${setting?.source === "topic" && resetField}
+    ${error && html`<${UnknownValueNotice} error=${error} />`}
+    ${setting?.doc && html`<${Documentation} text=${setting.doc} />`}
+    <${ValueField} name=${name} setting=${setting} initial=${entered ?? currentValue}
+      disabled=${isReset} />
+    <${ResetField} setting=${setting} isReset=${isReset} onChange=${setReset} />
   <//>`;
+}
+
+/**
+ * Returns the change that sets one setting of a topic, or resets it if `value` is null.
+ * @param {string} topic
+ * @param {string} name
+ * @param {string | null} value
+ */
+function settingChange(topic, name, value) {
+  return { topic, settings: { [name]: value } };
 }

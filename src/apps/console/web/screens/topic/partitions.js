@@ -151,38 +151,53 @@ const SkewNotice = ({ partition }) =>
     frequent key is the usual cause.
   <//>`;
 
+/**
+ * Returns the live end offset of each partition. The map is empty while the stream is not open.
+ * @param {string} topic
+ * @returns {Map<number, string | null>}
+ */
+function useLiveEndOffsets(topic) {
+  const [endOffsets, setEndOffsets] = useState(
+    /** @type {Map<number, string | null>} */ (new Map()),
+  );
+  const { status } = useStream("topic/watch", {
+    query: { topic },
+    isLive: true,
+    onStart: () => setEndOffsets(new Map()),
+    onItems: (updates) => {
+      const { partitions } = updates[updates.length - 1];
+      setEndOffsets(new Map(partitions.map((one) => [one.partition, one.end_offset])));
+    },
+  });
+  return status === "open" ? endOffsets : new Map();
+}
+
+/** @type {(startOffset: string | null, endOffset: string | null) => bigint | null} */
+function recordCount(startOffset, endOffset) {
+  if (startOffset === null || endOffset === null) return null;
+
+  // The two offsets come from different responses, so the start can be ahead just after a trim.
+  const difference = BigInt(endOffset) - BigInt(startOffset);
+  return difference < 0n ? 0n : difference;
+}
+
 /** @param {import("../topic.js").TabProps} props */
 export default function Partitions({ topic, partitions }) {
   const list = useList({ sort: "partition" });
   const onlyProblems = useRoute().query.problems === "true";
-  const [liveEnds, setLiveEnds] = useState(/** @type {Map<number, string | null>} */ (new Map()));
-  const { status } = useStream("topic/watch", {
-    query: { topic: topic.name },
-    isLive: true,
-    onStart: () => setLiveEnds(new Map()),
-    onItems: (items) =>
-      setLiveEnds(new Map(items.at(-1)?.partitions.map((one) => [one.partition, one.end_offset]))),
+  const liveEndOffsets = useLiveEndOffsets(topic.name);
+
+  const rows = partitions.map((row) => {
+    const endOffset = liveEndOffsets.get(row.partition) ?? row.end_offset;
+    return { ...row, end_offset: endOffset, records: recordCount(row.start_offset, endOffset) };
   });
 
-  const rows = partitions.map((partition) => {
-    const start = partition.start_offset;
-    const end = (status === "open" && liveEnds.get(partition.partition)) || partition.end_offset;
-    const difference = start === null || end === null ? null : BigInt(end) - BigInt(start);
-    // The two offsets come from different responses, so the start can be ahead just after a trim.
-    return {
-      ...partition,
-      end_offset: end,
-      records: difference !== null && difference < 0n ? 0n : difference,
-    };
-  });
+  const isCompacted = topic.cleanup_policy?.includes("compact") ?? false;
+  const spread = distribution(rows, isCompacted);
+  const skewed = rows.find(({ records }) => records === spread.largest && spread.isSkewed(records));
 
-  const spread = distribution(rows, topic.cleanup_policy?.includes("compact") ?? false);
-  const largest = rows.find(
-    ({ records }) => records === spread.largest && spread.isSkewed(records),
-  );
-
-  const all = columns(spread);
-  const page = localPage(list, onlyProblems ? rows.filter(hasProblem) : rows, all);
+  const tableColumns = columns(spread);
+  const page = localPage(list, onlyProblems ? rows.filter(hasProblem) : rows, tableColumns);
   const empty = html`<${Empty} icon="good" title="All replicas are in sync" />`;
 
   return html`
@@ -194,7 +209,7 @@ export default function Partitions({ topic, partitions }) {
         <span><i class="chip lagging" />Out of sync</span><span><i class="mean" />Mean</span>
       </p>
     </div>
-    ${largest && html`<${SkewNotice} partition=${largest.partition} />`}
-    <${Table} caption="Partitions" columns=${all} rowKey=${(row) => row.partition} list=${list}
-      page=${page} empty=${empty} />`;
+    ${skewed && html`<${SkewNotice} partition=${skewed.partition} />`}
+    <${Table} caption="Partitions" columns=${tableColumns} rowKey=${(row) => row.partition}
+      list=${list} page=${page} empty=${empty} />`;
 }

@@ -83,23 +83,28 @@ export function Choice({ label, value, options, other, onChange }) {
  */
 function Bound({ name, label, url }) {
   // In the URL, "@" precedes a time in milliseconds. A number without it is an offset.
-  const [, at, digits] = /^(@?)(.*)$/.exec(url[name] ?? "") ?? [];
-  /** @type {(convert: (text: string) => string) => (event: FieldEvent) => void} */
-  const change = (convert) => (event) => {
-    const { value, validity } = event.currentTarget;
-    if (validity.valid)
-      changeSearch({ [name]: value ? convert(value) : null, since: name === "until" && url.since });
+  const bound = url[name] ?? "";
+  const isTime = bound.startsWith("@");
+  const timeMs = isTime ? bound.slice(1) : undefined;
+  const offset = isTime ? "" : bound;
+
+  const setBound = (/** @type {string | null} */ text) => {
+    // `since` is another way to set the start, so only a new end keeps it.
+    const since = name === "until" ? url.since : null;
+    changeSearch({ [name]: text, since });
   };
-  const changeTime = change((text) => `@${parseTime(text)}`);
-  const changeOffset = change((text) => text);
+  const changeTime = (/** @type {FieldEvent} */ { currentTarget: { value, validity } }) => {
+    if (validity.valid) setBound(value ? `@${parseTime(value)}` : null);
+  };
+  const changeOffset = (/** @type {FieldEvent} */ { currentTarget: { value, validity } }) => {
+    if (validity.valid) setBound(value || null);
+  };
 
-  const timeMs = at ? digits : undefined;
-  const offset = at ? "" : digits;
-
+  // The keys reset both fields when the kind of the bound changes.
   return html`
-    <${TimeField} key=${Boolean(at)} label="${label} time" defaultMs=${timeMs}
+    <${TimeField} key="time-${isTime}" label="${label} time" defaultMs=${timeMs}
       onChange=${changeTime} />
-    <${IntegerField} key="${name}${at}" label="${label} offset" defaultValue=${offset}
+    <${IntegerField} key="offset-${isTime}" label="${label} offset" defaultValue=${offset}
       onChange=${changeOffset} />`;
 }
 

@@ -65,22 +65,28 @@ const addColumn = (url, path) =>
  * @returns {import("../../../ui/json-tree.js").FieldAction[]}
  */
 function fieldActions(root, url) {
-  const when = (/** @type {JsonField} */ field) =>
+  const isComparable = (/** @type {JsonField} */ field) =>
     !field.entries && field.text.length <= LITERAL_LENGTH_MAX;
   const condition = (/** @type {JsonField} */ { path, text }) =>
     `${pathText([root, ...path])} == ${text}`;
 
   // Only an expression can be combined with another one.
-  const isExpression = /^(key|value|headers)\b.*(==|!=|[<>]| in )/.test(url.q ?? "");
-  const current = url.q?.includes("||") ? `(${url.q})` : url.q;
+  const filter = url.q ?? "";
+  const isExpression = /^(key|value|headers)\b.*(==|!=|[<>]| in )/.test(filter);
+  const operand = filter.includes("||") ? `(${filter})` : filter;
 
   return [
-    { label: "Filter", icon: "filter", when, run: (field) => filterBy(condition(field)) },
+    {
+      label: "Filter",
+      icon: "filter",
+      when: isComparable,
+      run: (field) => filterBy(condition(field)),
+    },
     {
       label: "Add to filter",
       icon: "plus",
-      when: (field) => isExpression && when(field),
-      run: (field) => filterBy(`${current} && ${condition(field)}`),
+      when: (field) => isExpression && isComparable(field),
+      run: (field) => filterBy(`${operand} && ${condition(field)}`),
     },
     { label: "Add column", icon: "column", run: ({ path }) => addColumn(url, [root, ...path]) },
   ];
@@ -107,11 +113,29 @@ function Content({ part, name, url }) {
 
 /**
  * Offers another encoding that also decodes the data.
- * @param {{name: string, onChoose: () => void}} props
+ * @param {{encoding: Api.Encoding, onChoose: (encoding: string) => void}} props
  */
-function AlternativeNotice({ name, onChoose }) {
-  const button = html`<${Button} kind="quiet" onClick=${onChoose}>Use it<//>`;
+function AlternativeNotice({ encoding, onChoose }) {
+  const name = ENCODINGS[encoding];
+  const button = html`<${Button} kind="quiet" onClick=${() => onChoose(encoding)}>Use it<//>`;
   return html`<${Notice} action=${button}>The data also fits another encoding: ${name}.<//>`;
+}
+
+/** Names the schema of a key or value, or else its encoding. */
+function formatName(/** @type {Api.Part} */ { schema, encoding }) {
+  if (!schema) return ENCODINGS[encoding];
+  return `${KINDS[schema.kind]} ${schema.message ?? ""} · schema ${schema.id}`;
+}
+
+/** @param {{part: Api.Part}} props */
+function FindKeyButton({ part }) {
+  const key = literal(part);
+  if (!key) return null;
+
+  // Only the text of a key tells its partition.
+  const search = () => filterBy(`key == ${key}`, { all: part.encoding !== "text" });
+  return html`<${Button} kind="quiet" icon="filter" label="Find the records with this key"
+    onClick=${search} />`;
 }
 
 /** @param {BodyProps & {name: "key" | "value", title: string}} props */
@@ -125,38 +149,26 @@ function PartSection({ name, title, topic, record, url }) {
     </section>`;
   }
 
-  const { schema, alternative, problem, encoding } = part;
+  const { problem, alternative } = part;
   const parameter = `${name}_encoding`;
   const choose = (/** @type {string} */ value) => setQuery({ [parameter]: value || null });
-  const format = schema
-    ? `${KINDS[schema.kind]} ${schema.message ?? ""} · schema ${schema.id}`
-    : ENCODINGS[encoding];
 
-  const key = name === "key" && literal(part);
-  const findKey =
-    key &&
-    html`<${Button} kind="quiet" icon="filter" label="Find the records with this key"
-      onClick=${() => filterBy(`key == ${key}`, { all: encoding !== "text" })} />`;
   const copyLabel = part.form === "base64" ? `Copy the ${name} as base64` : `Copy the ${name}`;
-  const alternativeNotice =
-    alternative &&
-    html`<${AlternativeNotice} name=${ENCODINGS[alternative]}
-      onChoose=${() => choose(alternative)} />`;
   const truncationNotice = html`<${Notice}>
     Only the beginning is shown. ${canDownload && "The download has all bytes."}
   <//>`;
 
   return html`<section class="stack">
     <div class="row">
-      <h3>${title}</h3><small>${format} · ${bytes(part.size_bytes)}</small>
+      <h3>${title}</h3><small>${formatName(part)} · ${bytes(part.size_bytes)}</small>
       <${Choice} label="${title} encoding" options=${encodingOptions}
         value=${url[parameter] ?? ""} onChange=${choose} />
-      ${findKey}
+      ${name === "key" && html`<${FindKeyButton} part=${part} />`}
       ${!part.is_truncated && html`<${CopyButton} text=${part.text} label=${copyLabel} />`}
       ${canDownload && html`<${Download} topic=${topic} record=${record} name=${name} />`}
     </div>
     ${problem && html`<${Notice} tone="warn" title="Shown as bytes.">${problem}<//>`}
-    ${alternativeNotice}
+    ${alternative && html`<${AlternativeNotice} encoding=${alternative} onChoose=${choose} />`}
     ${part.is_truncated && truncationNotice}
     <${Content} part=${part} name=${name} url=${url} />
   </section>`;
@@ -251,22 +263,41 @@ function Body({ topic, record, url }) {
     <${Batch} record=${record} />`;
 }
 
+/** Returns whether the response lacks some headers or bytes of a record. */
+function isCut(/** @type {Api.RecordView} */ { key, value, headers, header_count }) {
+  if (headers.length < header_count) return true;
+
+  const parts = [key, value, ...headers.map((header) => header.value)];
+  return parts.some((part) => part && (part.is_truncated || part.base64 === null));
+}
+
+/**
+ * Returns why the user cannot edit a record or delete its key. Its size counts only once its bytes
+ * have been loaded.
+ * @param {Api.RecordView} record
+ * @param {boolean} hasBytes
+ * @param {string | null} writeDenial
+ * @returns {{editDenial: Denial, deleteDenial: Denial}}
+ */
+function denials(record, hasBytes, writeDenial) {
+  if (writeDenial || !hasBytes) return { editDenial: writeDenial, deleteDenial: writeDenial };
+
+  return {
+    editDenial: isCut(record) && "The record is too large to edit.",
+    deleteDenial: record.key?.base64 === null && "The key is too large.",
+  };
+}
+
 /** @param {Props & {record: Api.RecordView, hasBytes: boolean}} props */
 function Actions({ topic, record, hasBytes, denied, onApplied }) {
-  const { key, value, headers, header_count, dead_letter } = record;
-  const parts = [key, value, ...headers.map((header) => header.value)];
-  const isCut =
-    headers.length < header_count ||
-    parts.some((part) => part && (part.is_truncated || part.base64 === null));
-
+  const { key, value, dead_letter } = record;
+  const { editDenial, deleteDenial } = denials(record, hasBytes, denied("write"));
   const props = { search: { topic: topic.name }, records: [record], isWhole: true, onApplied };
+
   // The policy is unknown without the permission DescribeConfigs. The preview then says if the
   // topic is not compacted.
-  const isDeletable = key && value && (topic.cleanup_policy?.includes("compact") ?? true);
-
-  const editDenial = denied("write") || (hasBytes && isCut && "The record is too large to edit.");
-  const deleteDenial =
-    denied("write") || (hasBytes && key?.base64 === null && "The key is too large.");
+  const mayBeCompacted = topic.cleanup_policy?.includes("compact") ?? true;
+  const isDeletable = key && value && mayBeCompacted;
 
   const returnAction = html`<${Action} id="return-record" kind="primary" text="Return">
     <${ReturnDeadLetters} ...${props} />

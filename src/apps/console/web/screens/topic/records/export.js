@@ -29,7 +29,11 @@ const FORMATS = {
 };
 /** The byte order mark makes spreadsheets read the file as UTF-8. */
 const CSV_HEADER = "\ufeffpartition,offset,time,key,value,headers\n";
-const NOTHING = { count: 0, size: 0, progress: /** @type {Api.SearchProgress | null} */ (null) };
+const NOTHING = {
+  count: 0,
+  sizeBytes: 0,
+  progress: /** @type {Api.SearchProgress | null} */ (null),
+};
 const LIMIT_ADVICE = "Narrow the search, or use ottla consume, which has no limit.";
 /** @type {Lookup<string, string>} */
 const EXTENSIONS = { json: "json", text: "txt" };
@@ -69,13 +73,13 @@ function exportedSearch(/** @type {Props} */ { search, selected }) {
 
 /**
  * Describes the progress of an export, or its scope before it has started.
- * @param {typeof NOTHING} read
+ * @param {typeof NOTHING} received
  * @param {number} selectedCount
  */
-function statusText({ count, size, progress }, selectedCount) {
+function statusText({ count, sizeBytes, progress }, selectedCount) {
   if (progress) {
     const fraction = percent(progress.fraction);
-    return `${plural(count, "record")} with ${bytes(size)}, from ${fraction} of the range.`;
+    return `${plural(count, "record")} with ${bytes(sizeBytes)}, from ${fraction} of the range.`;
   }
   if (selectedCount) return `Exports ${plural(selectedCount, "selected record")}.`;
 
@@ -83,80 +87,119 @@ function statusText({ count, size, progress }, selectedCount) {
   return `Exports all results of the search in its order, up to ${limits}.`;
 }
 
-/** @param {Props} props */
-function ExportDialog({ search, selected }) {
-  const hasRegistry = useSession().features.schema_registry;
-  const [format, setFormat] = useState(/** @type {keyof typeof FORMATS} */ ("json"));
+/** Returns the first problem that the search has met in a partition. */
+const partitionProblem = (/** @type {typeof NOTHING} */ { progress }) =>
+  progress?.partitions.find((partition) => partition.problem)?.problem;
+
+/**
+ * Returns whether all requested records have arrived.
+ * @param {typeof NOTHING} received
+ * @param {number} selectedCount
+ */
+function hasAllRecords(received, selectedCount) {
+  if (selectedCount > 0) return received.count === selectedCount;
+  return Boolean(received.progress?.is_complete) && !partitionProblem(received);
+}
+
+/**
+ * Collects the file in memory after `start`, and saves it once it is complete. An incomplete file
+ * is saved only by a call of `save`.
+ * @param {Props} props
+ * @param {keyof typeof FORMATS} format
+ */
+function useExport({ search, selected }, format) {
   const [isStarted, setStarted] = useState(false);
-  const [{ count, size, progress }, setRead] = useState(NOTHING);
+  const [received, setReceived] = useState(NOTHING);
   const parts = useRef(/** @type {BlobPart[]} */ ([]));
 
-  const stream = useStream(isStarted ? "records/export" : null, {
+  const { status, error, cancel } = useStream(isStarted ? "records/export" : null, {
     body: { search: exportedSearch({ search, selected }), format },
     onItems: (chunks) => {
       const lines = chunks.flatMap((chunk) => chunk.records);
       const blob = new Blob(lines.map((line) => `${line}\n`));
       parts.current.push(blob);
-      setRead((old) => ({
+      setReceived((old) => ({
         count: old.count + lines.length,
-        size: old.size + blob.size,
+        sizeBytes: old.sizeBytes + blob.size,
         progress: chunks[chunks.length - 1].progress,
       }));
     },
   });
 
   const save = () => {
-    const isCsv = format === "csv";
-    const name = `${search.topic}.${isCsv ? "csv" : "jsonl"}`;
-    download(name, [isCsv ? CSV_HEADER : "", ...parts.current]);
-    toast(`Exported ${plural(count, "record")}.`);
+    if (format === "csv") download(`${search.topic}.csv`, [CSV_HEADER, ...parts.current]);
+    else download(`${search.topic}.jsonl`, parts.current);
+
+    toast(`Exported ${plural(received.count, "record")}.`);
     closeAction();
   };
 
-  const problem = progress?.partitions.find((partition) => partition.problem)?.problem;
-  const isComplete = selected.length
-    ? count === selected.length
-    : progress?.is_complete && !problem;
-  // An incomplete file is saved only on request.
+  const isComplete = hasAllRecords(received, selected.length);
   useEffect(() => {
-    if (stream.status === "ended" && isComplete) save();
-    else if (stream.status === "open" && size > BYTES_MAX) stream.cancel();
-  }, [stream.status, size, progress]);
+    if (status === "ended" && isComplete) save();
+    else if (status === "open" && received.sizeBytes > BYTES_MAX) cancel();
+  }, [status, received.sizeBytes, received.progress]);
 
-  const isStopped =
-    isStarted && stream.status !== "open" && stream.status !== "idle" && !isComplete;
+  /** @returns {"ready" | "running" | "incomplete"} */
+  function currentPhase() {
+    if (!isStarted) return "ready";
+    if (status === "open" || status === "idle" || isComplete) return "running";
+    return "incomplete";
+  }
+
+  return { phase: currentPhase(), received, error, start: () => setStarted(true), save };
+}
+
+/**
+ * @param {{format: keyof typeof FORMATS, hasRegistry: boolean, disabled: boolean,
+ *   onChange: (format: keyof typeof FORMATS) => void}} props
+ */
+function FormatField({ format, hasRegistry, disabled, onChange }) {
+  const options = Object.entries(FORMATS)
+    .filter(([value]) => hasRegistry || value !== "decoded_json")
+    .map(([value, [label]]) => ({ value, label }));
+  const [, hint] = FORMATS[format];
+  const choose = (/** @type {FieldEvent} */ event) =>
+    onChange(/** @type {typeof format} */ (event.currentTarget.value));
+
+  return html`<${Select} label="Format" options=${options} value=${format} hint=${hint}
+    disabled=${disabled} onInput=${choose} />`;
+}
+
+/** @param {{error?: Error, received: typeof NOTHING}} props */
+function IncompleteNotice({ error, received }) {
+  const tone = error ? "bad" : "warn";
+  const reason = error?.message ?? partitionProblem(received) ?? LIMIT_ADVICE;
+  return html`<${Notice} tone=${tone} title="The export is incomplete.">${reason}<//>`;
+}
+
+/** @param {Props} props */
+function ExportDialog(props) {
+  const hasRegistry = useSession().features.schema_registry;
+  const [format, setFormat] = useState(/** @type {keyof typeof FORMATS} */ ("json"));
+  const { phase, received, error, start, save } = useExport(props, format);
+
+  const isIncomplete = phase === "incomplete";
+  const submitText = isIncomplete ? "Save anyway" : "Export";
   const submit = (/** @type {FormEvent} */ event) => {
     event.preventDefault();
-    if (isStopped) save();
-    else setStarted(true);
+    if (isIncomplete) save();
+    else start();
   };
-
-  const offered = Object.entries(FORMATS).filter(
-    ([value]) => hasRegistry || value !== "decoded_json",
-  );
-  const options = offered.map(([value, [label]]) => ({ value, label }));
-  const choose = (/** @type {FieldEvent} */ event) =>
-    setFormat(/** @type {typeof format} */ (event.currentTarget.value));
-  const tone = stream.error ? "bad" : "warn";
-  const reason = stream.error?.message ?? problem ?? LIMIT_ADVICE;
-  const incompleteNotice = html`<${Notice} tone=${tone} title="The export is incomplete.">
-    ${reason}
-  <//>`;
-  const submitText = isStopped ? "Save anyway" : "Export";
 
   return html`<${Dialog} label="Export records" onClose=${closeAction}>
     <form onSubmit=${submit}>
       <h2>Export records</h2>
       <div class="sheet-body">
-        <${Select} label="Format" options=${options} value=${format} hint=${FORMATS[format][1]}
-          disabled=${isStarted} onInput=${choose} />
-        <p class="soft" role="status">${statusText({ count, size, progress }, selected.length)}</p>
-        ${isStopped && incompleteNotice}
+        <${FormatField} format=${format} hasRegistry=${hasRegistry} disabled=${phase !== "ready"}
+          onChange=${setFormat} />
+        <p class="soft" role="status">${statusText(received, props.selected.length)}</p>
+        ${isIncomplete && html`<${IncompleteNotice} error=${error} received=${received} />`}
       </div>
       <div class="sheet-footer">
         <${Button} onClick=${closeAction}>Cancel<//>
-        <${Button} type="submit" kind="primary" icon="download" isBusy=${isStarted && !isStopped}
-          disabled=${isStopped && count === 0}>${submitText}<//>
+        <${Button} type="submit" kind="primary" icon="download" isBusy=${phase === "running"}
+          disabled=${isIncomplete && received.count === 0}>${submitText}<//>
       </div>
     </form>
   <//>`;

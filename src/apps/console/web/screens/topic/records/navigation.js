@@ -11,6 +11,7 @@ import { setQuery, useRoute } from "../../../lib/route.js";
  * @property {Query | null} [previous] URL parameters of the previous page.
  * @property {Query | null} [next]
  */
+/** @typedef {1 | -1} Direction Down the list (1) or up (-1). */
 /** @typedef {ReturnType<typeof useSelection>} Selection */
 /** @typedef {ReturnType<typeof useNavigation>} Navigation */
 
@@ -46,91 +47,131 @@ export function useSelection(/** @type {string} */ searchKey) {
   return { records: [...selected.values()], has, set, clear };
 }
 
-/** Opens the neighbours of the open record, also on other pages, and handles the keyboard. */
-export function useNavigation(/** @type {Selection} */ selection) {
-  const url = useRoute().query;
-  const [listing, onList] = useState(/** @type {Listing} */ ({ records: [] }));
-  const { records, previous, next } = listing;
-  const isOpen = Boolean(url.partition && url.offset);
-  const index = records.findIndex((record) => recordId(record) === recordId(url));
-  /** @type {Api.RecordView | undefined} */
-  const row = records[index];
-  /**
-   * The direction of a step past the end of the page, or 0. Such a step first loads the adjacent
-   * page. An effect below then opens the first record of the next page, or the last record of the
-   * previous one.
-   */
-  const pending = useRef(0);
+/** Opens a record, and moves the focus to its row unless the user is in the panel's header. */
+function openRecord(/** @type {Api.RecordView | undefined} */ record) {
+  if (!record) return;
+  setQuery({ partition: record.partition, offset: record.offset });
 
-  const open = (/** @type {Api.RecordView | undefined} */ record) => {
-    if (!record) return;
-    setQuery({ partition: record.partition, offset: record.offset });
-    if (!document.activeElement?.closest(".panel-header"))
-      rowLink(record)?.focus({ preventScroll: true });
-    rowLink(record)?.closest("tr")?.scrollIntoView({ block: "nearest" });
-  };
+  const link = rowLink(record);
+  const isInPanelHeader = document.activeElement?.closest(".panel-header");
+  if (!isInPanelHeader) link?.focus({ preventScroll: true });
+  link?.closest("tr")?.scrollIntoView({ block: "nearest" });
+}
 
-  const step = (/** @type {1 | -1} */ direction) => {
-    if (pending.current) return;
-    if (!row) {
-      const focused = records.find((record) => rowLink(record)?.closest("tr:focus-within"));
-      return open(focused ?? records[0]);
-    }
+const hasFocus = (/** @type {Api.RecordView} */ record) =>
+  Boolean(rowLink(record)?.closest("tr:focus-within"));
 
-    const page = direction > 0 ? next : previous;
-    if (records[index + direction] || !page) return open(records[index + direction]);
-    pending.current = direction;
-    setQuery(page, { push: true });
-  };
+/**
+ * Returns whether the record at which a step enters a page has arrived. The first record is known
+ * once it arrives, and the last one once the search ends.
+ * @param {Listing} listing
+ * @param {Direction} direction
+ */
+function hasEntryRecord({ records, isRunning }, direction) {
+  if (!isRunning) return true;
+  return direction > 0 && records.length > 0;
+}
 
-  const close = () => {
-    pending.current = 0;
-    // The list cannot take the focus while a modal panel is open.
-    /** @type {HTMLDialogElement | null} */ (find("dialog.panel"))?.close();
-    setQuery(CLOSED);
-    rowLink(row)?.focus({ preventScroll: true });
-  };
+/**
+ * Returns whether a key press is meant for the list of records.
+ * @param {KeyboardEvent} event
+ * @param {boolean} isRecordOpen
+ */
+function isForList(event, isRecordOpen) {
+  if (event.ctrlKey || event.metaKey || event.altKey || event.shiftKey) return false;
 
-  useLayoutEffect(() => {
-    if (!pending.current) return;
-    // The first record of a page is known once it arrives, and the last one once the search ends.
-    if (listing.isRunning && (pending.current < 0 || !records.length)) return;
+  // A dialog or menu has already closed if it has handled Escape.
+  const target = /** @type {Element} */ (event.target);
+  if (!target.isConnected || target.closest(OWN_KEYS)) return false;
 
-    open(records.at(pending.current > 0 ? 0 : -1));
-    pending.current = 0;
-  }, [listing]);
+  // Outside of the list, the arrow keys scroll the page.
+  if (event.key === "j" || event.key === "k") return true;
+  return isRecordOpen || target.closest(".record-table") !== null;
+}
 
+/**
+ * Runs the action of a key that is pressed for the list, unless a dialog is open.
+ * @param {Lookup<string, () => unknown>} actions
+ * @param {{isRecordOpen: boolean, isDialogOpen: boolean}} screen
+ */
+function useKeys(actions, { isRecordOpen, isDialogOpen }) {
   useLayoutEffect(() => {
     const keydown = (/** @type {KeyboardEvent} */ event) => {
-      const target = /** @type {Element} */ (event.target);
-      if (event.ctrlKey || event.metaKey || event.altKey || event.shiftKey || url.dialog) return;
-      // A dialog or menu has already closed if it has handled Escape.
-      if (!target.isConnected || target.closest(OWN_KEYS)) return;
-      // Outside of the list, the arrow keys scroll the page.
-      if (!(isOpen || target.closest(".record-table") || ["j", "k"].includes(event.key))) return;
+      const action = actions[event.key];
+      if (!action || isDialogOpen || !isForList(event, isRecordOpen)) return;
 
-      /** @type {Lookup<string, () => unknown>} */
-      const actions = {
-        ArrowDown: () => step(1),
-        ArrowUp: () => step(-1),
-        j: () => step(1),
-        k: () => step(-1),
-        x: () => row && selection.set([row], !selection.has(row)),
-        ArrowRight: () => find(".panel-body")?.focus({ preventScroll: true }),
-        ArrowLeft: () => rowLink(row)?.focus(),
-        Escape: close,
-      };
-
-      if (actions[event.key]) event.preventDefault();
-      actions[event.key]?.();
+      event.preventDefault();
+      action();
     };
     addEventListener("keydown", keydown);
     return () => removeEventListener("keydown", keydown);
   });
+}
 
-  const canStep = (/** @type {1 | -1} */ direction) => {
-    const page = direction > 0 ? next : previous;
-    return Boolean(row && (records[index + direction] || page));
+/** Opens the neighbours of the open record, also on other pages, and handles the keyboard. */
+export function useNavigation(/** @type {Selection} */ selection) {
+  const url = useRoute().query;
+  const [listing, onList] = useState(/** @type {Listing} */ ({ records: [] }));
+  // A step past the end of the page waits here until the adjacent page has loaded.
+  const pendingStep = useRef(/** @type {Direction | null} */ (null));
+
+  const { records } = listing;
+  const isOpen = Boolean(url.partition && url.offset);
+  const index = records.findIndex((record) => recordId(record) === recordId(url));
+  /** @type {Api.RecordView | undefined} */
+  const row = records[index];
+
+  const adjacentPage = (/** @type {Direction} */ direction) =>
+    direction > 0 ? listing.next : listing.previous;
+  const canStep = (/** @type {Direction} */ direction) =>
+    Boolean(row && (records[index + direction] || adjacentPage(direction)));
+
+  const step = (/** @type {Direction} */ direction) => {
+    if (pendingStep.current !== null) return;
+    if (!row) return openRecord(records.find(hasFocus) ?? records[0]);
+
+    const neighbour = records[index + direction];
+    if (neighbour) return openRecord(neighbour);
+
+    const page = adjacentPage(direction);
+    if (!page) return;
+    pendingStep.current = direction;
+    setQuery(page, { push: true });
   };
+
+  const finishPendingStep = () => {
+    const direction = pendingStep.current;
+    if (direction === null || !hasEntryRecord(listing, direction)) return;
+
+    openRecord(direction > 0 ? records[0] : records.at(-1));
+    pendingStep.current = null;
+  };
+  useLayoutEffect(finishPendingStep, [listing]);
+
+  const close = () => {
+    pendingStep.current = null;
+    // The list cannot take the focus while a modal panel is open.
+    const panel = /** @type {HTMLDialogElement | null} */ (find("dialog.panel"));
+    panel?.close();
+
+    setQuery(CLOSED);
+    rowLink(row)?.focus({ preventScroll: true });
+  };
+  const toggleSelected = () => {
+    if (row) selection.set([row], !selection.has(row));
+  };
+
+  const keyActions = {
+    ArrowDown: () => step(1),
+    ArrowUp: () => step(-1),
+    j: () => step(1),
+    k: () => step(-1),
+    x: toggleSelected,
+    ArrowRight: () => find(".panel-body")?.focus({ preventScroll: true }),
+    ArrowLeft: () => rowLink(row)?.focus(),
+    Escape: close,
+  };
+  useKeys(keyActions, { isRecordOpen: isOpen, isDialogOpen: Boolean(url.dialog) });
+
   return { isOpen, row, onList, step, canStep, close };
 }

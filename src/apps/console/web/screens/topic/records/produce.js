@@ -9,6 +9,7 @@ import { partText } from "./table.js";
 
 /** @typedef {NonNullable<Api.Change<"produce-record">["value"]>} Input */
 /** @typedef {Input["encoding"] | "null"} Encoding */
+/** @typedef {Api.Change<"produce-record">["headers"][number]} HeaderInput */
 
 const isVerbatim = (/** @type {Api.Part} */ part) =>
   part.encoding === "json" || part.encoding === "text";
@@ -22,71 +23,84 @@ const isExact = (/** @type {Api.Part} */ part) =>
 const hasSchemaId = (/** @type {Api.Part | null | undefined} */ part) =>
   /^\d+$/.test(part?.schema?.id ?? "");
 
-/**
- * Returns the first values of the form fields of a part. A text area replaces CR and CRLF by LF.
- */
-function editable(/** @type {Api.Part | null | undefined} */ part) {
-  if (!part) return { text: "", encoding: part === null ? "null" : "auto" };
+/** Returns the initial text and encoding in the fields of a key or value. */
+function initialFields(/** @type {Api.Part | null | undefined} */ part) {
+  if (part === undefined) return { text: "", encoding: "auto" };
+  if (part === null) return { text: "", encoding: "null" };
+
+  // A text area replaces CR and CRLF by LF.
   const text = part.text.replace(/\r\n?/g, "\n");
   if (hasSchemaId(part)) return { text, encoding: "schema" };
   if (BINARY.some((binary) => binary === part.encoding)) return { text, encoding: part.encoding };
   if (part.encoding === "protobuf") return { text, encoding: "auto" };
-  return isVerbatim(part)
-    ? { text, encoding: "text" }
-    : { text: part.base64 ?? "", encoding: "base64" };
+  if (isVerbatim(part)) return { text, encoding: "text" };
+  return { text: part.base64 ?? "", encoding: "base64" };
+}
+
+/** @type {(text: string, encoding: string, original?: Api.Part | null) => boolean} */
+function isUnedited(text, encoding, original) {
+  const initial = initialFields(original);
+  return text === initial.text && encoding === initial.encoding;
 }
 
 /**
- * Converts the form fields of a part. An unedited part keeps its bytes.
+ * Converts the form fields of a key or value. An unedited part keeps its bytes.
  * @type {(text: string, encoding: Encoding, original?: Api.Part | null) => Input | null}
  */
-function input(text, encoding, original) {
+function parsePart(text, encoding, original) {
   if (encoding === "null" || (encoding === "auto" && !text)) return null;
+  if (!original) return { text, encoding };
 
-  const first = editable(original);
-  const isUnedited = original && text === first.text && encoding === first.encoding;
-  if (isUnedited && isExact(original)) return { text: original.text, encoding };
-  // The panel denies the edit if a part lacks its bytes.
-  if (isUnedited) return { text: /** @type {string} */ (original.base64), encoding: "base64" };
+  if (isUnedited(text, encoding, original)) {
+    if (isExact(original)) return { text: original.text, encoding };
+    // The panel denies the edit if a part lacks its bytes.
+    return { text: /** @type {string} */ (original.base64), encoding: "base64" };
+  }
 
-  if (encoding !== "schema" || !hasSchemaId(original)) return { text, encoding };
-  return {
-    text,
-    encoding,
-    schema_id: Number(original?.schema?.id),
-    message: original?.schema?.message,
-  };
+  if (encoding === "schema" && hasSchemaId(original)) {
+    const { schema } = original;
+    return { text, encoding, schema_id: Number(schema?.id), message: schema?.message };
+  }
+  return { text, encoding };
 }
 
 const headerLine = (/** @type {Api.Header} */ { name, value }) =>
   `${name}=${value ? partText(value) : ""}`.replace(/[\r\n]+/g, " ");
 
-/** Parses lines of `name=value`. An unedited line keeps the bytes of its header. */
-function parseHeaders(
-  /** @type {string} */ text,
-  /** @type {Api.RecordView["headers"]} */ originals,
-) {
-  const unused = [...originals];
+/** @returns {HeaderInput} */
+function copyHeader(/** @type {Api.Header} */ { name, value }) {
+  if (!value) return { name, value: null };
+  if (isExact(value)) return { name, value: value.text };
+  return { name, value: value.base64, is_base64: true };
+}
 
-  /** @returns {Api.Change<"produce-record">["headers"][number]} */
-  const parse = (/** @type {string} */ line) => {
-    const index = unused.findIndex((header) => headerLine(header) === line);
-    if (index >= 0) {
-      const [{ name, value }] = unused.splice(index, 1);
-      return value && !isExact(value)
-        ? { name, value: value.base64, is_base64: true }
-        : { name, value: value?.text ?? null };
+/** @returns {HeaderInput} */
+function parseHeader(/** @type {string} */ line) {
+  const [, name, value] = /^([^=]+)=(.*)$/.exec(line) ?? [];
+  if (!name) throw new Error(`Write the header “${line.trim()}” as name=value.`);
+  return { name, value };
+}
+
+/**
+ * Parses lines of `name=value`. An unedited line keeps the bytes of its header.
+ * @param {string} text
+ * @param {Api.Header[]} originals
+ */
+function parseHeaders(text, originals) {
+  const lines = text.split(/\r?\n/).filter((line) => line.trim());
+  const unmatched = [...originals];
+
+  const headers = [];
+  for (const line of lines) {
+    const index = unmatched.findIndex((header) => headerLine(header) === line);
+    if (index < 0) {
+      headers.push(parseHeader(line));
+    } else {
+      headers.push(copyHeader(unmatched[index]));
+      unmatched.splice(index, 1);
     }
-
-    const [, name, value] = /^([^=]+)=(.*)$/.exec(line) ?? [];
-    if (!name) throw new Error(`Write the header “${line.trim()}” as name=value.`);
-    return { name, value };
-  };
-
-  return text
-    .split(/\r?\n/)
-    .filter((line) => line.trim())
-    .map(parse);
+  }
+  return headers;
 }
 
 const PARTITIONERS = [
@@ -102,72 +116,89 @@ export const PartitionerField = () =>
 export const partitionerOf = (/** @type {Fields} */ fields) =>
   /** @type {"murmur2" | "crc32" | null} */ (fields.partitioner || null);
 
+/**
+ * Returns the partition of the new record, or null if the partitioner chooses it.
+ * @param {Fields} fields
+ * @param {Api.RecordView} [original]
+ */
+function targetPartition(fields, original) {
+  if (fields.partition) return Number(fields.partition);
+  if (!original || partitionerOf(fields)) return null;
+
+  // An edited record with the same key goes to the partition of its original, so that it replaces
+  // the original even if the producer has used another partitioner.
+  return isUnedited(fields.key, fields.key_encoding, original.key) ? original.partition : null;
+}
+
+/**
+ * Returns the change that the form describes, or null while it has neither value nor tombstone.
+ * @param {string} topic
+ * @param {Fields} fields
+ * @param {Api.RecordView} [original]
+ */
+function produceChange(topic, fields, original) {
+  const keyEncoding = /** @type {Encoding} */ (fields.key_encoding);
+  const valueEncoding = /** @type {Encoding} */ (fields.value_encoding);
+  const key = parsePart(fields.key, keyEncoding, original?.key);
+  const value = parsePart(fields.value, valueEncoding, original?.value);
+  if (!value && valueEncoding !== "null") return null;
+
+  // Newly encoded data begins with its schema id, which a header with an id would contradict.
+  const isStale = (/** @type {HeaderInput} */ { name }) =>
+    (name === "__key_schema_id" && key?.encoding === "schema") ||
+    (name === "__value_schema_id" && value?.encoding === "schema");
+  const enteredHeaders = parseHeaders(fields.headers, original?.headers ?? []);
+
+  return {
+    topic,
+    partition: targetPartition(fields, original),
+    partitioner: partitionerOf(fields),
+    key,
+    value,
+    headers: enteredHeaders.filter((header) => !isStale(header)),
+  };
+}
+
+/**
+ * @param {{name: string, label: string, nullLabel: string, initial: string, hasRegistry: boolean,
+ *   onNull: (isNull: boolean) => void}} props
+ */
+function EncodingField({ name, label, nullLabel, initial, hasRegistry, onNull }) {
+  const options = [
+    { value: "auto", label: "Automatic" },
+    { value: "text", label: "Text" },
+    ...(hasRegistry ? [{ value: "schema", label: "Schema" }] : []),
+    ...BINARY.map((value) => ({ value, label: ENCODINGS[value] })),
+    { value: "base64", label: "Base64" },
+    { value: "null", label: nullLabel },
+  ];
+  return html`<${Select} label=${label} name=${name} options=${options} defaultValue=${initial}
+    onInput=${(event) => onNull(event.currentTarget.value === "null")} />`;
+}
+
 /** @param {{topic: Api.TopicSummary, original?: Api.RecordView, onApplied: () => void}} props */
 export function Produce({ topic, original, onApplied }) {
   const hasRegistry = useSession().features.schema_registry;
-  const key = editable(original?.key);
-  const value = editable(original?.value);
-  const [nulls, setNulls] = useState({
+  const key = initialFields(original?.key);
+  const value = initialFields(original?.value);
+  const [isNull, setNull] = useState({
     key: key.encoding === "null",
     value: value.encoding === "null",
   });
 
-  const change = (/** @type {Fields} */ fields) => {
-    /** @type {Record<"key" | "value", Input | null> & Lookup<string, Input | null>} */
-    const parts = {
-      key: input(fields.key, /** @type {Encoding} */ (fields.key_encoding), original?.key),
-      value: input(fields.value, /** @type {Encoding} */ (fields.value_encoding), original?.value),
-    };
-    if (!parts.value && fields.value_encoding !== "null") return null;
-
-    // Newly encoded data begins with its schema id, which a header with an id would contradict.
-    const isStale = (/** @type {{name: string}} */ { name }) =>
-      parts[/^__(key|value)_schema_id$/.exec(name)?.[1] ?? ""]?.encoding === "schema";
-    const headers = parseHeaders(fields.headers, original?.headers ?? []).filter(
-      (header) => !isStale(header),
-    );
-
-    const isSameKey = fields.key === key.text && fields.key_encoding === key.encoding;
-    const partitioner = partitionerOf(fields);
-    // An edited record with the same key goes to the partition of its original, so that it replaces
-    // the original even if the producer has used another partitioner.
-    const kept = original && isSameKey && !partitioner ? original.partition : null;
-    return {
-      topic: topic.name,
-      partition: fields.partition ? Number(fields.partition) : kept,
-      partitioner,
-      ...parts,
-      headers,
-    };
-  };
-
-  /** @type {(name: string, label: string, first: string, nullLabel: string) => Children} */
-  const encoding = (name, label, first, nullLabel) => {
-    const options = [
-      { value: "auto", label: "Automatic" },
-      { value: "text", label: "Text" },
-      ...(hasRegistry ? [{ value: "schema", label: "Schema" }] : []),
-      ...BINARY.map((value) => ({ value, label: ENCODINGS[value] })),
-      { value: "base64", label: "Base64" },
-      { value: "null", label: nullLabel },
-    ];
-    const onInput = (/** @type {FieldEvent} */ event) =>
-      setNulls({ ...nulls, [name]: event.currentTarget.value === "null" });
-    return html`<${Select} label=${label} name="${name}_encoding" options=${options}
-      defaultValue=${first} onInput=${onInput} />`;
-  };
-
+  const change = (/** @type {Fields} */ fields) => produceChange(topic.name, fields, original);
+  const title = original ? "Edit and send" : "Produce a record";
   const subject = `${topic.name}-value`;
   const schemaHint = `JSON is encoded with the subject ${subject}, if the registry has it.`;
+  const headerLines = original?.headers.map(headerLine).join("\n") ?? "";
 
-  return html`<${ChangeDialog} name="produce-record"
-    title=${original ? "Edit and send" : "Produce a record"} submit="Produce" change=${change}
-    done="Wrote a record to ${topic.name}." onApplied=${onApplied}>
+  return html`<${ChangeDialog} name="produce-record" title=${title} submit="Produce"
+    change=${change} done="Wrote a record to ${topic.name}." onApplied=${onApplied}>
     <${TextArea} label="Value" name="value" isCode rows="5" defaultValue=${value.text}
-      disabled=${nulls.value} hint=${hasRegistry && !original && schemaHint} />
+      disabled=${isNull.value} hint=${hasRegistry && !original && schemaHint} />
     <div class="pair">
       <${TextArea} label="Key" name="key" isCode rows="1" defaultValue=${key.text}
-        disabled=${nulls.key} placeholder="None" />
+        disabled=${isNull.key} placeholder="None" />
       <${Field} label="Partition" name="partition" type="number" min="0"
         max=${topic.partitions - 1} placeholder="Automatic" />
     </div>
@@ -175,10 +206,14 @@ export function Produce({ topic, original, onApplied }) {
       <summary>Headers and encodings</summary>
       <div class="fields">
         <${TextArea} label="Headers" name="headers" isCode rows="2" hint="One name=value per line."
-          defaultValue=${original?.headers.map(headerLine).join("\n") ?? ""} />
+          defaultValue=${headerLines} />
         <div class="pair">
-          ${encoding("key", "Key encoding", key.encoding, "Null")}
-          ${encoding("value", "Value encoding", value.encoding, "Null (tombstone)")}
+          <${EncodingField} name="key_encoding" label="Key encoding" nullLabel="Null"
+            initial=${key.encoding} hasRegistry=${hasRegistry}
+            onNull=${(isKeyNull) => setNull({ ...isNull, key: isKeyNull })} />
+          <${EncodingField} name="value_encoding" label="Value encoding"
+            nullLabel="Null (tombstone)" initial=${value.encoding} hasRegistry=${hasRegistry}
+            onNull=${(isValueNull) => setNull({ ...isNull, value: isValueNull })} />
         </div>
         <${PartitionerField} />
       </div>

@@ -29,24 +29,37 @@ function point(/** @type {string | undefined} */ text) {
 }
 
 /**
+ * Returns the key of a filter that is exactly `key == "…"`, if the search needs to read only the
+ * partitions to which producers write that key.
+ * @param {Record<string, string>} url
+ */
+function partitioningKey(url) {
+  if (url.all || url.partitions || url.live || url.key_encoding) return undefined;
+
+  const quoted = /^key\s*==\s*("(?:[^"\\]|\\["\\])*")$/.exec(url.q ?? "")?.[1];
+  if (!quoted) return undefined;
+
+  // Producers choose the partition by the bytes of the key, so the text in the filter must be those
+  // bytes. A number, a UUID or text outside of ASCII can instead be the decoded form of other
+  // bytes, which belong to another partition.
+  const isNumberOrUuid = /^"(-?\d+|[\da-f-]{36})"$/.test(quoted);
+  const isPrintableAscii = !/[^ -~]/.test(quoted);
+  if (isNumberOrUuid || !isPrintableAscii) return undefined;
+
+  return unquote(quoted);
+}
+
+/**
  * Returns the body of a search request, without its paging.
  * @param {string} topic
  * @param {Record<string, string>} url
  */
 export function readSearch(topic, url) {
-  // A filter that is exactly `key == "…"` needs to read only the partitions to which producers
-  // write that key. Producers choose the partition by the bytes of the key, so the text in the
-  // filter must be those bytes. A number, a UUID or text outside of ASCII can instead be the
-  // decoded form of other bytes, which belong to another partition.
-  const key = /^key\s*==\s*("(?:[^"\\]|\\["\\])*")$/.exec(url.q ?? "")?.[1];
-  const isVerbatim = key && !url.key_encoding && !/^"(-?\d+|[\da-f-]{36})"$|[^ -~]/.test(key);
-  const readsOnlyKeyPartitions = isVerbatim && !url.all && !url.partitions && !url.live;
-
   return /** @satisfies {Api.Body<"records/search">} */ ({
     topic,
     filter: url.q ?? "",
     partitions: url.partitions?.split(",").map(Number) ?? [],
-    partitions_of_key: readsOnlyKeyPartitions ? unquote(key) : undefined,
+    partitions_of_key: partitioningKey(url),
     from: url.since ? { age_ms: url.since } : point(url.from),
     until: point(url.until),
     order: url.order === "oldest" ? "oldest_first" : "newest_first",
@@ -84,8 +97,11 @@ export function readColumns(text = "") {
   const paths = [];
   const steps = text.matchAll(/(?:^|,)(\w+)|\.(\w+)|\[(\d+)]|\[("(?:[^"\\]|\\.)*")]/g);
   for (const [, root, name, index, quoted] of steps) {
+    const path = paths.at(-1);
     if (root) paths.push([root]);
-    else paths.at(-1)?.push(name ?? (quoted ? unquote(quoted) : Number(index)));
+    else if (name) path?.push(name);
+    else if (quoted) path?.push(unquote(quoted));
+    else path?.push(Number(index));
   }
   return paths;
 }

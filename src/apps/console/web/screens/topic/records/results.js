@@ -31,36 +31,41 @@ function usePage(search, { cursor, back }) {
     progress: /** @type {Api.SearchProgress | null} */ (null),
     undecodable: 0n,
   });
-  const [start, setStart] = useState({ cursor, count: 0, undecodable: 0n });
+  // Where the current request starts, and what the earlier requests for this page have found.
+  const [resumed, setResumed] = useState({ cursor, recordCount: 0, undecodable: 0n });
 
   const order = back ? OPPOSITE[search.order] : search.order;
   const stream = useStream("records/search", {
-    body: { ...search, order, cursor: start.cursor, limit: PAGE_SIZE - start.count },
+    body: { ...search, order, cursor: resumed.cursor, limit: PAGE_SIZE - resumed.recordCount },
     onItems: (chunks) => {
       const { progress } = chunks[chunks.length - 1];
       const added = chunks.flatMap((chunk) => chunk.records);
-      const undecodable = start.undecodable + BigInt(progress.undecodable);
+      const undecodable = resumed.undecodable + BigInt(progress.undecodable);
       setFound(({ records }) => ({ records: [...records, ...added], progress, undecodable }));
     },
   });
 
   const { records, progress, undecodable } = found;
   const resume = () => {
-    setStart({ cursor: progress?.cursor ?? cursor, count: records.length, undecodable });
+    setResumed({ cursor: progress?.cursor ?? cursor, recordCount: records.length, undecodable });
     stream.restart();
   };
 
   const isRunning = stream.status === "open" || stream.status === "idle";
   const isFull = records.length >= PAGE_SIZE;
+  const hasUnsearched = !progress?.is_complete;
+  const inListOrder = back
+    ? { records: records.toReversed(), startCursor: progress?.cursor, endCursor: cursor }
+    : { records, startCursor: cursor, endCursor: progress?.cursor };
+
   return {
-    ...found,
-    records: back ? records.toReversed() : records,
+    ...inListOrder,
+    progress,
+    undecodable,
     error: stream.error,
     isRunning,
-    isStopped: !isRunning && !isFull && !progress?.is_complete,
-    hasNext: Boolean(back) || (isFull && !progress?.is_complete),
-    startCursor: back ? progress?.cursor : cursor,
-    endCursor: back ? cursor : progress?.cursor,
+    isStopped: !isRunning && !isFull && hasUnsearched,
+    hasNext: Boolean(back) || (isFull && hasUnsearched),
     cancel: stream.cancel,
     resume,
   };
@@ -96,28 +101,53 @@ function searchedPart(
 }
 
 /**
- * @type {(page: Page, search: import("./query.js").Search, url: Record<string, string>) => string}
+ * Says where the search has found its matches: "in the whole range of up to 900 records".
+ * @param {Api.SearchProgress} progress
+ * @param {string} order
+ */
+function coverageText(progress, order) {
+  if (!progress.is_complete) return `in ${searchedPart(progress, order)} ${rangeSize(progress)}`;
+  if (endsEarly(progress)) return "before the open transaction";
+  return `in the whole range ${rangeSize(progress)}`;
+}
+
+/** The size is an upper bound, because transaction markers and compacted records have offsets. */
+function rangeSize(/** @type {Api.SearchProgress} */ { partitions }) {
+  return `of up to ${plural(sum(partitions, "total"), "record")}`;
+}
+
+/**
+ * Numbers the records of a page within all results: "50" on the first page, then "51–100".
+ * @param {number} count
+ * @param {number} number The number of the page.
+ */
+function positions(count, number) {
+  if (count === 0 || number === 1) return integer(count);
+
+  const skipped = (number - 1) * PAGE_SIZE;
+  return `${integer(skipped + 1)}–${integer(skipped + count)}`;
+}
+
+/**
+ * Returns the status line above the results.
+ * @param {Page} page
+ * @param {import("./query.js").Search} search
+ * @param {Fields} url
  */
 function summary({ records, progress, isRunning }, search, url) {
   if (!progress) return isRunning ? "Searching…" : "Nothing has been searched";
 
-  const skipped = records.length && (pageNumber(url) - 1) * PAGE_SIZE;
-  const count = skipped + records.length;
-  const first = skipped ? `${integer(skipped + 1)}–` : "";
-  const shown =
-    first + (search.filter ? plural(count, "match", "matches") : plural(count, "record"));
-
-  // Transaction markers and compacted records also have offsets.
-  const total = sum(progress.partitions, "total");
+  const range = positions(records.length, pageNumber(url));
+  const [singular, several] = search.filter ? ["match", "matches"] : ["record", "records"];
+  const shown = `${range} ${range === "1" ? singular : several}`;
   if (progress.omissions.length) return `${shown} in ${searchedPart(progress, search.order)}`;
-  if (!search.filter && (url.back || !progress.is_complete)) {
-    return `${first}${integer(count)} of up to ${plural(total, "record")}`;
-  }
-  if (!search.filter || url.back) return shown;
 
-  if (progress.is_complete && endsEarly(progress)) return `${shown} before the open transaction`;
-  const part = progress.is_complete ? "the whole range" : searchedPart(progress, search.order);
-  return `${shown} in ${part} of up to ${plural(total, "record")}`;
+  // The progress of a backward search does not describe the range that the user has paged through.
+  const isForward = !url.back;
+  if (search.filter) return isForward ? `${shown} ${coverageText(progress, search.order)}` : shown;
+
+  const isLastPage = isForward && progress.is_complete;
+  return isLastPage ? shown : `${range} ${rangeSize(progress)}`;
 }
 
 /** Returns the searched fraction of a partition, or null if its size is unknown. */

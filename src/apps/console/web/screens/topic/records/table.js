@@ -158,25 +158,46 @@ export const SelectAll = ({ records, selection }) =>
     title="Select all records on this page" checked=${records.every(selection.has)}
     onChange=${(event) => selection.set(records, event.currentTarget.checked)} />`;
 
+/** Returns the pattern that finds the text of a filter in a cell, or null without a filter. */
+function highlightPattern(/** @type {string} */ filter) {
+  if (!filter) return null;
+
+  const unquoted = filter.replace(/^"(.+)"$/, "$1");
+  const escaped = unquoted.replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
+  return new RegExp(escaped, "i");
+}
+
+/**
+ * Returns the handler of a row's checkbox. With `isRange`, it also changes the records between the
+ * previous click and this one.
+ * @param {Rows} rows
+ */
+function useRangeSelection({ records, selection }) {
+  const lastClicked = useRef(/** @type {Api.RecordView | null} */ (null));
+
+  const rangeTo = (/** @type {Api.RecordView} */ record) => {
+    const anchor = records.findIndex((other) => other === lastClicked.current);
+    if (anchor < 0) return [record];
+
+    const index = records.indexOf(record);
+    return records.slice(Math.min(index, anchor), Math.max(index, anchor) + 1);
+  };
+
+  return (/** @type {Api.RecordView} */ record, /** @type {boolean} */ isRange) => {
+    const affected = isRange ? rangeTo(record) : [record];
+    selection.set(affected, !selection.has(record));
+    lastClicked.current = record;
+  };
+}
+
 /** @param {Rows & {search: import("./query.js").Search, empty: Children}} props */
 export function RecordTable({ search, records, selection, empty }) {
   const { segments, query: url } = useRoute();
-  const literal = search.filter.replace(/^"(.+)"$/, "$1").replace(/[\\^$.*+?()[\]{}|]/g, "\\$&");
-  const pattern = literal ? new RegExp(literal, "i") : null;
+  const select = useRangeSelection({ records, selection });
+
+  const pattern = highlightPattern(search.filter);
   const link = (/** @type {Api.RecordView} */ { partition, offset }) =>
     href(segments, { ...url, partition, offset });
-
-  const lastClicked = useRef(/** @type {Api.RecordView | null} */ (null));
-  const select = (/** @type {Api.RecordView} */ record, /** @type {boolean} */ isRange) => {
-    const index = records.indexOf(record);
-    const anchor = records.findIndex((other) => other === lastClicked.current);
-    const range =
-      isRange && anchor >= 0
-        ? records.slice(Math.min(index, anchor), Math.max(index, anchor) + 1)
-        : [record];
-    selection.set(range, !selection.has(record));
-    lastClicked.current = record;
-  };
 
   const time = (/** @type {Api.RecordView} */ record) => html`
     <${Checkbox} label="" aria-label="Select partition ${record.partition}, offset ${record.offset}"

@@ -57,40 +57,60 @@ function NoRecordsYet({ isOpen, hasFilter }) {
   <//>`;
 }
 
-/** @param {import("./results.js").ListProps} props */
-export function Tail({ search, selection, onList, onRefresh }) {
+/**
+ * Follows the tail of a search. Records collect in a ref, and reach the state at most once per
+ * `RENDER_DELAY_MS`.
+ * @param {import("./query.js").Search} search
+ * @param {import("./results.js").ListProps["onList"]} onList
+ */
+function useTail(search, onList) {
   const received = useRef({
     records: /** @type {Api.RecordView[]} */ ([]),
     count: 0,
     starts: 0,
     status: /** @type {Api.TailStatus | null} */ (null),
   });
-  const [{ records, count, starts, status }, show] = useState(received.current);
-  useLayoutEffect(() => onList({ records }), [records]);
+  const [shown, setShown] = useState(received.current);
+  useLayoutEffect(() => onList({ records: shown.records }), [shown.records]);
 
-  const timer = useRef(0);
-  const update = (/** @type {Partial<typeof received.current>} */ changes) => {
-    received.current = { ...received.current, ...changes };
-    timer.current ||= setTimeout(() => {
-      timer.current = 0;
-      show(received.current);
+  const isRenderScheduled = useRef(false);
+  const scheduleRender = () => {
+    if (isRenderScheduled.current) return;
+
+    isRenderScheduled.current = true;
+    setTimeout(() => {
+      isRenderScheduled.current = false;
+      setShown(received.current);
     }, RENDER_DELAY_MS);
   };
 
   const stream = useStream("records/tail", {
     body: search,
     isLive: true,
-    onStart: () => update({ starts: received.current.starts + 1, status: null }),
-    onItems: (items) => {
-      const added = items.flatMap((item) => ("record" in item ? item.record : [])).reverse();
+    onStart: () => {
       const old = received.current;
-      update({
+      received.current = { ...old, starts: old.starts + 1, status: null };
+      scheduleRender();
+    },
+    onItems: (items) => {
+      const old = received.current;
+      const added = items.flatMap((item) => ("record" in item ? item.record : [])).reverse();
+      received.current = {
         records: [...added, ...old.records].slice(0, ROWS_MAX),
         count: old.count + added.length,
+        starts: old.starts,
         status: items.findLast((item) => "status" in item)?.status ?? old.status,
-      });
+      };
+      scheduleRender();
     },
   });
+
+  return { ...shown, stream };
+}
+
+/** @param {import("./results.js").ListProps} props */
+export function Tail({ search, selection, onList, onRefresh }) {
+  const { records, count, starts, status, stream } = useTail(search, onList);
 
   const isOpen = stream.status === "open";
   const [tone, state] = stateOf(isOpen, status);
