@@ -28,6 +28,7 @@ from compat.lib.paths import ROOT, TARGET
 
 NAME = "vs_kafka"
 KINDS = ("floor", "kafka", "ottla")
+KINDS_WITHOUT_KAFKA = ("floor", "ottla")
 
 
 @dataclass
@@ -45,9 +46,39 @@ class Sizes:
     rest_seconds: float  # before memory is measured
 
 
-SMOKE = Sizes(1, 100, 2, 400, 500, 100, 200, 100, 0.5)
-DAILY = Sizes(3, 400, 5, 4000, 5000, 1000, 2000, 1000, 2)
-FULL = Sizes(3, 1000, 10, 4000, 5000, 4000, 8000, 1000, 5)
+SMOKE = Sizes(
+    rounds=1,
+    megabytes=100,
+    seconds=2,
+    partitions=400,
+    connections=500,
+    cold_megabytes=100,
+    log_megabytes=200,
+    seeks=100,
+    rest_seconds=0.5,
+)
+DAILY = Sizes(
+    rounds=3,
+    megabytes=400,
+    seconds=5,
+    partitions=4000,
+    connections=5000,
+    cold_megabytes=1000,
+    log_megabytes=2000,
+    seeks=1000,
+    rest_seconds=2,
+)
+FULL = Sizes(
+    rounds=3,
+    megabytes=1000,
+    seconds=10,
+    partitions=4000,
+    connections=5000,
+    cold_megabytes=4000,
+    log_megabytes=8000,
+    seeks=1000,
+    rest_seconds=5,
+)
 
 
 class Bench:
@@ -125,18 +156,16 @@ class Bench:
 
 def main(doc):
     """Measures the rows that the command line selects, and returns the exit code."""
-    options = parse(doc)
+    options = parse_options(doc)
     sizes = sizes_of(options)
-    rows = [row for row in table_rows.rows(sizes) if chosen(row, options)]
+    rows = [row for row in table_rows.rows(sizes) if is_selected(row, options)]
     if not rows:
         raise SystemExit(f"no row has {' or '.join(options.only)} in its name")
 
-    kinds = tuple(kind for kind in KINDS if kind != "kafka" or not options.no_kafka)
-    build(
-        "ottla-bench-driver",
-        # The performance tools come with Apache Kafka, even if only Ottla is measured.
-        with_kafka="kafka" in kinds or any(row.clients == table_rows.PERF_TOOLS for row in rows),
-    )
+    kinds = KINDS_WITHOUT_KAFKA if options.no_kafka else KINDS
+    # The performance tools come with Apache Kafka, even if only Ottla is measured.
+    uses_perf_tools = any(row.clients == table_rows.PERF_TOOLS for row in rows)
+    build("ottla-bench-driver", with_kafka="kafka" in kinds or uses_perf_tools)
 
     run_dir = Path(tempfile.mkdtemp(prefix="bench-", dir=TARGET))
     # On SIGTERM, stop the brokers and print the results so far.
@@ -147,26 +176,27 @@ def main(doc):
         Bench(rows, sizes, figures, run_dir, options.smoke).run()
     finally:
         shutil.rmtree(run_dir, ignore_errors=True)
-        # Judge this run alone: with --add, write() merges earlier runs into the figures.
-        bad = list(report.regressions(figures, rows)) if options.smoke else []
+        # Judge this run alone: with --add, write_results() merges earlier runs into the figures.
+        regressions = list(report.regressions(figures, rows)) if options.smoke else []
         # Pass all rows, because earlier runs may have measured others than the selected ones.
-        write(options, NAME, figures, table_rows.rows(sizes))
+        write_results(options, NAME, figures, table_rows.rows(sizes))
 
-    for line in bad:
+    for line in regressions:
         print(f"regression: {line}")
-    return 1 if bad else 0
+    return 1 if regressions else 0
 
 
-def write(options, name, figures, rows):
+def write_results(options, name, figures, rows):
     """Prints the table, and writes it as Markdown, with medians only, as a plot, and as raw figures
     that a later run can add to.
     """
     out = options.out or ROOT / "target" / "bench"
     out.mkdir(parents=True, exist_ok=True)
-    kept = out / f"{name}.json"
-    if options.add and kept.exists():
-        figures.add_all(json.loads(kept.read_text()))
-    kept.write_text(json.dumps(figures.rows, indent=1))
+
+    figures_path = out / f"{name}.json"
+    if options.add and figures_path.exists():
+        figures.add_all(json.loads(figures_path.read_text()))
+    figures_path.write_text(json.dumps(figures.rows, indent=1))
 
     rows = [row for row in rows if row.name in figures.rows]
     text = report.markdown(figures, rows)
@@ -178,7 +208,7 @@ def write(options, name, figures, rows):
     print(text)
 
 
-def parse(doc):
+def parse_options(doc):
     parser = argparse.ArgumentParser(
         prog=f"benches/run {NAME}",
         description=doc,
@@ -221,8 +251,9 @@ def sizes_of(options):
     return replace(preset, **{name: value for name, value in given.items() if value is not None})
 
 
-def chosen(row, options):
-    is_asked_for = not options.only or any(
-        text.lower() in row.name.lower() or text == row.part for text in options.only
-    )
-    return is_asked_for and (row.in_smoke or not options.smoke)
+def is_selected(row, options):
+    if options.smoke and not row.in_smoke:
+        return False
+    if not options.only:
+        return True
+    return any(text.lower() in row.name.lower() or text == row.part for text in options.only)

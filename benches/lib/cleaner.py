@@ -26,33 +26,31 @@ REST_S = 3
 def run(figures, megabytes, rounds, run_dir, tools, codecs=CODECS):
     for codec in codecs:
         source = BenchBroker("kafka", run_dir / f"cleaner-{codec}", tools, SETTINGS)
-        source.start()
-        try:
-            # About ten segments, because the active one is not compacted. Kafka's minimum is 1 MiB.
-            segment_bytes = max(megabytes * 100_000, 1 << 20)
-            create_topic(
-                source,
-                TOPIC,
-                1,
-                cleanup_policy="compact",
-                min_cleanable_dirty_ratio=1,
-                segment_bytes=segment_bytes,
-            )
-            drive("fill-keys", source, topic=TOPIC, megabytes=megabytes, codec=codec)
-        finally:
-            source.stop()
+        fill_topic(source, megabytes, codec)
 
-        closed_bytes = closed_segment_bytes(source)
+        title = f"cleaning {megabytes:,} MB, {codec}, per GB"
         for number, kind in in_turn(rounds):
-            clean(
-                figures,
-                source,
-                kind,
-                run_dir / f"cleaner-{codec}-{kind}-{number}",
-                f"cleaning {megabytes:,} MB, {codec}, per GB",
-                closed_bytes,
-                codec,
-            )
+            work_dir = run_dir / f"cleaner-{codec}-{kind}-{number}"
+            measure_compaction(figures, source, kind, work_dir, title, codec)
+
+
+def fill_topic(broker, megabytes, codec):
+    """Starts the broker, writes the topic with compaction disabled, and stops the broker."""
+    broker.start()
+    try:
+        # About ten segments, because the active one is not compacted. Kafka's minimum is 1 MiB.
+        segment_bytes = max(megabytes * 100_000, 1 << 20)
+        create_topic(
+            broker,
+            TOPIC,
+            partitions=1,
+            cleanup_policy="compact",
+            min_cleanable_dirty_ratio=1,
+            segment_bytes=segment_bytes,
+        )
+        drive("fill-keys", broker, topic=TOPIC, megabytes=megabytes, codec=codec)
+    finally:
+        broker.stop()
 
 
 def closed_segment_bytes(broker):
@@ -62,10 +60,11 @@ def closed_segment_bytes(broker):
     return sum(segment.stat().st_size for segment in segments) - max(segments).stat().st_size
 
 
-def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
+def measure_compaction(figures, source, kind, work_dir, title, codec):
     """Measures the compaction of a copy of the stopped broker `source` by a broker of this kind,
-    and adds the result to `figures`. `closed_bytes` is the size before the compaction.
+    and adds the result to the row with this title.
     """
+    before_bytes = closed_segment_bytes(source)
     broker = source.copy(kind, work_dir)
     broker.start()
     try:
@@ -73,25 +72,28 @@ def clean(figures, source, kind, work_dir, row, closed_bytes, codec):
         checkpoint = broker.data_dir / "cleaner-offset-checkpoint"
         phase = drive("clean", broker, topic=TOPIC, checkpoint=checkpoint)["clean"]
 
-        left = closed_segment_bytes(broker)
+        after_bytes = closed_segment_bytes(broker)
         figures.add(
-            row,
+            title,
             kind,
-            # Microseconds of CPU per GB.
-            cpu_us=cpu(phase) * 1e6 * 1e9 / closed_bytes,
+            cpu_us=cpu_us_per_gb(phase, before_bytes),
             seconds=phase["seconds"],
             rss_mb=phase["rss_mb"],
-            mb_per_s=closed_bytes / 1e6 / phase["seconds"],
-            left_percent=100 * left / closed_bytes,
+            mb_per_s=before_bytes / 1e6 / phase["seconds"],
+            left_percent=100 * after_bytes / before_bytes,
         )
 
         # The floor compares the log before and after a compaction to find the changed batches. It
         # is measured once per round, and only where there is a codec.
         if kind == "ottla" and codec != "none":
-            phase = drive(
+            floor = drive(
                 "floor-clean", before=source.partition_dir(TOPIC), after=broker.partition_dir(TOPIC)
             )["floor-clean"]
-            figures.add(row, "floor", cpu_us=cpu(phase) * 1e6 * 1e9 / closed_bytes)
+            figures.add(title, "floor", cpu_us=cpu_us_per_gb(floor, before_bytes))
     finally:
         broker.stop()
         shutil.rmtree(work_dir)
+
+
+def cpu_us_per_gb(phase, size_bytes):
+    return cpu(phase) * 1e6 * 1e9 / size_bytes

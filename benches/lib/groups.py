@@ -25,13 +25,33 @@ from benches.lib.side_by_side import BenchBroker, cpu, create_topic, drive, in_t
 REQUESTS_OF_A_REBALANCE = {"classic": 3, "consumer": 2}
 # The number of requests over which the floor's cost per request is averaged.
 FLOOR_REQUESTS = 60_000
+# The members of each of the many groups that form, rest and commit together.
+SMALL_GROUP_MEMBERS = 3
+
+
+@dataclass(frozen=True)
+class Pacing:
+    """The pace of the rebalances of one protocol."""
+
+    pause_ms: int  # before each rebalance
+    departure_divisor: int  # reduces the number of departures, so that a run with pauses is short
+
+
+PACING = {
+    "classic": Pacing(pause_ms=20, departure_divisor=1),
+    # The broker computes an assignment at most once per second. The pause keeps that delay out of
+    # the result.
+    "consumer": Pacing(pause_ms=1100, departure_divisor=5),
+}
+# The fewest departures that are measured, even in a short run.
+DEPARTURES_MIN = 2
 
 
 @dataclass
 class Size:
     """The sizes of the workloads."""
 
-    groups: int  # groups of three members that form, rest and commit together
+    groups: int  # small groups that form, rest and commit together
     commit_rate: int  # commits per second, of all groups together
     commit_seconds: int
     rest_seconds: int
@@ -47,12 +67,14 @@ def run(figures, size, protocols, rounds, run_dir, tools):
         broker = BenchBroker(kind, run_dir / f"groups-{kind}-{number}", tools, settings)
         broker.start()
         try:
-            # A group of N members reads a topic with N partitions. The groups that commit have
-            # three members, and those that rebalance have the sizes in `leaves`.
-            for partitions in {3, *size.leaves}:
+            # A group of N members reads a topic with N partitions.
+            for partitions in {SMALL_GROUP_MEMBERS, *size.leaves}:
                 create_topic(broker, f"read-{partitions}", partitions)
+
             for protocol in protocols:
-                measure(figures, size, protocol, kind, broker)
+                warm_up(size, protocol, broker)
+                measure_small_groups(figures, size, protocol, broker)
+                measure_rebalances(figures, size, protocol, broker)
         finally:
             broker.stop()
 
@@ -61,120 +83,134 @@ def run(figures, size, protocols, rounds, run_dir, tools):
             measure_floor(figures, size, protocols)
 
 
-def measure_floor(figures, size, protocols):
-    """Adds the floor to the rows of commits and of rebalances."""
-
-    def each(**options):
-        """Returns the floor's microseconds of CPU per request."""
-        done = drive("floor-responses", **options)["floor-responses"]
-        return cpu(done) * 1e6 / done["operations"]
-
-    commit_us = each(
-        connections=3 * size.groups,
-        requests=size.commit_rate * size.commit_seconds,
-        rate=size.commit_rate,
-    )
-    request_us = {
-        members: each(connections=members, requests=FLOOR_REQUESTS) for members in size.leaves
-    }
-
-    for protocol in protocols:
-        figures.add(commits(size, protocol), "floor", cpu_us=commit_us)
-        for members, each_us in request_us.items():
-            figures.add(
-                rebalance(members, protocol),
-                "floor",
-                cpu_us=each_us * members * REQUESTS_OF_A_REBALANCE[protocol],
-            )
-
-
-def commits(size, protocol):
-    """Returns the title of the row for commits."""
-    return f"{protocol}: {size.groups:,} groups of 3, {size.commit_rate:,} commits/s, per commit"
-
-
-def rebalance(members, protocol):
-    """Returns the title of the row for rebalances."""
-    return f"{protocol}: a group of {members:,}, one leaves, per rebalance"
-
-
-def measure(figures, size, protocol, kind, broker):
-    """Measures many small groups, and then the rebalances of one group of each size."""
-    # With the consumer protocol, the broker computes an assignment at most once per second. A pause
-    # of 1.1 s before each rebalance keeps that delay out of the result. To limit the duration of
-    # the run, the number of departures is then divided by `fewer`.
-    pause_ms, fewer = (1100, 5) if protocol == "consumer" else (20, 1)
-
-    def groups(members, **options):
-        return drive(
-            "groups",
-            broker,
-            protocol=protocol,
-            topic=f"read-{members}",
-            partitions=members,
-            members=members,
-            **options,
-        )
-
-    # Warm up the broker with a tenth of the groups and half of the rate, and discard the result.
-    groups(
-        3,
+def warm_up(size, protocol, broker):
+    """Runs a tenth of the small groups at half of the commit rate, and discards the result."""
+    drive_groups(
+        broker,
+        protocol,
+        SMALL_GROUP_MEMBERS,
         prefix=f"warm-{protocol}",
         groups=max(size.groups // 10, 1),
         commit_rate=size.commit_rate // 2,
         commit_seconds=size.warm_up_seconds,
     )
 
-    many = groups(
-        3,
+
+def measure_small_groups(figures, size, protocol, broker):
+    """Measures many small groups while they form, rest and commit."""
+    phases = drive_groups(
+        broker,
+        protocol,
+        SMALL_GROUP_MEMBERS,
         prefix=f"many-{protocol}",
         groups=size.groups,
         rest_seconds=size.rest_seconds,
         commit_seconds=size.commit_seconds,
         commit_rate=size.commit_rate,
     )
-    form = many["form"]
-    rest = many["rest"]
-    commit = many["commit"]
 
-    title = f"{protocol}: {size.groups:,} groups of 3"
+    form = phases["form"]
     figures.add(
-        f"{title}, forming, per member",
-        kind,
-        cpu_us=cpu(form) * 1e6 / form["operations"],
+        f"{small_groups_title(size, protocol)}, forming, per member",
+        broker.kind,
+        cpu_us=cpu_us_per_operation(form),
         seconds=form["seconds"],
         rss_mb=form["rss_mb"],
     )
+
+    rest = phases["rest"]
     figures.add(
-        f"{title}, at rest, per second",
-        kind,
+        f"{small_groups_title(size, protocol)}, at rest, per second",
+        broker.kind,
         cpu_us=cpu(rest) * 1e6 / rest["seconds"],
         rss_mb=rest["rss_mb"],
     )
+
+    commit = phases["commit"]
     figures.add(
-        commits(size, protocol),
-        kind,
-        cpu_us=cpu(commit) * 1e6 / commit["operations"],
+        commits_title(size, protocol),
+        broker.kind,
+        cpu_us=cpu_us_per_operation(commit),
         requests_per_s=commit["operations"] / commit["seconds"],
         p50_ms=commit["p50_ms"],
         p99_ms=commit["p99_ms"],
         rss_mb=commit["rss_mb"],
     )
 
-    for members, leaves in size.leaves.items():
-        phases = groups(
+
+def measure_rebalances(figures, size, protocol, broker):
+    """Measures one group of each size, in which a member repeatedly leaves and rejoins."""
+    pacing = PACING[protocol]
+    for members, departures in size.leaves.items():
+        phases = drive_groups(
+            broker,
+            protocol,
             members,
             prefix=f"leave-{protocol}-{members}",
-            # At least two departures remain after the division, even in a short run.
-            leaves=max(leaves // fewer, 2),
-            pause_ms=pause_ms,
+            leaves=max(departures // pacing.departure_divisor, DEPARTURES_MIN),
+            pause_ms=pacing.pause_ms,
         )
-        done = phases["rebalance"]
+
+        rebalance = phases["rebalance"]
         figures.add(
-            rebalance(members, protocol),
-            kind,
-            cpu_us=cpu(done) * 1e6 / done["operations"],
-            p50_ms=done["p50_ms"],
-            p99_ms=done["p99_ms"],
-            rss_mb=done["rss_mb"],
+            rebalance_title(members, protocol),
+            broker.kind,
+            cpu_us=cpu_us_per_operation(rebalance),
+            p50_ms=rebalance["p50_ms"],
+            p99_ms=rebalance["p99_ms"],
+            rss_mb=rebalance["rss_mb"],
         )
+
+
+def drive_groups(broker, protocol, members, **options):
+    """Runs groups with this number of members, and returns the measurements by phase."""
+    return drive(
+        "groups",
+        broker,
+        protocol=protocol,
+        topic=f"read-{members}",
+        partitions=members,
+        members=members,
+        **options,
+    )
+
+
+def measure_floor(figures, size, protocols):
+    """Adds the floor to the rows of commits and of rebalances."""
+    commit_us = measure_floor_request_us(
+        connections=SMALL_GROUP_MEMBERS * size.groups,
+        requests=size.commit_rate * size.commit_seconds,
+        rate=size.commit_rate,
+    )
+    request_us_by_members = {
+        members: measure_floor_request_us(connections=members, requests=FLOOR_REQUESTS)
+        for members in size.leaves
+    }
+
+    for protocol in protocols:
+        figures.add(commits_title(size, protocol), "floor", cpu_us=commit_us)
+        for members, request_us in request_us_by_members.items():
+            rebalance_us = request_us * members * REQUESTS_OF_A_REBALANCE[protocol]
+            figures.add(rebalance_title(members, protocol), "floor", cpu_us=rebalance_us)
+
+
+def measure_floor_request_us(**options):
+    """Runs the floor, and returns its microseconds of CPU per request."""
+    phase = drive("floor-responses", **options)["floor-responses"]
+    return cpu_us_per_operation(phase)
+
+
+def cpu_us_per_operation(phase):
+    return cpu(phase) * 1e6 / phase["operations"]
+
+
+def small_groups_title(size, protocol):
+    return f"{protocol}: {size.groups:,} groups of {SMALL_GROUP_MEMBERS}"
+
+
+def commits_title(size, protocol):
+    return f"{small_groups_title(size, protocol)}, {size.commit_rate:,} commits/s, per commit"
+
+
+def rebalance_title(members, protocol):
+    return f"{protocol}: a group of {members:,}, one leaves, per rebalance"

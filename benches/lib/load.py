@@ -18,41 +18,51 @@ from benches.lib.side_by_side import BenchBroker, cpu, drive, in_turn
 # Use one partition, so that there is only one load, and prevent compaction before it.
 SETTINGS = {"offsets.topic.num.partitions": 1, "log.cleaner.min.cleanable.ratio": 1}
 # The log line in which each broker reports the duration of the load.
-OWN_WORDS = {
+LOAD_DURATION = {
     "kafka": re.compile(r"Finished loading of metadata from __consumer_offsets-0 .*? in (\d+)ms"),
     "ottla": re.compile(r"coordinator loaded.*?__consumer_offsets-0.*?elapsed_ms=(\d+)"),
 }
+ANSI_COLOR = re.compile(r"\x1b\[[0-9;]*m")
+# With a small log, noise can make the CPU time of the load zero or negative. It counts as at least
+# this much, so that the brokers still have a ratio.
+LOAD_CPU_MIN_S = 0.01
 
 
 def run(figures, megabytes, rounds, run_dir, tools):
     filled = BenchBroker("kafka", run_dir / "load-filled", tools, SETTINGS)
     empty = BenchBroker("kafka", run_dir / "load-empty", tools, SETTINGS)
-    for source in (filled, empty):
-        source.start()
-        try:
-            # Even the empty log gets a few records, which create the topic, so that both starts
-            # load a partition.
-            drive("fill-offsets", source, megabytes=megabytes if source is filled else 0)
-        finally:
-            source.stop()
+    fill_offsets(filled, megabytes)
+    # Even the empty log gets a few records, which create the topic, so that both starts load a
+    # partition.
+    fill_offsets(empty, megabytes=0)
 
     for number, kind in in_turn(rounds):
-        idle, _ = start(empty, kind, run_dir / f"load-empty-{kind}-{number}")
-        loaded, own_ms = start(filled, kind, run_dir / f"load-{kind}-{number}", is_filled=True)
+        baseline = measure_load(empty, kind, run_dir / f"load-empty-{kind}-{number}")
+        load = measure_load(filled, kind, run_dir / f"load-{kind}-{number}", is_filled=True)
+
+        cpu_s = max(cpu(load) - cpu(baseline), LOAD_CPU_MIN_S)
         figures.add(
             f"load of {megabytes:,} MB of offsets, per GB",
             kind,
-            # Microseconds of CPU per GB. With a small log, noise can make the difference zero or
-            # negative. It counts as at least 10 ms, so that the brokers still have a ratio.
-            cpu_us=max(cpu(loaded) - cpu(idle), 0.01) * 1e9 / megabytes,
-            seconds=loaded["seconds"],
-            own_ms=own_ms,
-            rss_mb=loaded["rss_mb"],
+            # Microseconds of CPU per GB.
+            cpu_us=cpu_s * 1e9 / megabytes,
+            seconds=load["seconds"],
+            own_ms=load["own_ms"],
+            rss_mb=load["rss_mb"],
         )
 
 
-def start(source, kind, work_dir, **options):
-    """Starts a copy of `source`. Returns the phase of the load, and its logged duration or None."""
+def fill_offsets(broker, megabytes):
+    """Starts the broker, writes the commits, and stops the broker."""
+    broker.start()
+    try:
+        drive("fill-offsets", broker, megabytes=megabytes)
+    finally:
+        broker.stop()
+
+
+def measure_load(source, kind, work_dir, **options):
+    """Starts a copy of `source`. Returns the measurements of the load, including `own_ms`."""
     broker = source.copy(kind, work_dir)
     # start() would wait until the broker serves, but the measurement has to cover that time.
     broker.write_properties()
@@ -60,10 +70,14 @@ def start(source, kind, work_dir, **options):
 
     try:
         phase = drive("load", broker, since=broker.launched_s, **options)["load"]
-        log_without_colors = re.sub(r"\x1b\[[0-9;]*m", "", broker.log_text())
-        logged = OWN_WORDS[kind].search(log_without_colors)
-        own_ms = float(logged.group(1)) if logged else None
-        return phase, own_ms
+        return {**phase, "own_ms": logged_duration_ms(broker)}
     finally:
         broker.stop()
         shutil.rmtree(work_dir)
+
+
+def logged_duration_ms(broker):
+    """Returns the duration of the load according to the broker's log, or None if it has none."""
+    log = ANSI_COLOR.sub("", broker.log_text())
+    match = LOAD_DURATION[broker.kind].search(log)
+    return float(match[1]) if match else None

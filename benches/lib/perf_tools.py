@@ -6,6 +6,7 @@ The broker's CPU time per GB is the meaningful result.
 """
 
 import time
+from dataclasses import dataclass, field
 
 from benches.lib.hot import touch_memory
 from benches.lib.side_by_side import create_topic
@@ -16,17 +17,27 @@ TIMEOUT_S = 900
 # The default settings of the producers, which let them fill large batches.
 LINGERING = {"acks": 1, "enable.idempotence": "false", "linger.ms": 5, "batch.size": 262144}
 
+# The topic that the consumer reads.
+READ_TOPIC = "read"
+UNLIMITED_THROUGHPUT = -1
+CONSUMER_TIMEOUT_MS = 60000
 
-def producer(record_bytes, **settings):
-    """Returns a function that produces about `size_bytes` to a new topic, and returns the exact
-    number of bytes.
-    """
 
-    def run(broker, topic, size_bytes):
-        properties = {"bootstrap.servers": broker.bootstrap, **LINGERING, **settings}
-        create_topic(broker, topic, 1)
-        records = size_bytes // record_bytes
-        call(
+@dataclass(frozen=True)
+class Produce:
+    """A workload of kafka-producer-perf-test."""
+
+    record_bytes: int
+    share: float = 1  # fraction of the bytes of a run
+    settings: dict = field(default_factory=dict)  # replace those of LINGERING
+
+    def run(self, broker, topic, size_bytes):
+        """Produces about `size_bytes` to a new topic, and returns the exact number of bytes."""
+        properties = {"bootstrap.servers": broker.bootstrap, **LINGERING, **self.settings}
+        records = size_bytes // self.record_bytes
+
+        create_topic(broker, topic, partitions=1)
+        run_tool(
             broker,
             "kafka-producer-perf-test",
             "--topic",
@@ -34,73 +45,78 @@ def producer(record_bytes, **settings):
             "--num-records",
             records,
             "--record-size",
-            record_bytes,
+            self.record_bytes,
             "--throughput",
-            -1,  # no limit
+            UNLIMITED_THROUGHPUT,
             "--producer-props",
             *(f"{key}={value}" for key, value in properties.items()),
         )
-        return records * record_bytes
-
-    return run
+        return records * self.record_bytes
 
 
-def consumer(record_bytes, read):
-    """Returns a function like that of producer(), which consumes the topic `read` instead."""
+@dataclass(frozen=True)
+class Consume:
+    """A workload of kafka-consumer-perf-test."""
 
-    def run(broker, _topic, size_bytes):
-        records = size_bytes // record_bytes
-        call(
+    record_bytes: int
+    share: float = 1  # fraction of the bytes of a run
+
+    def run(self, broker, _topic, size_bytes):
+        """Consumes about `size_bytes` of READ_TOPIC, and returns the exact number of bytes."""
+        records = size_bytes // self.record_bytes
+        run_tool(
             broker,
             "kafka-consumer-perf-test",
             "--bootstrap-server",
             broker.bootstrap,
             "--topic",
-            read,
+            READ_TOPIC,
             "--messages",
             records,
             "--timeout",
-            60000,
+            CONSUMER_TIMEOUT_MS,
         )
-        return records * record_bytes
-
-    return run
+        return records * self.record_bytes
 
 
-# By row key: fraction of the bytes of a run, and the function that runs the tool.
+# The workload of each row, by its key.
 WORKS = {
-    "produce-1024": (1, producer(1024)),
-    "produce-acks-all": (1, producer(1024, acks="all", **{"enable.idempotence": "true"})),
-    "produce-lz4": (0.5, producer(1024, **{"compression.type": "lz4"})),
-    "produce-100": (0.25, producer(100)),
-    "consume-1024": (1, consumer(1024, "read")),
+    "produce-1024": Produce(record_bytes=1024),
+    "produce-acks-all": Produce(
+        record_bytes=1024, settings={"acks": "all", "enable.idempotence": "true"}
+    ),
+    "produce-lz4": Produce(record_bytes=1024, share=0.5, settings={"compression.type": "lz4"}),
+    "produce-100": Produce(record_bytes=100, share=0.25),
+    "consume-1024": Consume(record_bytes=1024),
 }
+# Warms up the JVMs of the tools and of Apache Kafka.
+WARM_UP = Produce(record_bytes=1024, settings={"compression.type": "snappy"})
 
 
 def measure(bench, kind):
     size_bytes = bench.sizes.megabytes * 1_000_000
     with bench.broker(kind) as broker:
         broker.start()
-        # Warm up the JVMs of the tools and of Apache Kafka.
-        producer(1024, **{"compression.type": "snappy"})(broker, "warm", WARM_UP_BYTES)
+        WARM_UP.run(broker, "warm", WARM_UP_BYTES)
+
         # Fill the topic for the consumer. If its row is not selected, this is only a second
         # warm-up.
         read_bytes = size_bytes if bench.wants("perf_tools", "consume-1024") else WARM_UP_BYTES
-        producer(1024)(broker, "read", read_bytes)
+        Produce(record_bytes=1024).run(broker, READ_TOPIC, read_bytes)
 
         for row in bench.wanted("perf_tools"):
-            share, run = WORKS[row.key]
-            add(bench, row, kind, broker, run, int(size_bytes * share))
+            work = WORKS[row.key]
+            measure_row(bench, row, broker, work, int(size_bytes * work.share))
 
 
-def add(bench, row, kind, broker, run, size_bytes):
+def measure_row(bench, row, broker, work, size_bytes):
     """Measures one run of a tool, and adds the result to the row of the table."""
     # Memory that the machine has never used is more expensive, so use it once before the run.
     touch_memory(bench.part_dir, size_bytes)
 
     user_before, system_before = broker.cpu()
     begun = time.monotonic()
-    done_bytes = run(broker, row.key, size_bytes)
+    done_bytes = work.run(broker, row.key, size_bytes)
     elapsed_s = time.monotonic() - begun
     user_after, system_after = broker.cpu()
 
@@ -110,7 +126,7 @@ def add(bench, row, kind, broker, run, size_bytes):
     bench.add(
         "perf_tools",
         row.key,
-        kind,
+        broker.kind,
         cpu=(user + system) / gigabytes,
         user=user / gigabytes,
         system=system / gigabytes,
@@ -119,7 +135,7 @@ def add(bench, row, kind, broker, run, size_bytes):
     )
 
 
-def call(broker, tool, *arguments):
+def run_tool(broker, tool, *arguments):
     result = broker.tools.call(tool, arguments, b"", TIMEOUT_S)
     if result.rc != 0:
         raise SystemExit(f"{tool} failed\n{result}")

@@ -9,6 +9,7 @@ measured values of all rounds.
 
 import math
 from html import escape
+from statistics import median_high
 
 from benches.lib import report
 
@@ -18,6 +19,11 @@ BOTTOM_PX = 24
 NAMES_PX = 540  # width of the titles on the left
 PANEL_PX = 340
 GAP_PX = 40
+TITLE_GAP_PX = 8  # between a title and the left panel
+BASELINE_PX = 4  # from the center of a text to its baseline, by which SVG places it
+PANEL_TITLE_Y = TOP_PX - 30
+MARK_LABEL_Y = TOP_PX - 8
+BAR_HEIGHT_PX = 10
 
 # Colors.
 BETTER = "#2b6cb0"
@@ -49,33 +55,32 @@ class Axis:
 
 def svg(figures, rows):
     # Omit metrics that would be empty in both panels.
-    lines = [
+    metrics = [
         (row, figure)
         for row in rows
         for figure in row.figures
         if figure.target or report.advantage(figures, row, figure)
     ]
-    bottom = TOP_PX + ROW_PX * len(lines)
+    bottom = TOP_PX + ROW_PX * len(metrics)
 
-    better = Axis(NAMES_PX, 0.1, 1000)
-    used = Axis(NAMES_PX + PANEL_PX + GAP_PX, 0.01, 100)
+    advantage_axis = Axis(left=NAMES_PX, least=0.1, most=1000)
+    target_axis = Axis(left=NAMES_PX + PANEL_PX + GAP_PX, least=0.01, most=100)
     shapes = [
-        *frame(better, bottom, "times better than Apache Kafka"),
-        *frame(used, bottom, "share of what the target allows (left of 1: met)"),
+        *frame(advantage_axis, bottom, "times better than Apache Kafka"),
+        *frame(target_axis, bottom, "share of what the target allows (left of 1: met)"),
     ]
 
-    for number, (row, figure) in enumerate(lines):
-        y = TOP_PX + ROW_PX * (number + 0.5)
-        unit = f" [{figure.unit}]" if figure.unit else ""
-        # The title ends 8 px before the panel. Text is placed by its baseline, so 4 px center it.
-        shapes.append(text(NAMES_PX - 8, y + 4, report.title(row, figure) + unit, "end"))
-        shapes += [
-            *advantage(better, y, report.advantage(figures, row, figure)),
-            *share(used, y, report.miss_of(figures, row, figure)),
-        ]
+    for index, (row, figure) in enumerate(metrics):
+        y = TOP_PX + ROW_PX * (index + 0.5)
+        shapes.append(metric_title(y, row, figure))
+        shapes += advantage_bar(advantage_axis, y, report.advantage(figures, row, figure))
+        shapes += target_dot(target_axis, y, report.miss_of(figures, row, figure))
 
-    width = NAMES_PX + 2 * PANEL_PX + 2 * GAP_PX
-    height = bottom + BOTTOM_PX
+    return document(shapes, width=NAMES_PX + 2 * PANEL_PX + 2 * GAP_PX, height=bottom + BOTTOM_PX)
+
+
+def document(shapes, width, height):
+    """Returns an SVG file with the shapes on a white background."""
     head = (
         f'<svg xmlns="http://www.w3.org/2000/svg" width="{width}" height="{height}"'
         ' font-family="sans-serif" font-size="11">'
@@ -87,29 +92,37 @@ def svg(figures, rows):
 
 def frame(axis, bottom, title):
     """Yields the title and the grid of a panel."""
-    yield text(axis.left, TOP_PX - 30, title, "start", "bold")
+    yield text(axis.left, PANEL_TITLE_Y, title, anchor="start", weight="bold")
     for mark in axis.marks():
-        yield line(axis.x(mark), TOP_PX, axis.x(mark), bottom, "black" if mark == 1 else GRID)
-        yield text(axis.x(mark), TOP_PX - 8, f"{mark:g}", "middle")
+        x = axis.x(mark)
+        yield line(x, TOP_PX, x, bottom, "black" if mark == 1 else GRID)
+        yield text(x, MARK_LABEL_Y, f"{mark:g}", anchor="middle")
 
 
-def advantage(axis, y, ratios):
+def metric_title(y, row, figure):
+    unit = f" [{figure.unit}]" if figure.unit else ""
+    title = report.title(row, figure) + unit
+    return text(NAMES_PX - TITLE_GAP_PX, y + BASELINE_PX, title, anchor="end")
+
+
+def advantage_bar(axis, y, ratios):
     """Yields a bar from 1 to the median of the ratios, and a line from their minimum to their
     maximum. There are no ratios if one of the brokers was not measured.
     """
     if not ratios:
         return
-    ordered = sorted(ratios)
+
     # The bar extends to the left of 1 if Ottla is worse, but a width must not be negative.
-    ends = sorted((axis.x(1), axis.x(ordered[len(ordered) // 2])))
+    left, right = sorted((axis.x(1), axis.x(median_high(ratios))))
+    top = y - BAR_HEIGHT_PX / 2
     yield (
-        f'<rect x="{ends[0]:.1f}" y="{y - 5:.1f}" width="{ends[1] - ends[0]:.1f}" height="10"'
+        f'<rect x="{left:.1f}" y="{top:.1f}" width="{right - left:.1f}" height="{BAR_HEIGHT_PX}"'
         f' fill="{BETTER}" fill-opacity="0.6"/>'
     )
-    yield line(axis.x(ordered[0]), y, axis.x(ordered[-1]), y, "black")
+    yield line(axis.x(min(ratios)), y, axis.x(max(ratios)), y, "black")
 
 
-def share(axis, y, miss):
+def target_dot(axis, y, miss):
     """Yields a dot at `miss`, the result relative to its target. It is None without a target or a
     measurement.
     """

@@ -19,6 +19,7 @@ TOPICS = [f"many-{number}" for number in range(40)]
 PER_TOPIC = 100
 # Requests per second to the one busy partition, each with one record of 100 bytes.
 RATE = 500
+RECORD_BYTES = 100
 
 
 def row(key, name, *figures, also=()):
@@ -67,65 +68,81 @@ def measure(figures, kind, options, work_dir, tools):
         write_to_all(producer)
         wait_until(lambda: is_in_sync(cluster))
 
-        # The first run warms up the JVMs.
-        for _ in range(2):
-            phase = drive(
-                "produce",
-                **cluster.first_leader(),
-                topic=TOPICS[0],
-                acks=-1,
-                record_bytes=100,
-                batch_records=1,
-                in_flight=1000,
-                rate=RATE,
-                bytes=int(100 * RATE * options.seconds),
-            )["produce"]
-        figures.add(
-            ONE_BUSY.name,
-            kind,
-            us_per_request=1e6 * cpu(phase) / phase["operations"],
-            p50_ms=phase["p50_ms"],
-            p99_ms=phase["p99_ms"],
-        )
+        measure_busy_partition(figures, cluster, options.seconds)
+        measure_rest(figures, cluster, options.seconds)
+        measure_failover(figures, cluster, producer)
 
-        figures.add(
-            REST.name,
-            kind,
-            cpu_ms=1000 * cluster.cpu_at_rest(options.seconds),
-            rss_mb=sum(node.rss_mb() for node in cluster.brokers),
-        )
 
-        # Spare the active controller, so that the failover does not include an election in the
-        # quorum.
-        node = next(node for node in cluster.brokers if node.id != cluster.controller())
-        start = time.monotonic()
-        node.kill9()
-        write_to_all(producer)
-        figures.add(FAILOVER.name, kind, seconds=time.monotonic() - start)
+def measure_busy_partition(figures, cluster, seconds):
+    # The first run warms up the JVMs.
+    produce_to_one_partition(cluster, seconds)
+    phase = produce_to_one_partition(cluster, seconds)
 
-        start = time.monotonic()
-        node.launch()
-        wait_until(lambda: is_in_sync(cluster))
-        figures.add(START.name, kind, seconds=time.monotonic() - start)
+    figures.add(
+        ONE_BUSY.name,
+        cluster.kind,
+        us_per_request=1e6 * cpu(phase) / phase["operations"],
+        p50_ms=phase["p50_ms"],
+        p99_ms=phase["p99_ms"],
+    )
+
+
+def produce_to_one_partition(cluster, seconds):
+    """Sends RATE requests per second with acks=all, and returns the measurements."""
+    return drive(
+        "produce",
+        **cluster.first_leader(),
+        topic=TOPICS[0],
+        acks=-1,
+        record_bytes=RECORD_BYTES,
+        batch_records=1,
+        in_flight=1000,
+        rate=RATE,
+        bytes=int(RECORD_BYTES * RATE * seconds),
+    )["produce"]
+
+
+def measure_rest(figures, cluster, seconds):
+    cpu_ms = 1000 * cluster.cpu_at_rest(seconds)
+    rss_mb = sum(node.rss_mb() for node in cluster.brokers)
+    figures.add(REST.name, cluster.kind, cpu_ms=cpu_ms, rss_mb=rss_mb)
+
+
+def measure_failover(figures, cluster, producer):
+    """Kills a node and starts it again, and measures how long the cluster needs after each."""
+    # Spare the active controller, so that the failover does not include an election in the quorum.
+    node = next(node for node in cluster.brokers if node.id != cluster.controller())
+
+    killed_at = time.monotonic()
+    node.kill9()
+    write_to_all(producer)
+    figures.add(FAILOVER.name, cluster.kind, seconds=time.monotonic() - killed_at)
+
+    launched_at = time.monotonic()
+    node.launch()
+    wait_until(lambda: is_in_sync(cluster))
+    figures.add(START.name, cluster.kind, seconds=time.monotonic() - launched_at)
 
 
 def write_to_all(producer):
     """Writes one record to every partition, and waits for all acknowledgements."""
-    # One entry per record: its error, or None if it was delivered.
     errors = []
+
+    def record_error(error, _message):
+        if error:
+            errors.append(error)
+
     for topic in TOPICS:
         for partition in range(PER_TOPIC):
             producer.produce(
-                topic,
-                b"x" * 100,
-                partition=partition,
-                on_delivery=lambda error, _: errors.append(error),
+                topic, b"x" * RECORD_BYTES, partition=partition, on_delivery=record_error
             )
 
-    if unacknowledged := producer.flush(SETTLE_S):
+    unacknowledged = producer.flush(SETTLE_S)
+    if unacknowledged:
         raise Unfinished(f"{unacknowledged} records were not acknowledged within {SETTLE_S} s")
-    if any(errors):
-        raise SystemExit(f"a record was lost: {next(filter(None, errors))}")
+    if errors:
+        raise SystemExit(f"a record was lost: {errors[0]}")
 
 
 def is_in_sync(cluster):

@@ -10,6 +10,7 @@ that cipher for each connection that the records cross.
 
 import subprocess
 from contextlib import ExitStack, closing, contextmanager
+from typing import NamedTuple
 
 from benches.lib import rows
 from benches.lib.cluster import BenchCluster, wait_until
@@ -22,27 +23,48 @@ PASSES = 4
 # The number of unmeasured runs. The JVM needs more, to compile its hot code.
 WARM_UPS = {"kafka": 4, "ottla": 1}
 CPU = rows.Figure("cpu", rows.CPU, rows.at_most(1.2, "floor"), smoke=rows.STEADY)
-# The rows of the result table. The key of each is the load generator's command for its floor.
-ROWS = SINGLE, PRODUCE, CONSUME = tuple(
-    rows.Row(
-        "tls", key, f"TLS: {name}", (CPU,), floor, guarantees, also=("mb_per_s",), in_smoke=False
+
+
+def tls_row(floor_command, name, floor, guarantees):
+    """Returns a row of the result table. Its key is the load generator's command for its floor."""
+    return rows.Row(
+        part="tls",
+        key=floor_command,
+        name=f"TLS: {name}",
+        figures=(CPU,),
+        floor=floor,
+        guarantees=guarantees,
+        also=("mb_per_s",),
+        in_smoke=False,
     )
-    for key, name, floor, guarantees in (
-        (
-            "floor-produce",
-            "produce 1 KiB, requests of 256 KB, one replica",
-            "recv, decrypt, crc32c, pwritev",
-            "acks=all, page cache",
-        ),
-        (
-            "floor-replicated",
-            "produce 1 KiB, requests of 256 KB",
-            "the same in three processes, and encrypt, send",
-            rows.REPLICATED,
-        ),
-        ("floor-consume", "consume 1 KiB", "read, encrypt, send", rows.REPLICATED),
-    )
+
+
+SINGLE = tls_row(
+    floor_command="floor-produce",
+    name="produce 1 KiB, requests of 256 KB, one replica",
+    floor="recv, decrypt, crc32c, pwritev",
+    guarantees="acks=all, page cache",
 )
+PRODUCE = tls_row(
+    floor_command="floor-replicated",
+    name="produce 1 KiB, requests of 256 KB",
+    floor="the same in three processes, and encrypt, send",
+    guarantees=rows.REPLICATED,
+)
+CONSUME = tls_row(
+    floor_command="floor-consume",
+    name="consume 1 KiB",
+    floor="read, encrypt, send",
+    guarantees=rows.REPLICATED,
+)
+ROWS = (SINGLE, PRODUCE, CONSUME)
+
+
+class TopicRun(NamedTuple):
+    """The phases of writing a topic, and of reading it."""
+
+    produce: dict
+    consume: dict
 
 
 def measure_floor(figures, options, work_dir):
@@ -73,28 +95,34 @@ def cluster_with_proxy(kind, work_dir, tools):
 
 def measure(figures, kind, options, work_dir, tools):
     size_bytes = options.megabytes * 1_000_000
-    with cluster_with_proxy(kind, work_dir, tools) as (cluster, bootstrap):
-        # The first topics warm up the JVMs.
-        warm_ups = [(f"warm-{number}", 3, None) for number in range(WARM_UPS[kind])]
-        for topic, replicas, row in (*warm_ups, ("single", 1, SINGLE), ("measured", 3, PRODUCE)):
-            cluster.create_topic(topic, 1, replicas)
-            wait_until(lambda topic=topic: cluster.leaders(topic))
-            # Memory that the machine has never used is more expensive, so use it once before the
-            # run.
-            touch_memory(work_dir, replicas * size_bytes)
+    with cluster_with_proxy(kind, work_dir, tools) as (cluster, proxy):
+        for number in range(WARM_UPS[kind]):
+            write_and_read(cluster, proxy, f"warm-{number}", size_bytes, replicas=3)
 
-            target = {
-                "bootstrap": bootstrap,
-                "topic": topic,
-                # Count the CPU time of the nodes with a replica, which are the first ones.
-                "pid": ",".join(str(node.pid) for node in cluster.brokers[:replicas]),
-            }
-            produced = drive("produce", **target, bytes=size_bytes, **BATCHES)
-            consumed = drive("consume", **target, bytes=PASSES * size_bytes)
-            if row:
-                add(figures, row, kind, produced)
-    # The read of the last topic, which has three replicas.
-    add(figures, CONSUME, kind, consumed)
+        single = write_and_read(cluster, proxy, "single", size_bytes, replicas=1)
+        add(figures, SINGLE, kind, single.produce)
+
+        replicated = write_and_read(cluster, proxy, "measured", size_bytes, replicas=3)
+        add(figures, PRODUCE, kind, replicated.produce)
+    add(figures, CONSUME, kind, replicated.consume)
+
+
+def write_and_read(cluster, proxy, topic, size_bytes, replicas):
+    """Creates a topic, and writes and reads it through the proxy at this address."""
+    cluster.create_topic(topic, partitions=1, replication_factor=replicas)
+    wait_until(lambda: cluster.leaders(topic))
+    # Memory that the machine has never used is more expensive, so use it once before the run.
+    touch_memory(cluster.directory, replicas * size_bytes)
+
+    target = {
+        "bootstrap": proxy,
+        "topic": topic,
+        # Count the CPU time of the nodes with a replica, which are the first ones.
+        "pid": ",".join(str(node.pid) for node in cluster.brokers[:replicas]),
+    }
+    produce = drive("produce", **target, bytes=size_bytes, **BATCHES)
+    consume = drive("consume", **target, bytes=PASSES * size_bytes)
+    return TopicRun(produce, consume)
 
 
 def tls_settings(directory):

@@ -47,8 +47,8 @@ ALSO = {
 def markdown(figures, table_rows):
     lines = [line_of(HEADS), "|---" * len(HEADS) + "|"]
     for row in table_rows:
-        for number, figure in enumerate(row.figures):
-            lines.append(line_of(cells(figures, row, figure, number == 0)))
+        for index, figure in enumerate(row.figures):
+            lines.append(line_of(cells(figures, row, figure, is_first=index == 0)))
     return "\n".join([*lines, "", *notes(table_rows)])
 
 
@@ -63,17 +63,17 @@ def brief(figures, table_rows):
 def brief_cells(figures, row, figure):
     def median_of(kind):
         value = figures.median(row.name, kind, figure.key)
-        return "-" if value is None else number(value)
+        return "-" if value is None else format_number(value)
 
-    better = advantage(figures, row, figure)
-    times = f"{number(median(better))} x" if better else "-"
+    factors = advantage(figures, row, figure)
+    median_factor = format_factor(median(factors)) if factors else "-"
     target, met = verdict(figures, row, figure)
     return (
         title(row, figure),
         figure.unit,
         median_of("kafka"),
         median_of("ottla"),
-        times,
+        median_factor,
         median_of("floor"),
         target,
         met,
@@ -93,20 +93,29 @@ def regressions(figures, table_rows):
             continue
 
         for figure in row.figures:
-            kafka = figures.median(row.name, "kafka", figure.key)
-            ottla = figures.median(row.name, "ottla", figure.key)
-            miss = miss_of(figures, row, figure)
-            if miss is not None and miss > figure.smoke:
-                yield (
-                    f"{title(row, figure)}: Ottla's {number(ottla)} {figure.unit} is {miss:.1f}"
-                    f" times what the target allows ({figure.target.words(figure.unit)}); a smoke"
-                    f" accepts {figure.smoke} times"
-                )
-            elif figure.smoke == rows.STEADY and kafka and ottla is not None and ottla > kafka:
-                yield (
-                    f"{title(row, figure)}: Apache Kafka does better with {number(kafka)}"
-                    f" {figure.unit} than Ottla with {number(ottla)}"
-                )
+            if message := regression_of(figures, row, figure):
+                yield f"{title(row, figure)}: {message}"
+
+
+def regression_of(figures, row, figure):
+    """Returns why a smoke run does not accept this figure, or None."""
+    kafka = figures.median(row.name, "kafka", figure.key)
+    ottla = figures.median(row.name, "ottla", figure.key)
+
+    miss = miss_of(figures, row, figure)
+    if miss is not None and miss > figure.smoke:
+        return (
+            f"Ottla's {format_number(ottla)} {figure.unit} is {miss:.1f} times what the target"
+            f" allows ({figure.target.words(figure.unit)}); a smoke accepts {figure.smoke} times"
+        )
+
+    is_comparable = figure.smoke == rows.STEADY and kafka and ottla is not None
+    if is_comparable and ottla > kafka:
+        return (
+            f"Apache Kafka does better with {format_number(kafka)} {figure.unit} than Ottla with"
+            f" {format_number(ottla)}"
+        )
+    return None
 
 
 def miss_of(figures, row, figure):
@@ -117,24 +126,24 @@ def miss_of(figures, row, figure):
 
 def advantage(figures, row, figure):
     """Returns the factor by which Ottla is better than Apache Kafka, for each round."""
-    over, under = ("ottla", "kafka") if figure.more_is_better else ("kafka", "ottla")
-    return figures.ratios(row.name, figure.key, over, under)
+    if figure.more_is_better:
+        return figures.ratios(row.name, figure.key, over="ottla", under="kafka")
+    return figures.ratios(row.name, figure.key, over="kafka", under="ottla")
 
 
 def cells(figures, row, figure, is_first):
     """Returns the cells of one line. Only the first line of a row has the additional values."""
-    values = [spread(figures.values(row.name, kind, figure.key), number) for kind in NAMES]
-    over_kafka = advantage(figures, row, figure)
-    over_floor = figures.ratios(row.name, figure.key, "ottla", "floor")
-    ratios = [spread(runs, lambda ratio: f"{number(ratio)} x") for runs in (over_kafka, over_floor)]
+    values = [spread(figures.values(row.name, kind, figure.key), format_number) for kind in NAMES]
+    over_floor = figures.ratios(row.name, figure.key, over="ottla", under="floor")
 
     return (
         title(row, figure),
         figure.unit,
         *values,
-        *ratios,
+        spread(advantage(figures, row, figure), format_factor),
+        spread(over_floor, format_factor),
         *verdict(figures, row, figure),
-        also(figures, row) if is_first else "",
+        additional_values(figures, row) if is_first else "",
     )
 
 
@@ -157,21 +166,22 @@ def title(row, figure):
     return f"{row.name}: {figure.name}" if figure.name else row.name
 
 
-def spread(values, shape):
-    """Formats the median with the function `shape`, and adds the minimum and the maximum if there
-    are several values.
-    """
+def spread(values, format_value):
+    """Formats the median, and adds the minimum and the maximum if there are several values."""
     if not values:
         return "-"
 
-    ordered = sorted(values)
-    middle = (ordered[(len(ordered) - 1) // 2] + ordered[len(ordered) // 2]) / 2
-    if len(ordered) == 1:
-        return shape(middle)
-    return f"{shape(middle)} ({shape(ordered[0])}..{shape(ordered[-1])})"
+    middle = format_value(median(values))
+    if len(values) == 1:
+        return middle
+    return f"{middle} ({format_value(min(values))}..{format_value(max(values))})"
 
 
-def number(value):
+def format_factor(factor):
+    return f"{format_number(factor)} x"
+
+
+def format_number(value):
     """Formats a number with about three significant digits."""
     if value == 0 or abs(value) >= 100:
         return f"{value:,.0f}"
@@ -182,7 +192,7 @@ def number(value):
     return f"{value:.3f}"
 
 
-def also(figures, row):
+def additional_values(figures, row):
     """Returns the cell with the additional values of a row."""
     parts = []
     for kind, name in NAMES.items():
@@ -196,30 +206,32 @@ def also(figures, row):
 def notes(table_rows):
     """Notes below the table."""
     yield "Medians, with minimum and maximum in brackets. Ratios compare runs of the same round."
-    yield from grouped("Clients", ((row.clients, row.name) for row in table_rows), rows.DRIVER)
-    yield from grouped(
-        "Guarantees", ((row.guarantees, row.name) for row in table_rows), rows.PAGE_CACHE
-    )
-    yield from grouped(
-        "The floor", ((row.floor, row.name) for row in table_rows if row.floor), None
-    )
+    yield from note("Clients", table_rows, lambda row: row.clients, default=rows.DRIVER)
+    yield from note("Guarantees", table_rows, lambda row: row.guarantees, default=rows.PAGE_CACHE)
+
+    rows_with_floor = [row for row in table_rows if row.floor]
+    yield from note("The floor", rows_with_floor, lambda row: row.floor)
 
 
-def grouped(what, pairs, default):
-    """Yields one note from pairs of a value and a row name, or none without pairs.
+def note(heading, table_rows, value_of, default=None):
+    """Yields one note that groups the rows by `value_of`, or none without rows.
 
     Each value is followed by the names of its rows. The value `default` comes first and has no
     names, because it applies to all other rows.
     """
-    names = {}
-    for value, name in pairs:
-        names.setdefault(value, []).append(name)
+    names_by_value = {}
+    for row in table_rows:
+        names_by_value.setdefault(value_of(row), []).append(row.name)
 
-    others = [f"{value} ({'; '.join(of)})" for value, of in names.items() if value != default]
-    if default in names:
-        others.insert(0, default)
-    if others:
-        yield f"{what}: {'. '.join(others)}."
+    sentences = []
+    if default in names_by_value:
+        sentences.append(default)
+    for value, names in names_by_value.items():
+        if value != default:
+            sentences.append(f"{value} ({'; '.join(names)})")
+
+    if sentences:
+        yield f"{heading}: {'. '.join(sentences)}."
 
 
 def line_of(texts):

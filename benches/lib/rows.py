@@ -113,12 +113,13 @@ def rows(sizes):
         *codec_rows(),
         *consume_rows(),
         *latency_rows(),
+        memory_row(),
         *durable_rows(),
         *start_rows(sizes),
         *partition_rows(sizes),
         *log_rows(sizes),
         *background_rows(),
-        *second_opinions(),
+        *perf_tool_rows(),
     ]
 
 
@@ -130,18 +131,14 @@ RECV_WRITE = "recv, crc32c, pwritev"
 THROUGHPUT = ("user", "system", "us_per_request", "mb_per_s")
 
 
-def produced(batch_records, share=1, codec="none", **options):
+def produce_work(batch_records, share=1, codec="none", **options):
     """Returns a produce workload. With a codec, its floor is the decompression alone."""
-    if codec != "none":
-        return Work(
-            "produce",
-            share,
-            floor="floor-decode",
-            options={"batch_records": batch_records, "codec": codec, **options},
-        )
-    return Work(
-        "produce", share, floor="floor-produce", options={"batch_records": batch_records, **options}
-    )
+    if codec == "none":
+        floor = "floor-produce"
+    else:
+        floor = "floor-decode"
+        options = {"codec": codec, **options}
+    return Work("produce", share, floor=floor, options={"batch_records": batch_records, **options})
 
 
 def produce_rows():
@@ -155,7 +152,7 @@ def produce_rows():
             (cpu, user),
             RECV_WRITE,
             also=THROUGHPUT,
-            work=produced(1000),
+            work=produce_work(batch_records=1000),
         ),
         Row(
             "hot",
@@ -164,7 +161,7 @@ def produce_rows():
             (cpu, user),
             RECV_WRITE,
             also=THROUGHPUT,
-            work=produced(16, in_flight=20),
+            work=produce_work(batch_records=16, in_flight=20),
         ),
         Row(
             "hot",
@@ -173,7 +170,7 @@ def produce_rows():
             (Figure("cpu_us_per_record", US_PER_RECORD, at_most(1 / 4, "kafka"), smoke=STEADY),),
             RECV_WRITE,
             also=THROUGHPUT,
-            work=produced(160, 0.5, record_bytes=100, in_flight=20),
+            work=produce_work(batch_records=160, share=0.5, record_bytes=100, in_flight=20),
         ),
         Row(
             "hot",
@@ -182,7 +179,7 @@ def produce_rows():
             (Figure("us_per_request", US_PER_REQUEST, at_most(7), smoke=STEADY),),
             RECV_WRITE,
             also=("user", "system", "requests_per_s"),
-            work=produced(1, 0.05, record_bytes=100, in_flight=100),
+            work=produce_work(batch_records=1, share=0.05, record_bytes=100, in_flight=100),
         ),
     ]
 
@@ -201,7 +198,7 @@ def codec_rows():
             "decoder alone",
             also=THROUGHPUT,
             in_smoke=codec == "lz4",
-            work=produced(100, 0.3, codec),
+            work=produce_work(batch_records=100, share=0.3, codec=codec),
         )
         for codec in ("lz4", "zstd", "gzip", "snappy")
     ]
@@ -209,10 +206,10 @@ def codec_rows():
 
 def consume_rows():
     figures = (Figure("cpu", CPU, at_most(1.3, "floor"), smoke=STEADY),)
-    work = Work("consume", 2, floor="floor-consume")
-    many = Work("consume", 0.25, floor="floor-consume", options={"consumers": 20})
+    one = Work("consume", share=2, floor="floor-consume")
+    many = Work("consume", share=0.25, floor="floor-consume", options={"consumers": 20})
     return [
-        Row("hot", "consume", "consume, hot", figures, "sendfile", also=THROUGHPUT, work=work),
+        Row("hot", "consume", "consume, hot", figures, "sendfile", also=THROUGHPUT, work=one),
         Row(
             "hot",
             "consume-20",
@@ -227,69 +224,70 @@ def consume_rows():
 
 
 def latency_rows():
-    """Returns the rows for fixed rates. Each sends 1,000 requests per second, so the rate
-    determines the records per request.
+    return [latency_row(records_per_s) for records_per_s in (1000, 20_000, 100_000)]
+
+
+def latency_row(records_per_s):
+    """Returns the row for a fixed rate. It sends 1,000 requests per second, so the rate determines
+    the records per request.
     """
-    figures = tuple(
-        Figure(key, "ms", at_most(bound, "kafka"), name, NOISY)
-        for key, name, bound in (
-            ("p50_ms", "p50", 1 / 2),
-            ("p99_ms", "p99", 1 / 5),
-            ("p99_9_ms", "p99.9", 1 / 5),
-        )
+    batch_records = records_per_s // 1000
+    per_request = "one" if batch_records == 1 else batch_records
+    return Row(
+        "hot",
+        f"latency-{records_per_s}",
+        f"{records_per_s:,} records/s of 1 KiB, {per_request} a request, end to end",
+        (
+            Figure("p50_ms", "ms", at_most(1 / 2, "kafka"), name="p50", smoke=NOISY),
+            Figure("p99_ms", "ms", at_most(1 / 5, "kafka"), name="p99", smoke=NOISY),
+            Figure("p99_9_ms", "ms", at_most(1 / 5, "kafka"), name="p99.9", smoke=NOISY),
+        ),
+        floor=f"{RECV_WRITE}, send to a consumer",
+        also=("us_per_request",),
+        in_smoke=batch_records == 1,
+        work=Work(
+            "produce",
+            records_per_s=records_per_s,
+            floor="floor-produce",
+            options={"batch_records": batch_records, "in_flight": 1000, "end_to_end": True},
+        ),
     )
-    return [
-        Row(
-            "hot",
-            f"latency-{rate}",
-            f"{rate:,} records/s of 1 KiB, {rate // 1000 if rate > 1000 else 'one'} a request, end"
-            " to end",
-            figures,
-            f"{RECV_WRITE}, send to a consumer",
-            also=("us_per_request",),
-            in_smoke=rate == 1000,
-            work=Work(
-                "produce",
-                records_per_s=rate,
-                floor="floor-produce",
-                options={"batch_records": rate // 1000, "in_flight": 1000, "end_to_end": True},
-            ),
-        )
-        for rate in (1000, 20_000, 100_000)
-    ] + [
-        Row(
-            "hot",
-            "rss-after",
-            "RSS after the produce runs",
-            (Figure("rss_mb", "MB", at_most(64), smoke=STEADY),),
-        )
-    ]
+
+
+def memory_row():
+    rss = Figure("rss_mb", "MB", at_most(64), smoke=STEADY)
+    return Row("hot", "rss-after", "RSS after the produce runs", (rss,))
 
 
 def durable_rows():
+    return [
+        durable_row(
+            partitions=1, name="one partition", floor="write, fdatasync, one after the other"
+        ),
+        durable_row(
+            partitions=64, name="64 partitions", floor="the same in 16 threads, to 64 files"
+        ),
+    ]
+
+
+def durable_row(partitions, name, floor):
     acks = Figure(
         "requests_per_s", "acks/s", Target(5, "kafka", at_least=True), more_is_better=True
     )
-    return [
-        Row(
+    return Row(
+        "durable",
+        f"durable-{partitions}",
+        f"durable acks, 64 producers with one request of 1 KiB in flight, {name}",
+        (acks,),
+        floor=floor,
+        guarantees="acks=all, flush.messages=1",
+        also=("p50_ms", "p99_ms", "us_per_request"),
+        work=Work(
             "durable",
-            f"durable-{partitions}",
-            f"durable acks, 64 producers with one request of 1 KiB in flight, {name}",
-            (acks,),
-            floor,
-            "acks=all, flush.messages=1",
-            also=("p50_ms", "p99_ms", "us_per_request"),
-            work=Work(
-                "durable",
-                floor="floor-durable",
-                options={"record_bytes": 1024, "partitions": partitions},
-            ),
-        )
-        for partitions, name, floor in (
-            (1, "one partition", "write, fdatasync, one after the other"),
-            (64, "64 partitions", "the same in 16 threads, to 64 files"),
-        )
-    ]
+            floor="floor-durable",
+            options={"record_bytes": 1024, "partitions": partitions},
+        ),
+    )
 
 
 def start_rows(sizes):
@@ -386,27 +384,11 @@ def log_rows(sizes):
 
 def background_rows():
     """Returns the rows for Produce during expensive work. The quiet p99 is the one without it."""
-    figures = (
-        Figure("times_quiet", "x its quiet p99", at_most(2), smoke=NOISY),
-        Figure("p99_ms", "ms", name="p99 beside it"),
-    )
-    works = {
-        "gzip": "four producers whose batches the broker compresses with gzip",
-        "compaction": "the compaction of a zstd topic",
-        "replay": "eight consumers that replay from the disk",
-    }
     return [
-        *(
-            Row(
-                "background",
-                key,
-                f"Produce beside {name}",
-                figures,
-                "cat reads the files" if key == "replay" else "",
-                also=("mb_per_s",),
-                in_smoke=False,
-            )
-            for key, name in works.items()
+        background_row("gzip", "four producers whose batches the broker compresses with gzip"),
+        background_row("compaction", "the compaction of a zstd topic"),
+        background_row(
+            "replay", "eight consumers that replay from the disk", floor="cat reads the files"
         ),
         Row(
             "background",
@@ -418,30 +400,47 @@ def background_rows():
     ]
 
 
-def second_opinions():
+def background_row(key, work_name, floor=""):
+    return Row(
+        "background",
+        key,
+        f"Produce beside {work_name}",
+        (
+            Figure("times_quiet", "x its quiet p99", at_most(2), smoke=NOISY),
+            Figure("p99_ms", "ms", name="p99 beside it"),
+        ),
+        floor=floor,
+        also=("mb_per_s",),
+        in_smoke=False,
+    )
+
+
+def perf_tool_rows():
     """Returns the rows that repeat workloads with Apache Kafka's tools instead of the driver."""
-    figures = (Figure("cpu", CPU, smoke=STEADY),)
-    also = ("user", "system", "mb_per_s", "rss_mb")
-    works = [
-        ("produce-1024", "produce 1 KiB, acks=1", PAGE_CACHE),
-        ("produce-acks-all", "produce 1 KiB, acks=all, idempotent", "acks=all, page cache"),
-        ("produce-lz4", "produce 1 KiB, lz4, acks=1", PAGE_CACHE),
-        ("produce-100", "produce 100 B, acks=1", PAGE_CACHE),
-        ("consume-1024", "consume 1 KiB, hot", PAGE_CACHE),
-    ]
     return [
-        Row(
-            "perf_tools",
-            key,
-            f"perf tools: {name}",
-            figures,
-            guarantees=guarantees,
-            clients=PERF_TOOLS,
-            also=also,
-            in_smoke=False,
-        )
-        for key, name, guarantees in works
+        perf_tool_row("produce-1024", "produce 1 KiB, acks=1"),
+        perf_tool_row(
+            "produce-acks-all",
+            "produce 1 KiB, acks=all, idempotent",
+            guarantees="acks=all, page cache",
+        ),
+        perf_tool_row("produce-lz4", "produce 1 KiB, lz4, acks=1"),
+        perf_tool_row("produce-100", "produce 100 B, acks=1"),
+        perf_tool_row("consume-1024", "consume 1 KiB, hot"),
     ]
+
+
+def perf_tool_row(key, name, guarantees=PAGE_CACHE):
+    return Row(
+        "perf_tools",
+        key,
+        f"perf tools: {name}",
+        (Figure("cpu", CPU, smoke=STEADY),),
+        guarantees=guarantees,
+        clients=PERF_TOOLS,
+        also=("user", "system", "mb_per_s", "rss_mb"),
+        in_smoke=False,
+    )
 
 
 def size(megabytes):

@@ -1,16 +1,54 @@
 """Encodes and decodes record batches (magic 2), for checks that control every byte of a request."""
 
 import struct
+from typing import NamedTuple
 
 # Bits of the attributes of a batch.
 TRANSACTIONAL = 0x10
 CONTROL = 0x20
 
-# Base offset, length, leader epoch, magic, CRC, attributes, last offset delta, first timestamp,
-# maximum timestamp, producer id, producer epoch, base sequence, record count.
+# The encoding of the fields of Header.
 HEADER = struct.Struct(">qiibIhiqqqhii")
 # The size of the base offset and the length, which the length of a batch does not include.
 LOG_OVERHEAD = 12
+# The position of the first byte that the CRC covers, which is that of the attributes.
+CRC_START = 21
+MAGIC = 2
+NO_LEADER_EPOCH = -1
+
+
+class Header(NamedTuple):
+    """The fields of a batch before its records."""
+
+    base_offset: int
+    length: int
+    leader_epoch: int
+    magic: int
+    crc: int
+    attributes: int
+    last_offset_delta: int
+    first_timestamp: int
+    max_timestamp: int
+    producer_id: int
+    producer_epoch: int
+    base_sequence: int
+    record_count: int
+
+    @classmethod
+    def decode(cls, data, position=0):
+        return cls(*HEADER.unpack_from(data, position))
+
+    def encode(self):
+        return HEADER.pack(*self)
+
+    @property
+    def last_offset(self):
+        return self.base_offset + self.last_offset_delta
+
+    @property
+    def batch_bytes(self):
+        """The size of the whole batch."""
+        return LOG_OVERHEAD + self.length
 
 
 def _crc32c_table():
@@ -55,7 +93,10 @@ def keyed_batch(key, value, timestamp):
         + value
         + varint(0)  # header count
     )
-    return with_header(varint(len(body)) + body, 1, 0, timestamp, timestamp)
+    records = varint(len(body)) + body
+    return with_header(
+        records, count=1, attributes=0, first_timestamp=timestamp, last_timestamp=timestamp
+    )
 
 
 def with_header(
@@ -71,24 +112,23 @@ def with_header(
     """A batch of `count` encoded records, which are already compressed if `attributes` names a
     codec.
     """
-    # The fields of HEADER that the CRC covers: from the attributes to the record count.
-    checked_header = struct.pack(
-        ">hiqqqhii",
-        attributes,
-        count - 1,
-        first_timestamp,
-        last_timestamp,
-        producer_id,
-        epoch,
-        sequence,
-        count,
+    header = Header(
+        base_offset=0,
+        length=HEADER.size - LOG_OVERHEAD + len(records),
+        leader_epoch=NO_LEADER_EPOCH,
+        magic=MAGIC,
+        crc=0,  # computed below
+        attributes=attributes,
+        last_offset_delta=count - 1,
+        first_timestamp=first_timestamp,
+        max_timestamp=last_timestamp,
+        producer_id=producer_id,
+        producer_epoch=epoch,
+        base_sequence=sequence,
+        record_count=count,
     )
-    body = checked_header + records
-
-    # The length also covers the leader epoch, the magic and the CRC, which take 9 bytes.
-    length = len(body) + 9
-    # Base offset 0, the length, no leader epoch, magic 2, and the CRC.
-    return struct.pack(">qiibI", 0, length, -1, 2, crc32c(body)) + body
+    crc = crc32c(header.encode()[CRC_START:] + records)
+    return header._replace(crc=crc).encode() + records
 
 
 def record(offset_delta, value, timestamp_delta=0):
@@ -111,16 +151,23 @@ def whole_batches(data):
     """
     batches = []
     while len(data) >= HEADER.size:
-        base, length, _, _, _, attributes, delta, _, _, producer_id, epoch, sequence, count = (
-            HEADER.unpack_from(data)
-        )
-        size = LOG_OVERHEAD + length
+        header = Header.decode(data)
         # The size limit of a Fetch response may cut off the last batch.
-        if len(data) < size:
+        if len(data) < header.batch_bytes:
             break
 
-        batches.append((base, base + delta, attributes, producer_id, epoch, sequence, count))
-        data = data[size:]
+        batches.append(
+            (
+                header.base_offset,
+                header.last_offset,
+                header.attributes,
+                header.producer_id,
+                header.producer_epoch,
+                header.base_sequence,
+                header.record_count,
+            )
+        )
+        data = data[header.batch_bytes :]
     return batches
 
 

@@ -10,8 +10,10 @@ import socket
 import struct
 import threading
 import uuid
+from dataclasses import dataclass
+from typing import NamedTuple
 
-from compat.lib.batches import batch
+from compat.lib.batches import HEADER, Header, batch
 from compat.lib.kafka_codec import Layout, Schemas, uvarint
 from compat.lib.paths import KAFKA_HOME
 
@@ -24,7 +26,28 @@ NOT_CONTROLLER = 41
 FENCED_LEADER_EPOCH = 74
 
 # Size of the chunks of a snapshot. It is not aligned to batches.
-PIECE_BYTES = 700
+SNAPSHOT_CHUNK_BYTES = 700
+
+# The start of a request: API key, version, correlation id, and the length of the client id.
+REQUEST_HEADER = struct.Struct(">hhih")
+METADATA_FRAME_VERSION = 1
+# The reserved directory id 1, for the replicas of a broker that has not registered.
+RESERVED_DIRECTORY = bytes(15) + b"\1"
+# The value of `Fenced` in a BrokerRegistrationChangeRecord that unfences the broker.
+UNFENCE = -1
+
+
+class LogBatch(NamedTuple):
+    base_offset: int
+    data: bytes
+
+
+@dataclass
+class Registration:
+    """The state of a registered broker."""
+
+    epoch: int
+    is_fenced: bool
 
 
 class Controller:
@@ -35,20 +58,20 @@ class Controller:
 
     def __init__(self, snapshot=None):
         libs = KAFKA_HOME / "libs"
-        self.requests = Schemas(libs)
-        self.records = Schemas(libs, "kafka-metadata", r"common/metadata/\w+\.json")
+        self.api_schemas = Schemas(libs)
+        self.record_schemas = Schemas(libs, "kafka-metadata", r"common/metadata/\w+\.json")
 
         self.node_id = NODE_ID
         self.epoch = EPOCH
         self.leader = self
 
         self.snapshot, self.end, self.snapshot_epoch = snapshot or (None, 0, 0)
-        self.batches = []  # the base offset and the bytes of each batch of the log
+        self.batches = []  # the log, as LogBatch objects
         self.changed = threading.Condition()
 
-        self.epochs = {}  # by broker id: its epoch, and whether it is fenced
-        self.dirs = {}  # by broker id: its first log directory
-        self.asked = []  # the API and the fields of each request
+        self.registrations = {}  # by broker id
+        self.first_log_dirs = {}  # by broker id
+        self.received = []  # the API and the fields of each request
         self.connections = []
 
         self.server = socket.create_server(("127.0.0.1", 0))
@@ -72,8 +95,8 @@ class Controller:
         other.epoch = self.epoch + 1
         other.batches = list(self.batches)
         other.end = self.end
-        other.epochs = self.epochs
-        other.dirs = self.dirs
+        other.registrations = self.registrations
+        other.first_log_dirs = self.first_log_dirs
 
         self.leader = other
         return other
@@ -82,33 +105,31 @@ class Controller:
         """Appends records, each given as name, version and fields. Returns the offset of the first
         one.
         """
-        # A metadata record begins with the frame version 1, its type and its version.
-        values = [
-            uvarint(1)
-            + uvarint(self.records[name]["apiKey"])
-            + uvarint(version)
-            + self.records.encode(name, version, fields)
-            for name, version, fields in records
-        ]
+        values = [self._encode_record(*record) for record in records]
         data = batch(values)
 
         with self.changed:
-            first = self.end
-            # Replace the base offset (bytes 0 to 8) and the leader epoch (12 to 16), and keep the
-            # length between them. The checksum covers none of these.
-            prefix = struct.pack(">q", first) + data[8:12] + struct.pack(">i", self.epoch)
-            self.batches.append((first, prefix + data[16:]))
+            base_offset = self.end
+            # The checksum covers neither of these fields.
+            header = Header.decode(data)._replace(base_offset=base_offset, leader_epoch=self.epoch)
+            self.batches.append(LogBatch(base_offset, header.encode() + data[HEADER.size :]))
             self.end += len(values)
             self.changed.notify_all()
-        return first
+        return base_offset
+
+    def _encode_record(self, name, version, fields):
+        record_type = self.record_schemas[name]["apiKey"]
+        frame = uvarint(METADATA_FRAME_VERSION) + uvarint(record_type) + uvarint(version)
+        return frame + self.record_schemas.encode(name, version, fields)
 
     def topic(self, name, *partitions):
         """Creates a topic whose partitions have these replicas. The first replica is the leader."""
         topic_id = uuid.uuid4().bytes
         records = [("TopicRecord", 0, {"Name": name, "TopicId": topic_id})]
         for index, replicas in enumerate(partitions):
-            # A broker that has not registered gets the reserved directory id 1.
-            directories = [self.dirs.get(broker, bytes(15) + b"\1") for broker in replicas]
+            directories = [
+                self.first_log_dirs.get(broker, RESERVED_DIRECTORY) for broker in replicas
+            ]
             partition = {
                 "PartitionId": index,
                 "TopicId": topic_id,
@@ -127,7 +148,7 @@ class Controller:
         return topic_id
 
     def asked_for(self, api):
-        return [request for name, request in self.asked if name == api]
+        return [request for name, request in self.received if name == api]
 
     def _accept(self):
         while True:
@@ -141,23 +162,24 @@ class Controller:
     def _serve(self, connection):
         try:
             with connection, connection.makefile("rb") as reader:
-                while size := reader.read(4):
-                    answer = self._answer(reader.read(struct.unpack(">i", size)[0]))
-                    connection.sendall(struct.pack(">i", len(answer)) + answer)
+                while size_prefix := reader.read(4):
+                    (size,) = struct.unpack(">i", size_prefix)
+                    response = self._answer(reader.read(size))
+                    connection.sendall(struct.pack(">i", len(response)) + response)
         except OSError:
             pass  # closed by either side
 
     def _answer(self, frame):
         """Returns the response to a request. Both are without their size."""
-        key, version, correlation_id, client_id_bytes = struct.unpack(">hhih", frame[:10])
-        api = self.requests.api(key)
-        flexible = Layout(self.requests[api + "Request"], version).flexible
+        key, version, correlation_id, client_id_bytes = REQUEST_HEADER.unpack_from(frame)
+        api = self.api_schemas.api(key)
+        flexible = Layout(self.api_schemas[api + "Request"], version).flexible
 
-        # The fixed fields take 10 bytes. The client id follows, with the length -1 if it is null. A
-        # flexible header ends with one byte for its empty list of tagged fields.
-        header_bytes = 10 + max(client_id_bytes, 0) + (1 if flexible else 0)
-        request = self.requests.decode(api + "Request", version, frame[header_bytes:])
-        self.asked.append((api, request))
+        # A null client id has the length -1. A flexible header ends with one byte for its empty
+        # list of tagged fields.
+        header_bytes = REQUEST_HEADER.size + max(client_id_bytes, 0) + (1 if flexible else 0)
+        request = self.api_schemas.decode(api + "Request", version, frame[header_bytes:])
+        self.received.append((api, request))
 
         # A former leader still answers Fetch, because that response names the new leader.
         if self.leader is self or api in ("ApiVersions", "Fetch"):
@@ -165,24 +187,21 @@ class Controller:
         else:
             response = {"ErrorCode": NOT_CONTROLLER}
 
-        body = self.requests.encode(api + "Response", version, response)
+        body = self.api_schemas.encode(api + "Response", version, response)
         # The response header of ApiVersions never has tagged fields.
         tags = b"\0" if flexible and api != "ApiVersions" else b""
         return struct.pack(">i", correlation_id) + tags + body
 
     def _ApiVersions(self, _request):
         # The handlers are the methods whose names have a capital letter after the underscore.
-        served = [name[1:] for name in dir(self) if name[1:2].isupper()]
-        ranges = [
-            (self.requests[api + "Request"]["apiKey"], *self.requests.versions(api))
-            for api in served
-        ]
-        return {
-            "ApiKeys": [
-                {"ApiKey": key, "MinVersion": first, "MaxVersion": last}
-                for key, first, last in ranges
-            ]
-        }
+        served_apis = [name[1:] for name in dir(self) if name[1:2].isupper()]
+
+        api_keys = []
+        for api in served_apis:
+            key = self.api_schemas[api + "Request"]["apiKey"]
+            first, last = self.api_schemas.versions(api)
+            api_keys.append({"ApiKey": key, "MinVersion": first, "MaxVersion": last})
+        return {"ApiKeys": api_keys}
 
     def _Fetch(self, request):
         topic = request["Topics"][0]
@@ -211,9 +230,9 @@ class Controller:
         assert 0 <= requested["LastFetchedEpoch"] <= requested["CurrentLeaderEpoch"], requested
         # The snapshot replaces the start of the log, and ends where the first batch begins.
         if self.snapshot and requested["FetchOffset"] == 0:
-            first = self.batches[0][0] if self.batches else self.end
+            end_offset = self.batches[0].base_offset if self.batches else self.end
             return {
-                "SnapshotId": {"EndOffset": first, "Epoch": self.snapshot_epoch},
+                "SnapshotId": {"EndOffset": end_offset, "Epoch": self.snapshot_epoch},
                 "HighWatermark": self.end,
             }
 
@@ -222,28 +241,30 @@ class Controller:
             if requested["FetchOffset"] >= self.end and requested["HighWatermark"] >= self.end:
                 self.changed.wait(wait_ms / 1000)
             records = b"".join(
-                data for first, data in self.batches if first >= requested["FetchOffset"]
+                data
+                for base_offset, data in self.batches
+                if base_offset >= requested["FetchOffset"]
             )
             return {"Records": records, "HighWatermark": self.end}
 
     def _FetchSnapshot(self, request):
         requested = request["Topics"][0]["Partitions"][0]
-        at = requested["Position"]
-        piece = {
+        position = requested["Position"]
+        chunk = {
             "SnapshotId": requested["SnapshotId"],
             "Size": len(self.snapshot),
-            "Position": at,
-            "UnalignedRecords": self.snapshot[at : at + PIECE_BYTES],
+            "Position": position,
+            "UnalignedRecords": self.snapshot[position : position + SNAPSHOT_CHUNK_BYTES],
         }
-        return {"Topics": [{"Name": "__cluster_metadata", "Partitions": [piece]}]}
+        return {"Topics": [{"Name": "__cluster_metadata", "Partitions": [chunk]}]}
 
     def _BrokerRegistration(self, request):
         broker = request["BrokerId"]
-        self.dirs[broker] = request["LogDirs"][0]
+        self.first_log_dirs[broker] = request["LogDirs"][0]
 
         # The broker epoch is the offset of the registration record.
         epoch = self.end
-        registration = {
+        record = {
             "BrokerId": broker,
             "IncarnationId": request["IncarnationId"],
             "BrokerEpoch": epoch,
@@ -253,33 +274,33 @@ class Controller:
             "Fenced": True,
             "LogDirs": request["LogDirs"],
         }
-        self.append(("RegisterBrokerRecord", 4, registration))
+        self.append(("RegisterBrokerRecord", 4, record))
 
-        self.epochs[broker] = epoch, True
+        self.registrations[broker] = Registration(epoch, is_fenced=True)
         return {"BrokerEpoch": epoch}
 
     def _BrokerHeartbeat(self, request):
         broker = request["BrokerId"]
-        epoch, is_fenced = self.epochs[broker]
+        registration = self.registrations[broker]
+
         # The broker has caught up when it has read its own registration.
-        is_caught_up = request["CurrentMetadataOffset"] >= epoch
-        if is_fenced and is_caught_up and not request["WantFence"] and not request["WantShutDown"]:
-            # In this record, -1 means unfence, 0 no change, and 1 fence.
-            unfence = {"BrokerId": broker, "BrokerEpoch": epoch, "Fenced": -1}
-            self.append(("BrokerRegistrationChangeRecord", 3, unfence))
-            is_fenced = False
-            self.epochs[broker] = epoch, is_fenced
+        is_caught_up = request["CurrentMetadataOffset"] >= registration.epoch
+        wants_to_serve = not request["WantFence"] and not request["WantShutDown"]
+        if registration.is_fenced and is_caught_up and wants_to_serve:
+            change = {"BrokerId": broker, "BrokerEpoch": registration.epoch, "Fenced": UNFENCE}
+            self.append(("BrokerRegistrationChangeRecord", 3, change))
+            registration.is_fenced = False
 
         return {
             "IsCaughtUp": is_caught_up,
-            "IsFenced": is_fenced,
+            "IsFenced": registration.is_fenced,
             "ShouldShutDown": request["WantShutDown"],
         }
 
     def _CreateTopics(self, request):
         created = []
         for topic in request["Topics"]:
-            first_broker = next(iter(self.epochs))
+            first_broker = next(iter(self.registrations))
             # A request for the default number of partitions has -1.
             partition_count = max(topic["NumPartitions"], 1)
             assignments = [[first_broker]] * partition_count
@@ -299,27 +320,26 @@ class Controller:
         """Accepts every change of an ISR without validation."""
         topics = []
         for topic in request["Topics"]:
-            partitions = []
-            for requested in topic["Partitions"]:
-                isr = [member["BrokerId"] for member in requested["NewIsrWithEpochs"]]
-                change = {
-                    "PartitionId": requested["PartitionIndex"],
-                    "TopicId": topic["TopicId"],
-                    "Isr": isr,
-                }
-                self.append(("PartitionChangeRecord", 2, change))
-
-                partitions.append(
-                    {
-                        "PartitionIndex": requested["PartitionIndex"],
-                        "LeaderId": request["BrokerId"],
-                        "LeaderEpoch": requested["LeaderEpoch"],
-                        "Isr": isr,
-                        "PartitionEpoch": requested["PartitionEpoch"] + 1,
-                    }
-                )
+            partitions = [
+                self._change_isr(request["BrokerId"], topic["TopicId"], requested)
+                for requested in topic["Partitions"]
+            ]
             topics.append({"TopicId": topic["TopicId"], "Partitions": partitions})
         return {"Topics": topics}
+
+    def _change_isr(self, leader_id, topic_id, requested):
+        """Appends the new ISR of one partition to the log, and returns the response for it."""
+        isr = [member["BrokerId"] for member in requested["NewIsrWithEpochs"]]
+        change = {"PartitionId": requested["PartitionIndex"], "TopicId": topic_id, "Isr": isr}
+        self.append(("PartitionChangeRecord", 2, change))
+
+        return {
+            "PartitionIndex": requested["PartitionIndex"],
+            "LeaderId": leader_id,
+            "LeaderEpoch": requested["LeaderEpoch"],
+            "Isr": isr,
+            "PartitionEpoch": requested["PartitionEpoch"] + 1,
+        }
 
     def _AllocateProducerIds(self, _request):
         return {"ProducerIdStart": 5000, "ProducerIdLen": 1000}

@@ -36,10 +36,11 @@ import re
 import shlex
 import time
 from datetime import datetime, timedelta, timezone
+from typing import NamedTuple
 
 from compat.lib.batches import batch
 from compat.lib.harness import as_bytes, clip, eventually, expect
-from compat.lib.jvm import own_tools, table
+from compat.lib.jvm import ToolProcess, own_tools, table
 from compat.lib.kafka_codec import Connection, Schemas
 from compat.lib.paths import KAFKA_HOME
 
@@ -57,24 +58,26 @@ NOISE = re.compile(
 # The lines on stderr that Ottla's own implementations of the tools have to print too. They word
 # their other messages differently, and may differ in whether they print a total of 0 after an
 # error.
-SHARED = re.compile(
+REQUIRED_STDERR = re.compile(
     r"! (Processed a total of [1-9]\d* messages|\w+ group '.*' has no active members\.|Warning: \w+"
     r" group '.*' is rebalancing\.)$"
 )
 # First line of a stack trace on stdout.
-THROWN = re.compile(r"  (Caused by: )?(java|org\.apache)\.[\w.$]+(Exception|Error)\b")
+EXCEPTION_LINE = re.compile(r"  (Caused by: )?(java|org\.apache)\.[\w.$]+(Exception|Error)\b")
 # Lists that the tools print in arbitrary order.
-SET = re.compile(r"((?:options|scenarios|states are|types are): |consumer groups \()([^)]*)")
+UNORDERED_LIST = re.compile(
+    r"((?:options|scenarios|states are|types are): |consumer groups \()([^)]*)"
+)
 # Configs in the description of a topic, in arbitrary order.
 CONFIGS = re.compile(r"(?<=\tConfigs: ).*")
 # Timestamps and ids in the records of a group.
-OWN = re.compile(
+VOLATILE_GROUP_FIELD = re.compile(
     r'("(?:\w*[tT]imestamp|topicId|TopicId|memberId|metadataHash|leader)":)("[\w-]{22}"|-?\d{5,})'
 )
 # A record in the output of kafka-dump-log: its key, and its value unless it is a tombstone.
 RECORD = re.compile(r"^\| offset: .*? key: (.*?)(?: payload: (.*))?$")
-# Values in the output of single tools that differ between runs.
-VARIABLE = {
+# Values that differ between runs: for each tool, pairs of a pattern and its replacement.
+VOLATILE_BY_TOOL = {
     "kafka-features": [(r"Epoch: \d+", "Epoch: N")],
     "kafka-log-dirs": [(r'(?<="size":)\d+', "N")],
     "kafka-metadata-quorum": [
@@ -90,7 +93,7 @@ WORD = re.compile(r"[\w-]+")
 # The heading of the list of options in a usage message.
 USAGE = re.compile(r"^Option( \(\* = required\))? +Description")
 # The timestamp of a log line, and the serial number of an admin client.
-LOGGED = re.compile(r"^\[\d{4}-[^]]*\] |(?<=clientId=adminclient-)\d+")
+VOLATILE_LOG_FIELD = re.compile(r"^\[\d{4}-[^]]*\] |(?<=clientId=adminclient-)\d+")
 
 
 def run_dialogue(ctx, broker, path):
@@ -99,38 +102,100 @@ def run_dialogue(ctx, broker, path):
     """
     dialogue = Dialogue(ctx, broker)
     expected = path.read_text().splitlines()
-    got = []
+    actual = []
     for line in expected:
         if line.startswith("$ "):
-            got += [line, *dialogue.answer(line[2:])]
+            actual.append(line)
+            actual += dialogue.execute(line.removeprefix("$ "))
         # Keep the comments, and replace the recorded output with the actual one.
         elif not line.startswith(("  ", "! ", "? ")):
-            got.append(line)
+            actual.append(line)
 
     if ctx.suite.record:
-        path.write_text("".join(f"{line}\n" for line in got))
+        path.write_text("".join(f"{line}\n" for line in actual))
         return
 
     # With $OTTLA_TOOLS, Ottla's implementations of the tools have run instead of Apache Kafka's.
     if own_tools():
-        expected = [line for line in expected if is_shared(line)]
-        got = [line for line in got if is_shared(line)]
+        expected = [line for line in expected if is_required(line)]
+        actual = [line for line in actual if is_required(line)]
 
-    diff = difflib.unified_diff(expected, got, "Apache Kafka", "here", lineterm="", n=4)
+    diff = difflib.unified_diff(expected, actual, "Apache Kafka", "here", lineterm="", n=4)
     text = "\n".join(line for line in diff if not line.startswith("@@"))
     expect(not text, f"the output differs from that of Apache Kafka in {path.name}:\n{clip(text)}")
 
 
-def is_shared(line):
+def is_required(line):
     """Returns whether Ottla's tools have to print this line too. They print no stack traces."""
     if line.startswith("! "):
-        return SHARED.match(line) is not None
-    return not THROWN.match(line)
+        return REQUIRED_STDERR.match(line) is not None
+    return not EXCEPTION_LINE.match(line)
 
 
-def reset_order(line):
-    """Sorts the output of --reset-offsets: messages, heading, rows."""
-    return not line.startswith(("Error: ", "Warn: ")), not line.startswith("GROUP "), line
+def split_redirection(words, operator):
+    """Removes a final `> FILE` or `< FILE`. Returns the other words, and the file or None."""
+    if len(words) > 2 and words[-2] == operator:
+        return words[:-2], words[-1]
+    return words, None
+
+
+def normalize_line(line):
+    """Returns the line without timestamps, and with its unordered lists sorted."""
+
+    def sorted_list(match):
+        introduction, items = match.groups()
+        return introduction + ", ".join(sorted(WORD.findall(items)))
+
+    def sorted_configs(match):
+        return ",".join(sorted(match[0].split(",")))
+
+    line = VOLATILE_LOG_FIELD.sub("", line.rstrip())
+    line = UNORDERED_LIST.sub(sorted_list, line)
+    line = CONFIGS.sub(sorted_configs, line)
+    # Column widths depend on the replaced values, so reduce all padding to two spaces.
+    return re.sub(" {2,}", "  ", line)
+
+
+def mask_volatile(tool, lines):
+    """Replaces the values in the output of this tool that differ between runs."""
+    for pattern, replacement in VOLATILE_BY_TOOL.get(tool, []):
+        lines = [re.sub(pattern, replacement, line) for line in lines]
+    return lines
+
+
+def in_stable_order(words, lines):
+    """Sorts the stdout of the command `words` if its order depends on a hash table."""
+    is_acls = words[0] == "kafka-acls"
+    if is_acls:
+        # The first entry of a list has a different indentation.
+        lines = [line.strip() for line in lines]
+
+    if "--reset-offsets" in words:
+        return sorted(lines, key=messages_then_table)
+    if is_acls or "--list" in words:
+        return sorted(lines, key=heading_then_rows)
+    return lines
+
+
+def heading_then_rows(line):
+    is_row = not line.startswith("GROUP ")
+    return is_row, line
+
+
+def messages_then_table(line):
+    is_table = not line.startswith(("Error: ", "Warn: "))
+    return is_table, heading_then_rows(line)
+
+
+class Member(NamedTuple):
+    """A console consumer that `join` has started."""
+
+    group: str
+    process: ToolProcess
+
+    @property
+    def is_static(self):
+        return "group.instance.id" in self.process.command
 
 
 class Moment:
@@ -160,7 +225,7 @@ class Dialogue:
     def __init__(self, ctx, broker):
         self.ctx = ctx
         self.broker = broker
-        self.names = {
+        self.placeholders = {
             "dir": ctx.work_dir,
             "data": broker.data_dir,
             "config": broker.properties_path,
@@ -168,60 +233,47 @@ class Dialogue:
         }
         self.members = []
 
-    def answer(self, command):
+    def execute(self, command):
         """Runs a command, and returns its output as lines of the file."""
-        words = [word.format_map(self.names) for word in shlex.split(command)]
+        words = [word.format_map(self.placeholders) for word in shlex.split(command)]
         built_in = getattr(self, f"do_{words[0]}", None)
         if built_in:
             return built_in(*words[1:]) or []
-        return self.tool(words)
+        return self.run_tool(words)
 
-    def tool(self, words):
+    def run_tool(self, words):
         """Runs a tool with its redirections. Returns its normalized output as lines of the file."""
-        output_file = None
-        if len(words) > 2 and words[-2] == ">":
-            *words, _, output_file = words
+        words, output_file = split_redirection(words, ">")
+        words, input_file = split_redirection(words, "<")
+        tool = words[0]
 
-        stdin = None
-        if len(words) > 2 and words[-2] == "<":
-            *words, _, input_file = words
-            stdin = (self.ctx.work_dir / input_file).read_bytes()
-
+        stdin = None if input_file is None else (self.ctx.work_dir / input_file).read_bytes()
         result = self.ctx.tool(*words, broker=self.broker, rc=None, input=stdin)
-        out = self.plain(result.out)
-        err = self.plain(result.err)
-        for pattern, replacement in VARIABLE.get(words[0], []):
-            out = [re.sub(pattern, replacement, line) for line in out]
-            err = [re.sub(pattern, replacement, line) for line in err]
 
-        if words[0] == "kafka-acls":  # The first entry of a list has a different indentation.
-            out = [line.strip() for line in out]
-        if "--list" in words or words[0] == "kafka-acls":  # The order depends on a hash table.
-            out.sort(key=lambda line: (not line.startswith("GROUP "), line))
-        if "--reset-offsets" in words:  # So does the order of groups and partitions.
-            out.sort(key=reset_order)
-
-        if output_file is not None:
+        lines = []
+        if output_file is None:
+            stdout = mask_volatile(tool, self.normalize(result.out))
+            lines += [f"  {line}" for line in in_stable_order(words, stdout)]
+        else:
             (self.ctx.work_dir / output_file).write_text(result.out)
-            out = []
 
-        return [
-            *(f"  {line}" for line in out),
-            *(f"! {line}" for line in err),
-            *([f"? {result.rc}"] if result.rc else []),
-        ]
+        stderr = mask_volatile(tool, self.normalize(result.err))
+        lines += [f"! {line}" for line in stderr]
+        if result.rc:
+            lines.append(f"? {result.rc}")
+        return lines
 
-    def plain(self, text):
+    def normalize(self, text):
         """Returns the lines without values that differ between runs. Of a usage message, only the
         error remains.
         """
-        texts = {
+        replacements = {
             self.broker.bootstrap: "SERVER",
             self.broker.controller: "CONTROLLER",
             self.broker.data_dir: "DATA",
             self.ctx.work_dir: "DIR",
         }
-        for value, name in texts.items():
+        for value, name in replacements.items():
             text = text.replace(str(value), name)
         text = UUID.sub("UUID", text)
 
@@ -230,13 +282,7 @@ class Dialogue:
             if USAGE.match(line):
                 return [*lines, "(usage)"]
             if line.strip() and not NOISE.search(line):
-                line = LOGGED.sub("", line.rstrip())
-                line = SET.sub(
-                    lambda found: found[1] + ", ".join(sorted(WORD.findall(found[2]))), line
-                )
-                line = CONFIGS.sub(lambda found: ",".join(sorted(found[0].split(","))), line)
-                # Column widths depend on the replaced values, so reduce all padding to two spaces.
-                lines.append(re.sub(" {2,}", "  ", line))
+                lines.append(normalize_line(line))
         return lines
 
     def do_records(self, directory):
@@ -244,12 +290,13 @@ class Dialogue:
         result = self.ctx.tool(
             "kafka-dump-log", "--offsets-decoder", "--files", ",".join(map(str, files))
         )
-        found = [RECORD.match(line) for line in result.lines if line.startswith("| ")]
-        text = OWN.sub(r"\1OWN", "\n".join(f"{record[1]} {record[2]}" for record in found))
-        return [f"  {line}" for line in self.plain(text)]
+        records = [RECORD.match(line) for line in result.lines if line.startswith("| ")]
+        text = "\n".join(f"{record[1]} {record[2]}" for record in records)
+        text = VOLATILE_GROUP_FIELD.sub(r"\1OWN", text)
+        return [f"  {line}" for line in self.normalize(text)]
 
     def do_sort(self, *words):
-        return sorted(self.tool(words))
+        return sorted(self.run_tool(words))
 
     def do_produce(self, topic, *keys):
         self.ctx.produce(
@@ -266,40 +313,44 @@ class Dialogue:
         self.ctx.consume(topic, int(count), "--group", group, broker=self.broker)
 
     def do_join(self, group, *words):
-        settings = [arg for word in words if "=" in word for arg in ("--command-property", word)]
-        topics = [word for word in words if "=" not in word]
+        settings = []
+        topics = []
+        for word in words:
+            if "=" in word:
+                settings += ["--command-property", word]
+            else:
+                topics.append(word)
         # The console consumer reads either one topic or all topics that match a pattern.
         source = ["--topic", *topics] if len(topics) == 1 else ["--include", "|".join(topics)]
 
-        before = self.ids(group)
+        ids_before = self.member_ids(group)
         consumer = self.ctx.tool_start(
             "kafka-console-consumer", *source, "--group", group, *settings, broker=self.broker
         )
-        self.members.append((group, consumer))
-        count = str(sum(1 for name, _ in self.members if name == group))
+        self.members.append(Member(group, consumer))
+        count = sum(1 for member in self.members if member.group == group)
 
         # A static member may rejoin without the group leaving the Stable state, so also wait for
         # the new member id.
-        eventually(lambda: self.ids(group) - before, f"a new member is in {group}", timeout_s=40)
-        self.wait_for(group, "Stable", count)
+        eventually(
+            lambda: self.member_ids(group) - ids_before, f"a new member is in {group}", timeout_s=40
+        )
+        self.wait_for(group, "Stable", members=count)
 
-    def ids(self, group):
-        """Returns the member ids of the group."""
+    def member_ids(self, group):
         result = self.ctx.tool(
             "kafka-consumer-groups", "--describe", "--group", group, "--members", broker=self.broker
         )
         return {row["CONSUMER-ID"] for row in table(result.out, "GROUP")}
 
     def do_leave(self):
-        for _, process in self.members:
-            process.stop()
+        for member in self.members:
+            member.process.stop()
 
         # A static member stays in its group after it stops, so that group does not become empty.
-        dynamic_groups = {
-            name for name, process in self.members if "group.instance.id" not in process.command
-        }
+        dynamic_groups = {member.group for member in self.members if not member.is_static}
         for group in dynamic_groups:
-            self.wait_for(group, "Empty", "0")
+            self.wait_for(group, "Empty", members=0)
         self.members = []
 
     def wait_for(self, group, state, members):
@@ -352,7 +403,10 @@ class Dialogue:
         self.produce_in_transaction(connection, "x", topic, int(producer_id), epoch=0)
 
     def produce_in_transaction(self, connection, transactional_id, topic, producer_id, epoch):
-        records = batch([b"open"], producer_id, epoch, 0, True, timestamp=int(time.time() * 1000))
+        now_ms = int(time.time() * 1000)
+        records = batch(
+            [b"open"], producer_id, epoch, sequence=0, transactional=True, timestamp=now_ms
+        )
         answer = connection.call(
             "Produce",
             11,
@@ -369,7 +423,7 @@ class Dialogue:
         connection.close()
 
     def do_mark(self, name):
-        self.names[name] = Moment()
+        self.placeholders[name] = Moment()
 
     def do_write(self, name, *lines):
         (self.ctx.work_dir / name).write_bytes(as_bytes("".join(f"{line}\n" for line in lines)))

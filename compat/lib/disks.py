@@ -12,6 +12,7 @@ import struct
 import subprocess
 import time
 from pathlib import Path
+from typing import NamedTuple
 
 MIB = 1 << 20
 PAGE = 4096
@@ -33,6 +34,15 @@ _MOUNT_OPTIONS = "loop,noatime,commit=600,noauto_da_alloc"
 _CLEANUP = (
     'read -r _; fsfreeze -u "$1"; umount -l "$1"; umount -l "$2"; rm -f "$3"; rmdir "$1" "$2"'
 )
+# A mutator may change nothing, for example by zeroing zeros, so it gets several attempts.
+_MUTATION_ATTEMPTS = 20
+
+
+class _Block(NamedTuple):
+    """A block of a file, by its number in the file and on the device."""
+
+    logical: int
+    physical: int
 
 
 class DiskError(AssertionError):
@@ -72,29 +82,7 @@ class Disk:
         )
 
         try:
-            if can_fail:
-                _run(
-                    "mount", "-t", "tmpfs", "-o", f"size={size_mib + 1}m", "tmpfs", self._image_dir
-                )
-            with open(self._image, "wb") as image:
-                image.truncate(size_mib * MIB)
-            # No blocks are reserved for root (`-m 0`). The image stays sparse, because neither the
-            # journal is zeroed nor the device discarded.
-            _run(
-                "mkfs.ext4",
-                "-q",
-                "-F",
-                "-b",
-                PAGE,
-                "-T",
-                "small",
-                "-m",
-                0,
-                "-E",
-                "nodiscard,lazy_journal_init=1",
-                self._image,
-            )
-
+            self._create_image(size_mib)
             self._mount()
             # A broker refuses to start with an unknown directory in its log directory.
             (self.path / "lost+found").rmdir()
@@ -102,6 +90,18 @@ class Disk:
         except BaseException:
             self.close()
             raise
+
+    def _create_image(self, size_mib):
+        if self.can_fail:
+            _run("mount", "-t", "tmpfs", "-o", f"size={size_mib + 1}m", "tmpfs", self._image_dir)
+        with open(self._image, "wb") as image:
+            image.truncate(size_mib * MIB)
+
+        layout = ("-b", PAGE, "-T", "small")
+        no_reserved_blocks = ("-m", 0)
+        # The image stays sparse if neither the device is discarded nor the journal zeroed.
+        keep_sparse = ("-E", "nodiscard,lazy_journal_init=1")
+        _run("mkfs.ext4", "-q", "-F", *layout, *no_reserved_blocks, *keep_sparse, self._image)
 
     def __enter__(self):
         return self
@@ -204,32 +204,16 @@ class Disk:
         self.fill()
         filler = self.path / "filler"
 
-        # Find the filler's block that is last on the device: `logical` is its number in the file,
-        # and `physical` on the device. filefrag prints an extent as "N: first..last: first..last:",
-        # in this order.
-        extents = re.findall(
-            r"\d+: +\d+\.\. *(\d+): +\d+\.\. *(\d+):", _run("filefrag", "-v", filler)
-        )
-        logical, physical = max(
-            ((int(logical), int(physical)) for logical, physical in extents),
-            key=lambda ends: ends[1],
-        )
+        last_block = _last_block_on_device(filler)
 
         # The move needs free blocks, so release those of the filler before that block.
-        _run("fallocate", "--punch-hole", "--length", logical * PAGE, filler)
-        with open(path, "r+b") as file, open(filler, "r+b") as donor:
-            # `struct move_extent`: reserved, donor file, block of the file, block of the donor,
-            # number of blocks, and a result field. The ioctl swaps the two blocks and keeps the
-            # content.
-            move_extent = struct.pack("IIQQQQ", 0, donor.fileno(), position // PAGE, logical, 1, 0)
-            fcntl.ioctl(file, _EXT4_IOC_MOVE_EXT, move_extent)
-            os.fsync(file.fileno())
-            os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
-
+        _run("fallocate", "--punch-hole", "--length", last_block.logical * PAGE, filler)
+        _swap_blocks(path, position // PAGE, filler, last_block.logical)
         self.unfill()
         _run("sync", "--file-system", self.path)
+
         # Cut the device off just before the block.
-        os.truncate(self._image, physical * PAGE)
+        os.truncate(self._image, last_block.physical * PAGE)
         device = _run("findmnt", "--noheadings", "--output", "SOURCE", self.path).strip()
         _run("losetup", "--set-capacity", device)
 
@@ -274,6 +258,30 @@ def _run(*command):
     return done.stdout
 
 
+def _last_block_on_device(path):
+    """Returns the block of the file that has the highest number on the device."""
+    # filefrag prints an extent as "N: first..last: first..last:", with the logical range first.
+    extent_ends = re.findall(
+        r"\d+: +\d+\.\. *(\d+): +\d+\.\. *(\d+):", _run("filefrag", "-v", path)
+    )
+    blocks = [_Block(int(logical), int(physical)) for logical, physical in extent_ends]
+    return max(blocks, key=lambda block: block.physical)
+
+
+def _swap_blocks(path, block, donor_path, donor_block):
+    """Moves the content of a block of a file to the place of the donor's block on the device, and
+    drops the file from the page cache.
+    """
+    with open(path, "r+b") as file, open(donor_path, "r+b") as donor:
+        # `struct move_extent`: reserved, donor file, block of the file, block of the donor, number
+        # of blocks, and a result field.
+        move_extent = struct.pack("IIQQQQ", 0, donor.fileno(), block, donor_block, 1, 0)
+        fcntl.ioctl(file, _EXT4_IOC_MOVE_EXT, move_extent)
+
+        os.fsync(file.fileno())
+        os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
+
+
 def _fill(path):
     """Grows the file until its file system has no free page."""
     with open(path, "ab") as filler:
@@ -291,51 +299,49 @@ def _fill(path):
 # damaged content.
 
 
-def flip_bit(data, chance):
-    at = chance.randrange(len(data))
-    mask = 1 << chance.randrange(8)
+def flip_bit(data, rng):
+    at = rng.randrange(len(data))
+    mask = 1 << rng.randrange(8)
     return _overwrite(data, at, bytes([data[at] ^ mask]))
 
 
-def zero_page(data, chance):
-    return _overwrite(data, chance.randrange(0, len(data), PAGE), bytes(PAGE))
+def zero_page(data, rng):
+    return _overwrite(data, rng.randrange(0, len(data), PAGE), bytes(PAGE))
 
 
-def stale_chunk(data, chance):
+def stale_chunk(data, rng):
     """Overwrites a chunk with bytes from another position of the file, as a lost or misdirected
     write does.
     """
-    size = min(chance.choice([SECTOR, PAGE]), max(1, len(data) // 4))
-    source = chance.randrange(0, len(data), size)
-    target = chance.randrange(0, len(data), size)
+    size = min(rng.choice([SECTOR, PAGE]), max(1, len(data) // 4))
+    source = rng.randrange(0, len(data), size)
+    target = rng.randrange(0, len(data), size)
     return _overwrite(data, target, data[source : source + size])
 
 
-def truncate(data, chance):
-    return data[: chance.randrange(len(data))]
+def truncate(data, rng):
+    return data[: rng.randrange(len(data))]
 
 
-def torn_write(data, chance):
+def torn_write(data, rng):
     """Replaces up to a page at the end with zeros or random bytes, as if the file size had been
     written but not the data.
     """
-    size = chance.randint(1, min(len(data), PAGE))
-    return data[:-size] + chance.choice([bytes(size), chance.randbytes(size)])
+    size = rng.randint(1, min(len(data), PAGE))
+    return data[:-size] + rng.choice([bytes(size), rng.randbytes(size)])
 
 
 MUTATORS = (flip_bit, zero_page, stale_chunk, truncate, torn_write)
 
 
-def damage(path, mutator, chance):
+def damage(path, mutator, rng):
     """Applies a mutator to a file. Returns the range from the first to the last changed or removed
     byte, or None if the file is empty or the mutator cannot change it.
     """
     # A running broker may replace the file, so it is opened only once.
     with open(path, "r+b") as file:
         before = file.read()
-        # A mutator may change nothing, for example by zeroing zeros, so it gets 20 attempts.
-        attempts = (mutator(before, chance) for _ in range(20 if before else 0))
-        after = next((attempt for attempt in attempts if attempt != before), None)
+        after = _mutate(before, mutator, rng)
         if after is None:
             return None
 
@@ -343,6 +349,22 @@ def damage(path, mutator, chance):
         file.write(after)
         file.truncate()
 
+    return _changed_range(before, after)
+
+
+def _mutate(data, mutator, rng):
+    """Returns content that differs from `data`, or None if the mutator does not produce any."""
+    if not data:
+        return None
+
+    for _ in range(_MUTATION_ATTEMPTS):
+        mutated = mutator(data, rng)
+        if mutated != data:
+            return mutated
+    return None
+
+
+def _changed_range(before, after):
     if len(after) < len(before):
         return range(len(after), len(before))
 

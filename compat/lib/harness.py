@@ -39,6 +39,12 @@ _OWN_PROCESS = {"kafka-verifiable-producer", "kafka-metadata-shell"}
 # not enough on a busy machine.
 PATIENT_PRODUCER = ("--request-timeout-ms", "60000")
 
+# A failure shows lists up to this length in full, and longer ones as a diff.
+_SHORT_LIST_MAX = 6
+_DIFF_HEADER_LINES = 2
+# The most lines of a diff with a file of expected output that a failure shows.
+_DIFF_LINES_MAX = 60
+
 
 class CheckFailed(AssertionError):
     """A failure that `eventually` retries, unlike that of a plain `assert`."""
@@ -161,19 +167,18 @@ class Ctx:
         else:
             result = self.tools.call(name, args, as_bytes(input), timeout, original)
 
-        if rc is not None and result.rc != rc:
-            raise CheckFailed(f"exit code {result.rc}, expected {rc}\n{result}")
+        _expect_exit_code(result, rc)
         return result
 
     def together(self, name, *runs, broker=None, timeout=60):
         """Runs a tool concurrently for several lists of arguments in the warm JVM. Useful for tools
         that mostly wait.
         """
-        lists = [self._with_server(name, [*map(str, args)], broker) for args in runs]
+        first, *others = [self._with_server(name, [*map(str, args)], broker) for args in runs]
         # Together.java takes the class of the tool, and the lists of arguments separated by "--".
-        args = [self.tools.classes[name], *lists[0]]
-        for more in lists[1:]:
-            args += ["--", *more]
+        args = [self.tools.classes[name], *first]
+        for other in others:
+            args += ["--", *other]
 
         result = self.tools.call("together", args, b"", timeout)
         expect(result.rc == 0, f"exit code {result.rc}", result)
@@ -208,22 +213,15 @@ class Ctx:
                 env={**os.environ, **(env or {})},
                 check=False,
             )
-        except subprocess.TimeoutExpired as late:
-            out = clip((late.stdout or b"").decode(errors="replace"))
-            err = clip((late.stderr or b"").decode(errors="replace"))
+        except subprocess.TimeoutExpired as expired:
+            out = clip((expired.stdout or b"").decode(errors="replace"))
+            err = clip((expired.stderr or b"").decode(errors="replace"))
             raise ToolTimeout(
                 f"no end after {PATIENCE * timeout} s: {' '.join(command)}\n{out}\n{err}"
             ) from None
 
-        result = Result(
-            " ".join(command),
-            done.stdout.decode(errors="replace"),
-            done.stderr.decode(errors="replace"),
-            done.returncode,
-            done.stdout,
-        )
-        if rc is not None and result.rc != rc:
-            raise CheckFailed(f"exit code {result.rc}, expected {rc}\n{result}")
+        result = Result.from_bytes(" ".join(command), done.stdout, done.stderr, done.returncode)
+        _expect_exit_code(result, rc)
         return result
 
     def product(self, subcommand, *args, rc=0, timeout=60):
@@ -323,20 +321,30 @@ def expect(condition, message, result=None):
         raise CheckFailed(message if result is None else f"{message}\n{result}")
 
 
+def _expect_exit_code(result, rc):
+    """Fails unless the exit code is `rc`. None accepts any."""
+    if rc is not None and result.rc != rc:
+        raise CheckFailed(f"exit code {result.rc}, expected {rc}\n{result}")
+
+
 def expect_eq(actual, expected, what="value", result=None):
     """Fails unless the values are equal. Long lists are shown as a diff."""
     if actual == expected:
         return
 
     are_lists = isinstance(actual, list) and isinstance(expected, list)
-    if are_lists and max(len(actual), len(expected)) > 6:
-        diff = difflib.unified_diff(
-            [*map(str, expected)], [*map(str, actual)], "expected", "got", lineterm="", n=0
-        )
-        details = clip("\n".join(line for line in diff if not line.startswith("@@")))
+    if are_lists and max(len(actual), len(expected)) > _SHORT_LIST_MAX:
+        diff = _diff([*map(str, expected)], [*map(str, actual)], "expected", "got")
+        details = clip("\n".join(diff))
     else:
         details = f"  expected {clip(repr(expected))}\n  got      {clip(repr(actual))}"
     expect(False, f"{what}:\n{details}", result)
+
+
+def _diff(expected, actual, expected_name, actual_name):
+    """Returns the lines that differ, after a header with one line for each name."""
+    lines = difflib.unified_diff(expected, actual, expected_name, actual_name, lineterm="", n=0)
+    return [line for line in lines if not line.startswith("@@")]
 
 
 def expect_in(part, text, result=None):
@@ -396,14 +404,8 @@ def expect_golden(ctx, path, lines):
         return
 
     expected = path.read_text().splitlines()
-    diff = [
-        line
-        for line in difflib.unified_diff(expected, lines, "Apache Kafka", "here", lineterm="", n=0)
-        if not line.startswith("@@")
-    ]
-    expect(
-        not diff,
-        # The first two lines of the diff are its header.
-        f"not what Apache Kafka answers ({path.name}), {max(0, len(diff) - 2)} lines differ:\n"
-        + "\n".join(diff[:60]),
-    )
+    diff = _diff(expected, lines, "Apache Kafka", "here")
+    if diff:
+        changed_lines = len(diff) - _DIFF_HEADER_LINES
+        summary = f"not what Apache Kafka answers ({path.name}), {changed_lines} lines differ:"
+        raise CheckFailed("\n".join([summary, *diff[:_DIFF_LINES_MAX]]))

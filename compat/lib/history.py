@@ -37,23 +37,23 @@ def run(broker, directory, seconds, seed, life_s, patience_s=60):
     `life_s` contains the minimum and maximum time between two kills.
     """
 
-    def trouble(clients, chance, until):
-        return kill_at_random(broker, clients, chance, until, life_s)
+    def inject_faults(checker_process, rng, until):
+        return kill_at_random(broker, checker_process, rng, until, life_s)
 
-    return judged([broker], directory, seconds, seed, trouble, patience_s)
+    return judged([broker], directory, seconds, seed, inject_faults, patience_s)
 
 
-def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1, options=()):
+def judged(brokers, directory, seconds, seed, inject_faults, patience_s=60, replicas=1, options=()):
     """Runs the checker against these brokers, and returns a Run.
 
-    `trouble` is called with the checker's process, a random generator and the end time. It injects
-    faults until then and returns their number.
+    `inject_faults` is called with the checker's process, a random generator and the end time. It
+    injects faults until then and returns their number.
     """
     directory.mkdir(parents=True, exist_ok=True)
     output = directory / "findings"
     bootstrap = ",".join(broker.bootstrap for broker in brokers)
     command = [
-        checker(),
+        find_or_build_checker(),
         "run",
         "--bootstrap",
         bootstrap,
@@ -70,42 +70,59 @@ def judged(brokers, directory, seconds, seed, trouble, patience_s=60, replicas=1
         *options,
     ]
 
+    # Allow time for the last restart on a busy machine, and for the final reads and the check,
+    # which grow with the run.
+    finish_timeout_s = 2 * patience_s + 60 + seconds / 8
+
     with open(output, "wb") as out:
-        clients = subprocess.Popen(
+        checker_process = subprocess.Popen(
             [str(word) for word in command],
             stdout=out,
             stderr=subprocess.STDOUT,
             stdin=subprocess.DEVNULL,
         )
         try:
-            kills = trouble(clients, random.Random(seed), time.monotonic() + seconds)
-            # Allow time for the last restart on a busy machine, and for the final reads and the
-            # check, which grow with the run.
-            code = clients.wait(2 * patience_s + 60 + seconds / 8)
+            kills = inject_faults(checker_process, random.Random(seed), time.monotonic() + seconds)
+            exit_code = checker_process.wait(finish_timeout_s)
         finally:
-            clients.kill()
-            clients.wait()
+            checker_process.kill()
+            checker_process.wait()
 
     text = output.read_text()
-    # The output has counters as "name: 12", and a summary such as "3 findings {RuleA: 1, RuleB:
-    # 2}", which is missing if the checker ended early.
-    counts = {name: int(count) for name, count in re.findall(r"^(.+): (\d+)$", text, re.MULTILINE)}
-    by_rule = re.search(r"^\d+ findings \{(.*)\}$", text, re.MULTILINE)
-    rules = re.findall(r"\w+(?=: )", by_rule[1]) if by_rule else []
-    return Run(code == 0, rules, counts, kills, f"seed {seed}, {kills} kills, {directory}\n{text}")
+    return Run(
+        is_clean=exit_code == 0,
+        rules=violated_rules(text),
+        counts=counters(text),
+        kills=kills,
+        text=f"seed {seed}, {kills} kills, {directory}\n{text}",
+    )
 
 
-def kill_at_random(broker, clients, chance, until, life_s):
-    """Restarts the broker at random intervals until the time `until`, or until the process
-    `clients` exits. Returns the number of kills, which excludes clean shutdowns.
+def violated_rules(output):
+    """Returns the rules in the checker's summary, such as "3 findings {RuleA: 1, RuleB: 2}"."""
+    summary = re.search(r"^\d+ findings \{(.*)\}$", output, re.MULTILINE)
+    # The summary is missing if the checker ended early.
+    if not summary:
+        return []
+    return re.findall(r"\w+(?=: )", summary[1])
+
+
+def counters(output):
+    """Returns the counters in the checker's output, which are lines such as "name: 12"."""
+    return {name: int(count) for name, count in re.findall(r"^(.+): (\d+)$", output, re.MULTILINE)}
+
+
+def kill_at_random(broker, checker_process, rng, until, life_s):
+    """Restarts the broker at random intervals until the time `until`, or until the checker exits.
+    Returns the number of kills, which excludes clean shutdowns.
     """
     kills = 0
     while True:
-        time.sleep(chance.uniform(*life_s))
-        if time.monotonic() >= until or clients.poll() is not None:
+        time.sleep(rng.uniform(*life_s))
+        if time.monotonic() >= until or checker_process.poll() is not None:
             return kills
 
-        if chance.randrange(CLEAN_ONE_IN) == 0:
+        if rng.randrange(CLEAN_ONE_IN) == 0:
             broker.stop()
         else:
             broker.kill9()
@@ -113,13 +130,13 @@ def kill_at_random(broker, clients, chance, until, life_s):
         broker.start()
 
 
-def checker():
+def find_or_build_checker():
     """Returns the path of the checker, which is next to the Ottla binary if both were built
     together.
     """
-    beside = Path(os.environ.get("OTTLA_BIN", "")).parent / "ottla-checker"
-    if "OTTLA_BIN" in os.environ and beside.exists():
-        return beside
+    prebuilt = Path(os.environ.get("OTTLA_BIN", "")).parent / "ottla-checker"
+    if "OTTLA_BIN" in os.environ and prebuilt.exists():
+        return prebuilt
 
     build.need("cargo")
     build.run(["cargo", "build", "-p", "ottla-checker"], cwd=ROOT)

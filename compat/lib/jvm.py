@@ -47,6 +47,10 @@ class Result:
     rc: int
     raw: bytes = b""  # stdout as bytes
 
+    @classmethod
+    def from_bytes(cls, command, out, err, rc):
+        return cls(command, out.decode(errors="replace"), err.decode(errors="replace"), rc, raw=out)
+
     @property
     def lines(self):
         return [line for line in self.out.splitlines() if line.strip()]
@@ -158,31 +162,30 @@ class ToolJvm:
         with self.lock:
             if self.process is None or self.process.poll() is not None:
                 self.process = self._start()
+            response = self._exchange_within(request, PATIENCE * timeout_s, command)
 
-            # The read of the response has no timeout. Killing the JVM ends it with an EOFError.
-            watchdog = threading.Timer(PATIENCE * timeout_s, self.process.kill)
-            watchdog.start()
-            try:
-                answer = json.loads(self._exchange(json.dumps(request).encode()))
-            except EOFError:
-                self.process.wait()
-                raise ToolTimeout(
-                    f"no end after {PATIENCE * timeout_s} s (or the JVM died): {command}"
-                ) from None
-            except BaseException:
-                # The call was interrupted because the check timed out. Stop the JVM, so that late
-                # output is not taken for the response to the next call.
-                self.process.kill()
-                self.process.wait()
-                raise
-            finally:
-                watchdog.cancel()
+        out = base64.b64decode(response["out"])
+        err = base64.b64decode(response["err"])
+        return Result.from_bytes(command, out, err, response["rc"])
 
-        out = base64.b64decode(answer["out"])
-        err = base64.b64decode(answer["err"])
-        return Result(
-            command, out.decode(errors="replace"), err.decode(errors="replace"), answer["rc"], out
-        )
+    def _exchange_within(self, request, timeout_s, command):
+        """Returns the JVM's response. Kills the JVM after the timeout or an interruption."""
+        # The read of the response has no timeout. Killing the JVM ends it with an EOFError.
+        watchdog = threading.Timer(timeout_s, self.process.kill)
+        watchdog.start()
+        try:
+            return json.loads(self._exchange(json.dumps(request).encode()))
+        except EOFError:
+            self.process.wait()
+            raise ToolTimeout(f"no end after {timeout_s} s (or the JVM died): {command}") from None
+        except BaseException:
+            # The call was interrupted because the check timed out. Stop the JVM, so that late
+            # output is not taken for the response to the next call.
+            self.process.kill()
+            self.process.wait()
+            raise
+        finally:
+            watchdog.cancel()
 
     def _call_own(self, name, args, input_bytes, timeout_s):
         command = shlex.join([name, *args])
@@ -198,17 +201,12 @@ class ToolJvm:
         except subprocess.TimeoutExpired:
             raise ToolTimeout(f"no end after {PATIENCE * timeout_s} s: {command}") from None
 
-        result = Result(
-            command,
-            done.stdout.decode(errors="replace"),
-            done.stderr.decode(errors="replace"),
-            done.returncode,
-            done.stdout,
-        )
+        result = Result.from_bytes(command, done.stdout, done.stderr, done.returncode)
 
         # Most checks ignore the error messages of own tools, so one that expects a failure would
         # also pass after a crash. Detect that here.
-        if "panicked at" in result.err or (result.rc and not result.all.strip()):
+        has_failed_silently = result.rc != 0 and not result.all.strip()
+        if "panicked at" in result.err or has_failed_silently:
             raise AssertionError(f"a tool panicked, or failed without a message\n{result}")
         return result
 

@@ -24,6 +24,11 @@ NUMBERS = {
     "uint32": "I",
     "float64": "d",
 }
+# The types that are encoded as a length and that many bytes.
+BYTE_STRINGS = ("string", "bytes", "records")
+# The first byte of a nullable struct: -1 for null, and 1 otherwise.
+NULL_STRUCT = b"\xff"
+PRESENT_STRUCT = b"\1"
 NIL = bytes(16)  # the zero UUID
 PATIENCE_S = 30  # socket timeout
 
@@ -46,7 +51,7 @@ class Schemas:
 
     def versions(self, api):
         """Returns the first and last version of a request."""
-        return _range(self[api + "Request"]["validVersions"])
+        return _version_range(self[api + "Request"]["validVersions"])
 
     def encode(self, name, version, message):
         schema = self[name]
@@ -137,13 +142,14 @@ class Layout:
 
     def __init__(self, schema, version):
         self.version = version
-        self.flexible = _has(schema["flexibleVersions"], version)
+        self.flexible = self.includes(schema["flexibleVersions"])
         self.structs = {
             struct["name"]: struct["fields"] for struct in schema.get("commonStructs", [])
         }
 
     def includes(self, versions):
-        return _has(versions, self.version)
+        """Returns whether a range of the schema, such as "3+", contains this version."""
+        return _range_contains(versions, self.version)
 
     def fields_of(self, field, type_name):
         """Returns the fields of a struct, which the schema defines inline or as a common struct."""
@@ -193,7 +199,7 @@ def parse_schema(text):
     return json.loads(re.sub(r'(?<=[,\[\{\]\}"0-9a-z])\s+//.*$', "", text, flags=re.MULTILINE))
 
 
-def _range(versions):
+def _version_range(versions):
     """Returns the first and last version of a range such as "3", "3-5", "3+" or "none"."""
     if versions in (None, "none"):
         # An empty range.
@@ -207,15 +213,15 @@ def _range(versions):
 
 
 @cache
-def _has(versions, version):
-    first, last = _range(versions)
+def _range_contains(versions, version):
+    first, last = _version_range(versions)
     return first <= version <= last
 
 
 def _default(field, layout):
     type_name = field["type"]
     default = field.get("default")
-    nullable = _has(field.get("nullableVersions"), layout.version)
+    nullable = layout.includes(field.get("nullableVersions"))
     if default == "null" or (default is None and nullable):
         return None
 
@@ -228,19 +234,23 @@ def _default(field, layout):
         return NIL
     if type_name.startswith("[]"):
         return []
+    if type_name == "string":
+        return default or ""
+    if type_name in BYTE_STRINGS:
+        return b""
     # Any other type is a struct, whose own fields then get their defaults.
-    return {"string": default or "", "bytes": b"", "records": b""}.get(type_name, {})
+    return {}
 
 
 def _may_be_null(field, type_name, layout):
     """Returns whether this struct may be null. For an array of structs, nullability refers to the
     array.
     """
-    return type_name == field["type"] and _has(field.get("nullableVersions"), layout.version)
+    return type_name == field["type"] and layout.includes(field.get("nullableVersions"))
 
 
 def _is_tagged(field, layout):
-    return _has(field.get("taggedVersions"), layout.version)
+    return layout.includes(field.get("taggedVersions"))
 
 
 def uvarint(value):
@@ -251,13 +261,25 @@ def uvarint(value):
     return out + bytes([value])
 
 
-def _length(size, code, layout):
-    """Encodes a length or count, with None for null. A flexible version stores it plus one, and 0
-    for null. Others use the `struct` format `code`, and -1 for null.
+def _length_format(type_name):
+    """Returns the `struct` format of the length of a type in a version that is not flexible."""
+    return NUMBERS["int16"] if type_name == "string" else NUMBERS["int32"]
+
+
+def _encode_length(value, type_name, layout):
+    """Encodes the length of a byte string or an array, which is -1 for null. A flexible version
+    stores it plus one.
     """
+    length = -1 if value is None else len(value)
     if layout.flexible:
-        return uvarint(0 if size is None else size + 1)
-    return struct.pack(">" + code, -1 if size is None else size)
+        return uvarint(length + 1)
+    return struct.pack(">" + _length_format(type_name), length)
+
+
+def _decode_length(type_name, reader, layout):
+    """Reverses _encode_length(). Returns None for null."""
+    length = reader.uvarint() - 1 if layout.flexible else reader.number(_length_format(type_name))
+    return None if length < 0 else length
 
 
 def _encode_fields(fields, message, layout):
@@ -267,8 +289,9 @@ def _encode_fields(fields, message, layout):
     out = b""
     tagged = []
     for field in fields:
-        if not _has(field["versions"], layout.version):
+        if not layout.includes(field["versions"]):
             continue
+
         value = message[field["name"]] if field["name"] in message else _default(field, layout)
         if not _is_tagged(field, layout):
             out += _encode(field, field["type"], value, layout)
@@ -290,44 +313,54 @@ def _encode(field, type_name, value, layout):
         return b"\1" if value else b"\0"
     if type_name == "uuid":
         return value
-    if type_name in ("string", "bytes", "records"):
+    if type_name in BYTE_STRINGS:
         data = value.encode() if isinstance(value, str) else value
-        size = None if data is None else len(data)
-        return _length(size, "h" if type_name == "string" else "i", layout) + (data or b"")
+        return _encode_length(data, type_name, layout) + (data or b"")
     if type_name.startswith("[]"):
-        size = None if value is None else len(value)
-        count = _length(size, "i", layout)
-        items = (_encode(field, type_name[2:], item, layout) for item in value or [])
-        return count + b"".join(items)
+        item_type = type_name.removeprefix("[]")
+        items = (_encode(field, item_type, item, layout) for item in value or [])
+        return _encode_length(value, type_name, layout) + b"".join(items)
+    return _encode_struct(field, type_name, value, layout)
 
-    # The type is a struct. A nullable one begins with -1 for null, and with 1 otherwise.
-    if _may_be_null(field, type_name, layout):
-        if value is None:
-            return b"\xff"
-        return b"\1" + _encode_fields(layout.fields_of(field, type_name), value, layout)
-    return _encode_fields(layout.fields_of(field, type_name), value, layout)
+
+def _encode_struct(field, type_name, value, layout):
+    is_nullable = _may_be_null(field, type_name, layout)
+    if is_nullable and value is None:
+        return NULL_STRUCT
+
+    data = _encode_fields(layout.fields_of(field, type_name), value, layout)
+    return PRESENT_STRUCT + data if is_nullable else data
 
 
 def _decode_fields(fields, reader, layout):
     message = {}
     for field in fields:
-        if not _has(field["versions"], layout.version):
+        if not layout.includes(field["versions"]):
             continue
         if _is_tagged(field, layout):
             message[field["name"]] = _default(field, layout)
         else:
             message[field["name"]] = _decode(field, field["type"], reader, layout)
 
-    # The tagged fields that are present replace their defaults. Unknown tags are skipped.
+    # The tagged fields that are present replace their defaults.
     if layout.flexible:
-        for _ in range(reader.uvarint()):
-            tag = reader.uvarint()
-            size = reader.uvarint()
-            part = Reader(reader.take(size))
-            for field in fields:
-                if _is_tagged(field, layout) and field["tag"] == tag:
-                    message[field["name"]] = _decode(field, field["type"], part, layout)
+        message |= _decode_tagged_fields(fields, reader, layout)
     return message
+
+
+def _decode_tagged_fields(fields, reader, layout):
+    """Returns the tagged fields that are present, by name. Skips unknown tags."""
+    values = {}
+    count = reader.uvarint()
+    for _ in range(count):
+        tag = reader.uvarint()
+        size = reader.uvarint()
+        value_reader = Reader(reader.take(size))
+
+        for field in fields:
+            if _is_tagged(field, layout) and field["tag"] == tag:
+                values[field["name"]] = _decode(field, field["type"], value_reader, layout)
+    return values
 
 
 def _decode(field, type_name, reader, layout):
@@ -337,22 +370,34 @@ def _decode(field, type_name, reader, layout):
         return reader.take(1) != b"\0"
     if type_name == "uuid":
         return reader.take(16)
+    if type_name in BYTE_STRINGS:
+        return _decode_byte_string(type_name, reader, layout)
+    if type_name.startswith("[]"):
+        return _decode_array(field, type_name, reader, layout)
+    return _decode_struct(field, type_name, reader, layout)
 
-    if type_name in ("string", "bytes", "records") or type_name.startswith("[]"):
-        # Both encodings result in -1 for null.
-        if layout.flexible:
-            size = reader.uvarint() - 1
-        else:
-            size = reader.number("h" if type_name == "string" else "i")
-        if size < 0:
-            return None
 
-        if type_name.startswith("[]"):
-            return [_decode(field, type_name[2:], reader, layout) for _ in range(size)]
-        data = reader.take(size)
-        return data.decode() if type_name == "string" else data
-
-    # The type is a struct. A nullable one begins with -1 for null, and with 1 otherwise.
-    if _may_be_null(field, type_name, layout) and reader.number("b") < 0:
+def _decode_byte_string(type_name, reader, layout):
+    size = _decode_length(type_name, reader, layout)
+    if size is None:
         return None
+
+    data = reader.take(size)
+    return data.decode() if type_name == "string" else data
+
+
+def _decode_array(field, type_name, reader, layout):
+    count = _decode_length(type_name, reader, layout)
+    if count is None:
+        return None
+
+    item_type = type_name.removeprefix("[]")
+    return [_decode(field, item_type, reader, layout) for _ in range(count)]
+
+
+def _decode_struct(field, type_name, reader, layout):
+    if _may_be_null(field, type_name, layout):
+        marker = reader.number(NUMBERS["int8"])
+        if marker < 0:
+            return None
     return _decode_fields(layout.fields_of(field, type_name), reader, layout)

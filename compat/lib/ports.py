@@ -6,24 +6,33 @@ import socket
 from pathlib import Path
 
 FIRST_PORT = 10_000
+LINUX_FIRST_EPHEMERAL_PORT = 32768
+
+_assigned_ports = set()
 
 
-def first_of_clients():
+def _first_ephemeral_port():
     """Returns the first port of the range that the system uses for outgoing connections."""
     try:
         return int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split()[0])
     except OSError:
-        # The default of Linux.
-        return 32768
+        return LINUX_FIRST_EPHEMERAL_PORT
 
 
-# Each worker of pytest-xdist ("gw0", "gw1", ...) takes every Nth port, so that no two workers
-# choose the same one. The ports end where those for outgoing connections begin. If that is below
-# 20,000, they overlap, so that enough ports remain.
-_worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
-_workers = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
-_mine = range(FIRST_PORT + _worker, max(first_of_clients(), 2 * FIRST_PORT), _workers)
-_given = set()
+def _ports_of_this_worker():
+    """Each worker of pytest-xdist ("gw0", "gw1", ...) takes every Nth port, so that no two workers
+    choose the same one.
+    """
+    worker_index = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    worker_count = int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1"))
+
+    # The ports end where those for outgoing connections begin. If that is below 20,000, they
+    # overlap, so that enough ports remain.
+    end = max(_first_ephemeral_port(), 2 * FIRST_PORT)
+    return range(FIRST_PORT + worker_index, end, worker_count)
+
+
+_CANDIDATES = _ports_of_this_worker()
 
 
 def free_ports(count):
@@ -33,9 +42,9 @@ def free_ports(count):
     """
     ports = []
     while len(ports) < count:
-        port = random.choice(_mine)
-        if port not in _given and is_free(port):
-            _given.add(port)
+        port = random.choice(_CANDIDATES)
+        if port not in _assigned_ports and is_free(port):
+            _assigned_ports.add(port)
             ports.append(port)
     return ports
 

@@ -8,7 +8,7 @@ import os
 import random
 import re
 
-from compat.lib.batches import HEADER, LOG_OVERHEAD
+from compat.lib.batches import HEADER, Header
 from compat.lib.harness import eventually, expect, expect_in
 
 BROKERS = (1, 2, 3)
@@ -102,13 +102,17 @@ def power_cut(node):
     node.kill9()
 
     for log_dir in node.log_dirs:
-        recovery_points = _offsets(log_dir / "recovery-point-offset-checkpoint")
-        for partition in filter(_is_data_partition, log_dir.iterdir()):
-            # There may be no segment if the cleaner was interrupted before renaming its result.
-            last_segment = max(partition.glob("*.log"), default=None)
-            if last_segment:
-                ends = _batch_ends(last_segment, recovery_points.get(partition.name, 0))
-                os.truncate(last_segment, random.choice(ends))
+        recovery_points = _read_checkpoint(log_dir / "recovery-point-offset-checkpoint")
+        for partition_dir in filter(_is_data_partition, log_dir.iterdir()):
+            _truncate_at_random(partition_dir, recovery_points.get(partition_dir.name, 0))
+
+
+def _truncate_at_random(partition_dir, recovery_point):
+    # There may be no segment if the cleaner was interrupted before renaming its result.
+    last_segment = max(partition_dir.glob("*.log"), default=None)
+    if last_segment:
+        sizes = _truncation_sizes(last_segment, recovery_point)
+        os.truncate(last_segment, random.choice(sizes))
 
 
 def _is_data_partition(path):
@@ -118,7 +122,7 @@ def _is_data_partition(path):
     return re.fullmatch(r".+-\d+", path.name) and not path.name.startswith("__cluster_metadata")
 
 
-def _offsets(checkpoint):
+def _read_checkpoint(checkpoint):
     """Returns the offsets of a checkpoint by partition."""
     if not checkpoint.exists():
         return {}
@@ -128,16 +132,16 @@ def _offsets(checkpoint):
     return {f"{topic}-{partition}": int(offset) for topic, partition, offset in rows}
 
 
-def _batch_ends(path, first_offset):
+def _truncation_sizes(path, first_offset):
     """Returns the sizes to which the segment can be truncated without losing a record before
     `first_offset`: the position of each batch from that offset on, and the full size.
     """
     data = path.read_bytes()
-    at = 0
-    ends = []
-    while at + HEADER.size <= len(data):
-        base, length = HEADER.unpack_from(data, at)[:2]
-        if base >= first_offset:
-            ends.append(at)
-        at += LOG_OVERHEAD + length
-    return [*ends, len(data)]
+    position = 0
+    sizes = []
+    while position + HEADER.size <= len(data):
+        header = Header.decode(data, position)
+        if header.base_offset >= first_offset:
+            sizes.append(position)
+        position += header.batch_bytes
+    return [*sizes, len(data)]

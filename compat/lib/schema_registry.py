@@ -7,8 +7,12 @@ import json
 import ssl
 import threading
 import uuid
+from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from urllib.parse import unquote, urlsplit
+
+# The body of all error responses. It has Confluent's code for an unknown schema.
+ERROR_BODY = {"error_code": 40403, "message": "not found"}
 
 
 class Registry:
@@ -114,18 +118,19 @@ class Registry:
                 length = int(self.headers.get("Content-Length") or 0)
                 body = json.loads(self.rfile.read(length) or "null")
 
-                status = 401
-                found = None
-                if registry.authorization in (None, self.headers.get("Authorization")):
-                    with registry.lock:
-                        found = registry.answer(self.command, urlsplit(self.path).path, body)
-                    status = 404 if found is None else 200
+                if registry.authorization not in (None, self.headers.get("Authorization")):
+                    self.send_json(HTTPStatus.UNAUTHORIZED, ERROR_BODY)
+                    return
 
-                if found is None:
-                    # Confluent's code for an unknown schema. This body is used for all errors.
-                    found = {"error_code": 40403, "message": "not found"}
-                payload = json.dumps(found).encode()
+                with registry.lock:
+                    response = registry.answer(self.command, urlsplit(self.path).path, body)
+                if response is None:
+                    self.send_json(HTTPStatus.NOT_FOUND, ERROR_BODY)
+                else:
+                    self.send_json(HTTPStatus.OK, response)
 
+            def send_json(self, status, body):
+                payload = json.dumps(body).encode()
                 self.send_response(status)
                 self.send_header("Content-Type", "application/vnd.schemaregistry.v1+json")
                 self.send_header("Content-Length", str(len(payload)))

@@ -5,9 +5,10 @@ from collections import namedtuple
 
 from compat.lib.batches import (
     CONTROL,
+    CRC_START,
     HEADER,
-    LOG_OVERHEAD,
     TRANSACTIONAL,
+    Header,
     crc32c,
     varint,
     with_header,
@@ -18,8 +19,6 @@ Record = namedtuple("Record", "offset key value")
 # `position` and `size` are in bytes, `first` and `last` are offsets, and `is_intact` means that the
 # CRC matches.
 Batch = namedtuple("Batch", "position size first last attributes producer_id is_intact records")
-# The position in a batch of the first byte that the CRC covers.
-CRC_START = 21
 # The key of the control record that aborts a transaction: version 0 and type 0.
 ABORT = b"\0\0\0\0"
 
@@ -33,17 +32,8 @@ def encode(records, producer=(-1, -1), sequence=-1, is_transactional=False, time
     defaults of -1 are those of a producer that is not idempotent.
     """
 
-    def sized(text):
-        return varint(-1) if text is None else varint(len(text)) + text.encode()
-
     now_ms = timestamp or int(time.time() * 1000)
-    body = b""
-    for delta, record in enumerate(records):
-        key, value = record if isinstance(record, tuple) else (None, record)
-        # The zero bytes are the attributes, the timestamp delta, and at the end the header count.
-        fields = b"\0\0" + varint(delta) + sized(key) + sized(value) + b"\0"
-        body += varint(len(fields)) + fields
-
+    body = b"".join(_encode_record(delta, record) for delta, record in enumerate(records))
     attributes = TRANSACTIONAL if is_transactional else 0
     return with_header(body, len(records), attributes, now_ms, now_ms, *producer, sequence)
 
@@ -54,26 +44,27 @@ def decode(data):
     """
     position = 0
     while position + HEADER.size <= len(data):
-        first, length, _, _, crc, attributes, delta, _, _, producer_id, _, _, count = (
-            HEADER.unpack_from(data, position)
-        )
-        end = position + LOG_OVERHEAD + length
+        header = Header.decode(data, position)
+        end = position + header.batch_bytes
         # Stop at a zeroed or damaged length, and at a batch that is cut off.
-        if length <= 0 or end > len(data):
+        if header.length <= 0 or end > len(data):
             return
 
-        is_intact = crc == crc32c(data[position + CRC_START : end])
-        reader = Reader(data[position + HEADER.size : end])
-        records = [_record(reader, first) for _ in range(count if is_intact else 0)]
+        is_intact = header.crc == crc32c(data[position + CRC_START : end])
+        records = []
+        if is_intact:
+            reader = Reader(data[position + HEADER.size : end])
+            records = [_read_record(reader, header.base_offset) for _ in range(header.record_count)]
+
         yield Batch(
-            position,
-            end - position,
-            first,
-            first + delta,
-            attributes,
-            producer_id,
-            is_intact,
-            records,
+            position=position,
+            size=header.batch_bytes,
+            first=header.base_offset,
+            last=header.last_offset,
+            attributes=header.attributes,
+            producer_id=header.producer_id,
+            is_intact=is_intact,
+            records=records,
         )
         position = end
 
@@ -82,43 +73,64 @@ def visible(batches, aborted_transactions):
     """Yields the records that a read_committed consumer returns: neither control records nor those
     of aborted transactions. `aborted_transactions` is the list in the Fetch response.
     """
-    upcoming = sorted(
-        (transaction["FirstOffset"], transaction["ProducerId"])
-        for transaction in aborted_transactions
-    )
+    upcoming = sorted(aborted_transactions, key=lambda transaction: transaction["FirstOffset"])
     # The producers that are inside an aborted transaction at the current batch. A producer enters
     # at the first offset of the transaction, and leaves at its abort marker.
-    aborted = set()
+    aborting_producers = set()
     for batch in batches:
-        while upcoming and upcoming[0][0] <= batch.last:
-            _, producer_id = upcoming.pop(0)
-            aborted.add(producer_id)
+        while upcoming and upcoming[0]["FirstOffset"] <= batch.last:
+            transaction = upcoming.pop(0)
+            aborting_producers.add(transaction["ProducerId"])
 
         if batch.attributes & CONTROL:
             if batch.records and batch.records[0].key == ABORT:
-                aborted.discard(batch.producer_id)
-        elif not (batch.attributes & TRANSACTIONAL and batch.producer_id in aborted):
+                aborting_producers.discard(batch.producer_id)
+            continue
+
+        is_aborted = batch.attributes & TRANSACTIONAL and batch.producer_id in aborting_producers
+        if not is_aborted:
             yield from batch.records
 
 
-def _record(reader, first_offset):
-    def signed():
-        number = reader.uvarint()
-        # Zigzag decoding.
-        return number >> 1 ^ -(number & 1)
+def _encode_record(offset_delta, record):
+    key, value = record if isinstance(record, tuple) else (None, record)
+    fields = (
+        b"\0"  # attributes
+        + varint(0)  # timestamp delta
+        + varint(offset_delta)
+        + _encode_text(key)
+        + _encode_text(value)
+        + varint(0)  # header count
+    )
+    return varint(len(fields)) + fields
 
-    def sized():
-        size = signed()
-        return None if size < 0 else reader.take(size)
 
-    length = signed()
+def _encode_text(text):
+    """Encodes a key or a value with its length, which is -1 for null."""
+    return varint(-1) if text is None else varint(len(text)) + text.encode()
+
+
+def _read_record(reader, base_offset):
+    length = _read_varint(reader)
     end = reader.at + length
 
     reader.take(1)  # attributes
-    signed()  # timestamp delta
-    offset = first_offset + signed()
-    key = sized()
-    value = sized()
+    _read_varint(reader)  # timestamp delta
+    offset_delta = _read_varint(reader)
+    key = _read_bytes(reader)
+    value = _read_bytes(reader)
 
     reader.at = end  # skips the headers
-    return Record(offset, key, value)
+    return Record(base_offset + offset_delta, key, value)
+
+
+def _read_varint(reader):
+    """Reads a signed number in zigzag encoding."""
+    zigzag = reader.uvarint()
+    return (zigzag >> 1) ^ -(zigzag & 1)
+
+
+def _read_bytes(reader):
+    """Reads a key or a value. Returns None for null."""
+    size = _read_varint(reader)
+    return None if size < 0 else reader.take(size)

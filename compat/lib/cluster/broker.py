@@ -21,6 +21,9 @@ from compat.lib.ports import free_ports
 
 START_TIMEOUT_S = 60 * PATIENCE
 STOP_TIMEOUT_S = 60 * PATIENCE
+# The number of characters at the end of a broker's log that an error message includes.
+LOG_TAIL_CHARS = 3000
+METADATA_API_KEY = 3
 
 # Settings for a cluster of one node that starts quickly: internal topics have one replica and few
 # partitions.
@@ -170,25 +173,33 @@ class Broker:
         ]
 
         if self.kind == "ottla":
-            done = subprocess.run(
-                [os.environ["OTTLA_BIN"], *arguments],
-                capture_output=True,
-                text=True,
-                timeout=60,
-                env={**os.environ, **self.env},
-                check=False,
-            )
-            if done.returncode != 0:
-                raise BrokerError(f"ottla format failed\n{done.stdout}{done.stderr}")
-        elif self.jars != KAFKA_HOME / "libs":
-            # The JVM of the tools has the current release, so an older one needs its own process.
+            self._format_with_ottla(arguments)
+        else:
+            self._format_with_kafka(arguments)
+        return self
+
+    def _format_with_ottla(self, arguments):
+        done = subprocess.run(
+            [os.environ["OTTLA_BIN"], *arguments],
+            capture_output=True,
+            text=True,
+            timeout=60,
+            env={**os.environ, **self.env},
+            check=False,
+        )
+        if done.returncode != 0:
+            raise BrokerError(f"ottla format failed\n{done.stdout}{done.stderr}")
+
+    def _format_with_kafka(self, arguments):
+        # The JVM of the tools has the current release, so an older one needs its own process.
+        if self.jars != KAFKA_HOME / "libs":
             storage_tool = ["-cp", f"{self.jars}/*", "kafka.tools.StorageTool"]
             build.run(java_command(self.heap, *storage_tool, *arguments))
-        else:
-            result = self.tools.call("kafka-storage", arguments, b"", 60)
-            if result.rc != 0:
-                raise BrokerError(f"kafka-storage format failed\n{result}")
-        return self
+            return
+
+        result = self.tools.call("kafka-storage", arguments, b"", 60)
+        if result.rc != 0:
+            raise BrokerError(f"kafka-storage format failed\n{result}")
 
     def launch(self):
         """Starts the process with the files that start() has written, without waiting."""
@@ -210,19 +221,13 @@ class Broker:
         deadline = time.monotonic() + START_TIMEOUT_S
         while time.monotonic() < deadline:
             if self.process.poll() is not None:
-                raise BrokerError(
-                    f"{self.kind} ended with {self.process.returncode} at start; the end of"
-                    f" {self.log_path}:\n{self.log_text()[-3000:]}"
-                )
+                raise self._error_with_log(f"ended with {self.process.returncode} at start")
             if self.is_serving():
                 return
             time.sleep(0.05)
 
         self.kill9()
-        raise BrokerError(
-            f"{self.kind} does not serve after {START_TIMEOUT_S} s; the end of"
-            f" {self.log_path}:\n{self.log_text()[-3000:]}"
-        )
+        raise self._error_with_log(f"does not serve after {START_TIMEOUT_S} s")
 
     def is_serving(self):
         return serves(self.port)
@@ -329,29 +334,38 @@ class Broker:
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            raise BrokerError(
-                f"{self.kind} did not stop within {STOP_TIMEOUT_S} s; the end of"
-                f" {self.log_path}:\n{self.log_text()[-3000:]}"
-            ) from None
+            raise self._error_with_log(f"did not stop within {STOP_TIMEOUT_S} s") from None
+
+    def _error_with_log(self, problem):
+        log_tail = self.log_text()[-LOG_TAIL_CHARS:]
+        return BrokerError(f"{self.kind} {problem}; the end of {self.log_path}:\n{log_tail}")
 
 
 def serves(port, brokers=1):
     """Returns whether a Metadata response contains at least this number of brokers, which are then
     registered and unfenced.
     """
-    # Metadata (key 3) in version 1, with correlation id 7, a client id and no topics.
-    request = struct.pack(">hhih6si", 3, 1, 7, 6, b"compat", 0)
+    request = _metadata_request()
     try:
         with socket.create_connection(("127.0.0.1", port), timeout=1) as sock:
             sock.settimeout(2)
             sock.sendall(struct.pack(">i", len(request)) + request)
 
-            # The response begins with its size, the correlation id and the number of brokers.
-            head = _receive(sock, 12)
-            (broker_count,) = struct.unpack(">i", head[8:12])
+            _size, _correlation_id, broker_count = struct.unpack(">iii", _receive(sock, 12))
             return broker_count >= brokers
     except (OSError, EOFError):
         return False
+
+
+def _metadata_request():
+    """Returns a Metadata request for no topics, without its size."""
+    version = 1
+    correlation_id = 7
+    client_id = b"compat"
+    header = struct.pack(">hhih", METADATA_API_KEY, version, correlation_id, len(client_id))
+
+    topic_count = 0
+    return header + client_id + struct.pack(">i", topic_count)
 
 
 def _receive(sock, size):

@@ -18,14 +18,33 @@ from compat.lib.harness import eventually, expect, expect_eq
 TOPIC_RESOURCE = 2
 BROKER_RESOURCE = 4
 
+# The operations of IncrementalAlterConfigs.
+SET_CONFIG = 0
+DELETE_CONFIG = 1
+
+# The types of ElectLeaders.
+PREFERRED_ELECTION = 0
+UNCLEAN_ELECTION = 1
+
 UNKNOWN_TOPIC_OR_PARTITION = 3
 NOT_LEADER_OR_FOLLOWER = 6
+REQUEST_TIMED_OUT = 7
+COORDINATOR_LOAD_IN_PROGRESS = 14
+COORDINATOR_NOT_AVAILABLE = 15
+NOT_COORDINATOR = 16
 NOT_ENOUGH_REPLICAS = 19
+CONCURRENT_TRANSACTIONS = 51
+UNSTABLE_OFFSET_COMMIT = 88
 # The errors with which a broker rejects a batch before it appends it.
 NOT_APPENDED = (UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, NOT_ENOUGH_REPLICAS)
-# REQUEST_TIMED_OUT, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE, NOT_COORDINATOR,
-# CONCURRENT_TRANSACTIONS, UNSTABLE_OFFSET_COMMIT.
-RETRIED_AT_COORDINATOR = (7, 14, 15, 16, 51, 88)
+RETRIED_AT_COORDINATOR = (
+    REQUEST_TIMED_OUT,
+    COORDINATOR_LOAD_IN_PROGRESS,
+    COORDINATOR_NOT_AVAILABLE,
+    NOT_COORDINATOR,
+    CONCURRENT_TRANSACTIONS,
+    UNSTABLE_OFFSET_COMMIT,
+)
 
 # The key types of FindCoordinator.
 GROUP = 0
@@ -45,7 +64,7 @@ class ClusterRequests:
     @property
     def any(self):
         """A broker that responds to requests."""
-        return next(node for node in self.brokers if node.running() and not node.is_paused)
+        return next(node for node in self.brokers if _is_responsive(node))
 
     def roll(self, nodes, settings=None):
         """Restarts the nodes one by one, and waits for full ISRs after each."""
@@ -61,12 +80,14 @@ class ClusterRequests:
         for node in nodes:
             node.restart(settings)
             eventually(
-                all_in_sync, f"all replicas are in sync after the restart of node {node.id}", 30
+                all_in_sync,
+                f"all replicas are in sync after the restart of node {node.id}",
+                timeout_s=30,
             )
 
     def _is_live(self, node):
         """Returns whether the broker responds to requests and is in the metadata for clients."""
-        return node.running() and not node.is_paused and node.id in self.any.live_brokers()
+        return _is_responsive(node) and node.id in self.any.live_brokers()
 
     # Metadata
 
@@ -75,22 +96,22 @@ class ClusterRequests:
             expect_eq((via or self.any).live_brokers(), sorted(ids), "live brokers")
             return True
 
-        eventually(are_registered, "the brokers are registered", 30)
+        eventually(are_registered, "the brokers are registered", timeout_s=30)
 
     def state(self, topic, partition=0, via=None):
         """Returns the State of a partition in the metadata of the broker `via`, or of any."""
         response = (via or self.any).call("DescribeTopicPartitions", Topics=[{"Name": topic}])
         partitions = response["Topics"][0]["Partitions"]
-        found = next((state for state in partitions if state["PartitionIndex"] == partition), None)
-        expect(found, f"{topic}-{partition} does not exist")
+        entry = next((entry for entry in partitions if entry["PartitionIndex"] == partition), None)
+        expect(entry, f"{topic}-{partition} does not exist")
 
         return State(
-            found["LeaderId"],
-            found["LeaderEpoch"],
-            found["ReplicaNodes"],
-            sorted(found["IsrNodes"]),
-            sorted(found["EligibleLeaderReplicas"] or []),
-            found["OfflineReplicas"],
+            leader=entry["LeaderId"],
+            epoch=entry["LeaderEpoch"],
+            replicas=entry["ReplicaNodes"],
+            isr=sorted(entry["IsrNodes"]),
+            elr=sorted(entry["EligibleLeaderReplicas"] or []),
+            offline=entry["OfflineReplicas"],
         )
 
     def wait_for(self, topic, partition=0, via=None, **fields):
@@ -101,14 +122,14 @@ class ClusterRequests:
             expect(fields.items() <= state._asdict().items(), str(state))
             return state
 
-        return eventually(matches, f"{topic}-{partition} has {fields}", 20)
+        return eventually(matches, f"{topic}-{partition} has {fields}", timeout_s=20)
 
     def leader(self, topic, partition=0):
         """Waits until the partition has a leader, and returns that node."""
         return eventually(
             lambda: self.nodes.get(self.state(topic, partition).leader),
             f"{topic}-{partition} has a leader",
-            20,
+            timeout_s=20,
         )
 
     def quorum(self):
@@ -125,7 +146,7 @@ class ClusterRequests:
             partition = first_partition(response)
             return None if partition["ErrorCode"] else partition
 
-        return eventually(described, "the quorum has a leader", 30)
+        return eventually(described, "the quorum has a leader", timeout_s=30)
 
     def active_controller(self):
         return self[self.quorum()["LeaderId"]]
@@ -156,10 +177,10 @@ class ClusterRequests:
 
         # The controller responds before the brokers know the topic. Wait for the replicas of the
         # last partition, whose record is the last one, unless they are stopped, paused or fenced.
+        last_partition = len(assignments) - 1
         for node in self.brokers:
-            is_responsive = node.running() and not node.is_paused
-            if is_responsive and node.id in assignments[-1] and node.id in self.any.live_brokers():
-                self.wait_for(topic, len(assignments) - 1, node, replicas=assignments[-1])
+            if node.id in assignments[-1] and self._is_live(node):
+                self.wait_for(topic, last_partition, via=node, replicas=assignments[-1])
 
     def delete(self, topic):
         response = self.any.call("DeleteTopics", TopicNames=[topic], TimeoutMs=25000)
@@ -172,8 +193,7 @@ class ClusterRequests:
         changes = [
             {
                 "Name": name.replace("_", "."),
-                # 0 is SET and 1 is DELETE.
-                "ConfigOperation": int(value is None),
+                "ConfigOperation": DELETE_CONFIG if value is None else SET_CONFIG,
                 "Value": None if value is None else str(value),
             }
             for name, value in configs.items()
@@ -224,17 +244,17 @@ class ClusterRequests:
             self.elect(topic, partition)
             return self.state(topic, partition).leader == replicas[0]
 
-        eventually(is_elected, f"broker {replicas[0]} leads {topic}-{partition}", 20)
+        eventually(is_elected, f"broker {replicas[0]} leads {topic}-{partition}", timeout_s=20)
 
         # Both the new leader and the broker that later lookups use must know the result.
-        for via in (self[replicas[0]], None):
-            self.wait_for(topic, partition, via, leader=replicas[0])
+        self.wait_for(topic, partition, via=self[replicas[0]], leader=replicas[0])
+        self.wait_for(topic, partition, leader=replicas[0])
 
     def elect(self, topic, partition=0, is_unclean=False):
         """Returns the error code of the election."""
         response = self.any.call(
             "ElectLeaders",
-            ElectionType=int(is_unclean),
+            ElectionType=UNCLEAN_ELECTION if is_unclean else PREFERRED_ELECTION,
             TopicPartitions=[{"Topic": topic, "Partitions": [partition]}],
         )
         return succeeded(response)["ReplicaElectionResults"][0]["PartitionResult"][0]["ErrorCode"]
@@ -257,7 +277,9 @@ class ClusterRequests:
             expect(response["ErrorCode"] not in NOT_APPENDED, str(response))
             return response
 
-        response = eventually(executed, f"the leader of {topic}-{partition} accepts the batch", 20)
+        response = eventually(
+            executed, f"the leader of {topic}-{partition} accepts the batch", timeout_s=20
+        )
         return succeeded(response)["BaseOffset"]
 
     def expect_values(self, topic, values, partition=0, offset=0):
@@ -268,7 +290,7 @@ class ClusterRequests:
             expect_eq(actual, (values, 0), "values and error code")
             return True
 
-        eventually(has_values, f"{topic}-{partition} has the expected records", 15)
+        eventually(has_values, f"{topic}-{partition} has the expected records", timeout_s=15)
 
     def offsets(self, topic, partition=0):
         """Returns the log start offset and the high watermark."""
@@ -304,7 +326,7 @@ class ClusterRequests:
             expect(part["ErrorCode"] not in RETRIED_AT_COORDINATOR, str(part))
             return part
 
-        return eventually(executed, f"the coordinator executes {api}", 30)
+        return eventually(executed, f"the coordinator executes {api}", timeout_s=30)
 
     def commit(self, group, topic, offset):
         topics = [{"Name": topic, "Partitions": [{"CommittedOffset": offset}]}]
@@ -344,8 +366,8 @@ class TransactionalProducer:
 
         self.identity = {
             "TransactionalId": self.id,
-            "ProducerId": self.producer[0],
-            "ProducerEpoch": self.producer[1],
+            "ProducerId": response["ProducerId"],
+            "ProducerEpoch": response["ProducerEpoch"],
         }
 
     def add(self, topic):
@@ -369,12 +391,11 @@ class TransactionalProducer:
         self.add(topic)
         batch = self.batch(topic, *records)
 
-        # Add 1, because eventually() would take offset 0 for a false condition.
-        eventually(
-            lambda: self.cluster.append(topic, batch, TransactionalId=self.id) + 1,
-            "the transactional batch is written",
-            30,
-        )
+        def append():
+            self.cluster.append(topic, batch, TransactionalId=self.id)
+            return True
+
+        eventually(append, "the transactional batch is written", timeout_s=30)
 
     def send_offset(self, group, topic, offset):
         self._call_coordinator("AddOffsetsToTxn", GroupId=group, **self.identity)
@@ -410,6 +431,10 @@ def ottla(*arguments):
         check=False,
     )
     return result.returncode, result.stdout
+
+
+def _is_responsive(node):
+    return node.running() and not node.is_paused
 
 
 def first_partition(response):
