@@ -377,8 +377,7 @@ mod tests {
             last_snapshot_ms: 0,
             last_timestamp_ms: 0,
             end_offset: 0,
-            writing: None,
-            is_repairing: false,
+            writer: None,
         };
 
         let mut replay = loaded.replay;
