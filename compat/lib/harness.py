@@ -368,8 +368,11 @@ def _shown(text, result):
 
 
 def eventually(condition, what, timeout_s=15, interval_s=0.2, patience=PATIENCE):
-    """Waits until `condition()` is true and returns its value. A CheckFailed counts as false. Set
-    `patience` to 1 if a longer wait would be pointless.
+    """Waits until `condition()` is true and returns its value. Set `patience` to 1 if a longer wait
+    would be pointless.
+
+    A CheckFailed counts as false. So does a FileNotFoundError, because a running broker may rename
+    or delete a file between the listing of its directory and the access to it.
     """
     timeout_s *= patience
     deadline = time.monotonic() + timeout_s
@@ -377,7 +380,7 @@ def eventually(condition, what, timeout_s=15, interval_s=0.2, patience=PATIENCE)
         try:
             value = condition()
             reason = "condition is false"
-        except CheckFailed as failed:
+        except (CheckFailed, FileNotFoundError) as failed:
             value = None
             reason = str(failed)
 
