@@ -64,43 +64,6 @@ struct Line {
     values: Vec<Option<f64>>,
 }
 
-impl Line {
-    /// Reads a series at the given times. Counters and sums of offsets become rates per second,
-    /// except for the number of rebalances.
-    fn new(broker: Option<i32>, mut series: Series, times_ms: &[i64], step_ms: i64) -> Self {
-        let metric = series.name.metric;
-        let is_sum_of_offsets = matches!(
-            metric,
-            Metric::GroupCommittedOffsets | Metric::GroupEndOffsets
-        );
-        if is_sum_of_offsets {
-            series.values = rates(&series);
-        }
-
-        let is_rate = metric.is_counter() && metric != Metric::GroupRebalances;
-        let divisor = if is_rate {
-            step_ms as f64 / 1000.0
-        } else {
-            1.0
-        };
-        let values = times_ms
-            .iter()
-            .map(|time_ms| Some(series.value_at(*time_ms)? / divisor))
-            .collect();
-
-        let directory = match metric.subject() {
-            Subject::Disk => series.name.subject,
-            Subject::Node | Subject::Topic | Subject::Group => None,
-        };
-        Self {
-            metric,
-            broker,
-            directory,
-            values,
-        }
-    }
-}
-
 async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
     let activity_query = Query {
         series: series_names(&call, &query)?,
@@ -135,6 +98,49 @@ async fn history(call: Call, query: HistoryQuery) -> Result<History, Error> {
         series: lines,
         omissions,
     })
+}
+
+impl Line {
+    /// Reads a series at the given times, in the unit that the page shows.
+    fn new(broker: Option<i32>, mut series: Series, times_ms: &[i64], step_ms: i64) -> Self {
+        let metric = series.name.metric;
+
+        // These metrics are sums of offsets. The page shows how fast they grow.
+        if matches!(
+            metric,
+            Metric::GroupCommittedOffsets | Metric::GroupEndOffsets
+        ) {
+            series.values = rates(&series);
+        }
+
+        let divisor = unit_divisor(metric, step_ms);
+        let values = times_ms
+            .iter()
+            .map(|time_ms| Some(series.value_at(*time_ms)? / divisor))
+            .collect();
+
+        let directory = match metric.subject() {
+            Subject::Disk => series.name.subject,
+            Subject::Node | Subject::Topic | Subject::Group => None,
+        };
+        Self {
+            metric,
+            broker,
+            directory,
+            values,
+        }
+    }
+}
+
+/// Returns the number by which the values of a metric are divided for the page.
+fn unit_divisor(metric: Metric, step_ms: i64) -> f64 {
+    match metric {
+        // Rebalances are rare events, so they remain a count per step.
+        Metric::GroupRebalances => 1.0,
+        // Other counters become rates per second.
+        _ if metric.is_counter() => step_ms as f64 / 1000.0,
+        _ => 1.0,
+    }
 }
 
 /// Returns the start of each step of the response. `oldest_ms` is the time of the oldest sample, if

@@ -1,11 +1,18 @@
 //! An authorized request: the handler's access to the metadata, the ACLs and the brokers.
 //!
-//! The console *relays* a user's request when it sends it to another broker, with the principal of
-//! this node. The *budget* is the console's memory limit. A request reserves its buffers from it
-//! through its `Account`. A *scan* is a task that reads and decodes records on one of a few threads
-//! that all users share. *Client data* is what an Ottla broker records about the requests of its
-//! clients. Apache Kafka brokers have none. An *omission* tells the user which part of a response
-//! is missing and why, so that one failure does not fail the whole request.
+//! The router creates a [`Call`] for each request that passes the checks of its route. The handler
+//! uses it for four things:
+//!
+//! - Checking further permissions of the user.
+//! - Sending Kafka requests. A request to another broker is *relayed*: it has the principal of this
+//!   node, and the console checks the user's permissions itself.
+//! - Running expensive work on threads that all users share. Such work is a *scan* if it reads and
+//!   decodes records.
+//! - Reporting *omissions*. An omission tells the user which part of a response is missing and why,
+//!   so that one failure does not fail the whole request.
+//!
+//! The *budget* is the console's memory limit. A request reserves its buffers from it through its
+//! `Account`.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -36,42 +43,29 @@ use crate::state::State;
 /// Limit of a string in the Kafka protocol. The authorizer logs the name of each denied resource.
 const NAME_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Error codes of failed authorizations, by resource type.
-const DENIALS: [(Resource, ErrorCode); 5] = [
-    (Resource::Topic, ErrorCode::TopicAuthorizationFailed),
-    (Resource::Group, ErrorCode::GroupAuthorizationFailed),
-    (Resource::Cluster, ErrorCode::ClusterAuthorizationFailed),
-    (
-        Resource::TransactionalId,
-        ErrorCode::TransactionalIdAuthorizationFailed,
-    ),
-    (
-        Resource::DelegationToken,
-        ErrorCode::DelegationTokenAuthorizationFailed,
-    ),
-];
-
-/// Time limits of one request to a broker, and of all retries of an operation.
+/// How long a call waits for brokers and for quotas.
 #[derive(Clone, Copy)]
-pub(super) struct Timeouts {
-    request: Duration,
-    retries: Duration,
+pub(super) struct WaitPolicy {
+    /// Time limit of one request to a broker.
+    request_timeout: Duration,
+    /// Time limit of all retries of an operation.
+    retry_timeout: Duration,
     /// Whether each Fetch waits for its throttle time. Otherwise, the next request of the user
     /// does.
     paces_fetches: bool,
 }
 
-impl Timeouts {
+impl WaitPolicy {
     /// A page shows an omission instead of waiting for a broker.
     pub const PAGE: Self = Self {
-        request: Duration::from_secs(3),
-        retries: Duration::from_millis(500),
+        request_timeout: Duration::from_secs(3),
+        retry_timeout: Duration::from_millis(500),
         paces_fetches: false,
     };
     /// Changes and streams wait for a leader election.
     pub const LONG: Self = Self {
-        request: Duration::from_secs(15),
-        retries: Duration::from_secs(15),
+        request_timeout: Duration::from_secs(15),
+        retry_timeout: Duration::from_secs(15),
         paces_fetches: true,
     };
 }
@@ -103,7 +97,7 @@ pub struct Call {
     /// Whether a check has granted a permission. All clones share it.
     has_grant: Arc<AtomicBool>,
     transport: Arc<UserTransport>,
-    timeouts: Timeouts,
+    wait_policy: WaitPolicy,
 }
 
 impl Call {
@@ -114,7 +108,7 @@ impl Call {
         account: Account,
         checks: &Checks,
         input: &dyn Any,
-        timeouts: Timeouts,
+        wait_policy: WaitPolicy,
     ) -> Result<Self, Error> {
         let state = request.state.clone();
         let user = request.logged_in()?.clone();
@@ -133,7 +127,7 @@ impl Call {
             ctx.clone(),
             checks.declared(),
             account.clone(),
-            timeouts.paces_fetches,
+            wait_policy.paces_fetches,
         );
 
         let required = checks.required(input).ok_or_else(Error::internal)?;
@@ -145,7 +139,7 @@ impl Call {
             required: required.into(),
             has_grant: Arc::default(),
             transport: Arc::new(transport),
-            timeouts,
+            wait_policy,
         };
         call.check_required()?;
 
@@ -163,11 +157,12 @@ impl Call {
         self.account.check()
     }
 
-    /// Returns whether the user has passed at least one check of `require` or `allows_on_cluster`.
+    /// Returns whether the user has passed at least one check of [`Self::require`] or
+    /// [`Self::allows_on_cluster`].
     ///
-    /// The audit log uses this to tell a failed change from a refused one. Some handlers validate
-    /// their input before they check a permission, so any user can cause their validation errors.
-    /// Such an error counts as a refusal, and the number of logged refusals is limited.
+    /// Some handlers validate their input before they check a permission, so even a user without
+    /// permissions can cause errors. The audit log treats an error before the first grant as a
+    /// refusal, and limits the number of such lines.
     pub(super) fn has_grant(&self) -> bool {
         self.has_grant.load(Ordering::Relaxed)
     }
@@ -189,7 +184,8 @@ impl Call {
         self.ctx.allows(operation, resource, name)
     }
 
-    /// Like [`Self::allows`] for the cluster. A success counts as a grant for the audit log.
+    /// Like [`Self::allows`] for the cluster. Some changes accept this permission in place of one
+    /// that they would otherwise [require](Self::require), so a success sets `has_grant`.
     pub fn allows_on_cluster(&self, operation: Operation) -> bool {
         let is_granted = self.allows(operation, Resource::Cluster, CLUSTER);
         self.record_decision(is_granted);
@@ -239,8 +235,8 @@ impl Call {
             config.node_id,
             address,
             connector,
-            self.timeouts.request,
-            self.timeouts.retries,
+            self.wait_policy.request_timeout,
+            self.wait_policy.retry_timeout,
         );
         Ok(Client::connect(settings).await?)
     }
@@ -258,8 +254,10 @@ impl Call {
         scan: impl Future<Output = Result<T, Error>> + Send + 'static,
     ) -> Result<T, Error> {
         let result = self.state.scans.run(self.account.owner(), scan).await;
-        // A throttled Fetch makes the scan fail like an unavailable broker. During a long throttle
-        // time, `wait_for_quota` returns the error that names the quota.
+
+        // If a Fetch was throttled, the scan has failed as if the broker were unavailable, which
+        // would mislead the user. `wait_for_quota` fails if the user is still throttled for long,
+        // and its error then replaces that of the scan.
         if result.is_err() {
             self.wait_for_quota(Measured::FetchedBytes).await?;
         }
@@ -288,7 +286,8 @@ impl Call {
         Ok((activity, omissions))
     }
 
-    /// Returns an omission for each broker whose client data is missing or incomplete.
+    /// Returns an omission for each broker whose client data is missing or incomplete. Client data
+    /// is what an Ottla broker records about the requests of its clients.
     fn activity_omissions(&self, activity: &ClusterActivity) -> Vec<Omission> {
         let mut omissions = Vec::new();
 
@@ -385,36 +384,25 @@ impl Call {
         }
     }
 
-    /// Replaces an error by its cause: a failed reservation, or a denial for the principal of this
-    /// node.
-    ///
-    /// The user has passed the check of each relayed request on this node. If another broker denies
-    /// such a request, the node's principal lacks the permission.
+    /// Replaces a misleading error by its cause: a failed reservation, or a permission that the
+    /// principal of this node lacks.
     pub(super) fn explain(&self, error: Error) -> Error {
         if let Err(exhausted) = self.account.check() {
             return exhausted;
         }
-
-        let denial = DENIALS
-            .iter()
-            .find(|(_, code)| Some(*code) == error.kafka_error);
-        let Some(&(resource, _)) = denial else {
+        let Some(resource) = denied_resource(&error) else {
             return error;
         };
 
-        // Without a relayed request, the denial concerns the user.
+        // The user has passed the check of each relayed request on this node. If another broker
+        // then denies the request, it has denied the principal of this node. Without a relayed
+        // request, the denial concerns the user, and the error is already correct.
         let relayed = self.transport.relayed();
         if relayed.is_empty() {
             return error;
         }
 
-        let last_relayed = relayed
-            .iter()
-            .rfind(|permission| permission.resource == resource);
-        let lacking = match last_relayed {
-            Some(permission) => format!("the permission {permission}"),
-            None => format!("a permission on the {}", resource_type(resource)),
-        };
+        let lacking = describe_lacking_permission(&relayed, resource);
         let node_id = self.ctx.node.config.node_id;
         Error {
             code: Code::NodeForbidden,
@@ -424,5 +412,29 @@ impl Call {
             ),
             ..error
         }
+    }
+}
+
+/// Returns the type of the resource if the error is a failed authorization on a broker.
+fn denied_resource(error: &Error) -> Option<Resource> {
+    match error.kafka_error? {
+        ErrorCode::TopicAuthorizationFailed => Some(Resource::Topic),
+        ErrorCode::GroupAuthorizationFailed => Some(Resource::Group),
+        ErrorCode::ClusterAuthorizationFailed => Some(Resource::Cluster),
+        ErrorCode::TransactionalIdAuthorizationFailed => Some(Resource::TransactionalId),
+        ErrorCode::DelegationTokenAuthorizationFailed => Some(Resource::DelegationToken),
+        _ => None,
+    }
+}
+
+/// Names the permission that a broker has denied. Its error code reveals only the type of the
+/// resource, so the operation is taken from the latest relayed request for that type.
+fn describe_lacking_permission(relayed: &[Permission], resource: Resource) -> String {
+    let latest = relayed
+        .iter()
+        .rfind(|permission| permission.resource == resource);
+    match latest {
+        Some(permission) => format!("the permission {permission}"),
+        None => format!("a permission on the {}", resource_type(resource)),
     }
 }

@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::access::Checks;
-use super::call::Timeouts;
+use super::call::WaitPolicy;
 use super::route::Handler;
 use super::schema::{JsonSchema, Schemas};
 use super::{Access, Call, Request, Route};
@@ -104,46 +104,6 @@ impl Preview {
     }
 }
 
-/// Returns the command line `ottla VERB NAME OPTIONS`, quoted for a POSIX shell.
-pub fn command(verb: &str, name: &str, options: &[String]) -> String {
-    let mut words: Vec<&str> = options.iter().map(String::as_str).collect();
-    if name.starts_with('-') {
-        // Without `--`, the name would be parsed as an option.
-        words.extend(["--", name]);
-    } else {
-        words.insert(0, name);
-    }
-
-    let quoted: Vec<String> = words.into_iter().map(quote).collect();
-    format!("ottla {verb} {}", quoted.join(" "))
-}
-
-/// Returns the command line of a request to a service for which `ottla` has no command. curl
-/// prompts for the password.
-pub fn curl(service: &WebService, method: &Method, path: &str, json: Option<&str>) -> String {
-    let url = format!("{}/{path}", service.location.url.trim_end_matches('/'));
-    let mut words = vec!["curl", "-X", method.as_str(), &url];
-    if let Some(user) = &service.username {
-        words.extend(["--user", user]);
-    }
-    if let Some(json) = json {
-        words.extend(["-H", "Content-Type: application/json", "--data", json]);
-    }
-
-    let quoted: Vec<String> = words.into_iter().map(quote).collect();
-    quoted.join(" ")
-}
-
-/// Quotes a word for a POSIX shell.
-pub fn quote(word: &str) -> String {
-    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:=@/".contains(c);
-    if !word.is_empty() && word.chars().all(is_plain) {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
-}
-
 #[derive(Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields)]
@@ -154,8 +114,9 @@ struct Submitted<C> {
     fingerprint: Option<String>,
 }
 
-/// Applies the plan of a preview.
-type Apply<'a> = Box<dyn FnOnce(Call) -> BoxFuture<'a, Result<(), Error>> + Send + 'a>;
+/// Applies the plan of a preview. The closure holds the plan, and so hides its type, which differs
+/// for each change.
+type ApplyPlan<'a> = Box<dyn FnOnce(Call) -> BoxFuture<'a, Result<(), Error>> + Send + 'a>;
 
 /// Parses the body of a request.
 type Parse = fn(&Request) -> Result<Submitted<Box<dyn AnyChange>>, Error>;
@@ -169,7 +130,7 @@ trait AnyChange: Any + Send + Sync {
     fn follows_traffic(&self) -> bool;
 
     /// Returns the preview, and a function that applies its plan.
-    fn plan(&self, call: Call) -> BoxFuture<'_, Result<(Preview, Apply<'_>), Error>>;
+    fn plan(&self, call: Call) -> BoxFuture<'_, Result<(Preview, ApplyPlan<'_>), Error>>;
 }
 
 impl<C: Change> AnyChange for C {
@@ -185,14 +146,16 @@ impl<C: Change> AnyChange for C {
         C::FOLLOWS_TRAFFIC
     }
 
-    fn plan(&self, call: Call) -> BoxFuture<'_, Result<(Preview, Apply<'_>), Error>> {
+    fn plan(&self, call: Call) -> BoxFuture<'_, Result<(Preview, ApplyPlan<'_>), Error>> {
         Box::pin(async move {
             let (preview, plan) = self.preview(&call).await?;
-            let apply: Apply<'_> =
-                Box::new(move |call| Box::pin(async move { self.apply(&call, plan).await }));
-            Ok((preview, apply))
+            Ok((preview, bind_plan(self, plan)))
         })
     }
+}
+
+fn bind_plan<C: Change>(change: &C, plan: C::Plan) -> ApplyPlan<'_> {
+    Box::new(move |call| Box::pin(async move { change.apply(&call, plan).await }))
 }
 
 fn parse<C: Change>(request: &Request) -> Result<Submitted<Box<dyn AnyChange>>, Error> {
@@ -204,9 +167,10 @@ fn parse<C: Change>(request: &Request) -> Result<Submitted<Box<dyn AnyChange>>, 
     })
 }
 
-/// The state of an attempt, for the audit log.
+/// The details of the audit line. The steps of a change fill them in as they proceed, so that they
+/// are also available if a step fails.
 #[derive(Default)]
-struct Progress {
+struct AuditDetails {
     /// Whether an error counts as a failure of the change instead of a refusal.
     is_authorized: bool,
     /// Set before the change starts, because a failed change may have taken effect in part.
@@ -247,27 +211,33 @@ fn routes(
         )
     };
 
-    let preview = Handler::Admitted(Box::new(move |request, account| {
-        Box::pin(preview(parse, request, account))
+    let preview_handler = Handler::Admitted(Box::new(move |request, account| {
+        Box::pin(handle_preview(parse, request, account))
     }));
-    let apply = Handler::Admitted(Box::new(move |request, account| {
-        Box::pin(apply(name, parse, request, account))
+    let apply_handler = Handler::Admitted(Box::new(move |request, account| {
+        Box::pin(handle_apply(name, parse, request, account))
     }));
 
     [
-        route("preview", &format!("{summary} (preview)"), preview),
-        route("apply", summary, apply),
+        route("preview", &format!("{summary} (preview)"), preview_handler),
+        route("apply", summary, apply_handler),
     ]
 }
 
-async fn preview(parse: Parse, request: Request, account: Account) -> Result<Response, Error> {
+/// Responds with the preview of a change. Previews are not written to the audit log.
+async fn handle_preview(
+    parse: Parse,
+    request: Request,
+    account: Account,
+) -> Result<Response, Error> {
     let submitted = parse(&request)?;
-    let mut progress = Progress::default();
-    let (preview, _) = prepare(&request, &account, &*submitted.change, &mut progress).await?;
+    let mut unused_audit = AuditDetails::default();
+    let (preview, _) = prepare(&request, &account, &*submitted.change, &mut unused_audit).await?;
     preview.respond(&account)
 }
 
-async fn apply(
+/// Makes a change, and writes its line in the audit log whatever the outcome is.
+async fn handle_apply(
     name: &'static str,
     parse: Parse,
     request: Request,
@@ -277,25 +247,25 @@ async fn apply(
     let threads = request.guarded.handlers.clone();
     let owner = account.owner().clone();
 
-    let change = async move {
-        let mut progress = Progress::default();
-        let result = confirm_and_apply(&request, &account, &submitted, &mut progress).await;
+    let apply_and_log = async move {
+        let mut audit = AuditDetails::default();
+        let result = confirm_and_apply(&request, &account, &submitted, &mut audit).await;
 
         let outcome = match &result {
             Ok(_) => Outcome::Succeeded,
-            Err(error) if progress.is_authorized => Outcome::Failed(error),
+            Err(error) if audit.is_authorized => Outcome::Failed(error),
             Err(error) => Outcome::Refused(error),
         };
         let attempt = request.attempt(&account, outcome);
         let resource = submitted.change.audited_resource();
-        attempt.log_change(name, &resource, &progress.differences);
+        attempt.log_change(name, &resource, &audit.differences);
 
         result
     };
 
     // A separate task finishes the change and writes the audit line even if the browser
     // disconnects. It keeps the account.
-    let task = tokio::spawn(async move { threads.run(&owner, change).await });
+    let task = tokio::spawn(async move { threads.run(&owner, apply_and_log).await });
     task.await.map_err(|_| Error::internal())?
 }
 
@@ -304,8 +274,8 @@ async fn prepare<'a>(
     request: &Request,
     account: &Account,
     change: &'a dyn AnyChange,
-    progress: &mut Progress,
-) -> Result<(Preview, Apply<'a>), Error> {
+    audit: &mut AuditDetails,
+) -> Result<(Preview, ApplyPlan<'a>), Error> {
     if let Some(reason) = read_only_reason(&request.state, &request.caller, request.user.as_ref()) {
         return Err(Error::new(Code::ReadOnly, reason));
     }
@@ -315,12 +285,12 @@ async fn prepare<'a>(
         account.clone(),
         &change.checks(),
         change,
-        Timeouts::PAGE,
+        WaitPolicy::PAGE,
     )?;
 
     let prepared = change.plan(call.clone()).await;
     // A failed preview counts as authorized only if the user has passed a check and failed none.
-    progress.is_authorized = match &prepared {
+    audit.is_authorized = match &prepared {
         Ok(_) => true,
         Err(error) => call.has_grant() && !error.is_denial(),
     };
@@ -332,10 +302,10 @@ async fn confirm_and_apply(
     request: &Request,
     account: &Account,
     submitted: &Submitted<Box<dyn AnyChange>>,
-    progress: &mut Progress,
+    audit: &mut AuditDetails,
 ) -> Result<Response, Error> {
     let change = &*submitted.change;
-    let (preview, apply) = prepare(request, account, change, progress).await?;
+    let (preview, apply) = prepare(request, account, change, audit).await?;
 
     // The fingerprint is optional, so a script can apply a change without requesting a preview.
     if let Some(seen) = &submitted.fingerprint
@@ -357,7 +327,7 @@ async fn confirm_and_apply(
 
     // The response is reserved first, so that an applied change cannot fail for lack of memory.
     let response = preview.respond(account)?;
-    progress.differences.clone_from(&preview.differences);
+    audit.differences.clone_from(&preview.differences);
 
     // The preview has used the short timeouts of a page. The change gets a new call, whose timeouts
     // outlast a leader election.
@@ -366,12 +336,52 @@ async fn confirm_and_apply(
         account.clone(),
         &change.checks(),
         change,
-        Timeouts::LONG,
+        WaitPolicy::LONG,
     )?;
     let applied = apply(call.clone()).await;
     applied.map_err(|error| call.explain(error))?;
 
     Ok(response)
+}
+
+/// Returns the command line `ottla VERB NAME OPTIONS`, quoted for a POSIX shell.
+pub fn command(verb: &str, name: &str, options: &[String]) -> String {
+    let mut words: Vec<&str> = options.iter().map(String::as_str).collect();
+    if name.starts_with('-') {
+        // Without `--`, the name would be parsed as an option.
+        words.extend(["--", name]);
+    } else {
+        words.insert(0, name);
+    }
+
+    let quoted: Vec<String> = words.into_iter().map(quote).collect();
+    format!("ottla {verb} {}", quoted.join(" "))
+}
+
+/// Returns the command line of a request to a service for which `ottla` has no command. curl
+/// prompts for the password.
+pub fn curl(service: &WebService, method: &Method, path: &str, json: Option<&str>) -> String {
+    let url = format!("{}/{path}", service.location.url.trim_end_matches('/'));
+    let mut words = vec!["curl", "-X", method.as_str(), &url];
+    if let Some(user) = &service.username {
+        words.extend(["--user", user]);
+    }
+    if let Some(json) = json {
+        words.extend(["-H", "Content-Type: application/json", "--data", json]);
+    }
+
+    let quoted: Vec<String> = words.into_iter().map(quote).collect();
+    quoted.join(" ")
+}
+
+/// Quotes a word for a POSIX shell.
+pub fn quote(word: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.,:=@/".contains(c);
+    if !word.is_empty() && word.chars().all(is_plain) {
+        word.to_owned()
+    } else {
+        format!("'{}'", word.replace('\'', r"'\''"))
+    }
 }
 
 #[cfg(test)]

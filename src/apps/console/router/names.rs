@@ -4,6 +4,10 @@
 //! Those brokers authorize only the principal of this node. The checks read the encoded messages,
 //! so they also hold if a handler forgets a check or a filter.
 //!
+//! [`check_request`] refuses a request that names a resource on which the user lacks the
+//! permission. [`filter_response`] removes such resources from a response. Both visit the fields of
+//! the message, and look each one up in the [`Rule`]s of its API.
+//!
 //! `key` is the API key of a request. Fields are identified by their names in Kafka's message
 //! definitions. A *row* is an element of an array in a response. A topic is *hidden* if the user
 //! may not describe it.
@@ -29,8 +33,8 @@ const GROUP_CONFIG: u8 = 32;
 /// A field with a resource name or a topic id, and the permission that each of its values needs.
 type Rule = (&'static str, Operation, Resource);
 
-/// Returns the rules for a request, or `None` if this table does not know its API. The table omits
-/// the APIs that need a permission on the cluster, because `check_request` needs no rules for them.
+/// Returns the rules for a request, or `None` for an unknown API. The config APIs and the APIs that
+/// need a permission on the cluster are not listed, because [`check_request`] handles them itself.
 fn request_rules(key: i16) -> Option<&'static [Rule]> {
     Some(match key {
         api_key::PRODUCE => &[
@@ -81,8 +85,8 @@ fn request_rules(key: i16) -> Option<&'static [Rule]> {
     })
 }
 
-/// Returns the rule for the rows of a response that lists resources which its request has not
-/// named.
+/// Returns the rules for the rows of a response. Only responses that can list more resources than
+/// their request has named need rules.
 fn response_rules(key: i16) -> &'static [Rule] {
     match key {
         api_key::METADATA | api_key::OFFSET_FETCH => {
@@ -116,35 +120,6 @@ impl Acls for Ctx {
     }
 }
 
-/// Returns the permission that the user lacks for the value of a field.
-fn missing_permission(
-    acls: &dyn Acls,
-    rules: &[Rule],
-    field: &str,
-    value: &[u8],
-) -> Option<Permission> {
-    let &(_, operation, resource) = rules.iter().find(|(name, ..)| *name == field)?;
-    let allows = |name: &str| acls.allows(operation, resource, name);
-
-    let is_allowed = if field == "TopicId"
-        && let Ok(id) = Uuid::from_slice(value)
-    {
-        // The nil id refers to no topic. An unknown id is denied.
-        id.is_nil() || acls.topic_name(id).is_some_and(|name| allows(&name))
-    } else if value.is_empty() && resource != Group {
-        // The value is null. Only a group can have an empty name.
-        true
-    } else {
-        str::from_utf8(value).is_ok_and(allows)
-    };
-
-    if is_allowed {
-        None
-    } else {
-        Some(Permission::new(operation, resource))
-    }
-}
-
 /// Fails if a request names a resource on which the user lacks the permission. `needed` is the
 /// permission that the API of the request needs.
 ///
@@ -155,21 +130,25 @@ pub(super) fn check_request(
     (key, version): (i16, i16),
     body: &[u8],
 ) -> Result<(), String> {
-    let missing = if CONFIG_APIS.contains(&key) {
-        first_missing_for_configs(acls, needed.operation, (key, version), body)
-    } else if needed.resource == Cluster {
-        // The transport has already checked the permission on the cluster.
+    let is_config_api = CONFIG_APIS.contains(&key);
+    if needed.resource == Cluster && !is_config_api {
+        // The permission on the cluster covers the whole request, and the transport has checked it.
         return Ok(());
-    } else if let Some(rules) = request_rules(key) {
-        first_missing(acls, rules, (key, version), body)
+    }
+
+    let visited = if is_config_api {
+        first_missing_for_configs(acls, needed.operation, (key, version), body)
     } else {
-        return Err(format!("the console cannot check the names in API {key}"));
+        let Some(rules) = request_rules(key) else {
+            return Err(format!("the console cannot check the names in API {key}"));
+        };
+        first_missing(acls, rules, (key, version), body)
     };
 
+    let missing = visited.map_err(|malformed| malformed.to_string())?;
     match missing {
-        Ok(None) => Ok(()),
-        Ok(Some(permission)) => Err(format!("the user lacks the permission {permission}")),
-        Err(malformed) => Err(malformed.to_string()),
+        Some(permission) => Err(format!("the user lacks the permission {permission}")),
+        None => Ok(()),
     }
 }
 
@@ -234,7 +213,7 @@ pub(super) fn filter_response(
         return described_groups::filter(&may_describe, (key, version), body);
     }
 
-    if gets_all_rows(acls, declared, key) {
+    if is_exempt_from_filter(acls, declared, key) {
         return Ok(None);
     }
 
@@ -244,63 +223,126 @@ pub(super) fn filter_response(
 }
 
 /// Returns whether a response is exempt from its [`response_rules`].
-fn gets_all_rows(acls: &dyn Acls, declared: &[Permission], key: i16) -> bool {
+fn is_exempt_from_filter(acls: &dyn Acls, declared: &[Permission], key: i16) -> bool {
     match key {
         // Describe on the cluster allows listing all groups.
         api_key::LIST_GROUPS => acls.allows(Describe, Cluster, ottla_security::acls::CLUSTER),
-        // The route that aborts hanging transactions declares Alter on the cluster. It treats a
-        // transaction that no coordinator lists as hanging. With a filtered list, it would abort a
-        // healthy transaction whose id is hidden from the user. With the complete list, it tries
-        // to describe that transaction, and `check_request` refuses the request.
-        api_key::LIST_TRANSACTIONS => declared.contains(&Permission::new(Alter, Cluster)),
+        api_key::LIST_TRANSACTIONS => may_abort_transactions(declared),
         _ => false,
     }
+}
+
+/// Returns whether the route can abort hanging transactions, which needs Alter on the cluster.
+///
+/// Such a route must get the complete list of transactions. It considers a transaction hanging if
+/// no coordinator lists it, so a filter would make a healthy transaction look hanging. The user
+/// still cannot inspect a hidden transaction, because [`check_request`] refuses to describe it.
+fn may_abort_transactions(declared: &[Permission]) -> bool {
+    declared.contains(&Permission::new(Alter, Cluster))
+}
+
+/// Returns the permission that the user lacks for the value of a field, if any. A field without a
+/// rule names no resource, and so needs no permission.
+fn missing_permission(
+    acls: &dyn Acls,
+    rules: &[Rule],
+    field: &str,
+    value: &[u8],
+) -> Option<Permission> {
+    let &(_, operation, resource) = rules.iter().find(|(name, ..)| *name == field)?;
+    let permission = Permission::new(operation, resource);
+
+    if allows_value(acls, permission, field, value) {
+        None
+    } else {
+        Some(permission)
+    }
+}
+
+/// Returns whether the user has a permission on the resource whose name or topic id is `value`.
+fn allows_value(acls: &dyn Acls, permission: Permission, field: &str, value: &[u8]) -> bool {
+    let allows = |name: &str| acls.allows(permission.operation, permission.resource, name);
+
+    if field == "TopicId"
+        && let Ok(id) = Uuid::from_slice(value)
+    {
+        // The nil id refers to no topic. An unknown id is denied.
+        return id.is_nil() || acls.topic_name(id).is_some_and(|name| allows(&name));
+    }
+
+    // A null string arrives as an empty value, and refers to no resource. Groups are the exception,
+    // because the empty string is a valid group id.
+    let is_null = value.is_empty() && permission.resource != Group;
+    is_null || str::from_utf8(value).is_ok_and(allows)
 }
 
 #[cfg(test)]
 mod tests {
     use ottla_api::table;
+    use ottla_base::ErrorCode;
     use ottla_wire::schema::sample;
 
     use super::*;
 
-    /// Allows everything, or nothing on one type of resource.
-    struct Except(Option<Resource>);
+    const JOIN_GROUP: i16 = 11;
+    const BROKER_CONFIG: u8 = 4;
 
-    impl Acls for Except {
+    /// The ACLs of a test user.
+    #[derive(Clone, Copy)]
+    enum Allow {
+        All,
+        AllExcept(Resource),
+        Nothing,
+    }
+
+    impl Acls for Allow {
         fn allows(&self, _: Operation, resource: Resource, _: &str) -> bool {
-            self.0 != Some(resource)
+            match self {
+                Self::All => true,
+                Self::AllExcept(denied) => resource != *denied,
+                Self::Nothing => false,
+            }
         }
 
         fn topic_name(&self, _: Uuid) -> Option<String> {
-            Some("t".to_owned())
+            match self {
+                Self::All | Self::AllExcept(_) => Some("t".to_owned()),
+                Self::Nothing => None,
+            }
         }
+    }
+
+    /// Reads the error code of the first group in a response. It follows the throttle time of four
+    /// bytes and the number of groups, which takes one byte here.
+    fn first_error_code(response: &[u8]) -> i16 {
+        i16::from_be_bytes([response[5], response[6]])
     }
 
     #[test]
     fn each_version_of_each_request_is_refused_for_each_of_its_resources() {
-        for row in table::rows() {
-            let Some((rules, (operation, resource))) = request_rules(row.key).zip(row.needs) else {
+        for api in table::rows() {
+            let (Some(rules), Some((operation, resource))) = (request_rules(api.key), api.needs)
+            else {
                 continue;
             };
             let needed = Permission::new(operation, resource);
 
-            for version in row.versions.clone() {
-                let body = sample::sample(schema::message(row.key).unwrap(), version, false).body;
-                let check = |acls| check_request(&acls, needed, (row.key, version), &body);
-                assert_eq!(check(Except(None)), Ok(()), "{} {version}", row.name);
+            let mut named: Vec<Resource> = rules.iter().map(|&(_, _, resource)| resource).collect();
+            let is_listing = [api_key::LIST_GROUPS, api_key::LIST_TRANSACTIONS].contains(&api.key);
+            if !is_listing {
+                named.push(needed.resource);
+            }
 
-                let is_listing =
-                    [api_key::LIST_GROUPS, api_key::LIST_TRANSACTIONS].contains(&row.key);
-                let named = rules
-                    .iter()
-                    .map(|rule| rule.2)
-                    .chain((!is_listing).then_some(resource));
-                for resource in named {
+            for version in api.versions.clone() {
+                let case = format!("{} {version}", api.name);
+                let body = sample::sample(schema::message(api.key).unwrap(), version, false).body;
+                let check = |acls: Allow| check_request(&acls, needed, (api.key, version), &body);
+
+                assert_eq!(check(Allow::All), Ok(()), "{case}");
+                for &denied in &named {
                     assert!(
-                        check(Except(Some(resource))).is_err(),
-                        "{} {version}: {resource:?}",
-                        row.name
+                        check(Allow::AllExcept(denied)).is_err(),
+                        "{case}: {denied:?}"
                     );
                 }
             }
@@ -309,90 +351,78 @@ mod tests {
 
     #[test]
     fn an_api_without_rules_is_not_relayed() {
-        let (operation, resource) = table::row(11).unwrap().needs.unwrap();
-        let body = sample::sample(schema::message(11).unwrap(), 0, false).body;
+        let (operation, resource) = table::row(JOIN_GROUP).unwrap().needs.unwrap();
+        let body = sample::sample(schema::message(JOIN_GROUP).unwrap(), 0, false).body;
 
         let needed = Permission::new(operation, resource);
-        assert!(check_request(&Except(None), needed, (11, 0), &body).is_err());
+        assert!(check_request(&Allow::All, needed, (JOIN_GROUP, 0), &body).is_err());
     }
 
     #[test]
     fn the_configs_of_a_topic_need_a_permission_on_it() {
         let needed = Permission::new(Operation::DescribeConfigs, Cluster);
+        let acls = Allow::AllExcept(Topic);
 
-        for (resource_type, is_allowed) in [(2, false), (4, true)] {
+        for (resource_type, is_allowed) in [(TOPIC_CONFIG, false), (BROKER_CONFIG, true)] {
             // One resource with the name `1`, all its keys, and no synonyms.
             let body = [0, 0, 0, 1, resource_type, 0, 1, b'1', 255, 255, 255, 255, 0];
-            assert_eq!(
-                check_request(&Except(Some(Topic)), needed, (32, 1), &body).is_ok(),
-                is_allowed
-            );
+            let checked = check_request(&acls, needed, (api_key::DESCRIBE_CONFIGS, 1), &body);
+            assert_eq!(checked.is_ok(), is_allowed);
         }
     }
 
     #[test]
     fn each_version_of_each_listing_loses_its_hidden_rows() {
-        struct Nothing;
-        impl Acls for Nothing {
-            fn allows(&self, _: Operation, _: Resource, _: &str) -> bool {
-                false
+        for api in table::rows() {
+            if response_rules(api.key).is_empty() {
+                continue;
             }
 
-            fn topic_name(&self, _: Uuid) -> Option<String> {
-                None
-            }
-        }
+            for version in api.versions.clone() {
+                let case = format!("{} {version}", api.name);
+                let message = schema::response_message(api.key).unwrap();
+                let body = sample::sample(message, version, false).body;
+                let filter =
+                    |acls: Allow| filter_response(&acls, &[], (api.key, version), &body).unwrap();
 
-        for row in table::rows()
-            .iter()
-            .filter(|row| !response_rules(row.key).is_empty())
-        {
-            for version in row.versions.clone() {
-                let body =
-                    sample::sample(schema::response_message(row.key).unwrap(), version, false).body;
-                let filter = |acls: &dyn Acls| {
-                    filter_response(acls, &[], (row.key, version), &body).unwrap()
-                };
+                assert!(filter(Allow::All).is_none_or(|kept| kept == body), "{case}");
 
-                assert!(
-                    filter(&Except(None)).is_none_or(|kept| kept == body),
-                    "{} {version}",
-                    row.name
-                );
-
-                let filtered = filter(&Nothing).unwrap();
-                assert!(filtered.len() < body.len(), "{} {version}", row.name);
-                assert_eq!(schema::check_response(row.key, version, &filtered), Ok(0));
+                let filtered = filter(Allow::Nothing).unwrap();
+                assert!(filtered.len() < body.len(), "{case}");
+                assert_eq!(schema::check_response(api.key, version, &filtered), Ok(0));
             }
         }
     }
 
     #[test]
     fn each_version_of_each_group_with_a_hidden_topic_becomes_an_error() {
-        for row in [69, 77, 89].map(|key| table::row(key).unwrap()) {
-            for version in row.versions.clone() {
-                let body =
-                    sample::sample(schema::response_message(row.key).unwrap(), version, false).body;
-                let [visible, hidden] = [None, Some(Topic)].map(|resource| {
-                    let filtered =
-                        filter_response(&Except(resource), &[], (row.key, version), &body);
-                    filtered.unwrap().unwrap()
-                });
+        for key in [
+            api_key::CONSUMER_GROUP_DESCRIBE,
+            api_key::SHARE_GROUP_DESCRIBE,
+            api_key::STREAMS_GROUP_DESCRIBE,
+        ] {
+            let api = table::row(key).unwrap();
 
-                // The error code of the first group follows the throttle time and the number of
-                // groups.
+            for version in api.versions.clone() {
+                let case = format!("{} {version}", api.name);
+                let message = schema::response_message(key).unwrap();
+                let body = sample::sample(message, version, false).body;
+                let filter =
+                    |acls: Allow| filter_response(&acls, &[], (key, version), &body).unwrap();
+
+                let visible = filter(Allow::All).unwrap();
+                assert_eq!(visible.len(), body.len(), "{case}");
                 assert_eq!(
-                    (visible.len(), &visible[5..7]),
-                    (body.len(), &body[5..7]),
-                    "{} {version}",
-                    row.name
+                    first_error_code(&visible),
+                    first_error_code(&body),
+                    "{case}"
                 );
-                assert!(
-                    hidden.len() < body.len() && hidden[5..7] == [0, 29],
-                    "{} {version}",
-                    row.name
-                );
-                assert_eq!(schema::check_response(row.key, version, &hidden), Ok(0));
+
+                let hidden = filter(Allow::AllExcept(Topic)).unwrap();
+                let denial = ErrorCode::TopicAuthorizationFailed.code();
+                assert!(hidden.len() < body.len(), "{case}");
+                assert_eq!(first_error_code(&hidden), denial, "{case}");
+                assert_eq!(schema::check_response(key, version, &hidden), Ok(0));
             }
         }
     }

@@ -1,8 +1,15 @@
 //! One row of the route table: method, path, declaration and handler. The table also generates
 //! `docs/console-api.json`.
 //!
-//! The constructors box the handlers. Only parsing the input and serializing the output are
-//! compiled for each route.
+//! `Route::respond` serves a request in three steps:
+//!
+//! 1. It *admits* the request: it checks the login and the origin, and opens an account.
+//! 2. It reads the body.
+//! 3. It runs the `Handler`. That parses the input, authorizes it, calls the function that was
+//!    passed to the constructor of the route, and serializes the output.
+//!
+//! The constructors box these functions, so that only parsing and serializing are compiled for each
+//! route.
 //!
 //! The *declaration*, an `Access`, lists the ACLs that the route needs. A `Call` is a request that
 //! has passed the permission checks of its route. The *budget* is the console's memory limit. A
@@ -21,7 +28,7 @@ use serde::de::DeserializeOwned;
 
 use super::access::Checks;
 use super::body::Admission;
-use super::call::Timeouts;
+use super::call::WaitPolicy;
 use super::schema::{JsonSchema, Schemas};
 use super::{Access, Call, Items, Request, body, stream};
 use crate::audit::{Attempt, Outcome};
@@ -29,16 +36,17 @@ use crate::budget::Account;
 use crate::error::Error;
 
 /// A running handler.
-type Responding = BoxFuture<'static, Result<Response, Error>>;
+type ResponseFuture = BoxFuture<'static, Result<Response, Error>>;
 
 /// Parses and authorizes the input, and starts the handler of the route.
-type Start = Box<dyn Fn(&Request, Account, &Checks) -> Result<Responding, Error> + Send + Sync>;
+type AuthorizeAndStart =
+    Box<dyn Fn(&Request, Account, &Checks) -> Result<ResponseFuture, Error> + Send + Sync>;
 
 pub(super) enum Handler {
     /// Needs no login, and holds only its connection.
-    Public(Box<dyn Fn(Request) -> Responding + Send + Sync>),
+    Public(Box<dyn Fn(Request) -> ResponseFuture + Send + Sync>),
     /// Needs a user, and runs with an account in the budget.
-    Admitted(Box<dyn Fn(Request, Account) -> Responding + Send + Sync>),
+    Admitted(Box<dyn Fn(Request, Account) -> ResponseFuture + Send + Sync>),
 }
 
 /// A route below `api/v1/`. The input of a GET route is its query string, that of a POST route its
@@ -73,9 +81,9 @@ impl Route {
         O: Serialize + JsonSchema + Send + 'static,
         F: Future<Output = Result<O, Error>> + Send + 'static,
     {
-        let start: Start = Box::new(move |request, account, checks| {
+        let start: AuthorizeAndStart = Box::new(move |request, account, checks| {
             let input: I = request.query()?;
-            let call = Call::authorize(request, account, checks, &input, Timeouts::PAGE)?;
+            let call = Call::authorize(request, account, checks, &input, WaitPolicy::PAGE)?;
 
             Ok(Box::pin(async move {
                 match handler(call.clone(), input).await {
@@ -127,7 +135,7 @@ impl Route {
         F: Future<Output = Result<Items<O>, Error>> + Send + 'static,
     {
         let is_post = method == Method::POST;
-        let start: Start = Box::new(move |request, account, checks| {
+        let start: AuthorizeAndStart = Box::new(move |request, account, checks| {
             let input: I = if is_post {
                 request.json()?
             } else {
@@ -135,7 +143,7 @@ impl Route {
             };
 
             let call =
-                match Call::authorize(request, account.clone(), checks, &input, Timeouts::LONG) {
+                match Call::authorize(request, account.clone(), checks, &input, WaitPolicy::LONG) {
                     Ok(call) => call,
                     Err(error) => {
                         let attempt = request.attempt(&account, Outcome::Refused(&error));
@@ -194,7 +202,7 @@ impl Route {
         summary: &str,
         checks: Checks,
         schemas: Schemas,
-        start: Start,
+        start: AuthorizeAndStart,
     ) -> Self {
         let descriptions = checks.describe();
         let handler = Handler::Admitted(Box::new(move |request, account| {
@@ -237,8 +245,8 @@ impl Route {
         body: Body,
         connection: &Arc<Connection>,
     ) -> Response {
-        // Even a refused request must have its body read. `body::read` does that, and then returns
-        // the refusal as its error.
+        // The body of a refused request is read too, because closing a socket with unread data
+        // could lose the response. `body::read` then returns the refusal as its error.
         let admission = self.admit(&request).unwrap_or_else(Admission::Refused);
         request.body = match body::read(body, &admission).await {
             Ok(body) => body,
@@ -246,20 +254,33 @@ impl Route {
         };
 
         let _running = connection.start_request();
+        match admission {
+            Admission::Public => self.handle(request, None).await.into_response(),
+            Admission::Admitted(account) => {
+                self.respond_admitted(request, account, connection).await
+            }
+            Admission::Refused(error) => error.into_response(),
+        }
+    }
 
-        // A refused request has returned above, so only a public route has no account here.
-        let Admission::Admitted(account) = admission else {
-            return self.handle(request, None).await.into_response();
-        };
-
+    /// Runs the handler of a request that has an account, on the threads for handlers.
+    async fn respond_admitted(
+        self: Arc<Self>,
+        request: Request,
+        account: Account,
+        connection: &Arc<Connection>,
+    ) -> Response {
         // From here on, the budget limits this request instead of the connection limit.
         let _exemption = connection.exempt();
+
         let is_stream = self.content_type == stream::CONTENT_TYPE;
         let threads = request.guarded.handlers.clone();
         let handler_account = account.clone();
         let handler = async move { self.handle(request, Some(handler_account)).await };
         let response = threads.run(account.owner(), handler).await;
 
+        // A stream continues after this function has returned, so the connection keeps the
+        // exemption and the account until it is closed.
         if is_stream && response.is_ok() {
             connection.start_stream(account);
         }
@@ -283,6 +304,7 @@ impl Route {
         }
     }
 
+    /// Calls the handler. `account` is `None` for a public route.
     async fn handle(&self, request: Request, account: Option<Account>) -> Result<Response, Error> {
         match &self.handler {
             Handler::Public(handler) => handler(request).await,

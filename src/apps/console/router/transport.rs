@@ -1,11 +1,19 @@
 //! The path of a user's Kafka requests: in process to this node, and with the credentials of this
 //! node to other brokers (decision 24).
 //!
-//! A request to this node is *local*, and this node authorizes it like that of any Kafka client. A
-//! request to another broker is *relayed*. That broker cannot authorize the user, so
-//! [`UserTransport`] does it instead. It relays only the APIs whose permission the route has
-//! *declared* in its `Access`, checks the resource names in each request, filters each response,
-//! and applies the user's quotas.
+//! A request to this node is *local*, and this node authorizes it like that of any Kafka client.
+//!
+//! A request to another broker is *relayed*. That broker cannot authorize the user, so
+//! [`UserTransport`] does it instead, in these steps:
+//!
+//! 1. The route must have *declared* the permission that the API needs, in its `Access`.
+//! 2. The user must have that permission on each resource that the request names.
+//! 3. Produce and Fetch are charged to the user's quotas. From other responses, the resources that
+//!    the user may not describe are removed.
+//!
+//! Relayed requests that only describe resources use *shared* connections, which serve all users.
+//! Requests that read records or make changes can take long, so they use *dedicated* connections,
+//! which belong to one HTTP request.
 //!
 //! The `Account` of a request charges its buffers to the console's memory limit.
 
@@ -38,8 +46,8 @@ pub const CLIENT_ID: &str = "ottla-console";
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// Size of a Fetch response without partitions, in the version in which it is largest.
 const EMPTY_FETCH_BYTES_MAX: usize = 14;
-/// Minimum timeout of requests to this node. No page can do without their responses, and they may
-/// wait for the controller.
+/// Minimum timeout of local requests. Every page needs their responses, and this node may have to
+/// wait for the controller before it responds.
 const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(15);
 
 /// Number of session timeouts without an accepted heartbeat after which the ACLs of this node count
@@ -83,13 +91,6 @@ impl Brokers {
     }
 }
 
-/// The outcome of a request that another broker has answered.
-struct Exchange {
-    version: i16,
-    request_bytes: usize,
-    response: Bytes,
-}
-
 /// Transport of one HTTP request.
 pub(super) struct UserTransport {
     brokers: Arc<Brokers>,
@@ -100,8 +101,8 @@ pub(super) struct UserTransport {
     dedicated: Mutex<Option<BrokerPeers>>,
 
     account: Account,
-    /// Whether a Fetch waits for its throttle time, as in a stream or a change. The request of a
-    /// page does not wait; the user's next HTTP request does.
+    /// Whether each Fetch waits for its throttle time, as in streams and changes. If false, the
+    /// user's next HTTP request waits instead, so that the current page is not delayed.
     paces_fetches: bool,
     /// Whether this node has throttled a Fetch for longer than a page may wait. All further local
     /// requests then fail at once.
@@ -109,9 +110,30 @@ pub(super) struct UserTransport {
 
     /// The permissions that the route has declared.
     declared: Vec<Permission>,
-    /// Permissions of the requests to other brokers, oldest first. `Call::explain` uses them to
-    /// attribute a denial to the principal of this node.
+    /// The permissions of the relayed requests, oldest first. The user has passed these checks, so
+    /// `Call::explain` attributes a later denial to the principal of this node.
     relayed: Mutex<Vec<Permission>>,
+}
+
+impl Transport for UserTransport {
+    fn call<'a>(
+        &'a self,
+        broker_id: i32,
+        address: &'a Address,
+        request: UntypedRequest<'a>,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<(i16, Bytes), PeerError>> {
+        if request.key() == FETCH && self.account.check().is_err() {
+            // An earlier reservation has failed, for example for a Fetch response. The client would
+            // retry and download that response again.
+            let error = not_sent(address, "the request has reached its memory limit");
+            Box::pin(std::future::ready(Err(error)))
+        } else if broker_id == self.ctx.node.config.node_id {
+            Box::pin(self.call_local(address, request, timeout))
+        } else {
+            Box::pin(self.relay(broker_id, address, request, timeout))
+        }
+    }
 }
 
 impl UserTransport {
@@ -145,6 +167,39 @@ impl UserTransport {
         &self.brokers.throttles
     }
 
+    /// Sends a request to another broker, with the checks and the quotas that this broker would
+    /// apply to the user.
+    async fn relay(
+        &self,
+        broker_id: i32,
+        address: &Address,
+        request: UntypedRequest<'_>,
+        timeout: Duration,
+    ) -> Result<(i16, Bytes), PeerError> {
+        let key = request.key();
+        let permission = self
+            .authorize_relay(key)
+            .map_err(|why| not_sent(address, why))?;
+        let others = self
+            .brokers
+            .others
+            .as_ref()
+            .map_err(|error| not_sent(address, error))?;
+        self.record_relayed(permission);
+
+        let peer = self.select_peer(others, broker_id, address, permission)?;
+        let exchange = self
+            .send_checked(&peer, address, permission, request, timeout)
+            .await?;
+
+        let version = exchange.version;
+        let mut response = self.charge_or_filter(address, key, exchange).await?;
+        if uses_shared_connection(permission) {
+            response = self.reserve_shared_response(address, response)?;
+        }
+        Ok((version, response))
+    }
+
     /// Returns the permission for a request to another broker, or the reason why it must not be
     /// sent.
     fn authorize_relay(&self, key: i16) -> Result<Permission, String> {
@@ -163,6 +218,25 @@ impl UserTransport {
         let mut relayed = self.relayed.lock();
         relayed.retain(|earlier| *earlier != permission);
         relayed.push(permission);
+    }
+
+    /// Returns the shared or the dedicated connection to a broker. Fails for a request that reads
+    /// records or makes a change while the ACLs of this node may be out of date.
+    fn select_peer(
+        &self,
+        others: &OtherBrokers,
+        broker_id: i32,
+        address: &Address,
+        permission: Permission,
+    ) -> Result<Arc<Peer>, PeerError> {
+        if uses_shared_connection(permission) {
+            return Ok(self.shared_peer(others, broker_id, address));
+        }
+        if self.has_stale_acls() {
+            let why = "this broker cannot reach the controller, so its ACLs may be out of date";
+            return Err(not_sent(address, why));
+        }
+        Ok(self.dedicated_peer(others, broker_id, address))
     }
 
     /// Returns the connection for a request that only describes resources.
@@ -221,74 +295,11 @@ impl UserTransport {
         // The heartbeat interval is the lower bound: if it exceeds the session timeout of this
         // node, a healthy broker must not count as cut off between two heartbeats.
         let session = Duration::from_millis(session_ms.max(interval_ms).unsigned_abs().into());
-        let limit = session * STALE_SESSIONS;
+        let age_max = session * STALE_SESSIONS;
 
         // Without an authorizer, there are no ACLs that could be stale. An unknown age counts as
         // stale.
-        self.has_acls() && (self.brokers.heartbeat_age)().is_none_or(|age| age > limit)
-    }
-
-    /// Sends a request to another broker, with the checks and the quotas that this broker would
-    /// apply to the user.
-    async fn relay(
-        &self,
-        broker_id: i32,
-        address: &Address,
-        request: UntypedRequest<'_>,
-        limit: Duration,
-    ) -> Result<(i16, Bytes), PeerError> {
-        let key = request.key();
-        let permission = self
-            .authorize_relay(key)
-            .map_err(|why| not_sent(address, why))?;
-        let others = self
-            .brokers
-            .others
-            .as_ref()
-            .map_err(|error| not_sent(address, error))?;
-        self.record_relayed(permission);
-
-        let is_shared = permission.only_describes();
-        let peer = if is_shared {
-            self.shared_peer(others, broker_id, address)
-        } else if self.has_stale_acls() {
-            // A request that reads records or makes a change needs current ACLs.
-            let why = "this broker cannot reach the controller, so its ACLs may be out of date";
-            return Err(not_sent(address, why));
-        } else {
-            self.dedicated_peer(others, broker_id, address)
-        };
-        let Exchange {
-            version,
-            request_bytes,
-            mut response,
-        } = self
-            .send_checked(&peer, address, permission, request, limit)
-            .await?;
-
-        // Produce and Fetch count towards the user's quotas. Their responses name only the topics
-        // of the checked request, so only other responses need the filter.
-        match key {
-            PRODUCE => {
-                self.throttles()
-                    .record(&self.ctx, Measured::ProducedBytes, request_bytes);
-            }
-            FETCH => self.charge_fetch(response.len()).await,
-            _ => response = self.filter_response(address, (key, version), response)?,
-        }
-
-        // A dedicated connection reserves memory before it reads a response. A shared connection
-        // has no account to charge, so its response is charged here.
-        if is_shared {
-            let reservation = self
-                .account
-                .memory()
-                .reserve(response.len())
-                .map_err(|error| not_sent(address, error))?;
-            response = reservation.attach(response);
-        }
-
-        Ok((version, response))
+        self.has_acls() && (self.brokers.heartbeat_age)().is_none_or(|age| age > age_max)
     }
 
     fn has_acls(&self) -> bool {
@@ -302,34 +313,52 @@ impl UserTransport {
         address: &Address,
         permission: Permission,
         request: UntypedRequest<'_>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Exchange, PeerError> {
-        // The peer selects the version and encodes the request, so the names are checked in a
-        // callback. The callback can only return a wire error, so `refusal` keeps the real reason.
-        let key = request.key();
-        let refusal = OnceLock::new();
-        let request_bytes = AtomicUsize::new(0);
-        let check = |version: i16, body: &[u8]| {
-            if self.has_acls()
-                && let Err(why) = names::check_request(&self.ctx, permission, (key, version), body)
-            {
-                let why: &String = refusal.get_or_init(|| why);
-                return Err(WireError::Unencodable(why.clone()));
-            }
-            request_bytes.store(body.len(), Ordering::Relaxed);
-            Ok(())
+        let check = BodyCheck {
+            transport: self,
+            permission,
+            key: request.key(),
+            refusal: OnceLock::new(),
+            body_bytes: AtomicUsize::new(0),
         };
+        let callback = |version: i16, body: &[u8]| check.run(version, body);
+        let result = peer
+            .call_untyped(request.checked_by(&callback), timeout)
+            .await;
 
-        let result = peer.call_untyped(request.checked_by(&check), limit).await;
-        let (version, response) = result.map_err(|error| match refusal.get() {
+        let (version, response) = result.map_err(|error| match check.refusal.get() {
             Some(why) => not_sent(address, why),
             None => error,
         })?;
         Ok(Exchange {
             version,
-            request_bytes: request_bytes.load(Ordering::Relaxed),
+            request_bytes: check.body_bytes.load(Ordering::Relaxed),
             response,
         })
+    }
+
+    /// Charges Produce and Fetch to the user's quotas, and filters the responses of other APIs.
+    /// Produce and Fetch responses need no filter, because they name only the topics of the
+    /// request, which have been checked.
+    async fn charge_or_filter(
+        &self,
+        address: &Address,
+        key: i16,
+        exchange: Exchange,
+    ) -> Result<Bytes, PeerError> {
+        match key {
+            PRODUCE => {
+                self.throttles()
+                    .record(&self.ctx, Measured::ProducedBytes, exchange.request_bytes);
+                Ok(exchange.response)
+            }
+            FETCH => {
+                self.charge_fetch(exchange.response.len()).await;
+                Ok(exchange.response)
+            }
+            _ => self.filter_response(address, (key, exchange.version), exchange.response),
+        }
     }
 
     /// Charges a Fetch response to the user's quota. If fetches are paced, waits for the throttle
@@ -364,20 +393,40 @@ impl UserTransport {
         }
     }
 
+    /// Charges a response to the account of this request. A dedicated connection does that before
+    /// it reads the response, but a shared connection belongs to no account.
+    fn reserve_shared_response(
+        &self,
+        address: &Address,
+        response: Bytes,
+    ) -> Result<Bytes, PeerError> {
+        let reservation = self
+            .account
+            .memory()
+            .reserve(response.len())
+            .map_err(|error| not_sent(address, error))?;
+        Ok(reservation.attach(response))
+    }
+
     /// Sends a request to this node, which authorizes the user itself.
     async fn call_local(
         &self,
         address: &Address,
         request: UntypedRequest<'_>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<(i16, Bytes), PeerError> {
         if self.is_muted.load(Ordering::Relaxed) {
             return Err(not_sent(address, "the user is throttled"));
         }
 
-        self.forget_relayed_before(request.key());
-        let limit = limit.max(LOCAL_TIMEOUT_MIN);
-        let (version, body) = self.local.call(address, request, limit).await?;
+        // Only this node authorizes an undeclared operation, so a denial concerns the user. With
+        // earlier requests in `relayed`, `Call::explain` would attribute it to the node instead.
+        if self.is_undeclared_operation(request.key()) {
+            self.relayed.lock().clear();
+        }
+
+        let timeout = timeout.max(LOCAL_TIMEOUT_MIN);
+        let (version, body) = self.local.call(address, request, timeout).await?;
 
         if request.key() == PRODUCE {
             // This node has already charged the bytes to the quota, but it throttles only the
@@ -392,14 +441,10 @@ impl UserTransport {
         Ok((version, body))
     }
 
-    /// Mutes the local connection if a Fetch response has a longer throttle time than a page may
-    /// wait. Then fails if the response has no partitions.
+    /// Stops the local requests of a page if this node has throttled a Fetch for longer than a page
+    /// may wait. If the response has partitions, the page can still use it; otherwise this fails.
     fn mute_if_throttled(&self, address: &Address, response: &[u8]) -> Result<(), PeerError> {
-        // The response starts with the throttle time.
-        let throttle_ms = response
-            .first_chunk()
-            .map_or(0, |field| u32::from_be_bytes(*field));
-        let wait = Duration::from_millis(throttle_ms.into());
+        let wait = fetch_throttle_time(response);
         if wait <= WAIT_MAX {
             return Ok(());
         }
@@ -409,49 +454,73 @@ impl UserTransport {
         self.is_muted.store(true, Ordering::Relaxed);
 
         // After a response without partitions, the client would sleep for the whole throttle time.
-        if response.len() <= EMPTY_FETCH_BYTES_MAX {
+        let has_no_partitions = response.len() <= EMPTY_FETCH_BYTES_MAX;
+        if has_no_partitions {
             return Err(not_sent(address, "the user is throttled"));
         }
         Ok(())
     }
 
-    /// Clears `relayed` before a local request whose permission the route has not declared.
-    ///
-    /// Once a request has been relayed, `Call::explain` blames a denial on the principal of this
-    /// node. That would be wrong in this sequence:
-    ///
-    /// 1. The handler relays a request, which succeeds.
-    /// 2. It sends a local request, which only this node authorizes.
-    /// 3. This node denies that request, because the user lacks the permission.
-    fn forget_relayed_before(&self, key: i16) {
-        // A client sends Metadata and FindCoordinator between its relayed requests, so these
-        // lookups must not clear the list.
+    /// Returns whether the route has not declared the permission for this API, so that only this
+    /// node authorizes it. Lookups such as Metadata and FindCoordinator do not count, because a
+    /// client sends them between its relayed requests.
+    fn is_undeclared_operation(&self, key: i16) -> bool {
         let is_lookup = table::row(key).is_some_and(|row| row.class == table::Class::Client);
-        if !is_lookup && check_declared(&self.declared, key).is_err() {
-            self.relayed.lock().clear();
+        if is_lookup {
+            return false;
         }
+        check_declared(&self.declared, key).is_err()
     }
 }
 
-impl Transport for UserTransport {
-    fn call<'a>(
-        &'a self,
-        broker_id: i32,
-        address: &'a Address,
-        request: UntypedRequest<'a>,
-        limit: Duration,
-    ) -> BoxFuture<'a, Result<(i16, Bytes), PeerError>> {
-        if request.key() == FETCH && self.account.check().is_err() {
-            // An earlier reservation has failed, for example for a Fetch response. The client would
-            // retry and download that response again.
-            let error = not_sent(address, "the request has reached its memory limit");
-            Box::pin(std::future::ready(Err(error)))
-        } else if broker_id == self.ctx.node.config.node_id {
-            Box::pin(self.call_local(address, request, limit))
-        } else {
-            Box::pin(self.relay(broker_id, address, request, limit))
+/// The outcome of a request that another broker has answered.
+struct Exchange {
+    version: i16,
+    request_bytes: usize,
+    response: Bytes,
+}
+
+/// The check of the resource names in one relayed request.
+///
+/// The names are read from the encoded body. Only the peer knows the version and encodes the body,
+/// so it runs the check as a callback. That callback is an `Fn` that can return only a wire error,
+/// so it leaves its results in the last two fields.
+struct BodyCheck<'a> {
+    transport: &'a UserTransport,
+    permission: Permission,
+    key: i16,
+    /// The reason why the request must not be sent, if the check has failed.
+    refusal: OnceLock<String>,
+    /// The size of the body, if the check has passed.
+    body_bytes: AtomicUsize,
+}
+
+impl BodyCheck<'_> {
+    fn run(&self, version: i16, body: &[u8]) -> Result<(), WireError> {
+        if self.transport.has_acls() {
+            let ctx = &self.transport.ctx;
+            let checked = names::check_request(ctx, self.permission, (self.key, version), body);
+            if let Err(why) = checked {
+                let why = self.refusal.get_or_init(|| why);
+                return Err(WireError::Unencodable(why.clone()));
+            }
         }
+
+        self.body_bytes.store(body.len(), Ordering::Relaxed);
+        Ok(())
     }
+}
+
+fn uses_shared_connection(permission: Permission) -> bool {
+    permission.only_describes()
+}
+
+/// Reads `ThrottleTimeMs`, the first field of a Fetch response.
+fn fetch_throttle_time(response: &[u8]) -> Duration {
+    let throttle_ms = response
+        .first_chunk()
+        .map_or(0, |field| u32::from_be_bytes(*field));
+    Duration::from_millis(throttle_ms.into())
 }
 
 fn not_sent(address: &Address, why: impl std::fmt::Display) -> PeerError {
@@ -461,39 +530,42 @@ fn not_sent(address: &Address, why: impl std::fmt::Display) -> PeerError {
     }
 }
 
-/// Returns the permission that another broker requires for this API, if the route has declared it.
+/// Returns the permission for an API. Fails unless the route has declared that permission.
 fn check_declared(declared: &[Permission], key: i16) -> Result<Permission, String> {
-    let needs = match key {
-        // The health check sends ApiVersions to find brokers that do not respond. Brokers require
-        // no permission for it.
-        activity::KEY | repair::DESCRIBE_KEY | API_VERSIONS => {
-            Some((Operation::Describe, Resource::Cluster))
-        }
-        // Brokers accept Alter instead of ClusterAction, so that administrators can abort hanging
-        // transactions.
-        WRITE_TXN_MARKERS => Some((Operation::Alter, Resource::Cluster)),
-        _ => table::row(key).and_then(|row| row.needs),
-    };
-    let Some((operation, resource)) = needs else {
+    let Some(permission) = permission_to_declare(key) else {
         return Err(format!(
             "API {key} has no permission that a route could declare"
         ));
     };
+    if !declared.contains(&permission) {
+        return Err(format!(
+            "the route does not declare the permission {permission}"
+        ));
+    }
+    Ok(permission)
+}
 
+/// Returns the permission that a route must declare to relay an API.
+fn permission_to_declare(key: i16) -> Option<Permission> {
+    let (operation, resource) = match key {
+        // DescribeActivity and DescribeRepairs, which only Ottla has.
+        activity::KEY | repair::DESCRIBE_KEY => (Operation::Describe, Resource::Cluster),
+        // Brokers require no permission for ApiVersions, but each relayed request needs one. The
+        // health check sends it to find brokers that do not respond, which describes the cluster.
+        API_VERSIONS => (Operation::Describe, Resource::Cluster),
+        // Brokers accept Alter instead of ClusterAction, so that administrators can abort hanging
+        // transactions.
+        WRITE_TXN_MARKERS => (Operation::Alter, Resource::Cluster),
+        _ => table::row(key)?.needs?,
+    };
+
+    // This node serves the configs of topics and groups itself. A config request is relayed only
+    // for the configs of another broker, which need the permission on the cluster.
     let resource = match operation {
-        // This node serves all configs except those of other brokers, which belong to the cluster.
         Operation::DescribeConfigs | Operation::AlterConfigs => Resource::Cluster,
         _ => resource,
     };
-
-    let permission = Permission::new(operation, resource);
-    if declared.contains(&permission) {
-        Ok(permission)
-    } else {
-        Err(format!(
-            "the route does not declare the permission {permission}"
-        ))
-    }
+    Some(Permission::new(operation, resource))
 }
 
 #[cfg(test)]

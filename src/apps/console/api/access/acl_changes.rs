@@ -102,6 +102,7 @@ fn normalize(resource: &ResourcePattern) -> Result<ResourcePattern, Error> {
         });
     }
 
+    // Types such as `any` occur only in filters, and have no operations.
     let has_concrete_type = !resource_type.operations().is_empty();
     let has_concrete_pattern = matches!(
         resource.pattern_type,
@@ -270,9 +271,12 @@ fn deletion_command(rule: &Rule) -> Option<String> {
 /// Returns the command line for a rule, or `None` if `ottla acl` cannot name the resource or the
 /// principal, such as a group whose id ends with `*`.
 fn acl_command(verb: &str, rule: &Rule, options: &[String]) -> Option<String> {
+    // The command parses its arguments. It is equivalent only if that yields the same resource and
+    // principal again.
     let resource = resource_text(&rule.resource);
-    let parsed = parse_resource(&resource).ok()?;
-    if parsed != rule.resource || principal(&rule.principal) != rule.principal {
+    let parsed_resource = parse_resource(&resource).ok()?;
+    let parsed_principal = principal(&rule.principal);
+    if parsed_resource != rule.resource || parsed_principal != rule.principal {
         return None;
     }
 
@@ -280,8 +284,8 @@ fn acl_command(verb: &str, rule: &Rule, options: &[String]) -> Option<String> {
         .operations
         .iter()
         .map(|operation| label(operation.name()));
-    let operations = join(labels, ",");
-    let arguments = [&[operations, resource], options].concat();
+    let mut arguments = vec![join(labels, ","), resource];
+    arguments.extend_from_slice(options);
     Some(command(verb, user_argument(&rule.principal), &arguments))
 }
 
@@ -437,15 +441,19 @@ impl Effect {
     }
 }
 
-/// Lists the operations for which a policy has an ACL with the other fields of the rule. Returns
-/// `None` if there are none.
+/// Lists the operations of the ACLs in `policy` that have the principal, permission, resource and
+/// host of `rule`. Returns `None` if there are none.
 fn existing_operations(policy: &Policy, rule: &Rule) -> Option<String> {
-    let mut operations = BTreeSet::from([Operation::All]);
-    operations.extend(rule.resource.resource_type.operations());
-    operations.extend(&rule.operations);
-    operations.retain(|operation| policy.contains(&rule.acl(*operation)));
+    // The policy is asked for each operation that such an ACL may have. The operations of the rule
+    // are included, because a stored ACL can have one that does not apply to its resource type.
+    let mut candidates = BTreeSet::from([Operation::All]);
+    candidates.extend(rule.resource.resource_type.operations());
+    candidates.extend(&rule.operations);
 
-    let labels = operations.iter().map(|operation| label(operation.name()));
+    let labels = candidates
+        .into_iter()
+        .filter(|operation| policy.contains(&rule.acl(*operation)))
+        .map(|operation| label(operation.name()));
     let text = join(labels, ", ");
     (!text.is_empty()).then_some(text)
 }

@@ -1,9 +1,8 @@
 //! Users, ACLs, quotas and delegation tokens.
 //!
-//! Previews read users and ACLs from the metadata image, also for a user who may alter the cluster
-//! but not describe it. Such a user can grant any permission, so this reveals nothing.
-//!
-//! A *preview* describes the effect of a change before the user applies it.
+//! A *preview* describes the effect of a change before the user applies it. Previews read users and
+//! ACLs from the metadata image, and require only Alter on the cluster, not Describe. That is safe,
+//! because a user with Alter can change the ACLs to obtain Describe anyway.
 
 mod acl_changes;
 mod acls;
@@ -72,25 +71,37 @@ async fn summary(call: Call, _: NoInput) -> Result<Summary, Error> {
         _ => None,
     };
 
-    // The authorizer and the client have separate enums, which share the codes of the Kafka
-    // protocol.
-    let candidates = [
+    Ok(Summary {
+        has_authorizer,
+        allows_without_acls,
+        operations: allowed_cluster_operations(&call),
+        resource_types: operations_by_resource_type(),
+    })
+}
+
+/// Returns the operations on the cluster that the user may perform.
+fn allowed_cluster_operations(call: &Call) -> Vec<kafka::Operation> {
+    let operations = [
         Operation::Describe,
         Operation::Alter,
         Operation::DescribeConfigs,
         Operation::AlterConfigs,
     ];
-    let operations = candidates
+
+    // The authorizer and the client have separate enums for operations and for resource types. Both
+    // use the codes of the Kafka protocol, so a value is converted through its code.
+    operations
         .into_iter()
         .filter(|operation| call.allows_on_cluster(*operation))
         .map(|operation| kafka::Operation::from_code(operation as i8))
-        .collect();
-    let types = Resource::EVERY.map(|resource| ResourceType::from_code(resource as i8));
+        .collect()
+}
 
-    Ok(Summary {
-        has_authorizer,
-        allows_without_acls,
-        operations,
-        resource_types: types.map(|kind| (kind, kind.operations())).into(),
-    })
+fn operations_by_resource_type() -> BTreeMap<ResourceType, &'static [kafka::Operation]> {
+    let mut operations = BTreeMap::new();
+    for resource in Resource::EVERY {
+        let resource_type = ResourceType::from_code(resource as i8);
+        operations.insert(resource_type, resource_type.operations());
+    }
+    operations
 }

@@ -130,30 +130,24 @@ impl Change for Automate {
         let new = self.parse_kinds()?;
         let old = enabled_kinds(call);
 
+        let enabled = &new - &old;
+        let disabled = &old - &new;
+
         // Only enabling needs a broker that runs the balancer.
-        if !new.is_subset(&old) {
-            let check = |client| async move { require_driver(&Observation::read(&client).await?) };
-            with_all_topics(call, OBSERVE, check).await?;
+        if !enabled.is_empty() {
+            with_all_topics(call, OBSERVE, check_driver).await?;
         }
 
-        let state = |kinds: &Self::Plan, kind| {
-            let state = if kinds.contains(kind) { "on" } else { "off" };
-            Some(state.to_owned())
-        };
-        let differences = old.symmetric_difference(&new).map(|kind| Difference {
-            name: kind.name().to_owned(),
-            old: state(&old, kind),
-            new: state(&new, kind),
-        });
+        let differences = old
+            .symmetric_difference(&new)
+            .map(|kind| switch_difference(kind, enabled.contains(kind)));
 
         let mut commands = Vec::new();
         let mut consequences = Vec::new();
-        let disabled = &old - &new;
         if !disabled.is_empty() {
             commands.push(format!("ottla balance disable {}", names(&disabled, ",")));
             consequences.push("Running moves and open requests continue.".to_owned());
         }
-        let enabled = &new - &old;
         if !enabled.is_empty() {
             commands.push(format!("ottla balance enable {}", names(&enabled, ",")));
             consequences.push("The balancer then starts moves without a confirmation.".to_owned());
@@ -176,6 +170,26 @@ impl Change for Automate {
 
     async fn apply(&self, call: &Call, kinds: Self::Plan) -> Result<(), Error> {
         Ok(balancer::set_automation(&call.client().await?, &kinds).await?)
+    }
+}
+
+/// Fails if no broker runs the balancer.
+async fn check_driver(client: Client) -> Result<(), Error> {
+    let observation = Observation::read(&client).await?;
+    require_driver(&observation)
+}
+
+/// Describes that a kind of automation is switched on or off.
+fn switch_difference(kind: &Automation, is_switched_on: bool) -> Difference {
+    let (old, new) = if is_switched_on {
+        ("off", "on")
+    } else {
+        ("on", "off")
+    };
+    Difference {
+        name: kind.name().to_owned(),
+        old: Some(old.to_owned()),
+        new: Some(new.to_owned()),
     }
 }
 
@@ -238,23 +252,26 @@ impl Change for Stop {
     }
 }
 
-/// Executes the rounds of a stop. Unlike all other work, it must not depend on the built-in driver,
-/// which may be failing.
+/// Executes rounds until the balancer has stopped, or [`STOP_WAIT_MAX`] has passed.
+///
+/// The console runs its own driver for this, because a stop must also work while the driver on the
+/// broker is failing.
 async fn stop(client: Client) -> Result<(), Error> {
     let mut driver = Driver::new(Role::Stop);
     let deadline = Instant::now() + STOP_WAIT_MAX;
 
     loop {
-        let why = match driver.step(&client).await {
+        let obstacle = match driver.step(&client).await {
             Ok(progress) if progress.is_stopped() => return Ok(()),
             Ok(progress) => progress.obstacles().first().map(ToString::to_string),
             Err(error) if error.is_denied() => return Err(error.into()),
-            // The action may have lost a race with the built-in driver.
+            // Other errors are retried. The driver on the broker runs at the same time, and may
+            // have made a conflicting change.
             Err(error) => Some(error.to_string()),
         };
 
         if Instant::now() >= deadline {
-            let why = sentence(why.as_deref().unwrap_or("moves or throttles remain"));
+            let why = sentence(obstacle.as_deref().unwrap_or("moves or throttles remain"));
             let message = format!("The balancer has not stopped completely. {why} Stop it again.");
             return Err(Error::new(Code::Unavailable, message));
         }

@@ -1,12 +1,15 @@
-//! The balancer (decision 30) and the maintenance of brokers (decision 32).
+//! Routes for the balancer and for the maintenance of brokers. Their designs are in
+//! `docs/decisions`, numbers 30 and 32.
 //!
-//! A plan for some of the topics would differ from the one that the driver executes, and any
-//! message of the balancer can name a topic. These routes therefore do not filter. Like the
-//! commands, they refuse users that may not describe all topics.
+//! The *balancer* moves replicas and leaders between brokers. It plans the moves from an
+//! *observation*, which is the state of the whole cluster. The *driver* is the loop on one broker
+//! that executes the plans. A *directive* is a cluster-wide config that instructs the driver, for
+//! example to pause or to drain a broker.
 //!
-//! An *observation* is the state of the whole cluster from which the balancer plans. The *driver*
-//! is the loop on one broker that executes the plans. A *directive* is a cluster-wide config that
-//! instructs it, for example to pause or to drain a broker.
+//! Other routes leave out the topics that the user may not describe. That is impossible here: a
+//! plan for only some topics would differ from the one that the driver executes, and any message of
+//! the balancer can name a topic. The routes that observe the cluster therefore require permissions
+//! on all topics.
 
 mod controls;
 mod maintenance;
@@ -63,7 +66,8 @@ fn may_control<I: 'static>() -> Access<I> {
 /// Runs work that covers the whole cluster. Fails with [`Code::Forbidden`] unless the user has
 /// these permissions on all topics.
 ///
-/// The work keeps its permit if the browser disconnects, because the planner cannot be cancelled.
+/// Such work needs much memory in a large cluster, so a semaphore limits how much of it runs at
+/// the same time.
 async fn with_all_topics<T, F>(
     call: &Call,
     operations: &'static [Operation],
@@ -73,9 +77,10 @@ where
     T: Send + 'static,
     F: Future<Output = Result<T, Error>> + Send,
 {
-    let check = || call.blocking(move |call| require_all_topics(call, operations));
-    check().await??;
+    check_all_topics(call, operations).await?;
 
+    // The planner cannot be cancelled. The work therefore runs in a task of its own, which holds
+    // the permit to the end even if the browser disconnects and this future is dropped.
     let permit = call.state.plans.acquire(call.account.owner()).await;
     let client = call.client().await?;
     let task = tokio::spawn(async move {
@@ -86,8 +91,14 @@ where
 
     // A topic may have been created while the work ran, and the result or its error can name that
     // topic. The check therefore runs again before either is returned.
-    check().await??;
+    check_all_topics(call, operations).await?;
     result
+}
+
+/// Runs [`require_all_topics`] on a blocking thread, because a cluster can have many topics.
+async fn check_all_topics(call: &Call, operations: &'static [Operation]) -> Result<(), Error> {
+    call.blocking(move |call| require_all_topics(call, operations))
+        .await?
 }
 
 fn require_all_topics(call: &Call, operations: &[Operation]) -> Result<(), Error> {

@@ -1,5 +1,5 @@
 //! The applications that use the cluster, and the requests that it refuses. The brokers count both
-//! (decision 23).
+//! (see `docs/decisions`, number 23).
 //!
 //! An *application* is all connections with the same principal and client id, apart from a trailing
 //! number or UUID that distinguishes its *instances*. *Client data* is what an Ottla broker records
@@ -58,211 +58,6 @@ fn access<I: 'static>() -> Access<I> {
     Access::requires(Describe, Resource::Cluster, |_| CLUSTER)
         .and(Access::filtered_by(Describe, Resource::Topic))
         .and(Access::filtered_by(Describe, Resource::Group))
-}
-
-/// Returns whether `id` is the client id of the application or of one of its instances.
-fn has_client_id(application: &Application, id: &str) -> bool {
-    application.client_id.as_deref() == Some(id)
-        || application
-            .instances
-            .iter()
-            .any(|instance| instance.client_id == id)
-}
-
-/// The fields that identify an application in a table.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-struct Identity {
-    principal: Option<String>,
-    client_id: Option<String>,
-    /// Names and versions of the client libraries.
-    software: BTreeSet<String>,
-    instances: usize,
-}
-
-impl Identity {
-    fn of(application: &Application) -> Self {
-        let software = application
-            .instances
-            .iter()
-            .filter_map(|instance| instance.software.as_ref())
-            .map(|(name, version)| format!("{name} {version}"))
-            .collect();
-
-        Self {
-            principal: application.principal.clone(),
-            client_id: application.client_id.clone(),
-            software,
-            instances: application.instances.len(),
-        }
-    }
-}
-
-#[derive(Serialize)]
-#[cfg_attr(
-    test,
-    derive(schemars::JsonSchema),
-    schemars(rename = "ApplicationRow")
-)]
-struct Row {
-    #[serde(flatten)]
-    identity: Identity,
-    open_connections: u64,
-    writes: Traffic,
-    reads: Traffic,
-    /// Failed batches and fetches.
-    errors: u64,
-    last_error_ms: Option<i64>,
-    /// Batches and fetches that the client had to repeat, usually after a leader change.
-    retries: u64,
-    /// Whether an ACL has refused the application in the last 10 minutes, and still would.
-    is_refused: bool,
-    throttle_ms: u64,
-    hints: Vec<Hint>,
-    last_seen_ms: i64,
-}
-
-/// The writes or the reads of an application.
-#[derive(Serialize)]
-#[cfg_attr(test, derive(schemars::JsonSchema))]
-struct Traffic {
-    bytes_per_second: f64,
-    topic_count: usize,
-    /// The first topics; those that match the filter come first.
-    topics: Vec<String>,
-}
-
-impl Traffic {
-    /// Sums pairs of a topic and its bytes per second.
-    fn new<'a>(
-        rows: impl Iterator<Item = (&'a Option<String>, f64)> + Clone,
-        paging: &Paging<Column>,
-    ) -> Self {
-        let mut topics: Vec<&String> = rows
-            .clone()
-            .filter_map(|(topic, _)| topic.as_ref())
-            .collect();
-        topics.sort_by_cached_key(|topic| !paging.matches(topic));
-
-        Self {
-            bytes_per_second: rows.fold(0.0, |sum, (_, rate)| sum + rate),
-            topic_count: topics.len(),
-            topics: topics.into_iter().take(NAMED_TOPICS_MAX).cloned().collect(),
-        }
-    }
-}
-
-/// The totals of the failed writes and reads of an application.
-#[derive(Default)]
-struct Failures {
-    errors: u64,
-    retries: u64,
-    last_error_ms: Option<i64>,
-}
-
-impl Failures {
-    /// Adds the failures on one topic. The maps have a count for each error name.
-    fn add(
-        &mut self,
-        errors: &BTreeMap<String, u64>,
-        retries: &BTreeMap<String, u64>,
-        last_error_ms: Option<i64>,
-    ) {
-        for count in errors.values() {
-            self.errors = self.errors.saturating_add(*count);
-        }
-        for count in retries.values() {
-            self.retries = self.retries.saturating_add(*count);
-        }
-        self.last_error_ms = self.last_error_ms.max(last_error_ms);
-    }
-}
-
-impl Row {
-    fn new(entry: ApplicationWithHints, is_refused: bool, paging: &Paging<Column>) -> Self {
-        let ApplicationWithHints { application, hints } = entry;
-
-        let mut failures = Failures::default();
-        for row in &application.writes {
-            failures.add(&row.errors, &row.retries, row.last_error_ms);
-        }
-        for row in &application.reads {
-            failures.add(&row.errors, &row.retries, row.last_error_ms);
-        }
-
-        let writes = application
-            .writes
-            .iter()
-            .map(|row| (&row.topic, row.bytes_per_second));
-        let reads = application
-            .reads
-            .iter()
-            .map(|row| (&row.topic, row.bytes_per_second));
-
-        Self {
-            identity: Identity::of(&application),
-            open_connections: application.open_connections,
-            writes: Traffic::new(writes, paging),
-            reads: Traffic::new(reads, paging),
-            errors: failures.errors,
-            last_error_ms: failures.last_error_ms,
-            retries: failures.retries,
-            is_refused,
-            throttle_ms: application.throttle_ms,
-            hints,
-            last_seen_ms: application.last_seen_ms,
-        }
-    }
-
-    /// Returns whether one of the names in this row contains the filter.
-    fn matches(&self, paging: &Paging<Column>) -> bool {
-        let identity = &self.identity;
-        let mut names = identity
-            .client_id
-            .iter()
-            .chain(&identity.principal)
-            .chain(&identity.software)
-            .chain(&self.writes.topics)
-            .chain(&self.reads.topics);
-
-        // A row without any name is listed only if there is no filter.
-        let is_unfiltered = paging.matches("");
-        is_unfiltered || names.any(|name| paging.matches(name))
-    }
-
-    fn sort_key(&self, column: Column, since_ms: i64) -> Option<SortKey> {
-        Some(match column {
-            Column::Name => SortKey::Text(self.identity.client_id.as_ref()?.to_lowercase()),
-            Column::Writes => SortKey::Long(self.writes.bytes_per_second.ceil() as i64),
-            Column::Reads => SortKey::Long(self.reads.bytes_per_second.ceil() as i64),
-            Column::Problems => SortKey::Count(self.urgency(since_ms) as usize),
-            Column::LastSeen => SortKey::Long(self.last_seen_ms),
-        })
-    }
-
-    /// Returns the most urgent problem. An error counts as recent from `since_ms` on.
-    fn urgency(&self, since_ms: i64) -> Urgency {
-        if self.is_refused {
-            Urgency::Refused
-        } else if self.last_error_ms >= Some(since_ms) {
-            Urgency::RecentError
-        } else if self.throttle_ms > 0 || !self.hints.is_empty() {
-            Urgency::Warning
-        } else if self.errors > 0 {
-            Urgency::OldError
-        } else {
-            Urgency::NoProblem
-        }
-    }
-}
-
-/// The problems of an application, from the least to the most urgent.
-enum Urgency {
-    NoProblem,
-    OldError,
-    Warning,
-    RecentError,
-    Refused,
 }
 
 #[derive(Deserialize)]
@@ -424,13 +219,14 @@ pub async fn client_names(call: &Call, client: &Client) -> (Vec<(String, String)
         );
         return (Vec::new(), vec![omission]);
     };
-    // A user without Describe on the cluster gets an error here. The search then works without
-    // clients, and it ignores the other errors in the same way.
+    // After an error, the search works without clients. The usual cause is that the user lacks
+    // Describe on the cluster, which is not worth an omission.
     let Ok((activity, mut omissions)) = result else {
         return (Vec::new(), Vec::new());
     };
 
-    // Each search would repeat that an Apache Kafka broker has no client data.
+    // Do not report brokers of Apache Kafka, which never have client data. That omission would
+    // appear in every search.
     omissions.retain(|omission| omission.code != Code::Unsupported);
 
     let names = activity
@@ -440,4 +236,214 @@ pub async fn client_names(call: &Call, client: &Client) -> (Vec<(String, String)
         .filter_map(|application| Some((application.principal?, application.client_id?)))
         .collect();
     (names, omissions)
+}
+
+/// Returns whether `id` is the client id of the application or of one of its instances.
+fn has_client_id(application: &Application, id: &str) -> bool {
+    application.client_id.as_deref() == Some(id)
+        || application
+            .instances
+            .iter()
+            .any(|instance| instance.client_id == id)
+}
+
+/// The fields that identify an application in a table.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+struct Identity {
+    principal: Option<String>,
+    client_id: Option<String>,
+    /// Names and versions of the client libraries.
+    software: BTreeSet<String>,
+    instances: usize,
+}
+
+impl Identity {
+    fn of(application: &Application) -> Self {
+        let software = application
+            .instances
+            .iter()
+            .filter_map(|instance| instance.software.as_ref())
+            .map(|(name, version)| format!("{name} {version}"))
+            .collect();
+
+        Self {
+            principal: application.principal.clone(),
+            client_id: application.client_id.clone(),
+            software,
+            instances: application.instances.len(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[cfg_attr(
+    test,
+    derive(schemars::JsonSchema),
+    schemars(rename = "ApplicationRow")
+)]
+struct Row {
+    #[serde(flatten)]
+    identity: Identity,
+    open_connections: u64,
+    writes: Traffic,
+    reads: Traffic,
+    /// Failed batches and fetches.
+    errors: u64,
+    last_error_ms: Option<i64>,
+    /// Batches and fetches that the client had to repeat, usually after a leader change.
+    retries: u64,
+    /// Whether an ACL has refused the application in the last 10 minutes, and still would.
+    is_refused: bool,
+    throttle_ms: u64,
+    hints: Vec<Hint>,
+    last_seen_ms: i64,
+}
+
+/// The writes or the reads of an application.
+#[derive(Serialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+struct Traffic {
+    bytes_per_second: f64,
+    topic_count: usize,
+    /// The first topics; those that match the filter come first.
+    topics: Vec<String>,
+}
+
+impl Traffic {
+    /// Sums the rates, each of which is a topic with its bytes per second.
+    fn new<'a>(
+        rates: impl Iterator<Item = (&'a Option<String>, f64)>,
+        paging: &Paging<Column>,
+    ) -> Self {
+        let mut bytes_per_second = 0.0;
+        let mut topics: Vec<&String> = Vec::new();
+        for (topic, rate) in rates {
+            bytes_per_second += rate;
+            topics.extend(topic.as_ref());
+        }
+
+        // `Row::matches` sees only the topics that are kept. Those that match the filter must
+        // therefore come first, which they do because `false` sorts before `true`.
+        topics.sort_by_cached_key(|topic| !paging.matches(topic));
+
+        Self {
+            bytes_per_second,
+            topic_count: topics.len(),
+            topics: topics.into_iter().take(NAMED_TOPICS_MAX).cloned().collect(),
+        }
+    }
+}
+
+/// The totals of the failed writes and reads of an application.
+#[derive(Default)]
+struct Failures {
+    errors: u64,
+    retries: u64,
+    last_error_ms: Option<i64>,
+}
+
+impl Failures {
+    /// Adds the failures on one topic. The maps have a count for each error name.
+    fn add(
+        &mut self,
+        errors: &BTreeMap<String, u64>,
+        retries: &BTreeMap<String, u64>,
+        last_error_ms: Option<i64>,
+    ) {
+        for count in errors.values() {
+            self.errors = self.errors.saturating_add(*count);
+        }
+        for count in retries.values() {
+            self.retries = self.retries.saturating_add(*count);
+        }
+        self.last_error_ms = self.last_error_ms.max(last_error_ms);
+    }
+}
+
+impl Row {
+    fn new(entry: ApplicationWithHints, is_refused: bool, paging: &Paging<Column>) -> Self {
+        let ApplicationWithHints { application, hints } = entry;
+
+        let mut failures = Failures::default();
+        for row in &application.writes {
+            failures.add(&row.errors, &row.retries, row.last_error_ms);
+        }
+        for row in &application.reads {
+            failures.add(&row.errors, &row.retries, row.last_error_ms);
+        }
+
+        let writes = application
+            .writes
+            .iter()
+            .map(|row| (&row.topic, row.bytes_per_second));
+        let reads = application
+            .reads
+            .iter()
+            .map(|row| (&row.topic, row.bytes_per_second));
+
+        Self {
+            identity: Identity::of(&application),
+            open_connections: application.open_connections,
+            writes: Traffic::new(writes, paging),
+            reads: Traffic::new(reads, paging),
+            errors: failures.errors,
+            last_error_ms: failures.last_error_ms,
+            retries: failures.retries,
+            is_refused,
+            throttle_ms: application.throttle_ms,
+            hints,
+            last_seen_ms: application.last_seen_ms,
+        }
+    }
+
+    /// Returns whether one of the names in this row contains the filter.
+    fn matches(&self, paging: &Paging<Column>) -> bool {
+        let identity = &self.identity;
+        let mut names = identity
+            .client_id
+            .iter()
+            .chain(&identity.principal)
+            .chain(&identity.software)
+            .chain(&self.writes.topics)
+            .chain(&self.reads.topics);
+
+        // A row without any name is listed only if there is no filter.
+        let is_unfiltered = paging.matches("");
+        is_unfiltered || names.any(|name| paging.matches(name))
+    }
+
+    fn sort_key(&self, column: Column, since_ms: i64) -> Option<SortKey> {
+        Some(match column {
+            Column::Name => SortKey::Text(self.identity.client_id.as_ref()?.to_lowercase()),
+            Column::Writes => SortKey::Long(self.writes.bytes_per_second.ceil() as i64),
+            Column::Reads => SortKey::Long(self.reads.bytes_per_second.ceil() as i64),
+            Column::Problems => SortKey::Count(self.urgency(since_ms) as usize),
+            Column::LastSeen => SortKey::Long(self.last_seen_ms),
+        })
+    }
+
+    /// Returns the most urgent problem. An error counts as recent from `since_ms` on.
+    fn urgency(&self, since_ms: i64) -> Urgency {
+        if self.is_refused {
+            Urgency::Refused
+        } else if self.last_error_ms >= Some(since_ms) {
+            Urgency::RecentError
+        } else if self.throttle_ms > 0 || !self.hints.is_empty() {
+            Urgency::Warning
+        } else if self.errors > 0 {
+            Urgency::OldError
+        } else {
+            Urgency::NoProblem
+        }
+    }
+}
+
+/// The problems of an application, from the least to the most urgent.
+enum Urgency {
+    NoProblem,
+    OldError,
+    Warning,
+    RecentError,
+    Refused,
 }

@@ -1,5 +1,6 @@
-//! The producers of a topic. For a leader without client data, only the ids of idempotent producers
-//! are known.
+//! The producers of a topic, from two sources. The client data of the leaders names the
+//! applications that write to the topic. A partition whose leader has no client data is
+//! *unobserved*. For those, DescribeProducers returns at least the ids of idempotent producers.
 //!
 //! *Client data* is what an Ottla broker records about the requests of its clients. Apache Kafka
 //! brokers have none. An *application* is all connections with the same principal and client id,
@@ -67,7 +68,7 @@ struct Producer {
     #[serde(flatten)]
     identity: Identity,
     writes: Writes,
-    /// These three cover all topics of the application, except for the hints that name one.
+    /// This and the latency cover all topics of the application, as do hints that name no topic.
     throttle_ms: u64,
     produce_latency_ms: Option<f64>,
     hints: Vec<Hint>,
@@ -135,9 +136,9 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
         .activity_or_omission(&client, &activity_query, "client data")
         .await;
 
-    let unobserved = Unobserved::of(&topic, &activity);
-    let producer_ids = read_producer_ids(&call, &client, &topic.name, &unobserved.reachable).await;
-    if let Some(error) = producer_ids.why_incomplete {
+    let unobserved = UnobservedPartitions::of(&topic, &activity);
+    let id_listing = read_producer_ids(&call, &client, &topic.name, &unobserved.reachable).await;
+    if let Some(error) = id_listing.why_incomplete {
         omissions.push(call.omission("producer ids", None, None, error));
     }
 
@@ -163,16 +164,16 @@ async fn list(call: Call, named: Named) -> Result<Producers, Error> {
     Ok(Producers {
         producers,
         refusals,
-        unobserved_partitions: unobserved.partitions,
-        producer_ids: producer_ids.rows,
+        unobserved_partitions: unobserved.count,
+        producer_ids: id_listing.rows,
         omissions,
     })
 }
 
 /// The partitions of a topic whose leader has no client data.
 #[derive(Default)]
-struct Unobserved {
-    partitions: usize,
+struct UnobservedPartitions {
+    count: usize,
     /// The partitions that can be queried with DescribeProducers.
     reachable: Vec<PartitionLeader>,
 }
@@ -182,7 +183,7 @@ struct PartitionLeader {
     leader: i32,
 }
 
-impl Unobserved {
+impl UnobservedPartitions {
     fn of(topic: &Topic, activity: &ClusterActivity) -> Self {
         let has_data = |id: i32| activity.brokers.iter().any(|broker| broker.broker == id);
         let has_failed = |id: i32| {
@@ -197,7 +198,7 @@ impl Unobserved {
             if has_data(partition.leader) {
                 continue;
             }
-            unobserved.partitions += 1;
+            unobserved.count += 1;
 
             // A second request to a broker that has failed would only delay the page.
             if partition.has_leader() && !has_failed(partition.leader) {
@@ -212,7 +213,7 @@ impl Unobserved {
 }
 
 /// The idempotent producers of some partitions.
-struct ProducerIds {
+struct IdListing {
     /// The latest first.
     rows: Vec<ProducerId>,
     why_incomplete: Option<Error>,
@@ -224,10 +225,10 @@ async fn read_producer_ids(
     client: &Client,
     topic: &str,
     partitions: &[PartitionLeader],
-) -> ProducerIds {
+) -> IdListing {
     if !partitions.is_empty() && !call.allows(Read, Resource::Topic, topic) {
         let why = "Producer ids need the permission Read on the topic.";
-        return ProducerIds {
+        return IdListing {
             rows: Vec::new(),
             why_incomplete: Some(Error::new(Code::Forbidden, why)),
         };
@@ -254,7 +255,7 @@ async fn read_producer_ids(
     rows.truncate(ROWS_MAX);
 
     let truncation = is_truncated.then(truncation_error);
-    ProducerIds {
+    IdListing {
         rows,
         why_incomplete: last_failure.or(truncation),
     }

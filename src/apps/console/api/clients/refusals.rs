@@ -158,8 +158,8 @@ fn page_of_refusals(
 ) -> Page<RefusalRow> {
     refusals.retain(|merged| matches_filter(&merged.refusal, paging));
 
-    // Refusals of the same age in minutes keep this order, so that repeated ones do not swap places
-    // with each reload.
+    // The sort in `page` is stable, so this order decides between refusals with equal sort keys.
+    // The time of the first occurrence does not change between reloads.
     refusals.sort_by_key(|merged| Reverse(merged.refusal.first_ms));
     let now_ms = call.ctx.now_ms();
     let page = paging.page(refusals, |merged| {
@@ -189,8 +189,10 @@ fn matches_filter(Refusal { client, cause, .. }: &Refusal, paging: &Paging<Colum
 fn sort_key(refusal: &Refusal, column: Column, now_ms: i64) -> Option<SortKey> {
     match column {
         Column::Last => {
-            let minutes_from_now = refusal.last_ms.saturating_sub(now_ms) / MINUTE_MS;
-            Some(SortKey::Long(minutes_from_now))
+            // The age is rounded to minutes, so that recurring refusals do not swap places with
+            // each reload. It is negated, because a later refusal must have a larger key.
+            let age_minutes = now_ms.saturating_sub(refusal.last_ms) / MINUTE_MS;
+            Some(SortKey::Long(-age_minutes))
         }
         Column::Count => Some(SortKey::Count(refusal.count as usize)),
         Column::Client => refusal.client.client_id.clone().map(SortKey::Text),

@@ -1,5 +1,7 @@
-//! Brokers, controllers, reassignments and transactions. Each route has one source, so that a slow
-//! one delays no other.
+//! Routes for brokers, controllers, reassignments and transactions.
+//!
+//! Data from different sources, such as the metadata image, the quorum and the brokers, has
+//! separate routes. A slow source then delays only its own part of a page.
 
 mod brokers;
 mod health;

@@ -138,40 +138,37 @@ async fn collect_report(call: &Call, client: &Client, broker: i32) -> (Report, O
         report.repairs = Some(Repairs::of(&status));
     }
 
-    let (history, version_omission) = match activity {
+    let mut omission = None;
+    let mut disk_history = Vec::new();
+    match activity {
         Ok(Some(activity)) => {
             report.product = Some(Product::Ottla);
             report.version = Some(activity.version);
             report.started_ms = Some(activity.started_ms);
             report.certificates = Some(activity.certificates);
-            (activity.series, None)
+            disk_history = activity.series;
         }
+        // Only Ottla brokers support the activity request.
         Ok(None) => {
-            // Only Ottla brokers support the activity request.
             report.product = Some(Product::ApacheKafka);
             report.version = kafka_release(call, broker);
-            (Vec::new(), None)
         }
-        Err(error) => {
-            let omission = call.omission("version", Some(broker), None, error.into());
-            (Vec::new(), Some(omission))
-        }
-    };
-
-    let (mut directories, replicas) = match usage {
-        Ok(usage) => usage,
-        Err(error) => {
-            let disks_omission = call.omission("disks", Some(broker), None, error.into());
-            return (report, Some(disks_omission));
-        }
-    };
-    for directory in &mut directories {
-        directory.forecast(&history);
+        Err(error) => omission = Some(call.omission("version", Some(broker), None, error.into())),
     }
-    report.disks = Some(directories);
-    report.largest_topics = Some(largest_visible(call, log_dirs::by_topic(&replicas)));
 
-    (report, version_omission)
+    match usage {
+        Ok((mut directories, replicas)) => {
+            for directory in &mut directories {
+                directory.forecast(&disk_history);
+            }
+            report.disks = Some(directories);
+            report.largest_topics = Some(largest_visible(call, log_dirs::by_topic(&replicas)));
+        }
+        // If both requests have failed, this replaces the omission of the version.
+        Err(error) => omission = Some(call.omission("disks", Some(broker), None, error.into())),
+    }
+
+    (report, omission)
 }
 
 /// Keeps the largest topics that the user may describe. `topics` is ordered by descending size.

@@ -57,15 +57,9 @@ impl Operate {
             Action::Stop => Ok(transition_to(Some(State::Stopped))),
             Action::Delete => Ok(transition_to(None)),
 
-            Action::Restart => self.restarts(connector, &|_, _| true, "worker yet"),
-            Action::RestartFailed => {
-                self.restarts(connector, &|_, state| state == State::Failed, "failed task")
-            }
-            Action::RestartTask(id) => self.restarts(
-                connector,
-                &|task, _| task == Some(id),
-                &format!("task {id}"),
-            ),
+            Action::Restart => self.restarts(connector, RestartScope::All),
+            Action::RestartFailed => self.restarts(connector, RestartScope::Failed),
+            Action::RestartTask(id) => self.restarts(connector, RestartScope::Task(id)),
 
             Action::ResetOffsets => {
                 check_stopped(connector)?;
@@ -78,30 +72,40 @@ impl Operate {
         }
     }
 
-    /// Returns a difference for each instance that restarts. `is_selected` receives the id of a
-    /// task, or `None` for the connector instance, and the state of the instance.
-    ///
-    /// Fails if no instance is selected. `missing` completes the message "Connector NAME has no
-    /// ...".
+    /// Returns a difference for each instance that restarts. Fails if there is none.
     fn restarts(
         &self,
         connector: &Connector,
-        is_selected: &dyn Fn(Option<u32>, State) -> bool,
-        missing: &str,
+        scope: RestartScope,
     ) -> Result<Vec<Difference>, Error> {
-        let differences: Vec<Difference> = connector
+        let mut differences = Vec::new();
+        let instances = connector
             .status
             .iter()
-            .flat_map(|status| status.instances())
-            .filter(|(task, instance)| is_selected(*task, instance.state))
-            .map(|(task, instance)| {
-                let name = task.map_or("connector".to_owned(), |id| format!("task {id}"));
-                state_difference(name, Some(instance.state), Some(State::Restarting))
-            })
-            .collect();
+            .flat_map(|status| status.instances());
+        for (task, instance) in instances {
+            if !scope.includes(task, instance.state) {
+                continue;
+            }
+
+            let name = match task {
+                Some(id) => format!("task {id}"),
+                None => "connector".to_owned(),
+            };
+            differences.push(state_difference(
+                name,
+                Some(instance.state),
+                Some(State::Restarting),
+            ));
+        }
 
         if differences.is_empty() {
-            let why = format!("Connector {} has no {missing}.", self.connector);
+            let name = &self.connector;
+            let why = match scope {
+                RestartScope::All => format!("Connector {name} has no worker yet."),
+                RestartScope::Failed => format!("Connector {name} has no failed task."),
+                RestartScope::Task(id) => format!("Connector {name} has no task {id}."),
+            };
             return Err(Error::new(Code::Conflict, why));
         }
         Ok(differences)
@@ -139,6 +143,25 @@ impl Operate {
             }
         };
         Some(text.to_owned())
+    }
+}
+
+/// The instances that a restart affects.
+#[derive(Clone, Copy)]
+enum RestartScope {
+    All,
+    Failed,
+    Task(u32),
+}
+
+impl RestartScope {
+    /// Returns whether an instance restarts. `task` is `None` for the connector instance.
+    fn includes(self, task: Option<u32>, state: State) -> bool {
+        match self {
+            Self::All => true,
+            Self::Failed => state == State::Failed,
+            Self::Task(id) => task == Some(id),
+        }
     }
 }
 

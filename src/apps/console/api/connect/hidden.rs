@@ -43,18 +43,21 @@ impl<'a> HiddenTopics<'a> {
     /// Adds the topics in the settings of a connector, and `used_topics`, which Connect has
     /// tracked.
     pub fn with_connector(mut self, connector: &'a Connector, used_topics: &'a [String]) -> Self {
+        let has_configured_topics = connector.configured_topics().next().is_some();
+        self.may_use_any_topic = if has_configured_topics {
+            false
+        } else if connector.kind == ConnectorType::Source {
+            // The topics of this source are known only once Connect has tracked some.
+            used_topics.is_empty()
+        } else {
+            // This sink selects its topics with `topics.regex`. It can fail at the first record of
+            // a topic, before Connect tracks that topic, so `used_topics` may be incomplete.
+            true
+        };
+
         self.connector_topics.extend(connector.configured_topics());
-
-        // A sink whose settings name no topic selects them with `topics.regex`. It can fail at the
-        // first record of a topic, before Connect tracks that topic. Its exception then quotes a
-        // record of a topic that is not in `used_topics`.
-        let has_pattern =
-            self.connector_topics.is_empty() && connector.kind != ConnectorType::Source;
-
         self.connector_topics
             .extend(used_topics.iter().map(String::as_str));
-        // If no topic is known at all, the connector may also have used any topic.
-        self.may_use_any_topic = has_pattern || self.connector_topics.is_empty();
         self
     }
 
@@ -63,8 +66,10 @@ impl<'a> HiddenTopics<'a> {
             .allows(Operation::Describe, Resource::Topic, topic)
     }
 
-    /// Masks each word that is the name of a hidden topic. Saving a value with the mask is refused,
-    /// as for a secret.
+    /// Masks each word that is the name of a hidden topic.
+    ///
+    /// The placeholder is the same as for secrets. Changes that contain it are refused, so a user
+    /// cannot save it in place of the topic name.
     pub fn mask(&self, text: &str) -> String {
         mask_names(text, MASK, |name| {
             let is_topic =

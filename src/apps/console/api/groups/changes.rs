@@ -141,8 +141,11 @@ impl ResetOffsets {
             return format!("{topic}:{partition}");
         }
 
-        // Only committed offsets can be shifted. If just some partitions have one, a shift
-        // therefore lists them. If all or none have one, the name of the topic is enough.
+        if !matches!(self.to, To::Shift(_)) {
+            return topic.to_owned();
+        }
+
+        // A shift is relative to the committed offset, so it leaves out the partitions without one.
         let committed: Vec<String> = view
             .partitions
             .iter()
@@ -150,7 +153,7 @@ impl ResetOffsets {
             .map(|partition| partition.partition.to_string())
             .collect();
         let is_partly_committed = !committed.is_empty() && committed.len() < partition_count;
-        if matches!(self.to, To::Shift(_)) && is_partly_committed {
+        if is_partly_committed {
             format!("{topic}:{}", committed.join(","))
         } else {
             topic.to_owned()
@@ -230,18 +233,18 @@ fn total_records(moves: &[Move], records: fn(&Move) -> Option<i64>) -> Option<St
 
 /// Describes the partitions in which the group moves to another offset than the requested one.
 fn adjustment(moves: &[Move]) -> Option<String> {
-    let mut adjusted = moves
-        .iter()
-        .filter_map(|moved| Some((moved, moved.note.as_ref()?)));
-    let (first, note) = adjusted.next()?;
-    let others = match adjusted.count() {
-        0 => String::new(),
-        others => format!(" and {}", count(others, "other partition")),
-    };
+    // A move has a note if its offset was adjusted. Only the first one is described in full.
+    let adjusted: Vec<&Move> = moves.iter().filter(|moved| moved.note.is_some()).collect();
+    let (first, rest) = adjusted.split_first()?;
 
-    let Move {
-        topic, partition, ..
-    } = first;
+    let topic = &first.topic;
+    let partition = first.partition;
+    let note = first.note.as_ref()?;
+    let others = if rest.is_empty() {
+        String::new()
+    } else {
+        format!(" and {}", count(rest.len(), "other partition"))
+    };
     Some(sentence(&format!(
         "the group moves to the nearest offset in {topic}-{partition}{others}: {note}"
     )))
@@ -300,20 +303,20 @@ impl Change for SkipRecord {
         let plan = SeekPlan::new(&client, &self.group, &target).await?;
 
         // The plan skips the record at the group's current position. If the group has moved since
-        // the page was loaded, that is not the record that the user has seen. The plan is right
-        // only if it moves the group to the offset directly after the requested one.
-        let Some(next) = offset
-            .checked_add(1)
-            .filter(|next| plan.largest_offset == Some(*next))
-        else {
-            let message = format!(
-                "Offset {offset} is not the first unread record of the group in {partition}."
-            );
-            return Err(Error::new(Code::Conflict, message));
+        // the page was loaded, that is not the record that the user has seen. The plan has only one
+        // partition, so its largest offset is the new offset of the group.
+        let new_offset = match plan.largest_offset {
+            Some(new_offset) if offset.checked_add(1) == Some(new_offset) => new_offset,
+            _ => {
+                let message = format!(
+                    "Offset {offset} is not the first unread record of the group in {partition}."
+                );
+                return Err(Error::new(Code::Conflict, message));
+            }
         };
 
         let options = [
-            format!("--to={next}"),
+            format!("--to={new_offset}"),
             format!("--topic={}:{}", self.topic, self.partition),
         ];
         let preview = Preview {

@@ -84,17 +84,17 @@ async fn get(call: Call, query: GroupQuery) -> Result<Details, Error> {
         group: Some(id.to_owned()),
         ..Observations::query()
     };
-    let (described, (activity, mut omissions)) = tokio::join!(
+    let (described, activity) = tokio::join!(
         describe_with_tasks(&call, &client, id),
         call.activity_or_omission(&client, &activity_query, "history")
     );
     let (mut view, tasks) = described?;
+    let (activity, mut omissions) = activity;
     omissions.extend(offset_omissions(&call, &view));
 
     let dead_letters = (view.r#type == "share").then(|| dead_letters(&call, &activity, id));
     let observations = Observations::from(activity);
-    // Without samples of its own, the diagnosis uses those of the coordinator.
-    let diagnosis = observations.diagnose(&mut view, &[]);
+    let diagnosis = survey::diagnose(&observations, &mut view);
     let operations = [(Read, "read"), (Delete, "delete")]
         .into_iter()
         .filter(|(operation, _)| call.allows(*operation, Resource::Group, id))
@@ -125,7 +125,7 @@ async fn describe_with_tasks(
     survey::add_time_lag(call, client, slice::from_mut(&mut view)).await;
 
     let tasks = match view.r#type.as_str() {
-        "streams" => Some(tasks(call, client, id).await?),
+        "streams" => Some(streams_tasks(call, client, id).await?),
         _ => None,
     };
     Ok((view, tasks))
@@ -171,7 +171,7 @@ fn offset_omissions(call: &Call, view: &GroupView) -> Vec<Omission> {
 
 /// Returns the tasks of a streams group. Like StreamsGroupDescribe, fails unless the user may
 /// describe all topics of the topology.
-async fn tasks(call: &Call, client: &Client, id: &str) -> Result<Vec<Tasks>, Error> {
+async fn streams_tasks(call: &Call, client: &Client, id: &str) -> Result<Vec<Tasks>, Error> {
     let group = client.describe_streams_group(id).await?;
 
     let sinks = group
@@ -190,16 +190,16 @@ async fn tasks(call: &Call, client: &Client, id: &str) -> Result<Vec<Tasks>, Err
     let mut all_tasks = Vec::new();
     for member in &group.description.members {
         let assignment = &member.assignment;
-        for (role, tasks) in [
+        for (role, subtopologies) in [
             ("active", &assignment.active_tasks),
             ("standby", &assignment.standby_tasks),
             ("warmup", &assignment.warmup_tasks),
         ] {
-            all_tasks.extend(tasks.iter().map(|tasks| Tasks {
+            all_tasks.extend(subtopologies.iter().map(|assigned| Tasks {
                 member: member.member_id.clone(),
                 role,
-                subtopology: tasks.subtopology_id.clone(),
-                partitions: tasks.partitions.clone(),
+                subtopology: assigned.subtopology_id.clone(),
+                partitions: assigned.partitions.clone(),
             }));
         }
     }

@@ -138,65 +138,14 @@ enum Row {
     Failed(FailedGroup),
 }
 
-impl ListQuery {
-    fn matches_type(&self, group_type: &str) -> bool {
-        self.r#type
-            .as_ref()
-            .is_none_or(|wanted| wanted == group_type)
-    }
-
-    /// Removes the partitions of other topics. A diagnosis needs all partitions, so it must come
-    /// first.
-    fn restrict(&self, view: &mut GroupView) {
-        if let Some(topic) = &self.topic {
-            view.retain_partitions(|partition| partition.topic == *topic);
-        }
-    }
-
-    fn sort_key(&self, row: &Row) -> Option<SortKey> {
-        let Diagnosed { view, diagnosis } = match (row, self.paging.column()) {
-            (Row::Diagnosed(group), _) => &**group,
-            (Row::Failed(group), Column::Name) => {
-                return Some(SortKey::Text(group.listed.group.to_lowercase()));
-            }
-            (Row::Failed(_), _) => return None,
-        };
-
-        match self.paging.column() {
-            Column::Name => Some(SortKey::Text(view.group.to_lowercase())),
-            Column::Verdict => Some(SortKey::Count(survey::severity(&diagnosis.verdict))),
-            Column::Members => Some(SortKey::Count(view.members.len())),
-            Column::Lag => {
-                let mut view = view.clone();
-                self.restrict(&mut view);
-                view.committed_lag().map(SortKey::Long)
-            }
-            Column::Trend => Some(SortKey::rate(diagnosis.trend?.lag_change_per_second)),
-        }
-    }
-}
-
 async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
     let client = call.client().await?;
     let is_wanted = |id: &str| query.paging.matches(id);
     let is_topic = |topic: &str| query.topic.as_deref() == Some(topic);
-    let reads: Option<Filter<'_>> = query.topic.is_some().then_some(&is_topic);
-    let survey = Survey::read(&call, &client, &is_wanted, reads).await?;
+    let topic_filter: Option<Filter<'_>> = query.topic.is_some().then_some(&is_topic);
+    let survey = Survey::read(&call, &client, &is_wanted, topic_filter).await?;
 
-    let mut rows: Vec<Row> = survey
-        .groups
-        .into_iter()
-        .filter(|group| query.matches_type(&group.view.r#type))
-        .map(|group| Row::Diagnosed(Box::new(group)))
-        .collect();
-    // The topics of a failed group are unknown, so it cannot match a topic.
-    if query.topic.is_none() {
-        let failed = survey
-            .failed
-            .into_iter()
-            .filter(|group| query.matches_type(&group.listed.r#type));
-        rows.extend(failed.map(Row::Failed));
-    }
+    let rows = query.select_rows(survey.groups, survey.failed);
     let mut page = query.paging.page(rows, |row| query.sort_key(row));
 
     // The lag in time is expensive, so it is added only to the groups on this page.
@@ -208,11 +157,11 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
             Row::Failed(_) => None,
         })
         .collect();
-    survey::examine(&call, &client, &survey.observations, shown).await;
+    survey::refine_diagnoses(&call, &client, &survey.observations, shown).await;
 
     let items = page.items.into_iter().map(|row| match row {
         Row::Diagnosed(mut group) => {
-            query.restrict(&mut group.view);
+            query.restrict_to_topic(&mut group.view);
             Summary::new(&group.view, group.diagnosis, &survey.observations)
         }
         Row::Failed(group) => Summary::failed(group),
@@ -223,4 +172,66 @@ async fn list(call: Call, query: ListQuery) -> Result<Page<Summary>, Error> {
         offset: page.offset,
         omissions: survey.omissions,
     })
+}
+
+impl ListQuery {
+    /// Returns a row for each group of the requested type.
+    fn select_rows(&self, groups: Vec<Diagnosed>, failed: Vec<FailedGroup>) -> Vec<Row> {
+        let mut rows = Vec::new();
+        for group in groups {
+            if self.matches_type(&group.view.r#type) {
+                rows.push(Row::Diagnosed(Box::new(group)));
+            }
+        }
+
+        // The topics of a failed group are unknown, so it cannot match a topic.
+        if self.topic.is_none() {
+            for group in failed {
+                if self.matches_type(&group.listed.r#type) {
+                    rows.push(Row::Failed(group));
+                }
+            }
+        }
+        rows
+    }
+
+    fn matches_type(&self, group_type: &str) -> bool {
+        self.r#type
+            .as_ref()
+            .is_none_or(|wanted| wanted == group_type)
+    }
+
+    /// Removes the partitions of other topics. Call this only after the group has been diagnosed,
+    /// because a diagnosis needs all partitions.
+    fn restrict_to_topic(&self, view: &mut GroupView) {
+        if let Some(topic) = &self.topic {
+            view.retain_partitions(|partition| partition.topic == *topic);
+        }
+    }
+
+    fn sort_key(&self, row: &Row) -> Option<SortKey> {
+        match row {
+            Row::Diagnosed(group) => self.diagnosed_sort_key(group),
+            // A failed group has a name, but no figures.
+            Row::Failed(group) => match self.paging.column() {
+                Column::Name => Some(SortKey::Text(group.listed.group.to_lowercase())),
+                Column::Verdict | Column::Members | Column::Lag | Column::Trend => None,
+            },
+        }
+    }
+
+    fn diagnosed_sort_key(&self, group: &Diagnosed) -> Option<SortKey> {
+        let Diagnosed { view, diagnosis } = group;
+        match self.paging.column() {
+            Column::Name => Some(SortKey::Text(view.group.to_lowercase())),
+            Column::Verdict => Some(SortKey::Count(survey::severity(&diagnosis.verdict))),
+            Column::Members => Some(SortKey::Count(view.members.len())),
+            Column::Lag => {
+                let mut view = view.clone();
+                self.restrict_to_topic(&mut view);
+                view.committed_lag().map(SortKey::Long)
+            }
+            Column::Trend => Some(SortKey::rate(diagnosis.trend?.lag_change_per_second)),
+        }
+    }
 }

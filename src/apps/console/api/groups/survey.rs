@@ -27,7 +27,7 @@ use crate::router::{Access, Call, Omission};
 
 /// Time limit for reading the first unread records.
 const READ_WAIT_MAX: Duration = Duration::from_secs(1);
-/// [`examine`] takes no further groups once it has this many partitions to read.
+/// [`refine_diagnoses`] takes no further groups once it has this many partitions to read.
 const READS_MAX: usize = 300;
 
 /// A group with its verdict. `view.topics()` returns its topics.
@@ -52,17 +52,17 @@ impl Survey {
         Access::filtered_by(Describe, Resource::Group).and(figures_access())
     }
 
-    /// Diagnoses the groups whose id passes `is_wanted`. If `reads` is set, a group must also read
-    /// a topic that passes it.
+    /// Diagnoses the groups whose id passes `is_wanted`. If `topic_filter` is set, a group must
+    /// also read a topic that passes it.
     pub async fn read(
         call: &Call,
         client: &Client,
         is_wanted: Filter<'_>,
-        reads: Option<Filter<'_>>,
+        topic_filter: Option<Filter<'_>>,
     ) -> Result<Self, Error> {
         let query = Observations::query();
         let (overview, (activity, activity_omissions)) = tokio::join!(
-            visible_groups(call, client, is_wanted, reads),
+            visible_groups(call, client, is_wanted, topic_filter),
             call.activity_or_omission(client, &query, "history")
         );
         let (overview, mut omissions) = overview?;
@@ -71,16 +71,15 @@ impl Survey {
         let observations = Observations::from(activity);
         let mut groups = Vec::with_capacity(overview.groups.len());
         for mut view in overview.groups {
-            // Without samples of its own, the diagnosis uses those of the coordinator.
-            let diagnosis = observations.diagnose(&mut view, &[]);
+            let diagnosis = diagnose(&observations, &mut view);
             groups.push(Diagnosed { view, diagnosis });
         }
 
         // The offsets alone can make a healthy group look stuck: its lag may consist only of
-        // transaction markers, or of an open transaction that it must not read yet. `examine` reads
-        // the first unread records of the doubtful groups, and corrects their verdicts.
+        // transaction markers, or of an open transaction that it must not read yet. The first
+        // unread records reveal both cases.
         let doubtful = doubtful_groups(&mut groups);
-        examine(call, client, &observations, doubtful).await;
+        refine_diagnoses(call, client, &observations, doubtful).await;
 
         Ok(Self {
             groups,
@@ -91,8 +90,15 @@ impl Survey {
     }
 }
 
-/// Returns the groups whose verdict may change with their first unread records. [`examine`] has a
-/// limit, so the most urgent groups come first.
+/// Diagnoses a group. The console takes no samples of the offsets itself, so the diagnosis relies
+/// on the samples of the coordinator.
+pub(super) fn diagnose(observations: &Observations, view: &mut GroupView) -> Diagnosis {
+    let own_samples = [];
+    observations.diagnose(view, &own_samples)
+}
+
+/// Returns the groups whose verdict may change with their first unread records. Only a limited
+/// number of partitions is read, so the most urgent groups come first.
 fn doubtful_groups(groups: &mut [Diagnosed]) -> Vec<&mut Diagnosed> {
     let mut doubtful: Vec<&mut Diagnosed> = groups
         .iter_mut()
@@ -107,6 +113,79 @@ fn doubtful_groups(groups: &mut [Diagnosed]) -> Vec<&mut Diagnosed> {
         (severity(&diagnosis.verdict), Reverse(diagnosis.known_lag))
     });
     doubtful
+}
+
+/// Adds the lag in time to the candidates that still lack it, and repeats their diagnosis. Earlier
+/// candidates take precedence if there are more than [`READS_MAX`] partitions to read.
+pub(super) async fn refine_diagnoses(
+    call: &Call,
+    client: &Client,
+    observations: &Observations,
+    candidates: Vec<&mut Diagnosed>,
+) {
+    let mut groups = select_for_reading(candidates);
+
+    // `add_time_lag` needs the views in one slice, so they are moved out of their groups here, and
+    // moved back below.
+    let mut views: Vec<GroupView> = groups
+        .iter_mut()
+        .map(|group| std::mem::take(&mut group.view))
+        .collect();
+    add_time_lag(call, client, &mut views).await;
+    for (group, mut view) in groups.into_iter().zip(views) {
+        group.diagnosis = diagnose(observations, &mut view);
+        group.view = view;
+    }
+}
+
+/// Selects the groups that have partitions to read, in order, until they have [`READS_MAX`] of
+/// them. The last group can exceed that limit, so even the largest group can be selected.
+fn select_for_reading(candidates: Vec<&mut Diagnosed>) -> Vec<&mut Diagnosed> {
+    let mut selected = Vec::new();
+    let mut total_reads = 0;
+
+    for group in candidates {
+        let partitions = group.view.partitions.iter();
+        let reads = partitions
+            .filter(|partition| lacks_time_lag(partition))
+            .count();
+        if reads > 0 {
+            selected.push(group);
+            total_reads += reads;
+        }
+        if total_reads >= READS_MAX {
+            break;
+        }
+    }
+    selected
+}
+
+/// Returns whether a partition has lag, and its first unread record has not been requested yet.
+fn lacks_time_lag(partition: &PartitionView) -> bool {
+    partition.has_lag() && partition.time_lag_ms.is_none() && partition.time_lag_error.is_none()
+}
+
+/// Adds the lag in time, as far as the user's permissions allow.
+pub(super) async fn add_time_lag(call: &Call, client: &Client, views: &mut [GroupView]) {
+    let may = |operation| move |topic: &str| call.allows(operation, Resource::Topic, topic);
+    groups::add_time_lag(
+        client,
+        views,
+        READ_WAIT_MAX,
+        may(Read),
+        may(DescribeConfigs),
+    )
+    .await;
+
+    // An open transaction is shown, but without a transactional id that the user may not describe.
+    let partitions = views.iter_mut().flat_map(|view| &mut view.partitions);
+    for transaction in partitions.filter_map(|partition| partition.open_transaction.as_mut()) {
+        if let Some(id) = &transaction.transactional_id
+            && !call.allows(Describe, Resource::TransactionalId, id)
+        {
+            transaction.transactional_id = None;
+        }
+    }
 }
 
 /// Returns the checks for the offsets, the first unread records and the history of groups.
@@ -145,11 +224,11 @@ pub async fn visible_groups(
     call: &Call,
     client: &Client,
     is_wanted: Filter<'_>,
-    reads: Option<Filter<'_>>,
+    topic_filter: Option<Filter<'_>>,
 ) -> Result<(Overview, Vec<Omission>), Error> {
     let scope = Scope {
         group: &|id| is_wanted(id) && call.allows(Describe, Resource::Group, id),
-        reads,
+        reads: topic_filter,
         may_describe: &|topic| call.allows(Describe, Resource::Topic, topic),
     };
     let mut overview = groups::overview_of(client, scope, RESPONSE_TIMEOUT).await?;
@@ -185,75 +264,4 @@ pub fn listing_omissions(call: &Call, failed_brokers: &[FailedBroker]) -> Vec<Om
         message,
     ));
     omissions
-}
-
-/// Selects the groups that have partitions to read, in order, until they have [`READS_MAX`] of
-/// them. The last group can exceed that limit, so even the largest group can be examined.
-fn select_for_reading(candidates: Vec<&mut Diagnosed>) -> Vec<&mut Diagnosed> {
-    let mut selected = Vec::new();
-    let mut total_reads = 0;
-
-    for group in candidates {
-        let partitions = group.view.partitions.iter();
-        let reads = partitions
-            .filter(|partition| lacks_time_lag(partition))
-            .count();
-        if reads > 0 {
-            selected.push(group);
-            total_reads += reads;
-        }
-        if total_reads >= READS_MAX {
-            break;
-        }
-    }
-    selected
-}
-
-/// Adds the lag in time to the first groups that still lack it, and repeats their diagnosis.
-pub(super) async fn examine(
-    call: &Call,
-    client: &Client,
-    observations: &Observations,
-    candidates: Vec<&mut Diagnosed>,
-) {
-    let mut groups = select_for_reading(candidates);
-
-    // `add_time_lag` needs the views in one slice, so they leave their groups for the call.
-    let mut views: Vec<GroupView> = groups
-        .iter_mut()
-        .map(|group| std::mem::take(&mut group.view))
-        .collect();
-    add_time_lag(call, client, &mut views).await;
-    for (group, mut view) in groups.into_iter().zip(views) {
-        group.diagnosis = observations.diagnose(&mut view, &[]);
-        group.view = view;
-    }
-}
-
-/// Returns whether a partition has lag, and its first unread record has not been requested yet.
-fn lacks_time_lag(partition: &PartitionView) -> bool {
-    partition.has_lag() && partition.time_lag_ms.is_none() && partition.time_lag_error.is_none()
-}
-
-/// Adds the lag in time, as far as the user's permissions allow.
-pub(super) async fn add_time_lag(call: &Call, client: &Client, views: &mut [GroupView]) {
-    let may = |operation| move |topic: &str| call.allows(operation, Resource::Topic, topic);
-    groups::add_time_lag(
-        client,
-        views,
-        READ_WAIT_MAX,
-        may(Read),
-        may(DescribeConfigs),
-    )
-    .await;
-
-    // An open transaction is shown, but without a transactional id that the user may not describe.
-    let partitions = views.iter_mut().flat_map(|view| &mut view.partitions);
-    for transaction in partitions.filter_map(|partition| partition.open_transaction.as_mut()) {
-        if let Some(id) = &transaction.transactional_id
-            && !call.allows(Describe, Resource::TransactionalId, id)
-        {
-            transaction.transactional_id = None;
-        }
-    }
 }

@@ -90,7 +90,7 @@ async fn graph(call: Call, query: GraphQuery) -> Result<TopicGraph, Error> {
         let steps = query.steps.unwrap_or(STEPS_DEFAULT).min(STEPS_MAX);
         let graph = match topic {
             Some(topic) => {
-                unused::add_permissions(call, &mut sources, &topic);
+                unused::add_unused_permissions(call, &mut sources, &topic);
                 sources.lineage.around(&topic, steps)
             }
             None => Graph::default(),

@@ -171,14 +171,22 @@ pub async fn acls(call: Call, paging: Paging<Column>) -> Result<Unused<AclRow>, 
                 continue;
             };
 
+            let matches_filter =
+                paging.matches(&acl.principal) || paging.matches(&acl.resource_name);
+            if !matches_filter
+                || !call.allows(Operation::Describe, Resource::Topic, &acl.resource_name)
+            {
+                continue;
+            }
+
             let is_used = used
                 .get(&(acl.principal.as_str(), direction))
                 .is_some_and(|topics| covers_any(acl, topics));
-            let is_listed = (paging.matches(&acl.principal) || paging.matches(&acl.resource_name))
-                && call.allows(Operation::Describe, Resource::Topic, &acl.resource_name);
-            if is_listed && !is_used && !covers_any(acl, &unobserved) {
-                rows.push(AclRow::new(acl, direction));
+            // The clients of an unobserved topic are unknown, and may need the ACL.
+            if is_used || covers_any(acl, &unobserved) {
+                continue;
             }
+            rows.push(AclRow::new(acl, direction));
         }
 
         let page = paging.page(rows, |row| {
@@ -191,7 +199,7 @@ pub async fn acls(call: Call, paging: Paging<Column>) -> Result<Unused<AclRow>, 
 }
 
 /// Adds a flow for each principal that may read or write the topic but does not.
-pub fn add_permissions(call: &Call, sources: &mut Sources, topic: &str) {
+pub fn add_unused_permissions(call: &Call, sources: &mut Sources, topic: &str) {
     let image = call.ctx.image();
     let is_observed = image
         .topics
@@ -202,13 +210,11 @@ pub fn add_permissions(call: &Call, sources: &mut Sources, topic: &str) {
     }
 
     let used = used_topics(sources);
-    let only_topic = BTreeSet::from([topic]);
     let mut unused = Vec::new();
-    for acl in image
-        .acls
-        .values()
-        .filter(|acl| covers_any(acl, &only_topic))
-    {
+    for acl in image.acls.values() {
+        if !covers(acl, topic) {
+            continue;
+        }
         let Some(direction) = permitted_direction(acl) else {
             continue;
         };
@@ -243,8 +249,8 @@ fn is_effective(call: &Call, acl: &Acl, direction: Direction, topic: &str) -> bo
     holder.allows(operation, Resource::Topic, topic)
 }
 
-/// Returns whether an ACL allows reading or writing topics. Returns `None` for other ACLs,
-/// including those for all operations, which an administrator may need without reading.
+/// Returns the direction of an ACL that allows Read or Write on topics, and `None` for other ACLs.
+/// An ACL for All also has none, because an administrator may need it without reading or writing.
 fn permitted_direction(acl: &Acl) -> Option<Direction> {
     if acl.resource_type != Resource::Topic as i8 || acl.permission_type != ALLOW {
         return None;
@@ -274,6 +280,16 @@ fn used_topics(sources: &Sources) -> BTreeMap<(&str, Direction), BTreeSet<&str>>
         }
     }
     used
+}
+
+/// Returns whether the resource pattern of an ACL matches a topic.
+fn covers(acl: &Acl, topic: &str) -> bool {
+    let name = acl.resource_name.as_str();
+    if acl.pattern_type == PREFIXED {
+        topic.starts_with(name)
+    } else {
+        name == topic || name == "*"
+    }
 }
 
 /// Returns whether the resource pattern of an ACL matches one of the topics.

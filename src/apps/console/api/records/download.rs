@@ -15,7 +15,7 @@ use ottla_client_operations::records::{Bound, FoundRecord, Order, SearchRequest}
 use serde::Deserialize;
 
 use super::export::{attempt, start_exporting};
-use super::search::read_page;
+use super::search::read_matches;
 use super::{Encodings, Matcher, scan_options};
 use crate::audit::{Attempt, Outcome};
 use crate::error::{Code, Error};
@@ -94,7 +94,7 @@ async fn read(call: &Call, download: &Download) -> Result<FoundRecord, Error> {
     let encodings = Encodings::new(&call.state, &download.topic, None, None);
     let mut match_all = Matcher::new(call, "", encodings)?;
     let client = Arc::new(call.client().await?);
-    let scan = async move { read_page(client, request, &mut match_all).await };
+    let scan = async move { read_matches(client, request, &mut match_all).await };
     let mut records = call.scan(scan).await?;
 
     records.pop().ok_or_else(|| {

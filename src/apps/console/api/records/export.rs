@@ -10,14 +10,16 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use jiff::Timestamp;
+use ottla_base::TopicPartition;
 use ottla_client::ConsumedRecord;
 use ottla_client_operations::records::FoundRecord;
 use ottla_client_serdes::{Content, Decoded, DecodedRecord, Decoding, Encoding, Payload};
 use ottla_config::keys;
+use ottla_peers::Reservation;
 use serde::Deserialize;
 
 use super::matcher::{Encodings, decode};
-use super::search::{Chunk, Format, Page, Query};
+use super::search::{Chunk, Format, Query, StartedSearch};
 use super::start_reading;
 use super::view::decode_header;
 use crate::audit::{Attempt, Outcome};
@@ -52,20 +54,22 @@ enum FileFormat {
 
 /// Starts an export. Its audit line is written before the first record is sent.
 pub async fn export(call: Call, export: Export) -> Result<Items<Chunk<String>>, Error> {
-    let page = start(&call, &export).await;
-
-    match &page {
-        Ok(page) => {
-            let Query { topic, filter, .. } = &export.search;
-            attempt(&call, Outcome::Succeeded).log_export(topic, filter, &page.describe_range());
+    let search = match start(&call, &export).await {
+        Ok(search) => search,
+        Err(error) => {
+            let outcome = if error.is_denial() {
+                Outcome::Refused(&error)
+            } else {
+                Outcome::Failed(&error)
+            };
+            log_failure(&attempt(&call, outcome), &export);
+            return Err(error);
         }
-        Err(error) if error.is_denial() => {
-            log_failure(&attempt(&call, Outcome::Refused(error)), &export)
-        }
-        Err(error) => log_failure(&attempt(&call, Outcome::Failed(error)), &export),
-    }
+    };
 
-    Ok(page?.stream(call, export.format))
+    let Query { topic, filter, .. } = &export.search;
+    attempt(&call, Outcome::Succeeded).log_export(topic, filter, &search.describe_range());
+    Ok(search.stream(call, export.format))
 }
 
 /// Describes an authorized request for the audit log.
@@ -84,7 +88,7 @@ pub fn log_failure(attempt: &Attempt<'_>, export: &Export) {
     attempt.log_export(&export.search.topic, &export.search.filter, "");
 }
 
-async fn start(call: &Call, export: &Export) -> Result<Page, Error> {
+async fn start(call: &Call, export: &Export) -> Result<StartedSearch, Error> {
     start_exporting(call).await?;
     export.search.start(call, RECORDS_MAX).await
 }
@@ -99,6 +103,93 @@ pub async fn start_exporting(call: &Call) -> Result<(), Error> {
         return Err(Error::new(Code::Disabled, why));
     }
     Ok(())
+}
+
+impl Format for FileFormat {
+    type Record = String;
+
+    async fn convert(
+        &self,
+        call: &Call,
+        found: FoundRecord,
+        encodings: &Encodings,
+    ) -> Result<(String, usize), Error> {
+        let consumed = found.consumed;
+        let limit = LineLimit {
+            partition: consumed.partition.clone(),
+            offset: consumed.record.offset,
+        };
+
+        // The estimate refuses a large record before its conversion needs the memory.
+        limit.check(estimated_line_bytes(&consumed))?;
+
+        let line = match self {
+            Self::Json => DecodedRecord::from(consumed).to_json(),
+            Self::DecodedJson => {
+                let parts = decode_parts(call, &consumed, encodings, &limit).await?;
+                decoded_json_line(&consumed, parts.key, parts.value)
+            }
+            Self::Csv => {
+                let parts = decode_parts(call, &consumed, encodings, &limit).await?;
+                csv_line(&consumed, parts.key, parts.value)
+            }
+        };
+
+        let line_bytes = line.len();
+        limit.check(line_bytes)?;
+        Ok((line, line_bytes))
+    }
+}
+
+/// Applies [`LINE_BYTES_MAX`] to one record, whose position appears in the error.
+struct LineLimit {
+    partition: TopicPartition,
+    offset: i64,
+}
+
+impl LineLimit {
+    fn check(&self, bytes: usize) -> Result<(), Error> {
+        if bytes <= LINE_BYTES_MAX {
+            return Ok(());
+        }
+
+        let Self { partition, offset } = self;
+        Err(Error::invalid(format!(
+            "The record at offset {offset} of {partition} is too large for an export. Download \
+             its value, or use ottla consume."
+        )))
+    }
+}
+
+/// The decoded key and value of a record.
+struct DecodedParts<'a> {
+    key: Option<Decoded<'a>>,
+    value: Option<Decoded<'a>>,
+    _key_reservation: Reservation,
+}
+
+/// Decodes the key and the value. Fails if their text is too large for a line.
+async fn decode_parts<'a>(
+    call: &Call,
+    consumed: &'a ConsumedRecord,
+    encodings: &Encodings,
+    limit: &LineLimit,
+) -> Result<DecodedParts<'a>, Error> {
+    let decoder = &call.state.decoder;
+    let key = decode(decoder, Payload::key(consumed), &encodings.key).await?;
+    let key_bytes = decoded_bytes(key.as_ref());
+
+    // Decoding the value may wait for the schema registry. Other scans run meanwhile, and each of
+    // them can hold a decoded key too, so the budget must cover the key.
+    let key_reservation = call.account.reserve(key_bytes)?;
+    let value = decode(decoder, Payload::value(consumed), &encodings.value).await?;
+    limit.check(key_bytes + decoded_bytes(value.as_ref()))?;
+
+    Ok(DecodedParts {
+        key,
+        value,
+        _key_reservation: key_reservation,
+    })
 }
 
 /// Estimates the size of the line of a record that is not decoded.
@@ -130,54 +221,6 @@ fn decoded_bytes(decoded: Option<&Decoded<'_>>) -> usize {
     match decoded.map(|decoded| &decoded.content) {
         Some(Content::Json(Cow::Owned(text)) | Content::Text(Cow::Owned(text))) => text.len(),
         _ => 0,
-    }
-}
-
-impl Format for FileFormat {
-    type Record = String;
-
-    async fn convert(
-        &self,
-        call: &Call,
-        found: FoundRecord,
-        encodings: &Encodings,
-    ) -> Result<(String, usize), Error> {
-        let consumed = found.consumed;
-        let partition = consumed.partition.clone();
-        let offset = consumed.record.offset;
-
-        let check_size = |bytes: usize| {
-            if bytes <= LINE_BYTES_MAX {
-                return Ok(bytes);
-            }
-            Err(Error::invalid(format!(
-                "The record at offset {offset} of {partition} is too large for an export. \
-                 Download its value, or use ottla consume."
-            )))
-        };
-
-        // The estimate refuses a large record before its conversion needs the memory.
-        check_size(estimated_line_bytes(&consumed))?;
-
-        let line = if let Self::Json = self {
-            DecodedRecord::from(consumed).to_json()
-        } else {
-            let decoder = &call.state.decoder;
-            let key = decode(decoder, Payload::key(&consumed), &encodings.key).await?;
-            // Decoding the value may wait for the schema registry. Other scans run meanwhile, and
-            // each of them can hold a decoded key too, so the budget must cover the key.
-            let key_reservation = call.account.reserve(decoded_bytes(key.as_ref()))?;
-            let value = decode(decoder, Payload::value(&consumed), &encodings.value).await?;
-            check_size(key_reservation.bytes() + decoded_bytes(value.as_ref()))?;
-
-            match self {
-                Self::Csv => csv_line(&consumed, key, value),
-                _ => decoded_json_line(&consumed, key, value),
-            }
-        };
-
-        let bytes = check_size(line.len())?;
-        Ok((line, bytes))
     }
 }
 
@@ -256,11 +299,11 @@ fn cell_text(decoded: Option<Decoded<'_>>) -> Cow<'_, str> {
 /// chooses the text of a record. Such a character therefore gets an apostrophe in front.
 fn csv_cell(text: &str) -> String {
     let mut cell = String::from('"');
-    let mut is_start = true;
+    let mut is_cell_start = true;
     for character in text.chars() {
         match character {
             '"' => cell.push_str("\"\""),
-            '=' | '+' | '-' | '@' | '＝' | '＋' | '－' | '＠' if is_start => {
+            '=' | '+' | '-' | '@' | '＝' | '＋' | '－' | '＠' if is_cell_start => {
                 cell.extend(['\'', character])
             }
             _ if character.is_control() => cell.extend(character.escape_default()),
@@ -270,7 +313,7 @@ fn csv_cell(text: &str) -> String {
         // In many locales, spreadsheets split lines at semicolons and ignore the quotes, so each
         // semicolon can start a cell. Leading quotes and spaces do not prevent a formula.
         let is_padding = character == '"' || character.is_whitespace();
-        is_start = character == ';' || (is_start && is_padding);
+        is_cell_start = character == ';' || (is_cell_start && is_padding);
     }
 
     cell + "\""

@@ -8,12 +8,14 @@
 
 mod download;
 mod export;
+mod input;
 mod matcher;
 mod produce;
 mod search;
 mod send_again;
 mod tail;
 mod view;
+mod writer;
 
 use std::collections::BTreeMap;
 

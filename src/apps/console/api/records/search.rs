@@ -34,6 +34,15 @@ const LIMIT_DEFAULT: usize = 50;
 const LIMIT_MAX: usize = 1000;
 /// Size of the records at which a chunk is sent early.
 const CHUNK_BYTES: usize = 256 << 10;
+/// The queue to the browser is short, so that the scan pauses soon after the browser stops reading.
+const QUEUED_CHUNKS_MAX: usize = 1;
+
+/// Streams one page of matches as the rows of a table.
+pub async fn search(call: Call, query: Query) -> Result<Items<Chunk<RecordView>>, Error> {
+    start_reading(&call).await?;
+    let started = query.start(&call, LIMIT_MAX).await?;
+    Ok(started.stream(call, Rows))
+}
 
 /// A selection of records. A live tail ignores the range, the order, the limit and the cursor.
 #[derive(Deserialize)]
@@ -132,7 +141,7 @@ impl Query {
     }
 
     /// Resolves the partitions and the range. Reads no records.
-    pub async fn start(&self, call: &Call, limit_max: usize) -> Result<Page, Error> {
+    pub async fn start(&self, call: &Call, limit_max: usize) -> Result<StartedSearch, Error> {
         let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
         if limit > limit_max {
             return Err(Error::invalid(format!(
@@ -154,7 +163,7 @@ impl Query {
         };
 
         let search = Search::start(client, request).await?;
-        Ok(Page {
+        Ok(StartedSearch {
             search,
             matcher,
             topic_id,
@@ -164,8 +173,8 @@ impl Query {
     }
 }
 
-/// A search whose range is fixed.
-pub struct Page {
+/// A search for one page of matches. Its range is fixed, and it has not read any records yet.
+pub struct StartedSearch {
     search: Search,
     matcher: Matcher,
     topic_id: Uuid,
@@ -173,30 +182,34 @@ pub struct Page {
     limit: usize,
 }
 
-impl Page {
+impl StartedSearch {
     /// Describes the offsets that the search can read, as in
     /// `last 50 matches in [0:10..20, 3:0..7]`. Omits empty partitions.
     pub fn describe_range(&self) -> String {
-        let partitions = self.search.coverage().partitions.into_iter();
-        // No record has been read yet, so `position` is where the search begins. It moves towards
-        // `start` or towards `end`, depending on the order.
-        let ranges = partitions.filter_map(|partition| {
-            let offsets = partition.offsets?;
+        let mut ranges = Vec::new();
+        for partition in self.search.coverage().partitions {
+            let Some(offsets) = partition.offsets else {
+                continue;
+            };
+            // No record has been read yet, so `position` is where the search begins. It moves
+            // towards `start` or towards `end`, depending on the order.
             let range = match self.order {
                 Order::NewestFirst => offsets.start..offsets.position,
                 Order::OldestFirst => offsets.position..offsets.end,
             };
-            (!range.is_empty()).then(|| format!("{}:{range:?}", partition.partition))
-        });
+            if !range.is_empty() {
+                ranges.push(format!("{}:{range:?}", partition.partition));
+            }
+        }
 
-        let end = match self.order {
+        let first_or_last = match self.order {
             Order::NewestFirst => "last",
             Order::OldestFirst => "first",
         };
         format!(
-            "{end} {} matches in [{}]",
+            "{first_or_last} {} matches in [{}]",
             self.limit,
-            ottla_client::join(ranges, ", ")
+            ranges.join(", ")
         )
     }
 
@@ -215,8 +228,7 @@ impl Page {
         let threads = call.state.scans.clone();
         let owner = call.account.owner().clone();
 
-        // With a queue of one chunk, the scan pauses soon after the browser stops reading.
-        threads.stream(owner, 1, |sender| async move {
+        threads.stream(owner, QUEUED_CHUNKS_MAX, |sender| async move {
             loop {
                 let NextChunk { chunk, is_last } = self.read_chunk(&call, &format).await?;
                 // Only the encoded item counts towards the budget, so the chunk is dropped before
@@ -367,14 +379,8 @@ pub fn saturating_i64(count: u64) -> i64 {
     i64::try_from(count).unwrap_or(i64::MAX)
 }
 
-pub async fn search(call: Call, query: Query) -> Result<Items<Chunk<RecordView>>, Error> {
-    start_reading(&call).await?;
-    let page = query.start(&call, LIMIT_MAX).await?;
-    Ok(page.stream(call, Rows))
-}
-
 /// Returns the matches of a search. Fails if a partition or a batch cannot be read.
-pub async fn read_page(
+pub async fn read_matches(
     client: Arc<Client>,
     request: SearchRequest,
     matcher: &mut impl RecordMatcher<Error = Error>,
@@ -388,7 +394,7 @@ pub async fn read_page(
     Ok(records)
 }
 
-/// Like [`read_page`], but passes each match to `accept`.
+/// Like [`read_matches`], but passes each match to `accept`.
 pub async fn read_each(
     client: Arc<Client>,
     request: SearchRequest,

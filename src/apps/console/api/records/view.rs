@@ -21,7 +21,7 @@ use ottla_peers::Reservation;
 use serde::{Deserialize, Serialize};
 
 use super::matcher::{Encodings, Matcher};
-use super::search::read_page;
+use super::search::read_matches;
 use super::{scan_options, start_reading};
 use crate::error::{Code, Error, sentence};
 use crate::json::Long;
@@ -290,7 +290,7 @@ pub async fn get(call: Call, address: Address) -> Result<Detail, Error> {
     let scan_call = call.clone();
     let scan = async move {
         let mut match_all = Matcher::new(&scan_call, "", encodings)?;
-        let Some(found) = read_page(client, request, &mut match_all).await?.pop() else {
+        let Some(found) = read_matches(client, request, &mut match_all).await?.pop() else {
             let why = format!("{partition} has no record at or after offset {offset}.");
             return Err(Error::new(Code::NotFound, why));
         };

@@ -26,10 +26,15 @@ pub fn routes() -> Vec<Route> {
         Route::get(
             "subjects",
             "List the subjects of the schema registry",
-            view(),
+            read_access(),
             list,
         ),
-        Route::get("subject", "Show a version of a subject", view(), describe),
+        Route::get(
+            "subject",
+            "Show a version of a subject",
+            read_access(),
+            describe,
+        ),
     ];
     let changes = [
         Route::change::<changes::Register>(),
@@ -43,7 +48,7 @@ pub fn routes() -> Vec<Route> {
         .collect()
 }
 
-fn view<I: 'static>() -> Access<I> {
+fn read_access<I: 'static>() -> Access<I> {
     Access::filtered_by(Operation::DescribeConfigs, Resource::Cluster)
         .and(Access::filtered_by(Operation::Describe, Resource::Topic))
 }
@@ -51,20 +56,30 @@ fn view<I: 'static>() -> Access<I> {
 /// Returns the topic after which a subject is named. `TOPIC-key` and `TOPIC-value` count even if
 /// the topic does not exist; `TOPIC-RECORD` and `TOPIC` only if it does.
 fn topic_of<'a>(call: &Call, subject: &'a str) -> Option<&'a str> {
-    // The name can start with a context, as in `:.staging:orders-value`.
+    let name = without_context(subject);
+    let split = name.rsplit_once('-');
+    if let Some((topic, "key" | "value")) = split {
+        return Some(topic);
+    }
+
+    let image = call.ctx.image();
+    let exists = |topic: &str| image.topics.by_name(topic).is_some();
+    if exists(name) {
+        return Some(name);
+    }
+
+    let (topic, _record_name) = split?;
+    exists(topic).then_some(topic)
+}
+
+/// Removes the context from the name of a subject, as in `:.staging:orders-value`.
+fn without_context(subject: &str) -> &str {
     let qualified = subject
         .strip_prefix(":.")
         .and_then(|rest| rest.split_once(':'));
-    let name = qualified.map_or(subject, |(_, name)| name);
-
-    match name.rsplit_once('-') {
-        Some((topic, "key" | "value")) => Some(topic),
-        split => {
-            // The whole name takes precedence over the part before its last hyphen.
-            let image = call.ctx.image();
-            let mut candidates = [name].into_iter().chain(split.map(|(topic, _)| topic));
-            candidates.find(|topic| image.topics.by_name(topic).is_some())
-        }
+    match qualified {
+        Some((_context, name)) => name,
+        None => subject,
     }
 }
 
