@@ -65,7 +65,7 @@ pub fn produce(client: &mut Client, topic: &Topic, bytes: usize) -> i32 {
 }
 
 /// Returns the records and the throttle time.
-fn fetch(client: &mut Client, topic: &Topic) -> (Bytes, i32) {
+pub fn fetch(client: &mut Client, topic: &Topic) -> (Bytes, i32) {
     let response = client.call(11, &fetch_request(topic, 11, 0, 0));
     assert_eq!(response.error_code, 0);
     let partition = response.responses.first().map(|topic| &topic.partitions[0]);

@@ -89,6 +89,29 @@ fn a_throttled_reader_is_refused_instead_of_holding_a_connection() {
 }
 
 #[test]
+fn a_reader_is_refused_if_only_the_leader_throttles_it() {
+    let [_controller, console, other] = start(1);
+    let topic = create_with(&mut console.client(), "large", &[3], 1);
+    wait_until_led(&[&console, &other], &topic, 3, &[3]);
+    quotas::produce(&mut other.client(), &topic, 500_000);
+    let mut page = Browser::open(&console);
+
+    // Another console exhausts the quota on the leader, of which this console knows nothing.
+    set_quota(&console, "consumer_byte_rate", Some(1000.0));
+    until("the leader throttles the client id", || {
+        let mut client = other.client();
+        client.client_id = "ottla-console";
+        let (_, throttle_ms) = quotas::fetch(&mut client, &topic);
+        throttle_ms > 0
+    });
+
+    until("a read is refused", || {
+        let response = page.get("record?topic=large&partition=0&offset=0");
+        response.status == 429 && response.body.contains("consumer_byte_rate")
+    });
+}
+
+#[test]
 fn a_batch_that_exceeds_the_share_is_refused() {
     let [_controller, console, _other] = start(26 << 20);
     for topic in ["local", "remote"] {

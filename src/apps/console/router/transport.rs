@@ -104,7 +104,7 @@ pub(super) struct UserTransport {
     /// Whether each Fetch waits for its throttle time, as in streams and changes. If false, the
     /// user's next HTTP request waits instead, so that the current page is not delayed.
     paces_fetches: bool,
-    /// Whether this node has throttled a Fetch for longer than a page may wait. All further local
+    /// Whether a broker has throttled a Fetch for longer than a page may wait. All further local
     /// requests then fail at once.
     is_muted: AtomicBool,
 
@@ -355,6 +355,11 @@ impl UserTransport {
             }
             FETCH => {
                 self.charge_fetch(exchange.response.len()).await;
+                // The other broker applies its own quota to the principal of this node, which the
+                // reads of other users and other consoles may have exhausted.
+                if !self.paces_fetches {
+                    self.mute_if_throttled(address, &exchange.response)?;
+                }
                 Ok(exchange.response)
             }
             _ => self.filter_response(address, (key, exchange.version), exchange.response),
@@ -441,7 +446,7 @@ impl UserTransport {
         Ok((version, body))
     }
 
-    /// Stops the local requests of a page if this node has throttled a Fetch for longer than a page
+    /// Stops the local requests of a page if a broker has throttled a Fetch for longer than a page
     /// may wait. If the response has partitions, the page can still use it; otherwise this fails.
     fn mute_if_throttled(&self, address: &Address, response: &[u8]) -> Result<(), PeerError> {
         let wait = fetch_throttle_time(response);
